@@ -169,7 +169,8 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
                 .unwrap_or_default();
             shared.send(from, &PeerMessage::SessionsKnown { id, sessions });
         }
-        PeerMessage::SessionsKnown { id, sessions } => {
+        PeerMessage::SessionsKnown { id, mut sessions } => {
+            sessions.iter_mut().for_each(|own| own.received_from(from, incarnation));
             shared.session_requests.answered(id, sessions)
         }
         PeerMessage::Interrupt(interruption) => {

@@ -103,6 +103,11 @@ fn serializable_workers_share_a_queue() {
 }
 
 #[test]
+fn a_waiting_session_has_blockers() {
+    run(include_str!("../sessions/blockers.txt"));
+}
+
+#[test]
 fn prepared_transactions() {
     run(include_str!("../sessions/two_phase.txt"));
 }

@@ -490,7 +490,7 @@ impl Transaction {
         let clock = self.source.router.clock().clone();
         let slices = Slices::new(wait, clock.now().mono);
         let mut is_reported = false;
-        let _waiting = (lock != LockMode::None).then(|| self.begin_wait());
+        let _waiting = (lock != LockMode::None).then(|| self.begin_wait(shard));
         let result = loop {
             let wait = slices.next(clock.now().mono, shard != SYSTEM_SHARD);
             let deadline = self.source.deadline();

@@ -300,7 +300,7 @@ impl Transaction {
             while self.source.ask(shard, RequestBody::PreparedUser(table)).await?
                 != ShardResponse::Users(Vec::new())
             {
-                let _waiting = self.begin_wait();
+                let _waiting = self.begin_wait(shard);
                 let wait = slices.next(clock.now().mono, true);
                 clock.sleep(wait.duration()).await;
                 if !matches!(wait, Wait::Slice { .. }) {

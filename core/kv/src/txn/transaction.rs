@@ -161,8 +161,8 @@ pub struct Transaction {
     pub(super) state: RefCell<State>,
     /// The holder of the session's advisory locks.
     pub(super) session: Cell<Option<TxnId>>,
-    /// Since when the transaction waits for a lock.
-    pub(super) waits_since: Cell<Option<Wall>>,
+    /// Since when the transaction waits for a lock, and in which shard.
+    pub(super) waits_since: Cell<Option<(Wall, ShardId)>>,
     /// How long writes wait for locks.
     pub(super) lock_wait: Cell<LockWait>,
     /// Ends the waits of the commit for locks.
@@ -202,8 +202,8 @@ impl Transaction {
         self.session.set(session);
     }
 
-    /// Returns since when the transaction waits for a lock of a row or table.
-    pub fn awaited_lock(&self) -> Option<Wall> {
+    /// Returns since when the transaction waits for a lock of a row or table, and in which shard.
+    pub fn awaited_lock(&self) -> Option<(Wall, ShardId)> {
         self.waits_since.get()
     }
 

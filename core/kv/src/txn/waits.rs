@@ -65,8 +65,8 @@ impl Drop for LockWaiting<'_> {
 
 impl Transaction {
     /// Marks the transaction as waiting for a lock.
-    pub(super) fn begin_wait(&self) -> LockWaiting<'_> {
-        self.waits_since.set(Some(self.source.router.clock().now().wall));
+    pub(super) fn begin_wait(&self, shard: ShardId) -> LockWaiting<'_> {
+        self.waits_since.set(Some((self.source.router.clock().now().wall, shard)));
         LockWaiting(self)
     }
 

@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::services::{ClientInfo, Services};
 use super::transaction::OpenTransaction;
 use crate::protocol::TransactionStatus;
-use shardforge_base::id::TableId;
-use shardforge_base::id::TxnId;
+use shardforge_base::id::{Incarnation, NodeId, SYSTEM_SHARD, ShardId, TableId, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::time::Wall;
 use shardforge_kv::replica::request::{LockMode, TableUse};
@@ -126,6 +125,9 @@ pub(crate) struct OpenView {
     /// among them if it may still write with those of its snapshot.
     pub(crate) tables: Vec<(TableId, TableUse, bool)>,
     pub(crate) waits_since: Option<Wall>,
+    /// Its id, and the shard that has its blockers. Other nodes derive both with [`SessionView::received_from`].
+    #[serde(skip)]
+    pub(crate) waiter: Option<(TxnId, ShardId)>,
 }
 
 impl SessionView {
@@ -142,7 +144,11 @@ impl SessionView {
             number: open.txn.id().number,
             began: open.began,
             tables: open.txn.used_tables().into_iter().chain(descriptors(&open)).collect(),
-            waits_since: open.txn.awaited_lock(),
+            waits_since: open.txn.awaited_lock().map(|(since, _)| since),
+            waiter: Some((
+                open.txn.id(),
+                open.txn.awaited_lock().map_or(SYSTEM_SHARD, |(_, shard)| shard),
+            )),
         });
         Self {
             process,
@@ -158,6 +164,13 @@ impl SessionView {
             awaits_lock: activity.awaits_lock(),
             open,
             advisory: activity.advisory.list(),
+        }
+    }
+
+    /// Completes a session of another node. Its transaction reports longer waits to the system shard.
+    pub fn received_from(&mut self, node: NodeId, incarnation: Incarnation) {
+        if let Some(open) = &mut self.open {
+            open.waiter = Some((TxnId { node, incarnation, number: open.number }, SYSTEM_SHARD));
         }
     }
 

@@ -4,6 +4,7 @@ pub mod activity;
 pub(crate) mod advisory;
 pub(crate) mod audit;
 pub(crate) mod authority;
+pub(crate) mod blocking;
 pub(crate) mod bulk_keys;
 pub(crate) mod column_cache;
 pub(crate) mod command;

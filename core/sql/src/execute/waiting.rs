@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::context::advisory::{self, AdvisoryCall};
+use crate::context::blocking;
 use crate::context::execution::ExecContext;
 use crate::context::routines::Maintenance;
 use crate::context::sequence::{self, SequenceCall};
@@ -19,6 +20,7 @@ const SLEEP_SECONDS_MAX: f64 = 86_400.0 * 365.0;
 pub(crate) enum WaitingCall {
     Routine,
     Sleep,
+    Blockers,
     Sequence(SequenceCall),
     Advisory(AdvisoryCall),
     Maintenance(Maintenance),
@@ -35,6 +37,7 @@ pub(crate) fn implementation(oid: u32) -> Option<WaitingCall> {
         1576 | 1765 => WaitingCall::Sequence(SequenceCall::Setval),
         2559 => WaitingCall::Sequence(SequenceCall::Lastval),
         4032 => WaitingCall::Sequence(SequenceCall::LastUsed),
+        2561 | 3378 => WaitingCall::Blockers,
         2626 | 3935 => WaitingCall::Sleep,
         2880 | 2886 => WaitingCall::Advisory(AdvisoryCall::Lock(session(false))),
         2881 | 2887 => WaitingCall::Advisory(AdvisoryCall::Lock(session(true))),
@@ -80,6 +83,7 @@ impl WaitingCall {
                 let oid = args.remove(0).as_i64().and_then(|oid| oid.try_into().ok());
                 context.holding(held_bytes, routines.call(oid.unwrap_or(0), args, context)).await
             }
+            Self::Blockers => Box::pin(blocking::processes(&args, context)).await,
             Self::Sleep => Ok(sleep(&args, context).await),
             Self::Sequence(call) => sequence::perform(context, call, &args).await,
             Self::Advisory(call) => Box::pin(advisory::perform(context, call, &args)).await,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::line::Line;
 use super::rows::Source;
 use crate::context::activity::SessionView;
+use crate::context::blocking::blockers;
 use crate::context::wire::moment_micros;
 use shardforge_base::id::TableId;
 use shardforge_base::key::Key;
@@ -92,24 +93,14 @@ pub(super) async fn locks(source: &Source<'_>) -> Vec<Row> {
             _ => None, // has no locks of its own
         })
         .collect();
-    let mut rows = Vec::new();
-    for SessionView { process, open, advisory: held, .. } in
-        source.context.services.all_sessions().await
-    {
-        let number = open.as_ref().map_or(0, |open| open.number);
-        let virtual_id = format!("{process}/{number}");
-        let line = |mode: &str, granted: bool| {
-            Line::nulls(source.view)
-                .text("virtualtransaction", &virtual_id)
-                .int4("pid", i32::try_from(process).unwrap_or(0))
-                .text("mode", mode)
-                .bool("granted", granted)
-                .bool("fastpath", false)
-        };
-        if let Some(open) = open {
+    let (mut rows, all) = (Vec::new(), source.context.services.all_sessions().await);
+    let mut holders = BTreeMap::new();
+    for session in &all {
+        let line = |mode: &str, granted: bool| lock_line(source, session, mode, granted);
+        if let Some(open) = &session.open {
             let own = line("ExclusiveLock", true).text("locktype", "virtualxid");
-            rows.push(own.text("virtualxid", &virtual_id).done());
-            for (table, what, is_closed) in open.tables {
+            rows.push(own.text("virtualxid", &virtual_id(session)).done());
+            for &(table, what, is_closed) in &open.tables {
                 let mode = match (what, is_closed) {
                     (TableUse::Read, false) => "AccessShareLock",
                     (TableUse::Write, false) => "RowExclusiveLock",
@@ -117,20 +108,49 @@ pub(super) async fn locks(source: &Source<'_>) -> Vec<Row> {
                     (TableUse::Read, true) => "AccessExclusiveLock",
                 };
                 let Some(oid) = tables.get(&table) else { continue };
-                let line = line(mode, true).text("locktype", "relation");
+                let waits =
+                    is_closed && all.iter().any(|other| session.awaits_user((table, what), other));
+                let line = line(mode, !waits).text("locktype", "relation");
                 rows.push(line.oid("database", source.database).oid("relation", *oid).done());
             }
             if let Some(since) = open.waits_since {
-                let line = line("ShareLock", false).text("locktype", "transactionid");
+                let holder = blockers(session, &all, source.context).await.first().copied();
+                holders.extend(holder.map(|own| (own.process, own)));
+                let line = of_transaction(line("ShareLock", false), holder);
                 rows.push(line.set("waitstart", moment(since)).done());
             }
         }
-        for (key, mode, granted) in held {
-            let mode = if mode == LockMode::Shared { "ShareLock" } else { "ExclusiveLock" };
-            rows.push(advisory(line(mode, granted), &key).done());
+        for (key, mode, granted) in &session.advisory {
+            let mode = if *mode == LockMode::Shared { "ShareLock" } else { "ExclusiveLock" };
+            rows.push(advisory(line(mode, *granted), key).done());
         }
     }
+    for holder in holders.into_values() {
+        rows.push(
+            of_transaction(lock_line(source, holder, "ExclusiveLock", true), Some(holder)).done(),
+        );
+    }
     rows
+}
+
+fn virtual_id(session: &SessionView) -> String {
+    format!("{}/{}", session.process, session.open.as_ref().map_or(0, |open| open.number))
+}
+
+fn lock_line(source: &Source<'_>, session: &SessionView, mode: &str, granted: bool) -> Line {
+    Line::nulls(source.view)
+        .text("virtualtransaction", &virtual_id(session))
+        .int4("pid", i32::try_from(session.process).unwrap_or(0))
+        .text("mode", mode)
+        .bool("granted", granted)
+        .bool("fastpath", false)
+}
+
+/// As in PostgreSQL, a wait for a row is shown as a wait for the transaction of its holder.
+fn of_transaction(line: Line, holder: Option<&SessionView>) -> Line {
+    let number = holder.and_then(|own| own.open.as_ref()).map(|open| open.number as u32);
+    line.text("locktype", "transactionid")
+        .set("transactionid", number.map_or(Datum::Null, Datum::Oid))
 }
 
 /// Returns the running builds of the current database. Only the node of a build has the number of its rows.

@@ -87,6 +87,8 @@ declarations! {
     #[sql(3093 pg_advisory_xact_lock(INT4, INT4) -> VOID, Volatile)]
     #[sql(3090 pg_advisory_xact_lock_shared(INT8) -> VOID, Volatile)]
     #[sql(3094 pg_advisory_xact_lock_shared(INT4, INT4) -> VOID, Volatile)]
+    #[sql(2561 pg_blocking_pids(INT4) -> INT4_ARRAY, Volatile)]
+    #[sql(3378 pg_isolation_test_session_is_blocked(INT4, INT4_ARRAY) -> BOOL, Volatile)]
     #[sql(2171 pg_cancel_backend(INT4) -> BOOL, Volatile)]
     #[sql(1269 pg_column_size(ANY) -> INT4, Stable)]
     #[sql(2168 pg_database_size(NAME) -> INT8, Volatile)]

@@ -1,0 +1,77 @@
+//! Finds the sessions that block a session, for `pg_blocking_pids` and `pg_locks`.
+//!
+//! The views of the sessions contain their advisory locks and their tables. Only a shard has the holders of its locks.
+
+use super::activity::{OpenView, SessionView};
+use super::execution::ExecContext;
+use shardforge_base::error::SqlError;
+use shardforge_base::id::TableId;
+use shardforge_kv::replica::request::{RequestBody, ShardResponse, TableUse};
+use shardforge_value::datum::Datum;
+use shardforge_value::types::DataType;
+
+impl SessionView {
+    fn tables(&self) -> &[(TableId, TableUse, bool)] {
+        self.open.as_ref().map_or(&[][..], |open| &open.tables)
+    }
+
+    /// Whether this session, which has closed a table for uses from `from` on, still waits for another one.
+    pub(crate) fn awaits_user(&self, (table, from): (TableId, TableUse), other: &Self) -> bool {
+        self.state == "active"
+            && self.process != other.process
+            && other.tables().iter().any(|(used, what, _)| *used == table && from <= *what)
+    }
+
+    /// Whether it waits for an advisory lock or a table of another session.
+    fn awaits(&self, other: &Self) -> bool {
+        let mut closed = self.tables().iter().filter(|(.., is_closed)| *is_closed);
+        let wanted = self.advisory.last().filter(|(.., is_granted)| !is_granted);
+        closed.any(|(table, from, _)| self.awaits_user((*table, *from), other))
+            || wanted.is_some_and(|(key, mode, _)| {
+                other.advisory.iter().any(|(own, held, is_granted)| {
+                    *is_granted && own == key && !held.is_compatible(*mode)
+                })
+            })
+    }
+}
+
+/// Returns the sessions that a session waits for. Leaves out the holders in a shard that does not answer.
+pub(crate) async fn blockers<'a>(
+    session: &SessionView,
+    all: &'a [SessionView],
+    context: &ExecContext,
+) -> Vec<&'a SessionView> {
+    let (mut holders, mut found) = (Vec::new(), Vec::new());
+    if let Some(OpenView { waits_since: Some(_), waiter: Some((txn, shard)), .. }) = session.open
+        && let Ok(ShardResponse::Users(users)) =
+            context.services.source.ask(shard, RequestBody::Blockers { txn }).await
+    {
+        holders = users;
+    }
+    for other in all.iter().filter(|other| other.process != session.process) {
+        let id = other.open.as_ref().and_then(|open| open.waiter);
+        if id.is_some_and(|(id, _)| holders.contains(&id)) || session.awaits(other) {
+            found.push(other);
+        }
+        context
+            .tick(1 + other.advisory.len() + session.tables().len() * other.tables().len())
+            .await;
+    }
+    found
+}
+
+/// `pg_blocking_pids`. With a list of processes as second argument, returns whether one of them is a blocker.
+pub(crate) async fn processes(args: &[Datum], context: &ExecContext) -> Result<Datum, SqlError> {
+    context.begin_unrepeatable_wait().await;
+    let (process, all) = (args[0].get::<i64>()?, context.services.all_sessions().await);
+    let found = match all.iter().find(|own| i64::from(own.process) == process) {
+        Some(session) => blockers(session, &all, context).await,
+        None => Vec::new(),
+    };
+    let found: Vec<_> = found.iter().map(|own| Datum::Int4(own.process.cast_signed())).collect();
+    let Some(Datum::Array(listed)) = args.get(1) else {
+        return Ok(Datum::array(DataType::Int4, found));
+    };
+    context.tick(found.len() * listed.items.len()).await;
+    Ok(Datum::Bool(found.iter().any(|own| listed.items.contains(own))))
+}

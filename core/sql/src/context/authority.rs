@@ -7,9 +7,11 @@ use std::rc::Rc;
 use super::execution::{ExecContext, SessionState};
 use super::temporary::{NO_TEMPORARY, is_temporary};
 use shardforge_base::auth::principal::Principal;
+use shardforge_base::auth::privilege;
 use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::catalog::authorize::{Authority, Operation, Reach, Requirement};
+use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
 use shardforge_planner::catalog::snapshot::{Catalog, DATABASE_OWNER};
 use shardforge_planner::plan::RowCheck;
 use shardforge_value::expr::SessionInfo;
@@ -41,7 +43,34 @@ impl PlanAccess {
     }
 }
 
+/// Returns a search path without the schemas on which a role lacks USAGE.
+pub(crate) fn usable_path(path: &Rc<[String]>, authority: Authority<'_>) -> Rc<[String]> {
+    let is_usable = |name: &&String| {
+        is_temporary(name)
+            || authority.catalog.present().schema(authority.database, name).is_none_or(|own| {
+                // Every role may use a built-in schema until its privileges change.
+                let stored = authority.catalog.present().security.protections.get(&(
+                    own.database,
+                    own.oid,
+                    None,
+                ));
+                own.oid < FIRST_USER_OID && stored.is_none()
+                    || authority.authorize(Operation::Whole(privilege::USAGE), own.oid).is_ok()
+            })
+    };
+    if authority.is_superuser() || path.iter().all(|name| is_usable(&name)) {
+        return Rc::clone(path);
+    }
+    path.iter().filter(is_usable).cloned().collect()
+}
+
 impl ExecContext {
+    /// Returns the schemas in which the current role finds names.
+    pub(crate) fn path(&self, catalog: &Catalog) -> &Rc<[String]> {
+        self.usable_path
+            .get_or_init(|| usable_path(&self.facts.search_path, self.authority(catalog)))
+    }
+
     pub(crate) fn authority<'a>(&self, catalog: &'a Catalog) -> Authority<'a> {
         Authority { catalog, database: self.facts.database.oid, role: self.facts.user.oid }
     }
@@ -124,6 +153,7 @@ impl ExecContext {
     /// Continues as the owner of the code that will run. That code cannot change the role.
     pub(crate) fn become_owner(&mut self, catalog: &Catalog, owner: u32) {
         self.nesting.has_fixed_role = true;
+        self.usable_path.take();
         self.facts.set_user(
             catalog
                 .present()

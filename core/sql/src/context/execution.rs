@@ -1,6 +1,6 @@
 //! Execution context of a statement: session data, memory accounting, notices and settings.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 
 use super::activity::SessionView;
@@ -69,6 +69,8 @@ pub(crate) struct ExecContext {
     pub(crate) open: Rc<OpenTransaction>,
     pub(crate) parameters: Rc<[Datum]>,
     pub(crate) facts: SessionState,
+    /// The result of [`Self::path`].
+    pub(super) usable_path: OnceCell<Rc<[String]>>,
     /// The result of `statement_timestamp()`.
     pub(crate) began: Wall,
     /// Changed rows that foreign keys must check at the end of the statement.
@@ -115,6 +117,7 @@ impl ExecContext {
             parameters,
             facts,
             began,
+            usable_path: OnceCell::new(),
             references: RefCell::default(),
             named_objects: RefCell::default(),
             notices: RefCell::default(),

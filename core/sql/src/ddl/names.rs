@@ -43,7 +43,7 @@ pub(super) fn schema_for_new(
     check_database(context, name)?;
     let Some(schema) = name.schema() else {
         let database = context.facts.database.oid;
-        let mut path = context.facts.search_path.iter();
+        let mut path = context.path(catalog).iter();
         let found =
             path.find(|schema| !is_temporary(schema) && catalog.has_schema(database, schema));
         found
@@ -175,7 +175,7 @@ pub(super) fn find<'a>(
     check_database(context, name)?;
     check_schema(context, catalog, name)?;
     let schema = schema_of(context, name);
-    let path = &context.facts.search_path;
+    let path = context.path(catalog);
     Ok(catalog.relation(context.facts.database.oid, path, schema.as_deref(), &name.name().text))
 }
 

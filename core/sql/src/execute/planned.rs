@@ -11,6 +11,7 @@ use super::run::PlanState;
 use super::table_uses::add_written;
 use super::table_uses::is_brief;
 use crate::context::authority::PlanAccess;
+use crate::context::authority::usable_path;
 use crate::context::execution::ExecContext;
 use crate::context::services::Services;
 use crate::context::temporary::{PG_TEMP, TemporaryObjects, is_temporary};
@@ -61,16 +62,7 @@ pub(crate) struct PlanFacts {
 impl PlanFacts {
     /// Returns the catalog of the statement's transaction and the names of its session.
     pub(crate) async fn of(context: &ExecContext) -> Result<Self, SqlError> {
-        Ok(Self {
-            catalog: context.open.catalog().await?,
-            database: Rc::clone(&context.facts.database),
-            search_path: Rc::clone(&context.facts.search_path),
-            role: context.plan_role(),
-            temporary: Rc::clone(&context.facts.temporary),
-            services: Rc::clone(&context.services),
-            disabled: context.facts.disabled,
-            values: None,
-        })
+        Ok(Self::within(context.open.catalog().await?, context))
     }
 
     /// Returns the schema in a name. `pg_temp` is the schema of the session's temporary objects.
@@ -106,16 +98,20 @@ impl PlanFacts {
     ///
     /// XX000 if the statement has changed the catalog and not read it again.
     pub(crate) fn held(context: &ExecContext) -> Result<Self, SqlError> {
-        Ok(Self {
-            catalog: context.catalog()?,
+        Ok(Self::within(context.catalog()?, context))
+    }
+
+    fn within(catalog: Rc<Catalog>, context: &ExecContext) -> Self {
+        Self {
+            search_path: usable_path(&context.facts.search_path, context.authority(&catalog)),
+            catalog,
             database: Rc::clone(&context.facts.database),
-            search_path: Rc::clone(&context.facts.search_path),
             role: context.plan_role(),
             temporary: Rc::clone(&context.facts.temporary),
             services: Rc::clone(&context.services),
             disabled: context.facts.disabled,
             values: None,
-        })
+        }
     }
 
     /// A view has its newest definition, also in an older snapshot.

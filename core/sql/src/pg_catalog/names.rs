@@ -111,7 +111,7 @@ pub(crate) fn name_of(context: &ExecContext, ty: &DataType, oid: u32) -> Option<
 
 /// Whether the name of a relation without its schema refers to it.
 pub(super) fn is_visible(context: &ExecContext, catalog: &Catalog, relation: &Relation) -> bool {
-    let path = &context.facts.search_path;
+    let path = context.path(catalog);
     let found = catalog.relation(relation.database(), path, None, relation.name());
     views::view(PG_CATALOG, relation.name()).is_none()
         && found.is_some_and(|found| found.oid() == relation.oid())
@@ -124,7 +124,7 @@ pub(super) fn type_is_visible(context: &ExecContext, oid: u32) -> Outcome {
         let exists = catalog.data_type(oid, -1).is_some();
         return Ok(if exists { Datum::Bool(true) } else { Datum::Null });
     };
-    let (database, path) = (context.facts.database.oid, &context.facts.search_path);
+    let (database, path) = (context.facts.database.oid, context.path(&catalog));
     let found = catalog.user_type(database, path, None, &known.descriptor.definition.name);
     Ok(Datum::Bool(found.as_ref() == Some(&known.ty)))
 }
@@ -202,7 +202,7 @@ pub(super) fn resolve_class(context: &ExecContext, text: &str) -> Result<Option<
         _ => return Err(invalid_name()),
     };
     let catalog = context.catalog()?;
-    let path = &context.facts.search_path;
+    let path = context.path(&catalog);
     let temporary = path.iter().find(|own| schema == Some(PG_TEMP) && is_temporary(own));
     let schema = temporary.map(String::as_str).or(schema);
     let named = schema.filter(|name| *name != context.facts.temporary.schema());
@@ -255,7 +255,7 @@ pub(super) fn find_type(context: &ExecContext, name: &str) -> Result<Option<u32>
 }
 
 pub(crate) fn scope<'a>(context: &'a ExecContext, catalog: &'a Catalog) -> CatalogScope<'a> {
-    CatalogScope { catalog, database: context.facts.database.oid, path: &context.facts.search_path }
+    CatalogScope { catalog, database: context.facts.database.oid, path: context.path(catalog) }
 }
 
 /// Returns the name of a type that a user or an extension has defined, unless it is an array type.

@@ -45,7 +45,7 @@ pub(super) fn is_foreign_temporary_schema(context: &ExecContext, oid: u32) -> Ou
 /// Returns the schemas of the search path that exist.
 fn existing_path(context: &ExecContext) -> Result<Vec<String>, SqlError> {
     let (catalog, database) = (context.catalog()?, context.facts.database.oid);
-    let path = context.facts.search_path.iter();
+    let path = context.path(&catalog).iter();
     Ok(path.filter(|schema| catalog.has_schema(database, schema)).cloned().collect())
 }
 

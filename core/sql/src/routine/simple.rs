@@ -60,15 +60,14 @@ impl CallFrame {
         else {
             return Ok(None);
         };
-        let is_current =
-            context.open.held_catalog().is_some_and(|held| Rc::as_ptr(&held) == catalog.as_ptr())
-                && context.open.has_newest_authority()
-                && !context.has_changed_settings()
-                && planned.search_path == context.facts.search_path
-                && used
-                    .iter()
-                    .chain(&simple.variables)
-                    .all(|at| planned.parameters[*at] == self.slots[*at].ty);
+        let is_current = context.open.held_catalog().is_some_and(|held| {
+            Rc::as_ptr(&held) == catalog.as_ptr() && planned.search_path == *context.path(&held)
+        }) && context.open.has_newest_authority()
+            && !context.has_changed_settings()
+            && used
+                .iter()
+                .chain(&simple.variables)
+                .all(|at| planned.parameters[*at] == self.slots[*at].ty);
         if !is_current || work::is_slice_spent() {
             return Ok(None);
         }

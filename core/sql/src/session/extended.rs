@@ -13,6 +13,7 @@ use super::prepared::{Portal, PortalState, Prepared, Work};
 use super::run::{Completion, Request};
 use super::session::{Flow, Session};
 use super::transaction::Block;
+use crate::context::authority::usable_path;
 use crate::execute::cursor::Cursor;
 use crate::execute::planned::{self, PlanFacts, Planned};
 use shardforge_base::error::{RESULT_CHANGED, SqlError, sqlstate};
@@ -228,11 +229,11 @@ impl Session {
     pub(super) fn plan_facts(&self, catalog: Rc<Catalog>) -> PlanFacts {
         let database = Rc::clone(&self.database);
         PlanFacts {
+            search_path: usable_path(&self.search_path(), self.authority(&catalog)),
             catalog,
             database,
             role: self.role().oid,
             temporary: Rc::clone(&self.temporary),
-            search_path: self.search_path(),
             services: Rc::clone(&self.services),
             disabled: self.settings.hot().disabled,
             values: None,
@@ -276,10 +277,11 @@ impl Session {
         };
         let path = self.search_path();
         if !open.has_own_catalog() {
-            let version = open.catalog().await?.version();
+            let catalog = open.catalog().await?;
             if let Some(plan) = slot.borrow().as_ref()
-                && plan.catalog_version == version
-                && plan.search_path == path
+                && plan.catalog_version == catalog.version()
+                && (plan.search_path == path && plan.needs.is_authorized(self.role().oid)
+                    || plan.search_path == usable_path(&path, self.authority(&catalog)))
                 && plan.tuned_for
                     == (self.services.statistics.epoch(), self.settings.hot().disabled)
                 && plan.needs.is_for(self.role().oid)

@@ -16,8 +16,20 @@ use shardforge_base::auth::privilege;
 use shardforge_base::auth::privilege::{AclItem, Rights, SecuredKind};
 use shardforge_base::error::{SqlError, sqlstate};
 
-/// `pg_authid` and `pg_shadow`.
-const SECRET_VIEWS: [u32; 2] = [1260, 12005];
+/// The system relations that only superusers may read.
+const SECRET_VIEWS: [(u32, &str); 11] = [
+    (1260, "table pg_authid"),
+    (1418, "table pg_user_mapping"),
+    (2613, "table pg_largeobject"),
+    (2619, "table pg_statistic"),
+    (3429, "table pg_statistic_ext_data"),
+    (12005, "view pg_shadow"),
+    (12110, "view pg_file_settings"),
+    (12114, "view pg_hba_file_rules"),
+    (12118, "view pg_ident_file_mappings"),
+    (12130, "view pg_config"),
+    (12332, "view pg_replication_origin_status"),
+];
 
 /// What a role wants to do. Any one privilege of a set is enough.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
@@ -79,13 +91,15 @@ impl<'a> Authority<'a> {
                 format!("must be owner of {word} {name}")
             }
             (Some(Secured { word, name, .. }), _) => format!("permission denied for {word} {name}"),
+            (None, _) if let Some((_, name)) = SECRET_VIEWS.iter().find(|(own, _)| *own == oid) => {
+                format!("permission denied for {name}")
+            }
             (
                 None,
                 Operation::Whole(rights)
                 | Operation::AnyColumn(rights)
                 | Operation::Column(rights, _),
             ) if oid < FIRST_USER_OID
-                && !SECRET_VIEWS.contains(&oid)
                 && rights & (privilege::SELECT | privilege::EXECUTE | privilege::USAGE) != 0 =>
             {
                 return Ok(());

@@ -26,6 +26,8 @@ pub(crate) struct PlanAccess {
     /// The plan depends on the policies of this role.
     pub(crate) role: Option<u32>,
     pub(crate) has_policies: bool,
+    /// The name of the first user's view that it uses.
+    pub(crate) view: Option<String>,
     pub(crate) checks: Vec<RowCheck>,
     /// The number of its lists of assignments.
     pub(crate) updates: usize,
@@ -138,6 +140,12 @@ impl ExecContext {
             {
                 access.authorized.borrow_mut().push(role);
             }
+        }
+        if let Some(name) = &access.view
+            && self.settings().show("restrict_nonsystem_relation_kind")?.contains("view")
+        {
+            let message = format!("access to non-system view \"{name}\" is restricted");
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
         if access.has_policies && self.settings().show("row_security")? == "off" {
             return Err(self.denied("query would be affected by row-level security policy"));

@@ -1,18 +1,18 @@
-//! Table of the run-time parameters, with the names, types and descriptions of PostgreSQL 15.
+//! Table of the run-time parameters, with the names, types and contexts of PostgreSQL 15. `scripts/catalogs.py` writes it.
 //!
 //! `settings.txt` has a line for each parameter. Its columns are separated by tabs:
 //!
 //! 1. the name
-//! 2. the context: SET changes parameters of `user` and `superuser`, but none of `internal`, `restart` and `reload`.
-//!    `fixed` accepts only the current value, because no other one is supported
-//! 3. `reported` if clients are informed of changes, `hidden` if SHOW ALL omits it
+//! 2. the context, as in `pg_settings`
+//! 3. flags: `reported` if clients are informed of changes, `hidden` if SHOW ALL omits it, `fixed` if only the default is supported,
+//!    `tuning` if ALTER SYSTEM accepts it although SET does not
 //! 4. the type
 //! 5. the unit, the minimum and the maximum of a number, and the values of an enum
 //! 9. the default
-//! 10. the category and the description
+//! 10. the category and the description, or `-` if it has no effect
 //!
 //! A parameter of PostgreSQL that only affects speed or logs is accepted without effect. One that changes results is
-//! `fixed` or absent if it is not supported.
+//! `fixed` if it is not supported.
 
 use std::cmp::Ordering;
 use std::sync::LazyLock;
@@ -56,8 +56,8 @@ pub(super) enum Access {
     Restart,
     /// Only for the whole server.
     Reload,
-    /// Only to its current value, because no other one is supported.
-    Fixed,
+    /// Only at the start of a session.
+    Connection,
 }
 
 /// One parameter.
@@ -67,6 +67,9 @@ pub(super) struct Row {
     pub(super) kind: Kind,
     pub(super) default: &'static str,
     pub(super) access: Access,
+    /// The name of its context.
+    pub(super) context: &'static str,
+    flags: &'static str,
     /// Whether changes are reported to clients with ParameterStatus.
     pub(super) report: bool,
     /// Whether SHOW ALL and `pg_settings` omit it.
@@ -75,6 +78,12 @@ pub(super) struct Row {
     pub(super) unit: &'static str,
     pub(super) category: &'static str,
     pub(super) about: &'static str,
+}
+
+impl Row {
+    pub(super) fn has_flag(&self, flag: &str) -> bool {
+        self.flags.contains(flag)
+    }
 }
 
 /// The version that clients see: the PostgreSQL release whose behaviour is implemented.
@@ -86,17 +95,17 @@ pub(super) static SETTINGS: LazyLock<Vec<Row>> =
 
 fn row(line: &'static str) -> Option<Row> {
     let columns: Vec<&str> = line.split('\t').collect();
-    let [name, access, flags, ty, unit, min, max, values, default, category, about] =
+    let [name, context, flags, ty, unit, min, max, values, default, category, about] =
         columns.as_slice()
     else {
         return None;
     };
-    let access = match *access {
+    let access = match *context {
         "user" => Access::User,
         "superuser" => Access::Superuser,
-        "restart" => Access::Restart,
-        "reload" => Access::Reload,
-        "fixed" => Access::Fixed,
+        "postmaster" => Access::Restart,
+        "sighup" => Access::Reload,
+        "backend" | "superuser-backend" => Access::Connection,
         _ => Access::Internal, // the strictest one
     };
     let whole = *ty == "integer";
@@ -111,11 +120,13 @@ fn row(line: &'static str) -> Option<Row> {
         kind,
         default: if *name == "server_version" { SERVER_VERSION } else { default },
         access,
+        context,
+        flags,
         report: flags.contains("reported"),
         hidden: flags.contains("hidden"),
         unit,
         category,
-        about,
+        about: if *about == "-" { "A parameter of PostgreSQL without effect." } else { about },
     })
 }
 

@@ -16,17 +16,18 @@ fn invalid(message: String) -> SqlError {
 
 pub(super) fn cannot_change(row: &Row) -> SqlError {
     let tail = match row.access {
-        Access::Restart => " without restarting the server",
-        Access::Reload => " now",
-        _ => "", // never
+        Access::Restart => "changed without restarting the server",
+        Access::Reload => "changed now",
+        Access::Connection => "set after connection start",
+        _ => "changed", // never
     };
-    let message = format!("parameter \"{}\" cannot be changed{tail}", row.name);
+    let message = format!("parameter \"{}\" cannot be {tail}", row.name);
     SqlError::new(sqlstate::CANT_CHANGE_RUNTIME_PARAM, message)
 }
 
-/// Whether no session can change the parameter.
+/// Whether SET refuses the parameter.
 pub(super) fn is_constant(row: &Row) -> bool {
-    matches!(row.access, Access::Internal | Access::Restart | Access::Reload)
+    !matches!(row.access, Access::User | Access::Superuser)
 }
 
 pub(super) fn canonical_change(row: &Row, current: &str, value: &str) -> Result<String, SqlError> {
@@ -34,14 +35,14 @@ pub(super) fn canonical_change(row: &Row, current: &str, value: &str) -> Result<
         return Err(cannot_change(row));
     }
     let canonical = canonical(row, current, value)?;
-    if row.access == Access::Fixed && canonical != current {
+    if row.has_flag("fixed") && canonical != current {
         let what = format!("parameter \"{}\" other than \"{current}\"", row.name);
         return Err(SqlError::unsupported(what));
     }
     Ok(canonical)
 }
 
-fn canonical(row: &Row, current: &str, value: &str) -> Result<String, SqlError> {
+pub(super) fn canonical(row: &Row, current: &str, value: &str) -> Result<String, SqlError> {
     match &row.kind {
         Kind::Bool => match parse_bool(value) {
             Some(true) => Ok("on".to_owned()),
@@ -82,6 +83,11 @@ fn canonical(row: &Row, current: &str, value: &str) -> Result<String, SqlError> 
 fn canonical_text(name: &str, current: &str, value: &str) -> Result<String, SqlError> {
     match name {
         "client_encoding" => canonical_encoding(value),
+        "restrict_nonsystem_relation_kind" => {
+            let is_kind = |word: &String| matches!(word.as_str(), "view" | "foreign-table");
+            let kinds = search_path::parse(value).filter(|words| words.iter().all(is_kind));
+            kinds.map(|words| words.join(", ")).ok_or_else(|| invalid_value(name, value))
+        }
         "DateStyle" => canonical_date_style(current, value),
         "TimeZone" => canonical_time_zone(value),
         "search_path" if search_path::parse(value).is_none() => {
@@ -344,6 +350,25 @@ pub(super) fn displayed(row: &Row, value: &str) -> String {
     if total <= 0.0 {
         return value.to_owned();
     }
-    let fitting = units.iter().find(|(size, _)| (total / size).fract() == 0.0);
-    fitting.map_or_else(|| value.to_owned(), |(size, name)| format!("{}{name}", total / size))
+    let is_whole = |count: f64| (count.round() / count - 1.0).abs() < 1e-12;
+    let fitting = units.iter().find(|(size, _)| is_whole(total / size));
+    fitting.map_or_else(
+        || value.to_owned(),
+        |(size, name)| format!("{}{name}", (total / size).round()),
+    )
+}
+
+/// Fails with 42602 unless all parts of the name of a custom parameter are plain identifiers.
+pub(super) fn check_custom_name(name: &str) -> Result<(), SqlError> {
+    let is_letter = |c: char| c.is_ascii_alphabetic() || c == '_' || !c.is_ascii();
+    let is_plain = |part: &str| {
+        part.starts_with(is_letter)
+            && part.chars().all(|c| is_letter(c) || c.is_ascii_digit() || c == '$')
+    };
+    if name.split('.').all(is_plain) {
+        return Ok(());
+    }
+    let message = format!("invalid configuration parameter name \"{name}\"");
+    Err(SqlError::new(sqlstate::INVALID_NAME, message)
+        .detail("Custom parameter names must be two or more simple identifiers separated by dots."))
 }

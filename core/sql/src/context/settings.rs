@@ -20,7 +20,9 @@ use super::modes::{Modes, level_name, level_of};
 use super::search_path;
 use super::server::ServerSettings;
 use super::setting_table::{Access, Kind, SETTINGS, find};
-use super::setting_value::{cannot_change, canonical_change, displayed, is_constant, style_of};
+use super::setting_value::{
+    cannot_change, canonical, canonical_change, check_custom_name, displayed, is_constant, style_of,
+};
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::catalog::authorize::Authority;
@@ -92,6 +94,8 @@ pub(crate) struct Hot {
     pub(crate) slow_from: Duration,
     /// `transaction_retry`: whether a transaction block is repeated after a conflict.
     pub(crate) retries: bool,
+    /// Whether `restrict_nonsystem_relation_kind` contains views.
+    pub(crate) refuses_views: bool,
     /// The modes of new transactions.
     pub(crate) modes: Modes,
     /// The schemas to search, in order.
@@ -158,7 +162,10 @@ impl Settings {
 
     /// Applies one parameter of the start-up packet. RESET restores this value.
     pub(crate) fn start_up(&mut self, name: &str, value: &str) -> Result<(), SqlError> {
-        self.set(name, value, Scope::Session, false)?;
+        match find(name).map(|at| &SETTINGS[at]).filter(|row| row.access == Access::Connection) {
+            Some(row) => self.force(name, &canonical(row, row.default, value)?),
+            None => self.set(name, value, Scope::Session, false)?,
+        }
         self.initial = Rc::clone(&self.now);
         Ok(())
     }
@@ -335,6 +342,7 @@ impl Settings {
                 format!("parameter \"{name}\" can only be changed in the configuration file");
             return Err(SqlError::new(sqlstate::CANT_CHANGE_RUNTIME_PARAM, message));
         }
+        check_custom_name(name)?;
         let name = name.to_ascii_lowercase();
         if CUSTOM_MAX <= self.now.custom.len() && !self.now.custom.contains_key(&name) {
             let message = "too many custom parameters";
@@ -364,28 +372,6 @@ impl Settings {
     fn refresh(&mut self) {
         self.changed = true;
         self.hot = Hot::of(&self.now, &self.now.roles.current.name);
-    }
-
-    /// Takes the defaults of the node.
-    pub(crate) fn use_server(&mut self, server: &Rc<RefCell<ServerSettings>>) {
-        let own = server.borrow();
-        let has_tls = own.key("security.tls_enabled").is_some_and(|key| key.value == "true");
-        let texts = [
-            ("statement_timeout", Some(own.statement_timeout.as_millis().to_string())),
-            ("max_prepared_transactions", Some(own.prepared_transactions_max.to_string())),
-            ("log_min_duration_statement", own.slow_statement_ms.map(|ms| ms.to_string())),
-            ("consistency_level", own.allows_stale.then(|| "bounded_staleness".to_owned())),
-            ("max_connections", own.key("sql.max_connections").map(|key| key.value.clone())),
-            ("ssl", has_tls.then(|| "on".to_owned())),
-        ];
-        self.store(Scope::Session, |values| {
-            values.server = Rc::clone(server);
-            for (at, text) in
-                texts.iter().filter_map(|(name, text)| Some((find(name)?, text.as_deref()?)))
-            {
-                values.known[at] = Some(text.into());
-            }
-        });
     }
 }
 
@@ -485,13 +471,7 @@ impl SettingsView {
                 unit: row.unit,
                 category: row.category,
                 about: row.about,
-                context: match row.access {
-                    Access::User | Access::Fixed => "user",
-                    Access::Superuser => "superuser",
-                    Access::Internal => "internal",
-                    Access::Restart => "postmaster",
-                    Access::Reload => "sighup",
-                },
+                context: row.context,
                 kind,
                 range,
                 choices,
@@ -518,6 +498,7 @@ impl Hot {
                 .parse()
                 .map_or(Duration::MAX, Duration::from_millis),
             retries: text("transaction_retry") == "on",
+            refuses_views: text("restrict_nonsystem_relation_kind").contains("view"),
             disabled: DisabledMethods {
                 hash_join: text("enable_hashjoin") == "off",
                 merge_join: text("enable_mergejoin") == "off",

@@ -3,7 +3,7 @@
 use super::database::remove_defaults;
 use crate::context::execution::ExecContext;
 use crate::context::server::key_overrides;
-use crate::context::settings::{Scope, Settings};
+use crate::context::settings::Settings;
 use crate::store::rows;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::Setting;
@@ -70,11 +70,7 @@ fn check(
     }
     if !name.contains('.') {
         // A wrong value would prevent all logins.
-        let mut settings = Settings::new("");
-        return match value {
-            Some(value) => settings.start_up(name, value),
-            None => settings.reset(name, Scope::Session, false),
-        };
+        return Settings::new("").set_for_system(name, value);
     }
     let node = &context.services.config.node_services;
     if node.is_overridable(name) {

@@ -386,6 +386,8 @@ impl Recorder<'_> {
     fn recorded(&self, found: Option<bind::Relation>) -> Option<bind::Relation> {
         if let Some(bind::Relation::Table(table)) = &found {
             self.tables.borrow_mut().push(table.id);
+        } else if let Some(bind::Relation::UserView(view)) = &found {
+            self.needs.borrow_mut().view.get_or_insert_with(|| view.name.clone());
         }
         found
     }

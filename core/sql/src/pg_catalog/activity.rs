@@ -16,10 +16,23 @@ use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::index::BuildPhase;
 use shardforge_planner::catalog::security::READ_ALL_STATS;
 use shardforge_planner::catalog::snapshot::Relation;
+use shardforge_value::codec::text::parse_text;
 use shardforge_value::datum::{Datum, Row};
+use shardforge_value::expr::EvalContext;
+use shardforge_value::types::DataType;
+use shardforge_value::types::datetime::Zone;
+use shardforge_value::types::type_table::oid;
 
 fn moment(at: Wall) -> Datum {
     Datum::Timestamptz(moment_micros(at))
+}
+
+/// Returns a host as a value of `inet`, or null if it is no IP address.
+fn address(host: &str) -> Datum {
+    let zone = Zone::utc();
+    let context = EvalContext::new(&zone);
+    parse_text(&DataType::compound(oid::INET), host.trim_matches(['[', ']']), &context.moment())
+        .unwrap_or(Datum::Null)
 }
 
 pub(super) async fn activity(source: &Source<'_>) -> Vec<Row> {
@@ -49,7 +62,7 @@ pub(super) async fn activity(source: &Source<'_>) -> Vec<Row> {
             .text("backend_type", "client backend");
         if let Some((host, port)) = session.client.rsplit_once(':') {
             line = line
-                .text("client_addr", host.trim_matches(['[', ']']))
+                .set("client_addr", address(host))
                 .int4("client_port", port.parse().unwrap_or(-1));
         }
         if let Some(start) = session.query_start {

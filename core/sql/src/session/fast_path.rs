@@ -143,7 +143,9 @@ impl Session {
         let Work::Planned(slot) = &prepared.work else { return None };
         let slot = slot.borrow();
         let planned = slot.as_ref().filter(|planned| {
-            planned.row_query.is_some() && planned.needs.is_authorized(self.role().oid)
+            planned.row_query.is_some()
+                && !self.settings.hot().refuses_views
+                && planned.needs.is_authorized(self.role().oid)
         })?;
         (planned.search_path == self.search_path()).then(|| Rc::clone(planned))
     }

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use super::{Scope, Settings, SettingsView};
-use crate::context::setting_table::{Access, SETTINGS, find};
+use crate::context::setting_table::{SETTINGS, find};
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::catalog::authorize::{Authority, Reach};
@@ -31,7 +31,7 @@ pub(crate) fn is_role(name: &str) -> bool {
 
 /// Whether only superusers may change a parameter.
 pub(crate) fn is_for_superusers(name: &str) -> bool {
-    find(name).is_some_and(|at| SETTINGS[at].access == Access::Superuser)
+    find(name).is_some_and(|at| SETTINGS[at].context.starts_with("superuser"))
 }
 
 /// Fails with 42501 unless the role may set and reset a parameter.

@@ -1,9 +1,12 @@
-//! The values that the cluster and ALTER SYSTEM give to new sessions.
+//! The values that the node, the cluster and ALTER SYSTEM give to new sessions.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 
 use super::{Scope, Settings, Values};
-use crate::context::setting_table::find;
+use crate::context::server::ServerSettings;
+use crate::context::setting_table::{SETTINGS, find};
+use crate::context::setting_value::canonical;
 use shardforge_base::error::SqlError;
 use shardforge_planner::catalog::objects::DefaultSetting;
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -17,6 +20,46 @@ impl Values {
 }
 
 impl Settings {
+    /// Takes the defaults of the node.
+    pub(crate) fn use_server(&mut self, server: &Rc<RefCell<ServerSettings>>) {
+        let own = server.borrow();
+        let has_tls = own.key("security.tls_enabled").is_some_and(|key| key.value == "true");
+        let address = own.key("cluster.bind_address").and_then(|key| key.value.rsplit_once(':'));
+        let texts = [
+            ("listen_addresses", address.map(|(host, _)| host.to_owned())),
+            ("port", address.map(|(_, port)| port.to_owned())),
+            ("authentication_timeout", Some(own.login_timeout.as_secs().to_string())),
+            ("statement_timeout", Some(own.statement_timeout.as_millis().to_string())),
+            ("max_prepared_transactions", Some(own.prepared_transactions_max.to_string())),
+            ("log_min_duration_statement", own.slow_statement_ms.map(|ms| ms.to_string())),
+            ("consistency_level", own.allows_stale.then(|| "bounded_staleness".to_owned())),
+            ("max_connections", own.key("sql.max_connections").map(|key| key.value.clone())),
+            ("ssl", has_tls.then(|| "on".to_owned())),
+        ];
+        self.store(Scope::Session, |values| {
+            values.server = Rc::clone(server);
+            for (at, text) in
+                texts.iter().filter_map(|(name, text)| Some((find(name)?, text.as_deref()?)))
+            {
+                values.known[at] = Some(text.into());
+            }
+        });
+    }
+
+    /// As SET or RESET, but also for the parameters that tune a whole server of PostgreSQL.
+    pub(crate) fn set_for_system(
+        &mut self,
+        name: &str,
+        value: Option<&str>,
+    ) -> Result<(), SqlError> {
+        match (find(name).map(|at| &SETTINGS[at]).filter(|row| row.has_flag("tuning")), value) {
+            (Some(row), _) => canonical(row, row.default, value.unwrap_or(row.default))
+                .map(|value| self.force(name, &value)),
+            (None, Some(value)) => self.set(name, value, Scope::Session, false),
+            (None, None) => self.reset(name, Scope::Session, false),
+        }
+    }
+
     /// Takes the isolation level of the configuration, or else that of the cluster. The node's own sessions are serializable.
     pub(crate) fn use_isolation(&mut self, catalog: &Catalog, is_client: bool) {
         const NAME: &str = "default_transaction_isolation";
@@ -36,7 +79,7 @@ impl Settings {
         for own in catalog.settings.values().filter(|own| own.is_of_system()) {
             // The others are keys of the configuration.
             let Some(at) = find(&own.name) else { continue };
-            self.set(&own.name, &own.value, Scope::Session, false)?;
+            self.set_for_system(&own.name, Some(&own.value))?;
             let value = self.now.known[at].clone();
             self.store(Scope::Session, |values| {
                 values.known[at].clone_from(&value);

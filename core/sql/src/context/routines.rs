@@ -8,6 +8,7 @@ use super::execution::ExecContext;
 use super::nesting::TriggerEvent;
 use shardforge_base::error::SqlError;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
+use shardforge_planner::plan::Field;
 use shardforge_value::datum::Datum;
 
 type Pending<'a, T> = LocalBoxFuture<'a, Result<T, SqlError>>;
@@ -51,6 +52,13 @@ pub(crate) trait Routines {
         due: &'a TriggerEvent,
         context: &'a ExecContext,
     ) -> Pending<'a, Datum>;
+
+    /// Runs a query over system views. Returns its columns and its rows.
+    fn query_catalog<'a>(
+        &self,
+        sql: &'a str,
+        context: &'a ExecContext,
+    ) -> Pending<'a, (Vec<Field>, Vec<Vec<Datum>>)>;
 
     /// Runs the code of a DO block.
     fn run_block<'a>(&self, code: &'a str, context: &'a ExecContext) -> Pending<'a, ()>;

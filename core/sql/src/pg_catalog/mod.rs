@@ -9,6 +9,7 @@ mod comments;
 mod counters;
 mod definition;
 mod depend;
+mod derived;
 mod fixed;
 mod functions;
 mod information;

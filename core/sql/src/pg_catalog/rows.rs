@@ -54,7 +54,10 @@ pub(crate) async fn rows(
     };
     let database = context.facts.database.oid;
     let source = Source { view, context, catalog: context.catalog()?, database, wanted };
-    let rows = computed(&source).await?;
+    let rows = match super::derived::query(name) {
+        Some(sql) => super::derived::rows(&source, sql).await?,
+        None => computed(&source).await?,
+    };
     Ok(security::complete(&source, rows))
 }
 

@@ -1,12 +1,18 @@
 //! The entry points that lower layers call.
 
+use std::rc::Rc;
+
 use super::{call, trigger};
 use crate::context::execution::ExecContext;
 use crate::context::nesting::TriggerEvent;
 use crate::context::routines::{Maintenance, Routines};
 use crate::ddl::maintenance;
+use crate::execute::cursor::all_rows;
+use crate::execute::planned::{PlanFacts, plan};
 use crate::execute::run::Pending;
+use shardforge_parser::ast::Statement;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
+use shardforge_planner::plan::Field;
 use shardforge_value::datum::Datum;
 
 /// The implementation of [`Routines`].
@@ -40,6 +46,21 @@ impl Routines for Interpreter {
         context: &'a ExecContext,
     ) -> Pending<'a, Datum> {
         Box::pin(trigger::run(due, context))
+    }
+
+    fn query_catalog<'a>(
+        &self,
+        sql: &'a str,
+        context: &'a ExecContext,
+    ) -> Pending<'a, (Vec<Field>, Vec<Vec<Datum>>)> {
+        Box::pin(async move {
+            let child = Rc::new(context.child(Rc::from([])));
+            // Without a search path, no object of a user can replace a built-in one.
+            let facts = PlanFacts { search_path: Rc::from([]), ..PlanFacts::held(&child)? };
+            let query = Statement::Query(Box::new(shardforge_parser::parse_query(sql)?));
+            let planned = Rc::new(plan(&query, &[], &facts)?);
+            Ok((planned.plan.fields.clone(), all_rows(&planned, &child).await?))
+        })
     }
 
     fn run_block<'a>(&self, code: &'a str, context: &'a ExecContext) -> Pending<'a, ()> {

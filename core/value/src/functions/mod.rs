@@ -54,6 +54,7 @@ mod subscript;
 mod system_information;
 mod text_search;
 pub(crate) mod trigram;
+mod type_limits;
 mod unaccent;
 mod uuid;
 mod window;

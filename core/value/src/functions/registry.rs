@@ -194,6 +194,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::system_information::DECLARATIONS,
     super::text_search::FUNCTIONS,
     super::trigram::FUNCTIONS,
+    super::type_limits::FUNCTIONS,
     super::unaccent::FUNCTIONS,
     super::uuid::FUNCTIONS,
     super::window::DECLARATIONS,

@@ -8,6 +8,21 @@ use crate::expr::EvalContext;
 use crate::types::DataType;
 use crate::types::compound::{Compound, position};
 use crate::types::numeric::Numeric;
+use shardforge_base::error::{SqlError, sqlstate};
+
+/// Splits a text after the decimal number with which it begins. Returns `None` if there is none.
+fn split_number(text: &str) -> Option<(&str, &str)> {
+    let is_digit = |c: char| c.is_ascii_digit();
+    let rest = text.strip_prefix(['+', '-']).unwrap_or(text).trim_start_matches(is_digit);
+    let rest = rest.strip_prefix('.').unwrap_or(rest).trim_start_matches(is_digit);
+    text[..text.len() - rest.len()].find(is_digit)?;
+    let exponent =
+        rest.strip_prefix(['e', 'E']).map(|own| own.strip_prefix(['+', '-']).unwrap_or(own));
+    let rest = exponent
+        .filter(|own| own.starts_with(is_digit))
+        .map_or(rest, |own| own.trim_start_matches(is_digit));
+    Some(text.split_at(text.len() - rest.len()))
+}
 
 functions!(
     /// `pg_size_pretty`: a number of bytes in a readable unit.
@@ -38,6 +53,24 @@ functions!(
         }
         let away = number(if halves.is_negative() { -1 } else { 1 });
         shown(halves.add(&away)?.div_trunc(&number(2))?, unit)
+    }
+
+    /// `pg_size_bytes`: the bytes of a number with an optional unit.
+    #[sql(3334 pg_size_bytes(TEXT) -> INT8, Immutable)]
+    fn size_bytes(size: &str) -> Outcome {
+        let invalid = || {
+            SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, format!("invalid size: \"{size}\""))
+        };
+        let (number, unit) = split_number(size.trim()).ok_or_else(invalid)?;
+        let (number, unit) = (Numeric::parse(number)?, unit.trim());
+        let units = ["bytes", "kB", "MB", "GB", "TB", "PB"];
+        let Some(power) =
+            units.iter().position(|own| unit.is_empty() || own.eq_ignore_ascii_case(unit))
+        else {
+            let hint = r#"Valid units are "bytes", "kB", "MB", "GB", "TB", and "PB"."#;
+            return Err(invalid().detail(format!("Invalid size unit: \"{unit}\".")).hint(hint));
+        };
+        number.mul(&Numeric::from(1_i128 << (10 * power)))?.to_integer("bigint").map(Datum::Int8)
     }
 
     /// A node has no single position in its log, no standby, and no ids of transactions that wrap around.

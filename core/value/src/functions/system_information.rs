@@ -8,6 +8,7 @@ use super::series::column;
 use crate::datum::{Array, Datum};
 use crate::expr::EvalContext;
 use crate::types::DataType;
+use shardforge_base::keyword::{KeywordCategory, SqlKeyword};
 
 functions!(
     #[sql(1349 oidvectortypes(OIDVECTOR) -> TEXT, Stable)]
@@ -30,6 +31,28 @@ functions!(
                 Some((name, value)) => vec![Datum::text(name), Datum::text(value)],
                 None => vec![Datum::text(option), Datum::Null],
             })
+        })))
+    }
+
+    #[sql(1686 pg_get_keywords() -> RECORD {word: TEXT, catcode: INTERNAL_CHAR, barelabel: BOOL, catdesc: TEXT, baredesc: TEXT}, Stable)]
+    fn keywords() -> SetOutcome {
+        let mut all = SqlKeyword::ALL.to_vec();
+        all.sort_by_key(|keyword| keyword.text);
+        Ok(Box::new(all.into_iter().map(|SqlKeyword { text, category }| {
+            let (code, kind) = match category {
+                KeywordCategory::Unreserved => ("U", "unreserved"),
+                KeywordCategory::ColumnName => {
+                    ("C", "unreserved (cannot be function or type name)")
+                }
+                KeywordCategory::TypeOrFunctionName => {
+                    ("T", "reserved (can be function or type name)")
+                }
+                KeywordCategory::Reserved => ("R", "reserved"),
+            };
+            let is_bare = !SqlKeyword::needs_as(text);
+            let label = if is_bare { "can be bare label" } else { "requires AS" };
+            let [word, code, kind, label] = [text, code, kind, label].map(Datum::text);
+            Ok(vec![word, code, Datum::Bool(is_bare), kind, label])
         })))
     }
 

@@ -20,48 +20,15 @@ const DEFAULT: u32 = 2604;
 const EXTENSION: u32 = 3079;
 /// OID of `pg_rewrite`.
 const RULE: u32 = 2618;
+/// OID of `pg_policy`.
+const POLICY: u32 = 3256;
 
 pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
     let (catalog, database, mut rows) = (&source.catalog, source.database, Vec::new());
     let mut add = |(class, oid): (u32, u32), used: BTreeSet<u32>| {
-        for used in used {
-            let other = match (catalog.routine(used), catalog.type_by_oid(used)) {
-                (Some(_), _) => ROUTINE,
-                (_, Some(_)) => TYPE,
-                (None, None)
-                    if catalog
-                        .relation_by_oid(used)
-                        .and_then(Relation::index)
-                        .is_some_and(|index| index.constraint) =>
-                {
-                    CONSTRAINT
-                }
-                (None, None) => RELATION,
-            };
-            rows.push(
-                source
-                    .line()
-                    .oid("classid", class)
-                    .oid("objid", oid)
-                    .oid("refclassid", other)
-                    .oid("refobjid", used)
-                    .text("deptype", if (class, oid) == (RELATION, used) { "i" } else { "n" })
-                    .done(),
-            );
-        }
+        let kind = |used| if (class, oid) == (RELATION, used) { "i" } else { "n" };
+        rows.extend(used.into_iter().map(|used| edge(source, (class, oid), (used, 0), kind(used))));
     };
-    for view in catalog.queries(database) {
-        // GROUP BY may rely on primary keys, which pg_dump creates after the data.
-        let (used, groups) = (
-            view.uses.iter().map(|used| used.oid),
-            view.query.text.to_lowercase().contains("group"),
-        );
-        let keys = used
-            .clone()
-            .filter(|_| groups)
-            .filter_map(|oid| Some(catalog.table_by_oid(oid)?.declared_key()?.oid));
-        add((RULE, view.oid), used.chain(keys).chain([view.oid]).collect());
-    }
     catalog.types(database).for_each(|own| {
         add((TYPE, own.descriptor.definition.oid), own.descriptor.uses().into_iter().collect())
     });
@@ -72,6 +39,10 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
         of_table(table, &mut add);
         of_partition(table, &mut add);
     }
+    for view in catalog.queries(database) {
+        rows.extend(of_rule(source, view));
+    }
+    rows.extend(of_policies(source));
     for extension in catalog.extensions(database) {
         for ty in TYPES.iter().filter(|ty| extension_of(ty.oid) == Some(&extension.name)) {
             rows.push(
@@ -83,6 +54,64 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
                     .oid("refobjid", extension.oid)
                     .text("deptype", "e")
                     .done(),
+            );
+        }
+    }
+    rows
+}
+
+/// Returns the row for an object that uses another one, or the column with a number above 0.
+fn edge(
+    source: &Source<'_>,
+    (class, oid): (u32, u32),
+    (used, column): (u32, i16),
+    kind: &str,
+) -> Row {
+    let catalog = &source.catalog;
+    let index = catalog.relation_by_oid(used).and_then(Relation::index);
+    let other = match (catalog.routine(used), catalog.type_by_oid(used)) {
+        (Some(_), _) => ROUTINE,
+        (_, Some(_)) => TYPE,
+        (None, None) if index.is_some_and(|index| index.constraint) => CONSTRAINT,
+        (None, None) => RELATION,
+    };
+    let line = source.line().oid("classid", class).oid("objid", oid).text("deptype", kind);
+    line.oid("refclassid", other).oid("refobjid", used).int4("refobjsubid", column.into()).done()
+}
+
+/// Returns the rows for what a query uses. A relation has a row of its own only if none of its columns has one.
+fn of_query(source: &Source<'_>, user: (u32, u32), view: &ViewDescriptor) -> Vec<Row> {
+    let all = super::lineage::of_query(source, view);
+    let has_columns = |oid: u32| all.range((oid, 1)..=(oid, i16::MAX)).next().is_some();
+    let listed = all.iter().filter(|(oid, column)| *column != 0 || !has_columns(*oid));
+    listed.map(|used| edge(source, user, *used, "n")).collect()
+}
+
+fn of_rule(source: &Source<'_>, view: &ViewDescriptor) -> Vec<Row> {
+    let rule = (RULE, view.oid);
+    let mut rows = of_query(source, rule, view);
+    // GROUP BY may rely on primary keys, which pg_dump creates after the data.
+    if view.query.text.to_lowercase().contains("group") {
+        let keys = view
+            .tables
+            .iter()
+            .filter_map(|own| Some(source.catalog.table_by_oid(own.oid)?.declared_key()?.oid));
+        let unlisted = keys.filter(|key| view.uses.iter().all(|used| used.oid != *key));
+        rows.extend(unlisted.map(|key| edge(source, rule, (key, 0), "n")));
+    }
+    rows.extend(["i", "n"].map(|kind| edge(source, rule, (view.oid, 0), kind)));
+    rows
+}
+
+fn of_policies(source: &Source<'_>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for own in
+        source.catalog.security.protections.values().filter(|own| own.of.0 == source.database)
+    {
+        for policy in &own.policies {
+            rows.push(edge(source, (POLICY, policy.oid), (own.of.1, 0), "a"));
+            rows.extend(
+                policy.views().flat_map(|view| of_query(source, (POLICY, policy.oid), view)),
             );
         }
     }

@@ -62,7 +62,7 @@ fn is_visible(source: &Source<'_>, oid: u32) -> bool {
 }
 
 /// The descriptor has the columns of tables. The query is bound again for those of views.
-fn of_query(source: &Source<'_>, view: &ViewDescriptor) -> Sources {
+pub(super) fn of_query(source: &Source<'_>, view: &ViewDescriptor) -> Sources {
     let number = |column: Option<u16>| column.map_or(0, |id| id as i16 + 1);
     let mut sources: Sources = view.uses.iter().map(|own| (own.oid, number(own.column))).collect();
     let is_view = |oid: u32| source.catalog.table_by_oid(oid).is_none();

@@ -188,6 +188,11 @@ pub struct MaterializedView {
     pub is_populated: bool,
 }
 
+impl CommentDescriptor {
+    /// The first schema `public` has this OID in all databases. So the part of its comment is the OID of the database.
+    pub const PUBLIC: u32 = 2200;
+}
+
 /// The value that a setting has when a session begins.
 #[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct DefaultSetting {

@@ -26,7 +26,8 @@ pub(super) async fn comment(comment: &Comment, context: &ExecContext) -> Result<
     let (class, object, part) = match &comment.target {
         CommentTarget::Object(kind, name) => {
             let (class, object) = find(context, &catalog, *kind, name)?;
-            (class, object, 0)
+            let is_public = object == CommentDescriptor::PUBLIC;
+            (class, object, if is_public { context.facts.database.oid } else { 0 })
         }
         CommentTarget::Routine(name) => {
             (PROCEDURE, super::routine::find(name, context, &catalog)?.oid, 0)
@@ -57,7 +58,8 @@ pub(super) async fn comment(comment: &Comment, context: &ExecContext) -> Result<
     let text = comment.text.clone().unwrap_or_default();
     let row = CommentDescriptor { class, object, part, text };
     let table = CommentDescriptor::TABLE;
-    match row.text.is_empty() {
+    // An empty comment on `public` hides the one that it has at first.
+    match row.text.is_empty() && object != CommentDescriptor::PUBLIC {
         true => {
             rows::remove(txn, table, row.key(), wait).await?;
         }
@@ -188,7 +190,8 @@ pub(super) async fn remove_on(
     catalog: &Catalog,
     oid: u32,
 ) -> Result<(), SqlError> {
-    for comment in catalog.comments_on(oid) {
+    let is_here = |part| oid != CommentDescriptor::PUBLIC || part == context.facts.database.oid;
+    for comment in catalog.comments_on(oid).filter(|own| is_here(own.part)) {
         rows::remove(
             &context.open.txn,
             CommentDescriptor::TABLE,

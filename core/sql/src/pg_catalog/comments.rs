@@ -6,6 +6,7 @@ use crate::context::execution::ExecContext;
 use crate::pg_catalog::views;
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_planner::catalog::objects::CommentDescriptor;
+use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::datum::{Datum, Row};
 
 /// The extensions whose functions exist: names, versions in PostgreSQL 15, and descriptions.
@@ -38,14 +39,34 @@ pub(super) fn description(
         let is_part = column == i64::from(comment.part);
         is_part && class.is_none_or(|class| class == comment.class)
     };
-    let found = catalog.comments_on(object).find(is_it);
+    let public = (object == CommentDescriptor::PUBLIC).then(|| on_public(context, &catalog));
+    let found = match &public {
+        Some(own) => own.iter().find(is_it),
+        None => catalog.comments_on(object).find(is_it),
+    };
     Ok(found.map_or(Datum::Null, |comment| Datum::text(&comment.text)))
+}
+
+/// Returns the comment on the first schema `public`. pg_dump expects PostgreSQL's text unless it was changed.
+fn on_public(context: &ExecContext, catalog: &Catalog) -> Option<std::rc::Rc<CommentDescriptor>> {
+    let (object, database) = (CommentDescriptor::PUBLIC, context.facts.database.oid);
+    catalog.schemas(database).find(|own| own.oid == object)?;
+    // Earlier programs have stored one comment for all databases.
+    let stored = catalog.comments_on(object).filter(|own| [0, database].contains(&own.part)).last();
+    let text = stored.map_or("standard public schema", |own| &own.text).to_owned();
+    let class = views::view("pg_catalog", "pg_namespace")?.oid;
+    (!text.is_empty()).then(|| CommentDescriptor { class, object, part: 0, text }.into())
 }
 
 /// Returns the rows of `pg_description` or `pg_shdescription`.
 pub(super) fn descriptions(source: &Source<'_>) -> Vec<Row> {
     let wants_shared = source.view.name == "pg_shdescription";
-    let comments = source.catalog.comments();
+    let public = on_public(source.context, &source.catalog);
+    let comments = source
+        .catalog
+        .comments()
+        .filter(|own| own.object != CommentDescriptor::PUBLIC)
+        .chain(&public);
     let line = |comment: &std::rc::Rc<CommentDescriptor>| {
         let line = source
             .line()

@@ -411,7 +411,8 @@ impl ItemNames<'_> {
             return found.next_back().map(|(_, item)| item.object);
         }
         if let Some((_, object)) = self.protected((self.database, oid, None)) {
-            return Some(self.column(oid, i16::try_from(comment.part).ok()?, &object));
+            let part = if oid == CommentDescriptor::PUBLIC { 0 } else { comment.part };
+            return Some(self.column(oid, i16::try_from(part).ok()?, &object));
         }
         let role = catalog.security.roles.get(&oid).map(|own| ("role", &own.name));
         let extension = catalog.extensions(self.database).find(|own| own.oid == oid);

@@ -483,7 +483,8 @@ fn extension() -> ExtensionDescriptor {
 
 fn catalog() -> [Case; 15] {
     let (schema, ty, view) = objects();
-    let database = DatabaseDescriptor { oid: 16_390, name: "app".to_owned(), owner: 10 };
+    let database =
+        DatabaseDescriptor { oid: 16_390, name: "app".to_owned(), owner: 10, ..Default::default() };
     let verifier = Verifier {
         salt: Bytes::from_static(b"salt"),
         iterations: 4_096,

@@ -1,6 +1,6 @@
 //! Syntax trees of statements for privileges, memberships, ownership and policies.
 
-use super::{Name, ObjectName, RoutineName, SourceExpr};
+use super::{Name, ObjectName, RoutineName, SourceExpr, StorageOption};
 use shardforge_base::auth::privilege::{Rights, SecuredKind};
 
 /// The objects of GRANT or REVOKE.
@@ -89,6 +89,8 @@ pub enum SecurityStatement {
     DropOwned(Vec<Name>, bool),
     /// ALTER DATABASE … OWNER TO.
     DatabaseOwner(Name, Name),
+    /// ALTER DATABASE with a new name, or with options.
+    AlterDatabase(Name, Option<Name>, Vec<StorageOption>),
 }
 
 impl SecurityStatement {
@@ -109,7 +111,7 @@ impl SecurityStatement {
             },
             Self::Reassign(..) => "REASSIGN OWNED",
             Self::DropOwned(..) => "DROP OWNED",
-            Self::DatabaseOwner(..) => "ALTER DATABASE",
+            Self::DatabaseOwner(..) | Self::AlterDatabase(..) => "ALTER DATABASE",
         }
     }
 }

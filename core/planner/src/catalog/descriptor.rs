@@ -30,7 +30,7 @@ use shardforge_value::types::record::RowType;
 pub const FIRST_USER_OID: u32 = 16_384;
 
 /// A database.
-#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct DatabaseDescriptor {
     /// Its number.
     pub oid: u32,
@@ -38,6 +38,15 @@ pub struct DatabaseDescriptor {
     pub name: String,
     /// The role that owns it.
     pub owner: u32,
+    /// `LC_COLLATE` and `LC_CTYPE` as they were given, unless they are the default.
+    #[serde(skip)]
+    pub locales: [Option<String>; 2],
+    /// Most sessions on one node.
+    #[serde(skip)]
+    pub connection_limit: Option<u32>,
+    /// `ALLOW_CONNECTIONS false`
+    #[serde(skip)]
+    pub is_closed: bool,
 }
 
 /// A column of a table.

@@ -201,6 +201,13 @@ pub trait Described: Clone + Serialize + DeserializeOwned {
 impl Described for DatabaseDescriptor {
     const TABLE: SystemTable = SystemTable::Databases;
     const FORMAT: Format = format::DATABASE;
+
+    fn properties(&mut self, all: &mut Properties) {
+        all.field("locales", 0, &mut self.locales);
+        all.field("connection limit", 0, &mut self.connection_limit);
+        all.field("closed", 0, &mut self.is_closed);
+    }
+
     fn key(&self) -> Key {
         Self::TABLE.key_of_name(&self.name)
     }

@@ -1,4 +1,4 @@
-//! CREATE DATABASE, DROP DATABASE, DROP ROLE, and the default settings of both.
+//! CREATE, ALTER and DROP DATABASE, DROP ROLE, and the default settings of both.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::store::two_phase::PreparedTransaction;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_parser::ast::{CreateDatabase, Name, ObjectName, Setting};
+use shardforge_parser::ast::{CreateDatabase, Name, ObjectName, Setting, StorageOption};
 use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, FIRST_USER_OID};
 use shardforge_planner::catalog::objects::DefaultSetting;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
@@ -32,28 +32,105 @@ pub(super) async fn create(create: &CreateDatabase, context: &ExecContext) -> Re
         context.notice(NoticeSeverity::Notice, notice);
         return Ok(());
     }
-    let mut owner = context.facts.user.oid;
+    let owner = context.facts.user.oid;
+    let mut database = DatabaseDescriptor { name: name.clone(), owner, ..Default::default() };
     for option in &create.options {
         let value = option.value.as_deref().unwrap_or_default();
         match (option.name.text.as_str(), value) {
             ("owner", role) => match catalog.principal(role) {
-                Some(principal) => owner = principal.oid,
+                Some(principal) => database.owner = principal.oid,
                 None => return Err(no_role(role)),
             },
             ("encoding", given) if is_utf8(given) => {}
             ("template", "template0" | "template1" | "default") => {}
-            ("lc_collate" | "lc_ctype" | "locale", "C" | "C.UTF-8" | "POSIX") => {}
-            ("tablespace", "pg_default") => {}
-            (name, value) => {
-                let what = format!("CREATE DATABASE … {} {value}", name.to_uppercase());
-                return Err(SqlError::unsupported(what).at(option.name.position));
+            (
+                kind @ ("lc_collate" | "lc_ctype" | "locale"),
+                "C" | "C.UTF-8" | "C.utf8" | "POSIX",
+            ) => {
+                for (own, locale) in
+                    ["lc_collate", "lc_ctype"].into_iter().zip(&mut database.locales)
+                {
+                    if [own, "locale"].contains(&kind) {
+                        *locale = (value != "C.UTF-8").then(|| value.replace("POSIX", "C"));
+                    }
+                }
             }
+            ("locale_provider", "libc") => {}
+            _ => set_option(&mut database, option, "CREATE")?, // can also change later
         }
     }
     context.open.change_catalog()?;
-    let oid = context.new_number().await?;
-    let database = DatabaseDescriptor { oid, name: name.clone(), owner };
-    match rows::insert_described(&context.open.txn, &database).await {
+    database.oid = context.new_number().await?;
+    insert(&database, context).await
+}
+
+fn set_option(
+    database: &mut DatabaseDescriptor,
+    option: &StorageOption,
+    verb: &str,
+) -> Result<(), SqlError> {
+    let given = option.value.as_deref().unwrap_or_default();
+    match (option.name.text.as_str(), given.to_ascii_lowercase().as_str()) {
+        ("connection_limit", "-1" | "default") => database.connection_limit = None,
+        ("connection_limit", _) => {
+            let limit = given.parse::<i32>().ok().and_then(|limit| limit.try_into().ok());
+            let message = format!("invalid connection limit: {given}");
+            database.connection_limit = Some(
+                limit.ok_or_else(|| SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message))?,
+            );
+        }
+        ("allow_connections", "true" | "on" | "1" | "default") => database.is_closed = false,
+        ("allow_connections", "false" | "off" | "0") => database.is_closed = true,
+        ("tablespace", "pg_default" | "default") | ("is_template", "false" | "off" | "0") => {}
+        (name, _) => {
+            let what = format!("{verb} DATABASE … {} {given}", name.to_uppercase());
+            return Err(SqlError::unsupported(what).at(option.name.position));
+        }
+    }
+    Ok(())
+}
+
+/// Renames a database, or changes its options.
+pub(super) async fn alter(
+    name: &Name,
+    renamed: Option<&Name>,
+    options: &[StorageOption],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let is_used = renamed.is_some() && await_sessions(&name.text, false, context).await?;
+    let Some(old) =
+        lock::bind(context, |catalog| Ok(catalog.database(&name.text).cloned())).await?
+    else {
+        let message = format!("database \"{name}\" does not exist");
+        return Err(SqlError::new(sqlstate::INVALID_CATALOG_NAME, message));
+    };
+    let mut new = DatabaseDescriptor::clone(&old.value);
+    options.iter().try_for_each(|option| set_option(&mut new, option, "ALTER"))?;
+    let is_current = new.oid == context.facts.database.oid;
+    match renamed {
+        Some(_) if is_current => Err(SqlError::new(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            "current database cannot be renamed",
+        )),
+        Some(to) => {
+            check_unused(context, &new, is_used)?;
+            check_no_prepared(context, &new.name).await?;
+            insert(&DatabaseDescriptor { name: to.text.clone(), ..new }, context).await?;
+            Ok(rows::delete(&context.open.txn, &old).await?)
+        }
+        None if is_current && new.is_closed => {
+            let message = "cannot disallow connections for current database";
+            Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message))
+        }
+        None => Ok(rows::replace(&context.open.txn, &old, &new).await?),
+    }?;
+    context.open.catalog_changed();
+    Ok(())
+}
+
+async fn insert(database: &DatabaseDescriptor, context: &ExecContext) -> Result<(), SqlError> {
+    let name = &database.name;
+    match rows::insert_described(&context.open.txn, database).await {
         Err(TxnError::Duplicate { .. }) => {
             let message = format!("database \"{name}\" already exists");
             return Err(SqlError::new(sqlstate::DUPLICATE_DATABASE, message));

@@ -238,6 +238,9 @@ async fn security(statement: &SecurityStatement, context: &ExecContext) -> Resul
         SecurityStatement::DropOwned(roles, cascade) => {
             owned::remove(roles, *cascade, context).await
         }
+        SecurityStatement::AlterDatabase(name, to, options) => {
+            database::alter(name, to.as_ref(), options, context).await
+        }
         SecurityStatement::DatabaseOwner(name, to) => {
             let catalog = context.open.catalog().await?;
             owned::set_owner(

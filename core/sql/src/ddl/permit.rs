@@ -196,6 +196,10 @@ impl Permit<'_> {
             SecurityStatement::DropOwned(roles, _) => {
                 roles.iter().try_for_each(|role| self.member(role))
             }
+            SecurityStatement::AlterDatabase(name, to, _) => {
+                self.own_object(ObjectKind::Database, &names::single(&name.text))?;
+                self.attribute(|role| to.is_none() || role.create_database, "rename database")
+            }
             SecurityStatement::DatabaseOwner(name, to) => {
                 self.own_object(ObjectKind::Database, &names::single(&name.text))?;
                 self.member(to)?;

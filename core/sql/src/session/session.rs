@@ -112,7 +112,7 @@ impl Session {
         let advisory = AdvisoryLocks::new(source, Box::new(move || stopping.stop()));
         let now = instance.services.clock.now().wall;
         let activity = Activity::new(Rc::clone(&advisory), now);
-        let no_database = DatabaseDescriptor { oid: 0, name: String::new(), owner: 0 };
+        let no_database = DatabaseDescriptor::default();
         Self {
             services: Rc::clone(&instance.services),
             instance,

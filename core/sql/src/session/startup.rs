@@ -90,6 +90,9 @@ impl Session {
         if is_client {
             self.check_admission(catalog).map_err(End::Fatal)?;
         }
+        for (name, locale) in ["lc_collate", "lc_ctype"].into_iter().zip(&found.locales) {
+            locale.iter().for_each(|locale| self.settings.force(name, locale));
+        }
         self.settings.use_isolation(catalog, is_client);
         // Stored defaults were authorized when they were set.
         self.settings.use_system(catalog).map_err(End::Fatal)?;
@@ -188,6 +191,11 @@ impl Session {
     /// Checks CONNECT and the limits of connections. Three of them are reserved for superusers.
     fn check_admission(&self, catalog: &Catalog) -> Result<(), SqlError> {
         const RESERVED: usize = 3;
+        let name = &self.database.name;
+        if self.database.is_closed {
+            let message = format!("database \"{name}\" is not currently accepting connections");
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
         let (user, clients, most) = (
             &self.user,
             self.services.clients.borrow(),
@@ -198,6 +206,9 @@ impl Session {
         let is_reached = |limit: u32| {
             limit as usize <= clients.values().filter(|client| client.role == user.oid).count()
         };
+        let is_full = |limit: u32| {
+            limit as usize <= clients.values().filter(|client| client.database == *name).count()
+        };
         let message = match clients.len() {
             count if most <= count => "sorry, too many clients already".to_owned(),
             _ if user.superuser => return Ok(()),
@@ -206,6 +217,9 @@ impl Session {
             }
             _ if user.options.connection_limit.is_some_and(is_reached) => {
                 format!("too many connections for role \"{}\"", user.name)
+            }
+            _ if self.database.connection_limit.is_some_and(is_full) => {
+                format!("too many connections for database \"{name}\"")
             }
             _ => return Ok(()),
         };

@@ -39,7 +39,12 @@ pub async fn bootstrap(
     txn.changes_catalog();
     upgrade::insert_version(&txn, format::CATALOG.version).await?;
     for (oid, name) in DATABASES {
-        let database = DatabaseDescriptor { oid, name: name.to_owned(), owner: SUPERUSER_OID };
+        let database = DatabaseDescriptor {
+            oid,
+            name: name.to_owned(),
+            owner: SUPERUSER_OID,
+            ..Default::default()
+        };
         rows::insert_described(&txn, &database).await?;
     }
     let verifier = superuser.map(|given| Verifier {

@@ -156,7 +156,11 @@ impl Definition {
             Self::Table(own) => return table_items(own, names, stays),
             Self::Protection(own) => return policy_items(own, names),
             Self::Database(own) => {
-                Some(names.item("database", own.oid, &[&own.name], Some(own.owner)))
+                let item = names.item("database", own.oid, &[&own.name], Some(own.owner));
+                Some(
+                    item.value("connection limit", &own.connection_limit)
+                        .value("closed", &own.is_closed),
+                )
             }
             Self::Schema(own) => {
                 Some(names.item("schema", own.database, &[&own.name], Some(own.owner)))

@@ -220,7 +220,8 @@ mod tests {
 
     #[test]
     fn rows_move_and_names_of_dropped_relations_are_removed() {
-        let database = DatabaseDescriptor { oid: 20, name: "app".to_owned(), owner: 10 };
+        let database =
+            DatabaseDescriptor { oid: 20, name: "app".to_owned(), owner: 10, ..Default::default() };
         let name = |name| relation_key(5, "public", name);
         let oid = |oid: u32| oid.to_be_bytes().to_vec();
         let rows = [

@@ -5,7 +5,7 @@ use sqlparser::tokenizer::Token;
 use super::object::role;
 use crate::ast::{
     GrantTarget, MemberChange, Name, PolicyChange, PolicyDefinition, PrivilegeChange,
-    SecurityStatement,
+    SecurityStatement, StorageOption,
 };
 use crate::cursor::Cursor;
 use shardforge_base::auth::privilege;
@@ -45,9 +45,15 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<SecurityStatement>
         switches(cursor).ok()
     } else if cursor.eat_all(&["alter", "database"])
         && let Ok(name) = cursor.name()
-        && cursor.eat_all(&["owner", "to"])
+        && !matches!(cursor.keyword(), "set" | "reset" | "refresh")
     {
-        Some(SecurityStatement::DatabaseOwner(name, role(cursor)?))
+        Some(if cursor.eat_all(&["owner", "to"]) {
+            SecurityStatement::DatabaseOwner(name, role(cursor)?)
+        } else if cursor.eat_all(&["rename", "to"]) {
+            SecurityStatement::AlterDatabase(name, Some(cursor.name()?), Vec::new())
+        } else {
+            SecurityStatement::AlterDatabase(name, None, database_options(cursor)?)
+        })
     } else {
         None
     };
@@ -55,6 +61,21 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<SecurityStatement>
         cursor.seek(start);
     }
     Ok(found)
+}
+
+/// Parses the options of CREATE DATABASE or ALTER DATABASE.
+pub(super) fn database_options(cursor: &mut Cursor) -> Result<Vec<StorageOption>, SqlError> {
+    cursor.eat("with");
+    let mut options = Vec::new();
+    while !cursor.at_end() {
+        let mut name = cursor.name()?;
+        if name.text == "connection" && cursor.eat("limit") {
+            name.text.push_str("_limit");
+        }
+        cursor.eat_token(&Token::Eq);
+        options.push(StorageOption { name, value: Some(cursor.option_value()?) });
+    }
+    Ok(options)
 }
 
 fn switches(cursor: &mut Cursor) -> Result<SecurityStatement, SqlError> {

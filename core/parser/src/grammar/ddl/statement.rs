@@ -3,9 +3,7 @@
 use sqlparser::tokenizer::Token;
 
 use super::{alter, comment, create_table, index, object, role, routine, sequence};
-use crate::ast::{
-    CreateDatabase, Drop, ObjectKind, ObjectName, ObjectStatement, Statement, StorageOption,
-};
+use crate::ast::{CreateDatabase, Drop, ObjectKind, ObjectName, ObjectStatement, Statement};
 use crate::cursor::Cursor;
 use shardforge_base::error::SqlError;
 
@@ -122,14 +120,7 @@ fn unknown_object(cursor: &Cursor, verb: &str) -> SqlError {
 fn create_database(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let if_not_exists = cursor.if_not_exists();
     let name = cursor.name()?;
-    cursor.eat("with");
-    let mut options = Vec::new();
-    while !cursor.at_end() {
-        let option = cursor.name()?;
-        cursor.eat_token(&Token::Eq);
-        let value = Some(cursor.option_value()?);
-        options.push(StorageOption { name: option, value });
-    }
+    let options = super::security::database_options(cursor)?;
     Ok(Statement::CreateDatabase(CreateDatabase { name, if_not_exists, options }))
 }
 

@@ -151,13 +151,17 @@ impl Binder<'_> {
                     return Err(SqlError::new(state, message).at(position));
                 }
                 Lookup::NoColumn => {
-                    let system = self.system_column(names, position);
+                    let system = self.system_column(depth, names, position)?;
                     return system.ok_or_else(|| no_column(names, position));
                 }
-                Lookup::Nothing => {}
+                Lookup::Nothing => {
+                    if let Some(value) = self.system_column(depth, names, position)? {
+                        return Ok(value);
+                    }
+                }
             }
         }
-        match self.system_column(names, position).or_else(|| self.whole_row(names, position)) {
+        match self.whole_row(names, position) {
             Some(value) => Ok(value),
             None => Err(self.unknown_column(names, position)),
         }

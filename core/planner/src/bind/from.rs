@@ -1,7 +1,7 @@
 //! Binds FROM: converts tables, subqueries, functions and joins into a plan and a scope.
 
 use super::binder::{Binder, Clause, rename};
-use super::scope::Presence;
+use super::scope::{ColumnOrigin, Presence};
 use super::scope::{Lookup, Scope, ScopeColumn};
 use crate::bind::binder::Typed;
 use crate::plan::{Field, JoinType, LogicalPlan, RowLock};
@@ -284,6 +284,7 @@ impl Binder<'_> {
                 is_whole: false,
                 is_required: false,
                 presence: Presence::Always,
+                origin: ColumnOrigin::Derived,
             });
             for column in left_columns.iter_mut().filter(|c| c.index == l.index) {
                 column.merged = true;
@@ -382,6 +383,7 @@ pub(super) fn derived(table: &str, fields: &[Field]) -> Scope {
             is_whole: false,
             is_required: false,
             presence: Presence::Always,
+            origin: ColumnOrigin::Derived,
         })
         .collect();
     Scope { columns, locked: Vec::new() }

@@ -48,6 +48,7 @@ mod special;
 mod statement;
 mod stored;
 mod subscript;
+mod system_column;
 mod table;
 mod table_function;
 mod target;

@@ -1,7 +1,7 @@
 //! Binds queries: set operations, VALUES, and the ORDER BY and LIMIT of a whole query.
 
 use super::binder::{Binder, BoundQuery, Clause, Level, Typed};
-use super::scope::Presence;
+use super::scope::{ColumnOrigin, Presence};
 use super::scope::{Scope, ScopeColumn};
 use super::select::not_lockable;
 use super::types;
@@ -267,6 +267,7 @@ impl Binder<'_> {
                 is_whole: false,
                 is_required: false,
                 presence: Presence::Always,
+                origin: ColumnOrigin::Derived,
             });
             let scope = Scope { columns: columns.collect(), locked: Vec::new() };
             let before = std::mem::replace(&mut self.level().scope, scope);

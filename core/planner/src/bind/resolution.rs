@@ -216,7 +216,7 @@ impl<'a> Binder<'a> {
             return None;
         };
         let Some(&id) = resolved.columns.get(&names.first()?.position) else {
-            return self.system_column(&names[names.len() - 1..], position);
+            return self.system_column(0, &names[names.len() - 1..], position).ok().flatten();
         };
         // The condition of a trigger has two rows, `old` and `new`.
         let scope = &self.levels.first()?.scope;

@@ -1,4 +1,4 @@
-//! Binds composite values: `ROW(…)`, whole rows, their fields and comparisons; and system columns.
+//! Binds composite values: `ROW(…)`, whole rows, their fields and comparisons.
 //!
 //! # Source
 //!
@@ -17,7 +17,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, Name, SelectItem};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
-use shardforge_value::functions::FunctionId;
+
 use shardforge_value::types::record::RowType;
 use shardforge_value::types::{CastContext, DataType};
 
@@ -123,62 +123,8 @@ impl Binder<'_> {
         }
     }
 
-    /// Returns the value of a system column, or `None` if the name is another one. The only system column is
-    /// `tableoid`.
-    pub(super) fn system_column(&mut self, names: &[Name], position: u32) -> Option<Typed> {
-        let (table, name) = match names {
-            [name] => (None, name),
-            [.., table, name] => (Some(table.text.as_str()), name),
-            [] => return None,
-        };
-        if name.text != "tableoid" {
-            return None;
-        }
-        let (depth, first) = self.levels.iter().enumerate().rev().find_map(|(depth, level)| {
-            Some((
-                depth,
-                level
-                    .scope
-                    .columns
-                    .iter()
-                    .find(|column| {
-                        column.table_oid != 0
-                            && column.table.is_some()
-                            && (table.is_none() || column.table.as_deref() == table)
-                    })?
-                    .clone(),
-            ))
-        })?;
-        let mut expr = Expr::Const(Datum::Oid(first.table_oid), DataType::Oid);
-        if let Some(catalog) = self.names.scope().map(|scope| scope.catalog)
-            && let Some(table) =
-                catalog.table_by_oid(first.table_oid).filter(|own| own.partitioning.is_some())
-        {
-            let mut args = vec![Expr::constant(Datum::Null); table.columns.len()];
-            let keys = catalog
-                .partition_tree(table)
-                .flat_map(|own| own.partitioning.iter().flat_map(|key| key.key.ordinals(own)));
-            for at in std::collections::BTreeSet::from_iter(keys) {
-                let attnum = table.columns[at].id as i16 + 1;
-                let own = self.levels[depth]
-                    .scope
-                    .columns
-                    .iter()
-                    .find(|own| {
-                        (own.table_oid, &own.table, own.attnum) == (table.oid, &first.table, attnum)
-                    })?
-                    .clone();
-                self.note_column((table.oid, attnum));
-                args[at] = self.found(depth, own.index, own.ty, position).expr;
-            }
-            args.insert(0, expr);
-            expr = Expr::Call { function: FunctionId::PARTITION_OF, args, ty: DataType::Oid };
-        }
-        Some(Typed::new(self.if_present(depth, &first, expr), DataType::Oid, position))
-    }
-
     /// Returns `value` if a row of FROM contains a row of a column's table, and otherwise NULL.
-    fn if_present(&mut self, depth: usize, column: &ScopeColumn, value: Expr) -> Expr {
+    pub(super) fn if_present(&mut self, depth: usize, column: &ScopeColumn, value: Expr) -> Expr {
         let Some(name) = &column.table else { return value };
         let scope = &self.levels[depth].scope;
         let required = scope.of_table(column.schema.as_deref(), name).find(|own| own.is_required);

@@ -26,6 +26,17 @@ pub(super) struct ScopeColumn {
     /// Whether the column belongs to a table and is NOT NULL there.
     pub(super) is_required: bool,
     pub(super) presence: Presence,
+    pub(super) origin: ColumnOrigin,
+}
+
+/// The kind of item of FROM to which a column belongs. It decides which system columns the item has.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum ColumnOrigin {
+    /// A subquery, a function or a join.
+    Derived,
+    View,
+    /// A row of a table that no scan returns, such as that of a CHECK constraint.
+    Row,
 }
 
 /// Whether each row of FROM contains a row of a table.

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use super::binder::{Binder, rename};
 use super::from::derived;
 use super::names::Relation;
-use super::scope::Presence;
+use super::scope::{ColumnOrigin, Presence};
 use super::scope::{Scope, ScopeColumn};
 use super::target::{both, filtered};
 use crate::plan::{LockedTable, LogicalPlan, RowLock, ScanSource};
@@ -164,6 +164,11 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
         is_whole: false,
         is_required: false,
         presence: Presence::Always,
+        origin: if let Relation::UserView(_) = relation {
+            ColumnOrigin::View
+        } else {
+            ColumnOrigin::Row
+        },
     };
     let columns = match relation {
         Relation::Table(table) => {

@@ -385,6 +385,7 @@ pub(super) fn derived(table: &str, fields: &[Field]) -> Scope {
             presence: Presence::Always,
             origin: ColumnOrigin::Derived,
         })
+        .chain(fields.is_empty().then(|| ScopeColumn::of_empty(table)))
         .collect();
     Scope { columns, locked: Vec::new() }
 }

@@ -10,9 +10,12 @@ use std::sync::Arc;
 use super::binder::{Binder, BoundQuery, Typed};
 use super::expr::boolean;
 use super::registry::{self, Choice};
+use super::scope::ColumnOrigin;
 use super::scope::Presence;
 use super::scope::ScopeColumn;
+use crate::catalog::authorize::Operation;
 use crate::plan::{Field, LogicalPlan};
+use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, Name, SelectItem};
 use shardforge_value::datum::Datum;
@@ -56,7 +59,7 @@ impl Binder<'_> {
 
     /// Binds a composite value, and returns its fields with their names.
     pub(super) fn fields_of(&mut self, expr: &ast::Expr) -> Result<Vec<(String, Typed)>, SqlError> {
-        let value = self.expr(expr)?;
+        let value = self.owner_of_fields(expr)?;
         let DataType::Row(ty) = &value.ty else {
             let message = format!("type {} is not composite", value.ty);
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
@@ -71,7 +74,10 @@ impl Binder<'_> {
             SelectItem::Star { table: Some(name), .. }
                 if !self.level().scope.has_table(None, &name.name().text) =>
             {
-                self.names.variable(&name.parts).map(|_| ast::Expr::column(name.parts.clone()))
+                let is_outer =
+                    self.levels.iter().any(|level| level.scope.has_table(None, &name.name().text));
+                (is_outer || self.names.variable(&name.parts).is_some())
+                    .then(|| ast::Expr::column(name.parts.clone()))
             }
             _ => None,
         }
@@ -143,39 +149,69 @@ impl Binder<'_> {
 
     /// Returns the whole row of the table or subquery with this name.
     pub(super) fn whole_row(&mut self, names: &[Name], position: u32) -> Option<Typed> {
-        let [name] = names else { return None };
-        let depth = (0..self.levels.len())
-            .rev()
-            .find(|depth| self.levels[*depth].scope.has_table(None, &name.text))?;
-        let columns: Vec<_> =
-            self.levels[depth].scope.of_table(None, &name.text).cloned().collect();
+        let (schema, name) = match names {
+            [name] => (None, &name.text),
+            [schema, name] => (Some(schema.text.as_str()), &name.text),
+            _ => return None,
+        };
+        let depth = self.levels.iter().rposition(|level| level.scope.has_table(schema, name))?;
+        let mut columns: Vec<_> =
+            self.levels[depth].scope.entries_of(schema, name).cloned().collect();
+        let first = columns.first()?.clone();
+        columns.retain(|own| own.index < ScopeColumn::NOWHERE);
         // The name of a function in FROM refers to its value.
         if let Some(value) = columns.iter().find(|column| column.is_whole) {
             return Some(self.found(depth, value.index, value.ty.clone(), position));
         }
         self.record_column(names, depth, None);
-        columns.iter().for_each(|column| self.note_column((column.table_oid, column.attnum)));
-        let fields = columns.iter().map(|column| (column.name.clone(), column.ty.clone()));
-        let ty = RowType::new(fields.collect());
-        let ty = match columns
-            .first()
-            .and_then(|first| self.names.scope()?.catalog.row_type(first.table_oid))
+        let ty = match self.names.scope().and_then(|scope| scope.catalog.row_type(first.table_oid))
         {
+            // The value follows later changes of the table, so a view depends on none of its columns.
             Some(DataType::Row(named))
-                if self.with_former_names(&named).fields == ty.fields
-                    || named.fields == ty.fields =>
+                if !self.views.takes_fields
+                    && first.origin != ColumnOrigin::Derived
+                    && named.fields.len() == columns.len() =>
             {
+                for own in &columns {
+                    self.require(own.table_oid, Operation::Column(privilege::SELECT, own.attnum));
+                }
                 named
             }
-            _ => Arc::new(ty),
+            named => {
+                columns.retain(|own| !own.name.is_empty());
+                columns.iter().for_each(|own| self.note_column((own.table_oid, own.attnum)));
+                let fields =
+                    Vec::from_iter(columns.iter().map(|own| (own.name.clone(), own.ty.clone())));
+                match named {
+                    Some(DataType::Row(named))
+                        if self.with_former_names(&named).fields == fields
+                            || named.fields == fields =>
+                    {
+                        named
+                    }
+                    _ => Arc::new(RowType::new(fields)),
+                }
+            }
         };
         let items = columns
             .iter()
             .map(|own| self.found(depth, own.index, own.ty.clone(), position).expr)
             .collect();
         let row = Expr::Row { ty: Arc::clone(&ty), items, is_whole: true };
-        let expr = self.if_present(depth, columns.first()?, row);
-        Some(Typed::new(expr, DataType::Row(ty), position))
+        Some(Typed::new(self.if_present(depth, &first, row), DataType::Row(ty), position))
+    }
+
+    /// Binds a value of which only fields are used. In a view, the row of a table then has the columns that it had at first.
+    pub(super) fn owner_of_fields(&mut self, mut expr: &ast::Expr) -> Result<Typed, SqlError> {
+        if let ast::ExprKind::Field { operand, .. } = &expr.kind
+            && expr.is_all_fields()
+        {
+            expr = operand;
+        }
+        self.views.takes_fields = matches!(expr.kind, ast::ExprKind::Column(_));
+        let value = self.expr(expr);
+        self.views.takes_fields = false;
+        value
     }
 
     /// Binds a comparison of two rows. It consists of comparisons of their fields, so that these can use an index.

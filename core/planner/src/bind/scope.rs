@@ -11,6 +11,7 @@ pub(super) struct ScopeColumn {
     pub(super) table: Option<String>,
     /// The table's schema, if the table has no alias.
     pub(super) schema: Option<String>,
+    /// Empty if no name refers to the column: it is newer than the view that reads its table, or it stands for an item without columns.
     pub(super) name: String,
     pub(super) ty: DataType,
     pub(super) table_oid: u32,
@@ -27,6 +28,35 @@ pub(super) struct ScopeColumn {
     pub(super) is_required: bool,
     pub(super) presence: Presence,
     pub(super) origin: ColumnOrigin,
+}
+
+impl ScopeColumn {
+    /// The `index` of an entry that is no column.
+    pub(super) const NOWHERE: usize = usize::MAX / 2;
+
+    /// Returns the entry for an item of FROM without columns.
+    pub(super) fn of_empty(table: &str) -> Self {
+        Self {
+            table: Some(table.to_owned()),
+            schema: None,
+            name: String::new(),
+            ty: DataType::Unknown,
+            table_oid: 0,
+            attnum: 0,
+            index: Self::NOWHERE,
+            primary: false,
+            merged: true,
+            is_whole: false,
+            is_required: false,
+            presence: Presence::Always,
+            origin: ColumnOrigin::Derived,
+        }
+    }
+
+    /// Returns the column without its name.
+    pub(super) fn unnamed(&self) -> Self {
+        Self { name: String::new(), merged: true, ..self.clone() }
+    }
 }
 
 /// The kind of item of FROM to which a column belongs. It decides which system columns the item has.
@@ -93,8 +123,17 @@ impl Scope {
         }
     }
 
-    /// Returns the columns of a table.
+    /// Returns the columns of a table that have a name.
     pub(super) fn of_table<'a, 'b>(
+        &'a self,
+        schema: Option<&'b str>,
+        table: &'b str,
+    ) -> impl Iterator<Item = &'a ScopeColumn> + use<'a, 'b> {
+        self.entries_of(schema, table).filter(|own| !own.name.is_empty())
+    }
+
+    /// Returns all entries of a table.
+    pub(super) fn entries_of<'a, 'b>(
         &'a self,
         schema: Option<&'b str>,
         table: &'b str,
@@ -107,6 +146,6 @@ impl Scope {
 
     /// Whether the scope contains a table with this name.
     pub(super) fn has_table(&self, schema: Option<&str>, table: &str) -> bool {
-        self.of_table(schema, table).next().is_some()
+        self.entries_of(schema, table).next().is_some()
     }
 }

@@ -223,7 +223,7 @@ impl Binder<'_> {
         let schema = table.schema().map(|schema| schema.text.as_str());
         let name = &table.name().text;
         let columns: Vec<_> = scope.of_table(schema, name).cloned().collect();
-        if columns.is_empty() {
+        if !scope.has_table(schema, name) {
             let message = format!("missing FROM-clause entry for table \"{name}\"");
             return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message).at(position));
         }

@@ -58,6 +58,9 @@ impl Binder<'_> {
             column.name.clone_from(&name.text);
         }
         self.note_table(name, alias, &relation, &scope);
+        if scope.columns.is_empty() {
+            scope = derived(&alias_name, &[]);
+        }
         self.scan(&name.name().text, relation, scope, lock)
             .map_err(|error| error.at(name.position()))
     }

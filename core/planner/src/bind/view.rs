@@ -43,6 +43,8 @@ const VIEWS_BYTES_MAX: usize = limit::STATEMENT_BYTES_MAX;
 pub(super) struct ViewState {
     /// The view whose query is being bound.
     pub(super) within: Option<Rc<ViewDescriptor>>,
+    /// Whether only fields are used of the name that is being bound.
+    pub(super) takes_fields: bool,
     /// Number of views around the query that is being bound.
     depth: usize,
     /// Total length of the queries of all views so far, in bytes.
@@ -251,22 +253,30 @@ impl Binder<'_> {
         table: &ViewTable,
         lock: Option<RowLock>,
     ) -> Result<LogicalPlan, SqlError> {
+        let (relation, scope) = self.former_scope(table)?;
+        self.scan(&table.name, relation, scope, lock)
+    }
+
+    /// Returns a table in the query of a view, and its columns with the names that they had when the view was created.
+    pub(super) fn former_scope(&self, table: &ViewTable) -> Result<(Relation, Scope), SqlError> {
         let Some(relation) = self.names.relation_by_oid(table.oid) else {
             let message = format!("relation \"{}\" does not exist", table.name);
             return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
         };
-        let whole = relation_scope(&relation, &table.name, false);
-        let place = |id: u16| match &relation {
-            Relation::Table(table) => table.columns.iter().position(|column| column.id == id),
-            _ => Some(usize::from(id)), // columns of views do not move
-        };
-        let column = |(id, name): &(u16, String)| {
-            let column = place(*id).and_then(|at| whole.columns.get(at))?;
-            let (name, schema) = (name.clone(), table.schema.clone());
-            Some(ScopeColumn { name, schema, ..column.clone() })
-        };
-        let columns = table.columns.iter().filter_map(column).collect();
-        self.scan(&table.name, relation, Scope { columns, locked: Vec::new() }, lock)
+        let mut scope = relation_scope(&relation, &table.name, false);
+        let names =
+            BTreeMap::from_iter(table.columns.iter().map(|(id, name)| (i32::from(*id) + 1, name)));
+        for column in &mut scope.columns {
+            column.schema.clone_from(&table.schema);
+            match names.get(&i32::from(column.attnum)) {
+                Some(name) => column.name.clone_from(name),
+                None => *column = column.unnamed(),
+            }
+        }
+        if scope.columns.is_empty() {
+            scope.columns.push(ScopeColumn::of_empty(&table.name));
+        }
+        Ok((relation, scope))
     }
 
     /// Records a table that the query of a new view refers to.
@@ -298,7 +308,7 @@ impl Binder<'_> {
     /// Binds the operand of `(operand).field`. A new view does not depend on the other columns of a table's whole row.
     pub(super) fn operand_of_field(&mut self, operand: &ast::Expr) -> Result<Typed, SqlError> {
         let earlier = self.views.mentions.as_mut().map(|mentions| take(&mut mentions.columns));
-        let mut value = self.expr(operand);
+        let mut value = self.owner_of_fields(operand);
         // The columns of a missing row are null anyway.
         if let (Ok(value), ast::ExprKind::Column(names)) = (&mut value, &operand.kind)
             && self.levels.iter().any(|level| level.scope.has_table(None, &names[0].text))

@@ -119,7 +119,7 @@ fn columns(create: &CreateView, query: &ViewQuery) -> Result<Vec<ViewField>, Sql
             let message = format!("column \"{name}\" specified more than once");
             return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
         }
-        if field.ty.is_transient() && field.ty != DataType::Unknown {
+        if field.ty.is_transient() && row_of(&field.ty).is_none() && field.ty != DataType::Unknown {
             let message = format!("column \"{name}\" has pseudo-type {}", field.ty.name());
             return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
         }
@@ -156,7 +156,7 @@ fn check_columns(old: &[ViewField], new: &[ViewField]) -> Result<(), SqlError> {
 
 /// Fails with 42P17 if a view would use itself.
 fn check_cycle(catalog: &Catalog, view: &ViewDescriptor, oid: u32) -> Result<(), SqlError> {
-    let mut open: Vec<u32> = view.tables.iter().map(|table| table.oid).collect();
+    let mut open: Vec<u32> = relations_of(view).collect();
     let mut seen = Vec::new();
     while let Some(next) = open.pop() {
         if next == oid {
@@ -166,7 +166,7 @@ fn check_cycle(catalog: &Catalog, view: &ViewDescriptor, oid: u32) -> Result<(),
         }
         if let (Some(used), false) = (catalog.view_by_oid(next), seen.contains(&next)) {
             seen.push(next);
-            open.extend(used.tables.iter().map(|table| table.oid));
+            open.extend(relations_of(used));
         }
     }
     Ok(())
@@ -231,4 +231,17 @@ pub(super) fn describe(
         tables: query.tables,
         uses: query.uses,
     })
+}
+
+/// Returns the relations that a view reads, and those whose rows are values of its columns.
+fn relations_of(view: &ViewDescriptor) -> impl Iterator<Item = u32> {
+    view.tables
+        .iter()
+        .map(|table| table.oid)
+        .chain(view.columns.iter().filter_map(|own| row_of(&own.ty)))
+}
+
+/// Returns the OID of a row type with a name, also for its arrays.
+fn row_of(ty: &DataType) -> Option<u32> {
+    ty.user_oid().filter(|_| matches!(ty.element().as_ref().unwrap_or(ty), DataType::Row(_)))
 }

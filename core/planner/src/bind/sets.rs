@@ -176,18 +176,18 @@ impl Binder<'_> {
             assert!(!ready.is_empty(), "calls of functions contain each other");
             let (mut calls, mut places, mut next) = (Vec::new(), Vec::new(), plan.width());
             for at in ready {
-                let Some(set) = sets[at].take() else { continue };
+                let Some(mut set) = sets[at].take() else { continue };
                 places.push((
                     at,
                     match (set.call.width, set.ty) {
                         (width @ 2.., DataType::Row(ty)) => {
-                            // A function with fewer rows than its neighbours has NULL in all columns.
-                            let columns = (next..next + width).map(Expr::Column);
-                            let has_value = columns
-                                .clone()
-                                .map(|own| Expr::IsNull { expr: Box::new(own), negated: true });
-                            let row = Expr::Row { ty, items: columns.collect(), is_whole: true };
-                            super::row::only_if(Expr::Or(has_value.collect()), row)
+                            // A further column is NULL after the last row of a function with fewer rows than its neighbours.
+                            set.call.width += 1;
+                            let items = (next..next + width).map(Expr::Column).collect();
+                            super::row::only_if(
+                                Expr::Column(next + width),
+                                Expr::Row { ty, items, is_whole: true },
+                            )
                         }
                         _ => Expr::Column(next),
                     },

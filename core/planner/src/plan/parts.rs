@@ -40,7 +40,7 @@ pub struct SetCall {
     pub function: Option<FunctionId>,
     /// Its arguments.
     pub args: Vec<Expr>,
-    /// Number of columns of its rows.
+    /// Number of columns of its rows. A column beyond those of the function is true in each of them.
     pub width: usize,
 }
 

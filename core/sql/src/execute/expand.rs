@@ -57,7 +57,9 @@ impl ExpandOp {
             match next {
                 Some(values) => {
                     found = true;
+                    let end = row.len() + call.width;
                     row.extend(values);
+                    row.resize(end, Datum::Bool(true));
                 }
                 None => {
                     *rows = None;

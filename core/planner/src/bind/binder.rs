@@ -15,6 +15,7 @@ use crate::plan::{Aggregate, Field, LogicalPlan, Subquery, SubqueryKind};
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Name, Query, Window};
+use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
 use std::collections::BTreeSet;
@@ -217,6 +218,8 @@ pub(super) struct Binder<'a> {
     /// The next call is that of CALL.
     pub(super) calls_procedure: bool,
     pub(super) target: TargetPart,
+    /// The subqueries that belong to no operator.
+    pub(super) detached: Vec<Subquery<LogicalPlan>>,
     /// The statements in WITH that change rows, with the numbers of their results.
     pub(super) changes: Vec<(usize, BoundRoot)>,
     /// The name of the innermost place in which a recursive query may not read itself.
@@ -250,6 +253,7 @@ impl<'a> Binder<'a> {
             is_statement: false,
             calls_procedure: false,
             target: TargetPart::default(),
+            detached: Vec::new(),
             changes: Vec::new(),
             recursion_barrier: None,
             marked: BTreeSet::new(),
@@ -334,6 +338,50 @@ impl<'a> Binder<'a> {
         level.subqueries.push(Some(subquery));
         level.subquery_sources.extend(source.map(|query| (number, std::ptr::from_ref(query))));
         Expr::Subquery(number)
+    }
+
+    /// Makes the subqueries of some expressions run when these are evaluated. They then need no operator before them.
+    pub(super) fn detach<'e>(
+        &mut self,
+        exprs: impl IntoIterator<Item = &'e mut Expr>,
+    ) -> Result<(), SqlError> {
+        if self.level().subqueries.is_empty() {
+            return Ok(());
+        }
+        let before = self.detached.len();
+        exprs.into_iter().try_for_each(|expr| self.detach_part(expr))?;
+        let numbers = BTreeSet::from_iter(self.detached[before..].iter().map(|own| own.number));
+        for pending in &mut self.level().subqueries {
+            pending.take_if(|own| numbers.contains(&own.number));
+        }
+        Ok(())
+    }
+
+    fn detach_part(&mut self, expr: &mut Expr) -> Result<(), SqlError> {
+        budget::step();
+        let Expr::Subquery(at) = *expr else {
+            return expr.children_mut().into_iter().try_for_each(|part| self.detach_part(part));
+        };
+        let Some(mut own) = self.level().subqueries[at].clone() else {
+            return Err(SqlError::unsupported("a subquery in this place"));
+        };
+        // Its result is kept for the whole statement, and an inner WITH query can have other rows each time.
+        let is_repeated = self.levels.iter().any(|level| !level.captures.is_empty())
+            || self.visible_ctes.iter().any(|cte| matches!(cte.state, CteState::SecondTerm { .. }));
+        if is_repeated && own.plan.nodes().any(|node| matches!(node, LogicalPlan::Cte { .. })) {
+            return Err(SqlError::unsupported("a subquery that reads a WITH query in this place"));
+        }
+        own.operands().try_for_each(|operand| self.detach_part(operand))?;
+        let is_volatile = own.plan.has_expr(Expr::is_volatile);
+        let row = Expr::constant(if is_volatile { Datum::Null } else { Datum::Int8(0) });
+        let operands =
+            [row].into_iter().chain(own.operands().map(|operand| operand.clone())).collect();
+        *expr = Expr::Deferred { number: own.number, is_volatile, operands };
+        budget::search(self.detached.len());
+        if self.detached.iter().all(|known| known.number != own.number) {
+            self.detached.push(Subquery { is_deferred: true, ..own });
+        }
+        Ok(())
     }
 
     /// Adds an operator to the plan that computes the subqueries in `exprs`.

@@ -193,16 +193,11 @@ impl Binder<'_> {
         let items = self.items(items, Clause::Returning)?;
         let (mut exprs, mut fields) = (Vec::new(), items.fields);
         for (value, field) in items.values.into_iter().zip(&mut fields) {
-            let position = value.position;
             let value = self.decided(value)?;
             field.ty = value.ty.clone();
-            let mut reads = false;
-            value.expr.walk(&mut |part| reads |= matches!(part, Expr::Subquery(_)));
-            if reads {
-                return Err(SqlError::unsupported("a subquery in RETURNING").at(position));
-            }
             exprs.push(value.expr);
         }
+        self.detach(&mut exprs)?;
         debug_assert!(fields.iter().all(|field| field.ty != DataType::Unknown));
         Ok((Some(exprs), fields))
     }

@@ -49,7 +49,8 @@ impl Binder<'_> {
                 Ok(join(right, on, lateral).trimmed(width))
             }
             JoinType::Right | JoinType::Full | JoinType::Semi | JoinType::Anti => {
-                Err(SqlError::unsupported("a subquery in ON of a RIGHT or FULL JOIN"))
+                self.detach([condition])?;
+                Ok(join(right, on, lateral))
             }
         }
     }

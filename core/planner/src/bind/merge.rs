@@ -36,13 +36,9 @@ impl Binder<'_> {
         shift(&mut target, first);
         self.level().scope.columns.append(&mut target.columns);
         let both = self.level().scope.clone();
-        if let Some(position) = merge.on.subquery_position() {
-            return Err(
-                SqlError::unsupported("a subquery in the join condition of MERGE").at(position)
-            );
-        }
-        let on =
+        let mut on =
             Some(self.within(Clause::JoinOn, |binder| binder.condition(&merge.on, "JOIN/ON"))?);
+        self.detach(&mut on)?;
         let right = Box::new(LogicalPlan::Scan {
             source: ScanSource::Table(Rc::clone(&table)),
             row_ids: true,

@@ -330,16 +330,14 @@ impl Binder<'_> {
         let scope = std::mem::take(&mut self.level().scope);
         let value = self.within(Clause::Limit, |binder| binder.expr(count));
         self.level().scope = scope;
-        let value = value.map_err(|error| match error.state {
+        let mut value = value.map_err(|error| match error.state {
             sqlstate::UNDEFINED_COLUMN => {
                 let message = format!("argument of {what} must not contain variables");
                 SqlError::new(sqlstate::INVALID_COLUMN_REFERENCE, message).at(count.position)
             }
             _ => error,
         })?;
-        if super::apply::has_subquery(&value.expr) {
-            return Err(SqlError::unsupported(format!("a subquery in {what}")).at(count.position));
-        }
+        self.detach([&mut value.expr])?;
         let from = value.ty.base_name().into_owned();
         match self.try_coerce(value, &DataType::Int8, CastContext::Assignment)? {
             Some(value) if matches!(value.expr, Expr::Const(Datum::Null, _)) => Ok(None),

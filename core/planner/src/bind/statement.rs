@@ -27,6 +27,8 @@ pub struct BoundStatement {
     pub ctes: Vec<LogicalPlan>,
     /// The statements in WITH that change rows, with the numbers of their results.
     pub changes: Vec<(usize, BoundRoot)>,
+    /// The subqueries that belong to no operator.
+    pub detached: Vec<Subquery<LogicalPlan>>,
 }
 
 /// The operation of a bound statement.
@@ -140,7 +142,15 @@ pub fn bind(
     // A parameter whose type was not determined is text, like a literal without a type.
     let parameters = binder.parameters.into_iter().map(|ty| ty.unwrap_or(DataType::Text)).collect();
     let (slot_types, ctes) = (binder.slot_types, binder.ctes);
-    Ok(BoundStatement { root, fields, parameters, slot_types, ctes, changes: binder.changes })
+    Ok(BoundStatement {
+        root,
+        fields,
+        parameters,
+        slot_types,
+        ctes,
+        changes: binder.changes,
+        detached: binder.detached,
+    })
 }
 
 impl Binder<'_> {

@@ -41,8 +41,11 @@ pub fn optimize(mut bound: BoundStatement, planning: &Planning<'_>) -> Plan {
     if !planning.values.is_empty() {
         super::parameters::substitute(&mut bound, planning.values);
     }
-    let BoundStatement { mut root, fields, parameters, slot_types, mut ctes, changes } = bound;
-    if let (BoundRoot::Query(query), []) = (&mut root, changes.as_slice()) {
+    let BoundStatement { mut root, fields, parameters, slot_types, mut ctes, changes, detached } =
+        bound;
+    if let (BoundRoot::Query(query), []) = (&mut root, changes.as_slice())
+        && detached.is_empty()
+    {
         inline_ctes(query, &mut ctes, planning);
     }
     let (shared, slots) = (&LoweringState::default(), &RefCell::new(slot_types));
@@ -53,6 +56,8 @@ pub fn optimize(mut bound: BoundStatement, planning: &Planning<'_>) -> Plan {
 
     let (root, changes) =
         (lower(root), changes.into_iter().map(|(number, root)| (number, lower(root))).collect());
+    let detached = (!detached.is_empty())
+        .then(|| detached.into_iter().map(|own| lowering.subquery(own)).collect());
     let parameter_slots = parameters.len() + slots.borrow().len();
     let disabled = planning.disabled;
     let needs_values = planning.values.is_empty()
@@ -66,6 +71,7 @@ pub fn optimize(mut bound: BoundStatement, planning: &Planning<'_>) -> Plan {
         parameter_slots,
         ctes,
         changes,
+        detached,
         needs_order: shared.needs_order.get(),
         needs_values,
     };
@@ -211,6 +217,7 @@ fn modify(lowering: Lowering<'_>, source: bind::BoundModify) -> ModifySource {
 fn renumber(plan: &mut Plan, deferred: BTreeSet<usize>) {
     let renumber = Renumber { client_count: plan.parameters.len(), deferred };
     plan.ctes.iter_mut().for_each(|cte| renumber.plan(cte));
+    plan.detached.iter_mut().for_each(|all| renumber.subqueries(all));
     let assignments = |assignments: &mut Vec<(usize, Expr)>| {
         assignments.iter_mut().for_each(|(_, value)| renumber.expr(value));
     };

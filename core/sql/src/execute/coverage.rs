@@ -27,6 +27,10 @@ pub(super) fn complete(plan: &Plan, needs: &mut PlanAccess) -> Result<(), SqlErr
     let roles = needs.requirements.iter().map(|needed| needed.role).collect();
     let mut coverage = Coverage { needs, roles };
     plan.ctes.iter().try_for_each(|cte| coverage.query(cte, None))?;
+    plan.detached
+        .iter()
+        .flat_map(|all| all.iter())
+        .try_for_each(|own| coverage.query(&own.plan, None))?;
     let mut roots = plan.changes.iter().map(|(_, root)| root).chain([&plan.root]);
     roots.try_for_each(|root| coverage.root(root))
 }

@@ -67,6 +67,9 @@ impl Cursor {
             planned.tables.iter().for_each(|(table, _)| context.open.end_bulk_load(*table));
         }
         let run = PlanState::new(&planned.plan, context);
+        if let Some(all) = &planned.plan.detached {
+            (0..all.len()).for_each(|at| super::subquery::register(all, at, &run));
+        }
         let mut cursor = Self {
             planned: Rc::clone(planned),
             run,

@@ -330,7 +330,8 @@ fn bind_and_optimize(
                 || 1 < tables.iter().filter(|id| **id == target.id).count()
         });
     let is_call = matches!(statement, Statement::Call(_));
-    let is_simple = plan.changes.is_empty() && !names.calls_writers.get();
+    let is_simple =
+        plan.changes.is_empty() && plan.detached.is_none() && !names.calls_writers.get();
     let has_result = match &plan.root {
         PlanRoot::Query(_) => {
             !is_call || plan.fields.iter().any(|field| field.ty != DataType::Void)

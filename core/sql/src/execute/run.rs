@@ -146,6 +146,7 @@ impl PlanState {
             parameter_slots: 0,
             ctes,
             changes: Vec::new(),
+            detached: None,
             needs_order: false,
             needs_values: false,
         };

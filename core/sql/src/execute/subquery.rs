@@ -100,11 +100,7 @@ impl Subqueries {
         for (at, subquery) in self.all.iter().enumerate() {
             if subquery.is_deferred {
                 if self.count == 1 {
-                    let (once, last, bytes) = Default::default();
-                    let new =
-                        Rc::new(Deferred { all: Rc::clone(&self.all), at, once, last, bytes });
-                    let old = run.ctes.subqueries.borrow_mut().insert(subquery.number, new);
-                    run.release_stored(old.map_or(0, |old| old.drop_results()));
+                    register(&self.all, at, run);
                 }
                 row.push(Datum::Int8(self.count));
                 continue;
@@ -137,6 +133,14 @@ impl Subqueries {
     }
 }
 
+/// Makes the deferred subquery at a position available to expressions.
+pub(super) fn register(all: &Rc<[Subquery<PhysicalPlan>]>, at: usize, run: &PlanState) {
+    let (once, last, bytes) = Default::default();
+    let new = Rc::new(Deferred { all: Rc::clone(all), at, once, last, bytes });
+    let old = run.ctes.subqueries.borrow_mut().insert(all[at].number, new);
+    run.release_stored(old.map_or(0, |old| old.drop_results()));
+}
+
 /// The subquery at a position in `all`, with its results.
 struct Deferred {
     all: Rc<[Subquery<PhysicalPlan>]>,
@@ -152,7 +156,8 @@ impl DeferredSubquery for Deferred {
         Box::pin(async move {
             let subquery = &self.all[self.at];
             if let Some((known, value)) = self.last.take() {
-                if are_identical(&known, &operands) {
+                // Without the number of a row, each evaluation is that of another one.
+                if !operands[0].is_null() && are_identical(&known, &operands) {
                     self.last.set(Some((known, value.clone())));
                     return Ok(value);
                 }

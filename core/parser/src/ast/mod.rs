@@ -40,9 +40,9 @@ pub use objects::{
 };
 pub use properties::{Repeats, Runner};
 pub use query::{
-    Cte, Distinct, FunctionTable, Join, JoinConstraint, JoinKind, LockStrength, LockWait,
-    LockingClause, OrderItem, Query, Select, SelectItem, SetBody, SetOperation, SetOperator,
-    TableAlias, TableRef,
+    Cte, CycleClause, Distinct, FunctionTable, Join, JoinConstraint, JoinKind, LockStrength,
+    LockWait, LockingClause, OrderItem, Query, SearchClause, Select, SelectItem, SetBody,
+    SetOperation, SetOperator, TableAlias, TableRef,
 };
 pub use reference::{ReferenceAction, References};
 pub use routine::{

@@ -34,6 +34,38 @@ pub struct Cte {
     pub query: Query,
     /// Whether MATERIALIZED is given. Conditions of the outer query then stay outside.
     pub is_materialized: bool,
+    /// `SEARCH …`
+    pub search: Option<Box<SearchClause>>,
+    /// `CYCLE …`
+    pub cycle: Option<Box<CycleClause>>,
+}
+
+/// `SEARCH BREADTH | DEPTH FIRST BY columns SET sequence`
+#[derive(Clone, Debug, PartialEq)]
+pub struct SearchClause {
+    /// `BREADTH`
+    pub is_breadth_first: bool,
+    /// The columns that identify a row.
+    pub columns: Vec<Name>,
+    /// The new column by which the rows can be sorted.
+    pub sequence: Name,
+    /// The word SEARCH, for its position.
+    pub word: Name,
+}
+
+/// `CYCLE columns SET mark [TO value DEFAULT value] USING path`
+#[derive(Clone, Debug, PartialEq)]
+pub struct CycleClause {
+    /// The columns that identify a row.
+    pub columns: Vec<Name>,
+    /// The new column that shows whether a row closes a cycle.
+    pub mark: Name,
+    /// Its value for such a row, and for the others.
+    pub values: [Expr; 2],
+    /// The new column with the rows that lead to a row.
+    pub path: Name,
+    /// The word CYCLE, for its position.
+    pub word: Name,
 }
 
 /// A query without WITH, ORDER BY and the following clauses.

@@ -175,6 +175,8 @@ pub(super) struct CteEntry {
     /// Position of its name in the query string.
     pub(super) position: u32,
     pub(super) state: CteState,
+    /// While it is being bound, the number of its columns that SEARCH and CYCLE append.
+    pub(super) appended: usize,
 }
 
 /// How a common table expression can be read.
@@ -182,6 +184,8 @@ pub(super) struct CteEntry {
 pub(super) enum CteState {
     /// By any query: it is bound.
     Complete,
+    /// Not yet: it follows in WITH RECURSIVE. A query that needs it fails, and is bound again after it.
+    Later { is_needed: bool },
     /// Not at all: it is being bound and is no UNION.
     NoUnion,
     /// Not at all: the first term of the UNION is being bound.

@@ -52,6 +52,7 @@ mod system_column;
 mod table;
 mod table_function;
 mod target;
+mod traversal;
 mod types;
 mod view;
 mod window;

@@ -64,6 +64,8 @@ impl ScopeColumn {
 pub(super) enum ColumnOrigin {
     /// A subquery, a function or a join.
     Derived,
+    /// SEARCH or CYCLE, within the recursive query. `*` omits the column.
+    Appended,
     View,
     /// A row of a table that no scan returns, such as that of a CHECK constraint.
     Row,

@@ -7,7 +7,7 @@ use super::naming;
 use super::output::SelectClauses;
 use super::query::{check_width, ordinal};
 use super::repeats;
-use super::scope::ScopeColumn;
+use super::scope::{ColumnOrigin, ScopeColumn};
 use super::sets::reads_set;
 use crate::plan::{Field, LogicalPlan, RowLock};
 use shardforge_base::budget;
@@ -169,6 +169,9 @@ impl Binder<'_> {
             match item {
                 SelectItem::Star { table, position } => {
                     for column in self.star(table.as_ref(), *position)? {
+                        if column.origin == ColumnOrigin::Appended {
+                            continue;
+                        }
                         self.note_column((column.table_oid, column.attnum));
                         out.fields.push(column_field(&column));
                         let index = column.index;

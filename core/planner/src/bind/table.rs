@@ -40,7 +40,11 @@ impl Binder<'_> {
             budget::search(self.visible_ctes.len() - place);
             let mut fields = self.visible_ctes[place].fields.clone();
             rename(&mut fields, renamed, &alias_name)?;
-            self.level().scope = derived(&alias_name, &fields);
+            let mut scope = derived(&alias_name, &fields);
+            for column in scope.columns.iter_mut().rev().take(self.visible_ctes[place].appended) {
+                column.origin = ColumnOrigin::Appended;
+            }
+            self.level().scope = scope;
             return Ok(plan);
         }
         let relation = self.relation(name)?;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::binder::{Binder, BoundQuery, CteEntry, CteState, rename};
-use super::types;
+use super::{traversal, types};
 use crate::plan::{Field, LogicalPlan};
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -19,7 +19,7 @@ impl Binder<'_> {
     /// the first. They are then computed again whenever the query runs.
     pub(super) fn with(&mut self, query: &Query) -> Result<Option<usize>, SqlError> {
         let (first, mut depends) = (self.ctes.len(), false);
-        let mut names = BTreeSet::new();
+        let (mut names, start) = (BTreeSet::new(), self.visible_ctes.len());
         for cte in &query.with {
             budget::step();
             if !names.insert(&cte.name.text) {
@@ -27,48 +27,91 @@ impl Binder<'_> {
                 let state = sqlstate::DUPLICATE_ALIAS;
                 return Err(SqlError::new(state, message).at(cte.name.position));
             }
-            // Reserves the number. The expressions inside of this one have larger numbers.
-            let number = self.ctes.len();
-            self.ctes.push(LogicalPlan::one_row());
-            let place = self.visible_ctes.len();
-            let entry = CteEntry {
-                name: cte.name.text.clone(),
-                number,
-                fields: Vec::new(),
-                position: cte.name.position,
-                state: CteState::NoUnion,
-            };
-            let (mut bound, captures) = if let SetBody::Change(_) = cte.query.body {
-                (self.changing(cte, number)?, Vec::new())
-            } else if cte.recursive {
-                self.visible_ctes.push(entry.clone());
-                let bound = self.nested(|binder| binder.recursive(cte, place));
-                self.visible_ctes.truncate(place);
-                bound?
-            } else {
-                self.nested(|binder| binder.query(&cte.query, None))?
-            };
-            if captures.iter().any(|(_, value)| !matches!(value, Expr::Param(_))) {
-                let what = "a WITH query that refers to the query that contains it";
-                return Err(SqlError::unsupported(what).at(cte.name.position));
+            if cte.recursive {
+                self.visible_ctes.push(unbound(cte));
             }
-            depends |= !captures.is_empty();
-            rename(&mut bound.fields, &cte.columns, &cte.name.text)?;
-            // No rule moves a condition below a limit.
-            self.ctes[number] = if cte.is_materialized {
-                LogicalPlan::Limit {
-                    input: Box::new(bound.plan),
-                    limit: None,
-                    offset: None,
-                    ties: None,
+        }
+        for next in 0..query.with.len() {
+            // Each of these reads the one after it.
+            let mut open = vec![next];
+            while let Some(&at) = open.last() {
+                let (cte, count) = (&query.with[at], self.ctes.len());
+                if cte.recursive && self.visible_ctes[start + at].state == CteState::Complete {
+                    break;
                 }
-            } else {
-                bound.plan
-            };
-            let (fields, state) = (bound.fields, CteState::Complete);
-            self.visible_ctes.push(CteEntry { fields, state, ..entry });
+                let detached = self.detached.len();
+                let error = match self.common_table(cte, start + at) {
+                    Ok(reads_outer) => {
+                        depends |= reads_outer;
+                        open.pop();
+                        continue;
+                    }
+                    Err(error) => error,
+                };
+                budget::search(query.with.len());
+                let mut entries = self.visible_ctes[start..].iter();
+                let needed = entries
+                    .position(|own| own.state == CteState::Later { is_needed: true })
+                    .ok_or(error)?;
+                if open.contains(&needed) {
+                    let message = "mutual recursion between WITH items is not implemented";
+                    return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+                        .at(query.with[needed].name.position));
+                }
+                self.ctes.truncate(count);
+                self.detached.truncate(detached);
+                self.visible_ctes[start + at] = unbound(cte);
+                open.push(needed);
+            }
         }
         Ok(depends.then_some(first))
+    }
+
+    /// Binds one expression, whose entry gets `place` in `visible_ctes`. Returns whether it reads values of outer rows.
+    fn common_table(&mut self, cte: &Cte, place: usize) -> Result<bool, SqlError> {
+        // Reserves the number. The expressions inside of this one have larger numbers.
+        let number = self.ctes.len();
+        self.ctes.push(LogicalPlan::one_row());
+        let entry = CteEntry { number, state: CteState::NoUnion, ..unbound(cte) };
+        if cte.recursive {
+            self.visible_ctes[place] = entry.clone();
+        }
+        let (mut bound, captures) = if let SetBody::Change(_) = cte.query.body {
+            (self.changing(cte, number)?, Vec::new())
+        } else if cte.recursive {
+            self.nested(|binder| binder.recursive(cte, place))?
+        } else {
+            self.nested(|binder| binder.query(&cte.query, None))?
+        };
+        let is_read = cte.recursive
+            && self.visible_ctes[place].state == CteState::SecondTerm { is_read: true };
+        if !is_read && !traversal::appended(cte).is_empty() {
+            return Err(SqlError::new(sqlstate::SYNTAX_ERROR, "WITH query is not recursive")
+                .at(cte.name.position));
+        }
+        if captures.iter().any(|(_, value)| !matches!(value, Expr::Param(_))) {
+            let what = "a WITH query that refers to the query that contains it";
+            return Err(SqlError::unsupported(what).at(cte.name.position));
+        }
+        rename(&mut bound.fields, &cte.columns, &cte.name.text)?;
+        // No rule moves a condition below a limit.
+        self.ctes[number] = if cte.is_materialized {
+            LogicalPlan::Limit {
+                input: Box::new(bound.plan),
+                limit: None,
+                offset: None,
+                ties: None,
+            }
+        } else {
+            bound.plan
+        };
+        let entry = CteEntry { fields: bound.fields, state: CteState::Complete, ..entry };
+        if cte.recursive {
+            self.visible_ctes[place] = entry;
+        } else {
+            self.visible_ctes.push(entry);
+        }
+        Ok(!captures.is_empty())
     }
 
     /// Binds a statement in WITH that changes rows. The executor stores its result like the work table of a recursion.
@@ -110,11 +153,20 @@ impl Binder<'_> {
         let depends = self.with(query)?;
         let mut left = self.set_body(&operation.left, None)?;
         rename(&mut left.fields, &cte.columns, &cte.name.text)?;
+        let (width, appended, mut term) = (left.fields.len(), traversal::appended(cte).len(), None);
+        if 0 < appended {
+            if let SetBody::Operation(_) = operation.left {
+                return Err(traversal::no_select("left"));
+            }
+            left = self.traversed(cte, left, width)?;
+            term = Some(traversal::passing_on(cte, &operation.right)?);
+        }
         let entry = &mut self.visible_ctes[place];
+        entry.appended = appended;
         entry.fields.clone_from(&left.fields);
         entry.state = CteState::SecondTerm { is_read: false };
         self.is_side = true;
-        let right = self.set_body(&operation.right, None)?;
+        let right = self.set_body(term.as_ref().unwrap_or(&operation.right), None)?;
         let is_read = self.visible_ctes[place].state == CteState::SecondTerm { is_read: true };
         if !is_read {
             let bound = self.combine(operation, left, right)?;
@@ -122,7 +174,12 @@ impl Binder<'_> {
             return Ok(self.renewed(bound, depends));
         }
         check_clauses(query)?;
-        let step = self.second_term(cte, &left.fields, right)?;
+        let mut step = self.second_term(cte, &left.fields, right)?;
+        if 0 < appended {
+            step = self
+                .traversed(cte, BoundQuery { plan: step, fields: left.fields.clone() }, width)?
+                .plan;
+        }
         let ctes = number + 1..self.ctes.len();
         let (first, step) = (Box::new(left.plan), Box::new(step));
         let step = match ctes.is_empty() {
@@ -175,7 +232,7 @@ impl Binder<'_> {
         place: usize,
         position: u32,
     ) -> Result<LogicalPlan, SqlError> {
-        let CteEntry { name, number, fields, state, position: own } = &self.visible_ctes[place];
+        let CteEntry { name, number, fields, state, position: own, .. } = &self.visible_ctes[place];
         let (number, width) = (*number, fields.len());
         let refused = |place: &str| {
             let message =
@@ -195,6 +252,11 @@ impl Binder<'_> {
                     "recursive query \"{name}\" does not have the form non-recursive-term UNION [ALL] recursive-term"
                 );
                 return Err(SqlError::new(sqlstate::INVALID_RECURSION, message).at(*own));
+            }
+            CteState::Later { .. } => {
+                let error = refused("here");
+                self.visible_ctes[place].state = CteState::Later { is_needed: true };
+                return error;
             }
             CteState::FirstTerm => return refused("within its non-recursive term"),
             CteState::SecondTerm { is_read } => {
@@ -267,4 +329,16 @@ fn check_clauses(query: &Query) -> Result<(), SqlError> {
     let message = format!("{what} in a recursive query is not implemented");
     let error = SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message);
     Err(if position == 0 { error } else { error.at(position) })
+}
+
+/// Returns the entry of an expression that is not bound yet.
+fn unbound(cte: &Cte) -> CteEntry {
+    CteEntry {
+        name: cte.name.text.clone(),
+        number: 0,
+        fields: Vec::new(),
+        position: cte.name.position,
+        state: CteState::Later { is_needed: false },
+        appended: 0,
+    }
 }

@@ -1,13 +1,16 @@
 //! Parses the structure of a query: WITH, parentheses and set operations.
 
-use shardforge_base::error::SqlError;
+use shardforge_base::error::{SqlError, sqlstate};
 use sqlparser::tokenizer::Token;
 
 use super::clauses::clauses;
 use super::select::{IntoClause, select, whole_table};
-use crate::ast::{CreateTableAs, Cte, Query, SetBody, SetOperation, SetOperator, Statement};
+use crate::ast::{
+    CreateTableAs, Cte, CycleClause, Expr, ExprKind, Literal, Query, SearchClause, SetBody,
+    SetOperation, SetOperator, Statement,
+};
 use crate::cursor::Cursor;
-use crate::grammar::dml;
+use crate::grammar::{dml, merge};
 
 /// Parses a query as a statement. With INTO it creates a table.
 pub(crate) fn statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
@@ -75,7 +78,18 @@ fn any_query(
             "insert" | "update" | "delete" if may_change => {
                 Query::of(SetBody::Change(Box::new(dml::statement(cursor)?)))
             }
-            "merge" if may_change => return Err(cursor.unsupported("MERGE with WITH")),
+            "merge" if may_change => {
+                if with.iter().any(|cte| cte.recursive) {
+                    return Err(SqlError::new(
+                        sqlstate::SYNTAX_ERROR,
+                        "WITH RECURSIVE is not supported for MERGE statement",
+                    ));
+                }
+                if !matches!(into, IntoClause::Allowed) {
+                    return Err(cursor.unsupported("MERGE in this place"));
+                }
+                Query::of(SetBody::Change(Box::new(merge::merge(cursor)?)))
+            }
             _ => operand(cursor, into).and_then(|first| rest(cursor, first))?,
         };
         Ok(Query { with, ..query })
@@ -94,9 +108,46 @@ fn with(cursor: &mut Cursor) -> Result<Vec<Cte>, SqlError> {
         let is_materialized =
             !cursor.eat_all(&["not", "materialized"]) && cursor.eat("materialized");
         let query = cursor.enclosed(query_or_change)?;
-        cursor.refuse(&["SEARCH", "CYCLE"])?;
-        Ok(Cte { name, columns, recursive, query, is_materialized })
+        let search = cursor.at_word("search").then(|| search(cursor)).transpose()?;
+        let cycle = cursor.at_word("cycle").then(|| cycle(cursor)).transpose()?;
+        Ok(Cte { name, columns, recursive, query, is_materialized, search, cycle })
     })
+}
+
+fn search(cursor: &mut Cursor) -> Result<Box<SearchClause>, SqlError> {
+    let (word, is_breadth_first) =
+        (cursor.label()?, cursor.choose(&[("breadth", true), ("depth", false)])?);
+    cursor.expect("first")?;
+    cursor.expect("by")?;
+    let columns = cursor.list(Cursor::name)?;
+    cursor.expect("set")?;
+    Ok(Box::new(SearchClause { is_breadth_first, columns, sequence: cursor.name()?, word }))
+}
+
+fn cycle(cursor: &mut Cursor) -> Result<Box<CycleClause>, SqlError> {
+    let (word, columns) = (cursor.label()?, cursor.list(Cursor::name)?);
+    cursor.expect("set")?;
+    let mark = cursor.name()?;
+    let mut values = [true, false].map(|truth| Expr {
+        kind: ExprKind::Literal(Literal::Bool(truth)),
+        position: mark.position,
+    });
+    if cursor.at_word("to") {
+        for (value, before) in values.iter_mut().zip(["to", "default"]) {
+            cursor.expect(before)?;
+            let unexpected = cursor.unexpected();
+            *value = cursor.expr()?;
+            if !value
+                .parts()
+                .iter()
+                .all(|part| matches!(part.kind, ExprKind::Literal(_) | ExprKind::Cast { .. }))
+            {
+                return Err(unexpected);
+            }
+        }
+    }
+    cursor.expect("using")?;
+    Ok(Box::new(CycleClause { columns, mark, values, path: cursor.name()?, word }))
 }
 
 /// Parses an operand of a set operation.

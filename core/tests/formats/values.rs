@@ -462,6 +462,7 @@ fn objects() -> (SchemaDescriptor, TypeDescriptor, ViewDescriptor) {
         columns: vec![field("a", mood.clone()), field("b", DataType::array_of(mood))],
         query: "select 'sad'::mood, null::mood[] from \"\x000\"".into(),
         tables: vec![table],
+        settings: Default::default(),
         uses: vec![
             ViewUse { oid: 16_384, column: None },
             ViewUse { oid: 16_384, column: Some(1) },

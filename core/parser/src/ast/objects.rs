@@ -33,6 +33,8 @@ pub struct CreateView {
     pub or_replace: bool,
     /// `TEMPORARY`
     pub temporary: bool,
+    /// `WITH (…)`. `WITH CHECK OPTION` is the option `check_option`.
+    pub options: Vec<super::StorageOption>,
     /// The text of the query.
     pub query: String,
     /// Position of the query in the query string.

@@ -221,6 +221,7 @@ impl TriggerKind {
     pub const DELETE: u8 = 8;
     pub const UPDATE: u8 = 16;
     pub const TRUNCATE: u8 = 32;
+    pub const INSTEAD: u8 = 64;
     pub(crate) const EVENTS: [(u8, &str); 4] = [
         (Self::INSERT, "INSERT"),
         (Self::DELETE, "DELETE"),
@@ -237,7 +238,13 @@ impl TriggerKind {
     }
 
     pub fn timing(self) -> &'static str {
-        if self.has(Self::BEFORE) { "BEFORE" } else { "AFTER" }
+        if self.has(Self::BEFORE) {
+            "BEFORE"
+        } else if self.has(Self::INSTEAD) {
+            "INSTEAD OF"
+        } else {
+            "AFTER"
+        }
     }
 
     pub fn level(self) -> &'static str {

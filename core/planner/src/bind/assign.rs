@@ -25,12 +25,8 @@ impl Binder<'_> {
         let (mut row, mut subscripted) = (None, Vec::new());
         for assignment in assignments {
             let name = &assignment.column;
-            let Some(ordinal) = self.target.ordinal(table, &name.text) else {
-                let message =
-                    format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
-                let state = sqlstate::UNDEFINED_COLUMN;
-                return Err(SqlError::new(state, message).at(name.position));
-            };
+            let place = self.target.position(table, name)?;
+            let ordinal = self.target.ordinal(place, "update")?;
             let has_subscripts = !assignment.subscripts.is_empty();
             if has_subscripts && subscripted.contains(&name) {
                 continue; // bound with the first assignment to the column
@@ -44,7 +40,12 @@ impl Binder<'_> {
             if has_subscripts || assignment.value.kind != ExprKind::Default {
                 check_generated(column)?;
             }
-            let value = match (&assignment.value.kind, &column.default) {
+            let default = self
+                .target
+                .views
+                .first()
+                .map_or(column.default.as_ref(), |own| own.view.settings.defaults.get(&place));
+            let value = match (&assignment.value.kind, default) {
                 _ if has_subscripts => {
                     subscripted.push(name);
                     budget::search(assignments.len());

@@ -23,6 +23,9 @@ use std::collections::BTreeSet;
 /// Parameters from this number on are values of outer rows. The optimizer renumbers them to follow the
 /// client's.
 pub(crate) const SLOT_BASE: usize = 1 << 24;
+/// Columns of a scope from this number on are in [`Level::computed`]. No expression contains them.
+pub(super) const COMPUTED_BASE: usize = usize::MAX / 4;
+
 /// Columns from this number on are results of GROUPING. They are replaced when the grouping is built.
 pub(super) const GROUPING_BASE: usize = 1 << 27;
 /// Columns from this number on are results of aggregates. They are replaced when the grouping is built.
@@ -96,6 +99,8 @@ impl Clause {
 #[derive(Debug)]
 pub(super) struct Level {
     pub(super) scope: Scope,
+    /// The values of the computed columns of a view that the statement changes.
+    pub(super) computed: Vec<Expr>,
     pub(super) clause: Clause,
     /// Values of outer rows that this level reads: (slot, value over the row of the next outer level).
     pub(super) captures: Vec<(usize, Expr)>,
@@ -129,6 +134,7 @@ impl Level {
     pub(super) fn new() -> Self {
         Self {
             scope: Scope::default(),
+            computed: Vec::new(),
             clause: Clause::Select,
             captures: Vec::new(),
             subqueries: Vec::new(),
@@ -148,6 +154,11 @@ impl Level {
 }
 
 impl Level {
+    /// Returns the value of the column of the scope with this `index`.
+    pub(super) fn column(&self, index: usize) -> Expr {
+        index.checked_sub(COMPUTED_BASE).map_or(Expr::Column(index), |at| self.computed[at].clone())
+    }
+
     /// Returns the expressions that belong to the level and not to a clause: values that subqueries read, and
     /// the expressions of window functions and set-returning functions.
     pub(super) fn exprs(&mut self) -> Vec<&mut Expr> {
@@ -300,7 +311,7 @@ impl<'a> Binder<'a> {
     /// Returns a parameter for the value of column `index` of level `depth`, and passes the value through all
     /// levels between.
     pub(super) fn capture(&mut self, depth: usize, index: usize, ty: &DataType) -> Expr {
-        let column = Expr::Column(index);
+        let column = self.levels[depth].column(index);
         let boundary = depth + 1;
         let known =
             self.levels[boundary].captures.iter().find(|(_, e)| *e == column).map(|(s, _)| *s);

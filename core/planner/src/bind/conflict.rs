@@ -7,12 +7,11 @@
 use std::rc::Rc;
 
 use super::apply::apply_with;
-use super::binder::Binder;
-use super::from::shift;
-use super::names::Relation;
+use super::binder::{Binder, Clause};
+use super::scope::ColumnOrigin;
+
 use super::statement::{BoundConflict, BoundConflictUpdate};
-use super::stored::{StoredKind, bind_written};
-use super::table::relation_scope;
+
 use crate::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use crate::catalog::index::FIRST_EXPRESSION;
 use crate::plan::LogicalPlan;
@@ -30,9 +29,7 @@ impl Binder<'_> {
         alias: Option<&Name>,
         clause: &OnConflict,
     ) -> Result<BoundConflict, SqlError> {
-        let name = alias.map_or(&table.name, |alias| &alias.text);
-        let relation = Relation::Table(Rc::clone(table));
-        self.level().scope = relation_scope(&relation, name, alias.is_none());
+        self.level().scope = self.target_scope(table, alias, 0);
         let indexes = match &clause.target {
             ConflictTarget::Any if clause.update.is_some() => {
                 let message =
@@ -84,17 +81,20 @@ impl Binder<'_> {
 
     /// Returns the positions of the unique indexes on exactly these columns, in any order.
     fn indexes_on(
-        &self,
+        &mut self,
         table: &Rc<TableDescriptor>,
         keys: &[ast::Expr],
         predicate: Option<&ast::Expr>,
     ) -> Result<Vec<usize>, SqlError> {
-        let bind = |expr, is_predicate| {
-            let kind = StoredKind::of_index(table, is_predicate);
-            bind_written(expr, kind, self.names).map(|(bound, _)| bound.normalized())
+        let mut bind = |expr| {
+            // As in the definition of an index, no routine is inlined and no name is a variable.
+            let is_statement = std::mem::take(&mut self.is_statement);
+            let bound = self.within(Clause::Where, |binder| binder.value(expr));
+            self.is_statement = is_statement;
+            bound.map(|own| own.expr.normalized())
         };
-        let wanted = keys.iter().map(|key| bind(key, false)).collect::<Result<Vec<_>, _>>()?;
-        let given = predicate.map(|predicate| bind(predicate, true)).transpose()?;
+        let wanted = keys.iter().map(&mut bind).collect::<Result<Vec<_>, _>>()?;
+        let given = predicate.map(bind).transpose()?;
         let fits = |index: &IndexDescriptor| {
             let bound = index.options.bound.0.get();
             let key = |key: &IndexColumn| match bound.zip(key.column.checked_sub(FIRST_EXPRESSION))
@@ -128,9 +128,8 @@ impl Binder<'_> {
     ) -> Result<BoundConflictUpdate, SqlError> {
         self.protect_action(table, privilege::UPDATE)?;
         let width = table.columns.len();
-        let relation = Relation::Table(Rc::clone(table));
-        let mut excluded = relation_scope(&relation, "excluded", false);
-        shift(&mut excluded, width);
+        let mut excluded = self.target_scope(table, Some(&Name::new("excluded", true, 0)), width);
+        excluded.columns.iter_mut().for_each(|own| own.origin = ColumnOrigin::View);
         self.level().scope.columns.append(&mut excluded.columns);
         let mut assignments = self.assignments(table, &update.assignments)?;
         let mut filter = self.where_clause(update.filter.as_ref())?;

@@ -4,18 +4,19 @@ use std::rc::Rc;
 
 use super::apply::has_subquery;
 use super::binder::{Binder, Clause};
-use super::from::{check_duplicates, shift};
+use super::from::check_duplicates;
 use super::names::Relation;
-use super::scope::Scope;
+use super::scope::{Scope, ScopeColumn};
 use super::statement::{BoundChange, BoundJoin, BoundModify, BoundRoot};
 use super::target::only;
-use super::target::{TargetPart, both, filtered, moved};
+use super::target::{TargetPart, both, filtered};
 use crate::catalog::descriptor::TableDescriptor;
-use crate::plan::{Field, JoinType, LogicalPlan, ScanSource};
+use crate::plan::{Field, JoinType, LogicalPlan, RowOutput, ScanSource};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{
-    self, Assignment, Delete, ExprKind, Name, ObjectName, SelectItem, TableAlias, TableRef, Update,
+    self, Assignment, Delete, ExprKind, Name, ObjectName, SelectItem, TableAlias, TableRef,
+    TriggerKind, Update,
 };
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
@@ -23,9 +24,6 @@ use shardforge_value::types::DataType;
 impl Binder<'_> {
     /// Binds an UPDATE.
     pub(super) fn update(&mut self, update: &Update) -> Result<(BoundRoot, Vec<Field>), SqlError> {
-        let table = self.target_table(&update.table)?;
-        self.target.filter =
-            self.target.filter.take().or(only(&table, update.only && self.target.view.is_none()));
         let is_constant = |own: &Assignment| {
             own.subscripts.is_empty()
                 && matches!(
@@ -37,26 +35,29 @@ impl Binder<'_> {
             || !update.returning.is_empty()
             || !update.from.is_empty()
             || !update.assignments.iter().all(is_constant);
+        let table = self.target_table(&update.table, TriggerKind::UPDATE, reads)?;
+        self.target.filter =
+            self.target.filter.take().or(only(&table, update.only && self.target.views.is_empty()));
         self.target.guard = self.protect_change(&table, privilege::UPDATE, reads)?;
         let joined = self.modify_scope(&table, update.alias.as_ref(), &update.from)?;
         let mut assignments = self.assignments(&table, &update.assignments)?;
         let mut exprs: Vec<&mut Expr> = assignments.iter_mut().map(|(_, value)| value).collect();
         let source = self.change(&table, joined, update.filter.as_ref(), &mut exprs)?;
-        let (returning, fields) = self.returning_items(&update.returning)?;
+        let (returning, fields) = self.returning_items(&table, &update.returning)?;
         Ok((BoundRoot::Update { source, assignments, returning }, fields))
     }
 
     /// Binds a DELETE.
     pub(super) fn delete(&mut self, delete: &Delete) -> Result<(BoundRoot, Vec<Field>), SqlError> {
-        let table = self.target_table(&delete.table)?;
-        self.target.filter =
-            self.target.filter.take().or(only(&table, delete.only && self.target.view.is_none()));
         let reads =
             delete.filter.is_some() || !delete.returning.is_empty() || !delete.using.is_empty();
+        let table = self.target_table(&delete.table, TriggerKind::DELETE, reads)?;
+        self.target.filter =
+            self.target.filter.take().or(only(&table, delete.only && self.target.views.is_empty()));
         self.target.guard = self.protect_change(&table, privilege::DELETE, reads)?;
         let joined = self.modify_scope(&table, delete.alias.as_ref(), &delete.using)?;
         let source = self.change(&table, joined, delete.filter.as_ref(), &mut [])?;
-        let (returning, fields) = self.returning_items(&delete.returning)?;
+        let (returning, fields) = self.returning_items(&table, &delete.returning)?;
         Ok((BoundRoot::Delete { source, returning }, fields))
     }
 
@@ -70,9 +71,7 @@ impl Binder<'_> {
     ) -> Result<BoundChange, SqlError> {
         let table = Rc::clone(table);
         if let Some((plan, first)) = joined {
-            let mut own = self.target.filter.take();
-            own.iter_mut().for_each(|own| moved(own, &|at| first + at));
-            let plan = self.filter(filtered(plan, own), filter)?;
+            let plan = self.filter(plan, filter)?;
             let plan = self.apply_subqueries(plan, exprs);
             return Ok(BoundChange::Join(BoundJoin { table, plan, first }));
         }
@@ -103,6 +102,8 @@ impl Binder<'_> {
     pub(super) fn target_table(
         &mut self,
         name: &ObjectName,
+        event: u8,
+        reads: bool,
     ) -> Result<Rc<TableDescriptor>, SqlError> {
         match self.relation(name)? {
             Relation::Table(table) if table.materialized.is_some() => Err(SqlError::new(
@@ -124,7 +125,7 @@ impl Binder<'_> {
                 let state = sqlstate::INSUFFICIENT_PRIVILEGE;
                 Err(SqlError::new(state, message).at(name.position()))
             }
-            Relation::UserView(view) => self.target_view(view),
+            Relation::UserView(view) => self.target_view(view, event, reads),
             Relation::Other(what, _) => {
                 let message = format!("\"{}\" is {what}", name.name());
                 let state = sqlstate::WRONG_OBJECT_TYPE;
@@ -144,18 +145,32 @@ impl Binder<'_> {
         if let Some(column) = alias.and_then(|alias| alias.columns.first()) {
             return Err(SqlError::unsupported("column aliases here").at(column.position));
         }
-        let mut scope = self.target_scope(table, alias.map(|alias| &alias.name));
-        if others.is_empty() {
-            self.level().scope = scope;
-            return Ok(None);
-        }
-        let target =
-            LogicalPlan::Scan { source: ScanSource::Table(Rc::clone(table)), row_ids: true };
-        let target = filtered(target, self.target.guard.take());
+        let alias = alias.map(|alias| &alias.name);
+        let mut scope = self.target_scope(table, alias, 0);
+        let target = match self.target.instead.clone() {
+            Some(view) => self.user_view(&view, None)?,
+            None if others.is_empty() => {
+                self.level().scope = scope;
+                return Ok(None);
+            }
+            None => {
+                LogicalPlan::Scan { source: ScanSource::Table(Rc::clone(table)), row_ids: true }
+            }
+        };
+        let target = filtered(target, both(self.target.guard.take(), self.target.filter.take()));
         let [other] = others else {
-            // The conditions usually connect each of several tables with the changed one, so it comes first.
-            self.level().scope = scope;
+            // The conditions usually connect each of several tables with the changed one, so it comes first. They cannot read it.
+            self.level().scope.columns = scope
+                .columns
+                .iter()
+                .map(|own| ScopeColumn {
+                    index: ScopeColumn::NOWHERE,
+                    table_oid: 0,
+                    ..own.unnamed()
+                })
+                .collect();
             let plan = self.join_items(Some(target), others, &|_| None)?;
+            self.level().scope.columns.splice(..scope.columns.len(), scope.columns);
             return Ok(Some((plan, 0)));
         };
         // An index of the changed table finds the rows that match the other one.
@@ -163,7 +178,7 @@ impl Binder<'_> {
         let mut added = std::mem::take(&mut self.level().scope);
         check_duplicates(&scope, &added, other)?;
         let first = left.width();
-        shift(&mut scope, first);
+        (scope, self.target.first) = (self.target_scope(table, alias, first), first);
         scope.columns.append(&mut added.columns);
         self.level().scope = Scope { columns: scope.columns, locked: Vec::new() };
         let (left, right) = (Box::new(left), Box::new(target));
@@ -177,20 +192,21 @@ impl Binder<'_> {
         table: &Rc<TableDescriptor>,
         alias: Option<&Name>,
         items: &[SelectItem],
-    ) -> Result<(Option<Vec<Expr>>, Vec<Field>), SqlError> {
-        self.level().scope = self.target_scope(table, alias);
-        self.returning_items(items)
+    ) -> Result<(Option<Box<RowOutput>>, Vec<Field>), SqlError> {
+        self.level().scope = self.target_scope(table, alias, 0);
+        self.returning_items(table, items)
     }
 
     /// Binds RETURNING over the columns in scope.
     pub(super) fn returning_items(
         &mut self,
+        table: &Rc<TableDescriptor>,
         items: &[SelectItem],
-    ) -> Result<(Option<Vec<Expr>>, Vec<Field>), SqlError> {
-        if items.is_empty() {
+    ) -> Result<(Option<Box<RowOutput>>, Vec<Field>), SqlError> {
+        if items.is_empty() && self.target.checks.is_empty() {
             return Ok((None, Vec::new()));
         }
-        let items = self.items(items, Clause::Returning)?;
+        let (has_values, items) = (!items.is_empty(), self.items(items, Clause::Returning)?);
         let (mut exprs, mut fields) = (Vec::new(), items.fields);
         for (value, field) in items.values.into_iter().zip(&mut fields) {
             let value = self.decided(value)?;
@@ -199,6 +215,13 @@ impl Binder<'_> {
         }
         self.detach(&mut exprs)?;
         debug_assert!(fields.iter().all(|field| field.ty != DataType::Unknown));
-        Ok((Some(exprs), fields))
+        let (checks, first) = (std::mem::take(&mut self.target.checks), self.target.first);
+        let output = RowOutput {
+            values: has_values.then_some(exprs),
+            checks,
+            table: Rc::clone(table),
+            first,
+        };
+        Ok((Some(Box::new(output)), fields))
     }
 }

@@ -179,7 +179,7 @@ impl Binder<'_> {
             level.named.push((index, position));
         }
         let expr = if depth + 1 == self.levels.len() {
-            Expr::Column(index)
+            self.levels[depth].column(index)
         } else {
             self.capture(depth, index, &ty)
         };

@@ -1,5 +1,6 @@
 //! Binds INSERT.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -12,7 +13,7 @@ use crate::plan::{Field, LogicalPlan};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{
-    self, ConflictTarget, ExprKind, Insert, InsertSource, Name, Overriding, SetBody,
+    self, ConflictTarget, ExprKind, Insert, InsertSource, Name, Overriding, SetBody, TriggerKind,
 };
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
@@ -21,11 +22,12 @@ use shardforge_value::types::DataType;
 impl Binder<'_> {
     /// Binds an INSERT.
     pub(super) fn insert(&mut self, insert: &Insert) -> Result<(BoundRoot, Vec<Field>), SqlError> {
-        let table = self.target_table(&insert.table)?;
-        let targets = target_columns(&table, &self.target, &insert.columns)?;
         let names_key =
             insert.conflict.as_ref().is_some_and(|clause| clause.target != ConflictTarget::Any);
-        self.protect_change(&table, privilege::INSERT, names_key || !insert.returning.is_empty())?;
+        let reads = names_key || !insert.returning.is_empty();
+        let table = self.target_table(&insert.table, TriggerKind::INSERT, reads)?;
+        let targets = target_columns(&table, &self.target, &insert.columns)?;
+        self.protect_change(&table, privilege::INSERT, reads)?;
         let source = match &insert.source {
             InsertSource::Defaults => {
                 let row = self.defaults_row(&table)?;
@@ -46,9 +48,6 @@ impl Binder<'_> {
         };
         let alias = insert.alias.as_ref();
         let conflict = match &insert.conflict {
-            Some(clause) if self.target.view.is_some() => {
-                return Err(SqlError::unsupported("ON CONFLICT for a view").at(clause.position));
-            }
             Some(clause) => Some(self.on_conflict(&table, alias, clause)?),
             None => None,
         };
@@ -75,9 +74,9 @@ impl Binder<'_> {
             let row = self.with_fields(row)?;
             let position = row.get(targets.len()).map_or(0, |value| value.position);
             check_count(targets.len(), row.len(), insert, position)?;
-            self.check_distinct(table, &targets[..row.len()])?;
+            let targets = self.ordinals(table, &targets[..row.len()])?;
             let mut whole = defaults.clone();
-            for (value, ordinal) in row.iter().zip(targets) {
+            for (value, ordinal) in row.iter().zip(targets.iter()) {
                 self.require_column(table, *ordinal, privilege::INSERT);
                 if value.kind == ExprKind::Default {
                     continue;
@@ -101,13 +100,21 @@ impl Binder<'_> {
         insert: &Insert,
         query: &ast::Query,
     ) -> Result<LogicalPlan, SqlError> {
-        let types: Vec<DataType> =
-            targets.iter().map(|ordinal| table.columns[*ordinal].ty.clone()).collect();
+        let types: Vec<DataType> = targets
+            .iter()
+            .map(|at| {
+                self.target
+                    .views
+                    .first()
+                    .map_or_else(|| &table.columns[*at].ty, |own| &own.view.columns[*at].ty)
+                    .clone()
+            })
+            .collect();
         let (bound, _) = self.nested(|binder| binder.query(query, Some(&types)))?;
         check_count(targets.len(), bound.fields.len(), insert, 0)?;
-        self.check_distinct(table, &targets[..bound.fields.len()])?;
+        let targets = self.ordinals(table, &targets[..bound.fields.len()])?;
         let mut exprs = self.defaults_row(table)?;
-        for (index, (field, ordinal)) in bound.fields.iter().zip(targets).enumerate() {
+        for (index, (field, ordinal)) in bound.fields.iter().zip(targets.iter()).enumerate() {
             let column = &table.columns[*ordinal];
             self.require_column(table, *ordinal, privilege::INSERT);
             let value = Typed::new(Expr::Column(index), field.ty.clone(), 0);
@@ -118,24 +125,42 @@ impl Binder<'_> {
         Ok(LogicalPlan::Project { input: Box::new(bound.plan), exprs })
     }
 
-    /// Fails if two columns of a view that get values are the same column of its table.
-    fn check_distinct(&self, table: &TableDescriptor, targets: &[usize]) -> Result<(), SqlError> {
-        if self.target.view.is_none() {
-            return Ok(());
+    /// Returns the table's ordinals for columns of the target. Fails if two columns of a view have the same one.
+    fn ordinals<'t>(
+        &self,
+        table: &TableDescriptor,
+        targets: &'t [usize],
+    ) -> Result<Cow<'t, [usize]>, SqlError> {
+        if self.target.views.is_empty() {
+            return Ok(targets.into());
         }
+        let all = targets
+            .iter()
+            .map(|at| self.target.ordinal(*at, "insert into"))
+            .collect::<Result<Vec<_>, _>>()?;
         let mut seen = BTreeSet::new();
-        let Some(at) = targets.iter().find(|at| !seen.insert(**at)) else { return Ok(()) };
-        let message =
-            format!("multiple assignments to same column \"{}\"", table.columns[*at].name);
+        let Some(&at) = all.iter().find(|at| !seen.insert(**at)) else { return Ok(all.into()) };
+        let message = format!("multiple assignments to same column \"{}\"", table.columns[at].name);
         Err(SqlError::new(sqlstate::SYNTAX_ERROR, message))
     }
 
     /// Returns the default values of all columns.
     pub(super) fn defaults_row(&mut self, table: &TableDescriptor) -> Result<Vec<Expr>, SqlError> {
+        // The default of the outermost view applies.
+        let mut defaults = Vec::from_iter(table.columns.iter().map(|own| own.default.as_ref()));
+        for own in self.target.views.iter().rev() {
+            for (at, text) in &own.view.settings.defaults {
+                if let Some(&Expr::Column(ordinal)) = own.values.get(*at) {
+                    takes_value(&table.columns[ordinal], None)?;
+                    defaults[ordinal] = Some(text);
+                }
+            }
+        }
         table
             .columns
             .iter()
-            .map(|column| match &column.default {
+            .zip(defaults)
+            .map(|(column, default)| match default {
                 Some(text) if !column.is_computed() => {
                     bind_default(text, &column.ty, &column.name, self.names)
                 }
@@ -174,18 +199,13 @@ pub(super) fn target_columns(
     names: &[Name],
 ) -> Result<Vec<usize>, SqlError> {
     if names.is_empty() {
-        return Ok(part
-            .view
-            .as_ref()
-            .map_or_else(|| (0..table.columns.len()).collect(), |(_, ordinals)| ordinals.clone()));
+        return Ok(
+            (0..part.views.first().map_or(table.columns.len(), |own| own.values.len())).collect()
+        );
     }
     let mut targets = Vec::with_capacity(names.len());
     for name in names {
-        let Some(ordinal) = part.ordinal(table, &name.text) else {
-            let message =
-                format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
-            return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message).at(name.position));
-        };
+        let ordinal = part.position(table, name)?;
         if targets.contains(&ordinal) {
             let message = format!("column \"{name}\" specified more than once");
             return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message).at(name.position));

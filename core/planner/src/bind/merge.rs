@@ -2,16 +2,16 @@
 
 use super::apply::apply_with;
 use super::binder::{Binder, Clause};
-use super::from::{check_duplicates, shift};
+use super::from::check_duplicates;
 use super::insert::target_columns;
 use super::names::Relation;
 use super::statement::{BoundJoin, BoundRoot};
-use super::table::relation_scope;
+
 use super::target::filtered;
 use crate::catalog::descriptor::TableDescriptor;
 use crate::plan::{Field, JoinType, LogicalPlan, MergeAction, ScanSource};
 use shardforge_base::auth::privilege;
-use shardforge_base::error::SqlError;
+use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{
     InsertSource, MergeClause, MergeStatement, MergeVerb, Query, SetBody, TriggerKind,
 };
@@ -22,18 +22,22 @@ impl Binder<'_> {
         &mut self,
         merge: &MergeStatement,
     ) -> Result<(BoundRoot, Vec<Field>), SqlError> {
-        let table = self.target_table(&merge.table)?;
-
-        if self.target.view.is_some() {
-            return Err(SqlError::unsupported("MERGE into a view").at(merge.table.position()));
+        let kind = match self.relation(&merge.table)? {
+            Relation::UserView(_) => Some("views"),
+            Relation::Table(table) => table.materialized.as_ref().map(|_| "materialized views"),
+            _ => None, // refused below
+        };
+        if let Some(kind) = kind {
+            let message = format!("cannot execute MERGE on relation \"{}\"", merge.table.name());
+            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+                .detail(format!("This operation is not supported for {kind}.")));
         }
+        let table = self.target_table(&merge.table, TriggerKind::UPDATE, true)?;
         let left = self.bind_from_items(std::slice::from_ref(&merge.source), &|_| None)?;
         let (first, source) = (left.width(), self.level().scope.clone());
-        let name = merge.alias.as_ref().map_or(&table.name, |alias| &alias.text);
-        let mut target =
-            relation_scope(&Relation::Table(Rc::clone(&table)), name, merge.alias.is_none());
+        let mut target = self.target_scope(&table, merge.alias.as_ref(), first);
         check_duplicates(&target, &source, &merge.source)?;
-        shift(&mut target, first);
+        self.target.first = first;
         self.level().scope.columns.append(&mut target.columns);
         let both = self.level().scope.clone();
         let mut on =
@@ -66,7 +70,7 @@ impl Binder<'_> {
             }
         });
         self.level().scope = both;
-        let (returning, fields) = self.returning_items(&merge.returning)?;
+        let (returning, fields) = self.returning_items(&table, &merge.returning)?;
         Ok((BoundRoot::Merge(BoundJoin { table, plan, first }, actions, returning), fields))
     }
 

@@ -54,6 +54,7 @@ mod table_function;
 mod target;
 mod traversal;
 mod types;
+mod updatable;
 mod view;
 mod window;
 mod with;
@@ -70,8 +71,8 @@ pub use stored::bind_default;
 pub use stored::{
     StoredKind, bind_conversion, bind_index, bind_stored, bind_written, define, define_into,
 };
-pub use target::is_updatable;
 pub use types::{
     resolve as resolve_type, resolve_reference, restricted, rules_in, rules_of, with_precision,
 };
+pub use updatable::{check_updatable, updatable_columns};
 pub use view::{ViewQuery, named_columns, resolve_view, view_query};

@@ -30,7 +30,7 @@ impl Binder<'_> {
     fn view_owner(&self) -> Option<u32> {
         let view = self.views.within.as_ref().filter(|view| !view.schema.is_empty())?;
         let table = self.names.scope().and_then(|scope| scope.catalog.table_by_oid(view.oid));
-        Some(table.map_or(view.owner, |table| table.owner))
+        table.map(|table| table.owner).or(view.reader())
     }
 
     pub(super) fn require(&self, object: u32, operation: Operation) {
@@ -67,25 +67,29 @@ impl Binder<'_> {
     fn require_target(&self, command: Rights) -> (u32, Option<u32>) {
         let (mut object, mut role) = (self.target.oid, None);
         self.require(object, Operation::AnyColumn(command));
-        while let Some(view) =
-            self.names.scope().and_then(|scope| scope.catalog.view_by_oid(object))
-            && let [below] = &view.tables[..]
-        {
-            (object, role) = (below.oid, Some(view.owner));
-            self.names.require(Requirement { role, object, operation: Operation::Whole(command) });
+        for own in &self.target.views {
+            (object, role) = (own.relation, own.view.reader());
+            self.names.require(Requirement {
+                role,
+                object,
+                operation: Operation::AnyColumn(command),
+            });
         }
         (object, role)
     }
 
     /// Requires a privilege on a column of the target.
     pub(super) fn require_column(&self, table: &TableDescriptor, ordinal: usize, command: Rights) {
-        let id = match &self.target.view {
-            Some((_, ordinals)) => {
-                ordinals.iter().position(|at| *at == ordinal).unwrap_or(ordinals.len())
-            }
-            None => table.columns[ordinal].id.into(),
-        };
-        self.require(self.target.oid, Operation::Column(command, id as i16 + 1));
+        let mut role = None;
+        for own in &self.target.views {
+            let at = own.values.iter().position(|value| *value == Expr::Column(ordinal));
+            let operation = at
+                .map_or(Operation::Whole(command), |at| Operation::Column(command, at as i16 + 1));
+            self.names.require(Requirement { role, object: own.view.oid, operation });
+            role = own.view.reader();
+        }
+        let operation = Operation::Column(command, table.columns[ordinal].id as i16 + 1);
+        self.names.require(Requirement { role, object: table.oid, operation });
     }
 
     /// Requires the privilege for a change, and notes the checks of its rows. Returns the condition for existing rows.
@@ -181,14 +185,7 @@ impl Binder<'_> {
             });
         }
         all.dedup();
-        // Comparisons are repeated, so that an index can be used for them.
-        let repeated = all.iter().filter(|part| matches!(part, Expr::Compare { .. })).cloned();
-        let guard = Expr::IsBool {
-            expr: Box::new(Expr::And(all.clone())),
-            value: Some(true),
-            negated: false,
-        };
-        Ok(Some(Expr::And([guard].into_iter().chain(repeated).collect())))
+        Ok(Some(guard(all)))
     }
 
     /// A condition with a subquery runs as a query for each row, with the privileges of `role`.
@@ -223,7 +220,7 @@ impl Binder<'_> {
         number: usize,
         table: &ViewTable,
     ) -> Result<Option<LogicalPlan>, SqlError> {
-        if self.view_owner().is_some() || number != 0 {
+        if self.views.within.as_ref().is_some_and(|view| !view.schema.is_empty()) || number != 0 {
             return Ok(None);
         }
         let is_statement = std::mem::take(&mut self.is_statement);
@@ -233,4 +230,13 @@ impl Binder<'_> {
         self.level().scope.columns.iter_mut().for_each(|column| column.table_oid = 0);
         Ok(Some(LogicalPlan::Values { rows: vec![(0..width).map(Expr::Param).collect()], width }))
     }
+}
+
+/// Joins conditions that hide rows into one that is never NULL.
+pub(super) fn guard(all: Vec<Expr>) -> Expr {
+    // Comparisons are repeated, so that an index can be used for them.
+    let repeated = all.iter().filter(|part| matches!(part, Expr::Compare { .. })).cloned();
+    let guard =
+        Expr::IsBool { expr: Box::new(Expr::And(all.clone())), value: Some(true), negated: false };
+    Expr::And([guard].into_iter().chain(repeated).collect())
 }

@@ -181,7 +181,7 @@ impl Binder<'_> {
                         if !level.named.iter().any(|(named, _)| *named == index) {
                             level.named.push((index, *position));
                         }
-                        out.values.push(Typed::new(Expr::Column(index), column.ty, *position));
+                        out.values.push(Typed::new(level.column(index), column.ty, *position));
                     }
                 }
                 SelectItem::Expr { expr, alias } => {

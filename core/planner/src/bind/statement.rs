@@ -5,7 +5,7 @@ use std::rc::Rc;
 use super::binder::Binder;
 use super::names::Names;
 use crate::catalog::descriptor::TableDescriptor;
-use crate::plan::{Field, LogicalPlan, MergeAction, Subquery};
+use crate::plan::{Field, LogicalPlan, MergeAction, RowOutput, Subquery};
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::{Query, SetBody, Statement};
 use shardforge_value::expr::Expr;
@@ -37,7 +37,7 @@ pub enum BoundRoot {
     /// Returns rows.
     Query(LogicalPlan),
     /// MERGE: the source joined with the target, the WHEN clauses, and RETURNING.
-    Merge(BoundJoin, Vec<MergeAction>, Option<Vec<Expr>>),
+    Merge(BoundJoin, Vec<MergeAction>, Option<Box<RowOutput>>),
     /// Inserts rows.
     Insert {
         /// The table.
@@ -47,7 +47,7 @@ pub enum BoundRoot {
         /// ON CONFLICT.
         conflict: Option<BoundConflict>,
         /// RETURNING, computed from the new row.
-        returning: Option<Vec<Expr>>,
+        returning: Option<Box<RowOutput>>,
     },
     /// Updates.
     Update {
@@ -56,14 +56,14 @@ pub enum BoundRoot {
         /// (ordinal, new value) for each assignment, over the old row and the subqueries' values.
         assignments: Vec<(usize, Expr)>,
         /// RETURNING, computed from the new row. With a join, from its row with the new values.
-        returning: Option<Vec<Expr>>,
+        returning: Option<Box<RowOutput>>,
     },
     /// Deletes.
     Delete {
         /// The rows to delete.
         source: BoundChange,
         /// RETURNING, computed from the old row. With a join, from its row.
-        returning: Option<Vec<Expr>>,
+        returning: Option<Box<RowOutput>>,
     },
 }
 

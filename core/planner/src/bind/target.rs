@@ -1,11 +1,11 @@
-//! Views as targets of INSERT, UPDATE and DELETE. A view must only select columns and rows of one table.
+//! The target of INSERT, UPDATE and DELETE: a table, and the views through which the statement names it.
 
-use super::binder::Binder;
+use super::binder::{Binder, COMPUTED_BASE};
 use super::names::Relation;
 use super::scope::Scope;
 use super::table::relation_scope;
 use crate::catalog::descriptor::TableDescriptor;
-use crate::catalog::objects::{ViewDescriptor, ViewTable};
+use crate::catalog::objects::ViewDescriptor;
 use crate::plan::{LogicalPlan, ScanSource};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::Name;
@@ -15,14 +15,31 @@ use std::rc::Rc;
 /// The part of its table that the target of the current statement shows.
 #[derive(Default)]
 pub(super) struct TargetPart {
-    /// The view, and the table's ordinal for each of its columns.
-    pub(super) view: Option<(Rc<ViewDescriptor>, Vec<usize>)>,
+    /// The views above the table, beginning with the one that the statement names.
+    pub(super) views: Vec<TargetView>,
+    /// The view for which the table stands, if INSTEAD OF triggers make the change.
+    pub(super) instead: Option<Rc<ViewDescriptor>>,
+    /// The names and conditions of the views that must show a new row.
+    pub(super) checks: Vec<(String, Expr)>,
+    /// The position of the table's first column in the rows that the statement finds.
+    pub(super) first: usize,
     /// The condition for its rows.
     pub(super) filter: Option<Expr>,
     /// The relation that the statement names.
     pub(super) oid: u32,
     /// The condition of the policies for existing rows.
     pub(super) guard: Option<Expr>,
+}
+
+/// A view that only selects from one relation.
+pub(super) struct TargetView {
+    pub(super) view: Rc<ViewDescriptor>,
+    /// The OID of that relation.
+    pub(super) relation: u32,
+    /// Its columns, over a row of the table.
+    pub(super) values: Vec<Expr>,
+    /// For each column, its position in the relation below, unless it is computed.
+    pub(super) below: Vec<Option<usize>>,
 }
 
 pub(super) fn filtered(plan: LogicalPlan, filter: Option<Expr>) -> LogicalPlan {
@@ -59,87 +76,69 @@ pub(super) fn moved(expr: &mut Expr, place: &dyn Fn(usize) -> usize) {
     }
 }
 
-/// The table, the ordinals and the condition of a plan, if it only selects columns and rows.
-fn selection(plan: LogicalPlan) -> Option<(Rc<TableDescriptor>, Vec<usize>, Option<Expr>)> {
-    match plan {
-        LogicalPlan::Scan { source: ScanSource::Table(table), .. } => {
-            Some((Rc::clone(&table), (0..table.columns.len()).collect(), None))
-        }
-        LogicalPlan::Sort { input, .. } => selection(*input),
-        LogicalPlan::Filter { input, mut predicate } => {
-            let (table, ordinals, filter) = selection(*input)?;
-            moved(&mut predicate, &|at| ordinals[at]);
-            Some((table, ordinals, both(filter, Some(predicate))))
-        }
-        LogicalPlan::Project { input, exprs } => {
-            let (table, ordinals, filter) = selection(*input)?;
-            Some((
-                table,
-                exprs
-                    .iter()
-                    .map(|expr| {
-                        if let Expr::Column(at) = expr { ordinals.get(*at).copied() } else { None }
-                    })
-                    .collect::<Option<_>>()?,
-                filter,
-            ))
-        }
-        _ => None,
-    }
-}
-
 impl Binder<'_> {
-    /// Makes a view the target, and returns its table.
-    pub(super) fn target_view(
+    /// Returns the columns of the target, for rows in which those of the table begin at `first`.
+    pub(super) fn target_scope(
         &mut self,
-        view: Rc<ViewDescriptor>,
-    ) -> Result<Rc<TableDescriptor>, SqlError> {
-        let Some((table, ordinals, filter)) = selection(self.user_view(&view, None)?)
-            .filter(|(table, ..)| table.materialized.is_none() && self.is_chain(&view))
-        else {
-            let message = format!("cannot change rows of view \"{}\"", view.name);
-            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .hint("Only views that select plain columns of one table can be changed."));
+        table: &Rc<TableDescriptor>,
+        alias: Option<&Name>,
+        first: usize,
+    ) -> Scope {
+        let outermost = self.target.views.first();
+        let (relation, name) = match outermost.map(|own| &own.view).or(self.target.instead.as_ref())
+        {
+            Some(view) => (Relation::UserView(Rc::clone(view)), &view.name),
+            None => (Relation::Table(Rc::clone(table)), &table.name),
         };
-        table.check_stored()?;
-        self.target =
-            TargetPart { oid: view.oid, guard: None, view: Some((view, ordinals)), filter };
-        Ok(table)
-    }
-
-    /// The columns of the target.
-    pub(super) fn target_scope(&self, table: &Rc<TableDescriptor>, alias: Option<&Name>) -> Scope {
-        let scope = |relation, own: &str| {
-            relation_scope(&relation, alias.map_or(own, |alias| &alias.text), alias.is_none())
-        };
-        let Some((view, ordinals)) = &self.target.view else {
-            return scope(Relation::Table(Rc::clone(table)), &table.name);
-        };
-        let mut scope = scope(Relation::UserView(Rc::clone(view)), &view.name);
-        scope.columns.iter_mut().zip(ordinals).for_each(|(column, at)| column.index = *at);
+        let mut scope =
+            relation_scope(&relation, alias.map_or(name, |alias| &alias.text), alias.is_none());
+        super::from::shift(&mut scope, first);
+        for (column, mut value) in scope
+            .columns
+            .iter_mut()
+            .zip(outermost.map(|own| own.values.clone()).unwrap_or_default())
+        {
+            moved(&mut value, &|at| first + at);
+            let computed = &mut self.level().computed;
+            column.index = if let Expr::Column(at) = value {
+                at
+            } else {
+                computed.push(value);
+                COMPUTED_BASE + computed.len() - 1
+            };
+        }
         scope
     }
-
-    /// Whether a view and all views below it name one relation each.
-    fn is_chain(&self, view: &ViewDescriptor) -> bool {
-        let below = |table: &ViewTable| self.names.scope()?.catalog.view_by_oid(table.oid);
-        matches!(&view.tables[..], [table] if below(table).is_none_or(|view| self.is_chain(view)))
-    }
-}
-
-/// Whether INSERT, UPDATE and DELETE accept a view as their target.
-pub fn is_updatable(view: &Rc<ViewDescriptor>, names: &dyn super::Names) -> bool {
-    Binder::new(names, &[]).nested(|binder| binder.target_view(Rc::clone(view))).is_ok()
 }
 
 impl TargetPart {
-    /// The table's ordinal for a column of the target.
-    pub(super) fn ordinal(&self, table: &TableDescriptor, name: &str) -> Option<usize> {
-        match &self.view {
-            Some((view, ordinals)) => {
-                Some(ordinals[view.columns.iter().position(|column| column.name == name)?])
-            }
-            None => table.ordinal(name),
-        }
+    /// Returns the position of a column in the relation that the statement names.
+    pub(super) fn position(&self, table: &TableDescriptor, name: &Name) -> Result<usize, SqlError> {
+        let (at, relation) = match self.views.first() {
+            Some(own) => (
+                own.view.columns.iter().position(|column| column.name == name.text),
+                &own.view.name,
+            ),
+            None => (table.ordinal(&name.text), &table.name),
+        };
+        at.ok_or_else(|| {
+            let message = format!("column \"{name}\" of relation \"{relation}\" does not exist");
+            SqlError::new(sqlstate::UNDEFINED_COLUMN, message).at(name.position)
+        })
+    }
+
+    /// Returns the table's ordinal for such a position. Fails with 0A000 for a computed column. `verb` is for the message.
+    pub(super) fn ordinal(&self, position: usize, verb: &str) -> Result<usize, SqlError> {
+        self.views.iter().try_fold(position, |at, TargetView { view, below, .. }| {
+            below[at].ok_or_else(|| {
+                let message = format!(
+                    "cannot {verb} column \"{}\" of view \"{}\"",
+                    view.columns[at].name, view.name
+                );
+                let detail =
+                    "View columns that are not columns of their base relation are not updatable.";
+                SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).detail(detail)
+            })
+        })
     }
 }

@@ -180,12 +180,12 @@ pub fn named_columns(
 }
 
 impl Binder<'_> {
-    /// Returns the plan of a view's query. The scope of the level does not change.
-    pub(super) fn user_view(
+    /// Passes the query of a view to `bind`, in a level of its own and with the view's names and privileges.
+    pub(super) fn within_view<R>(
         &mut self,
         view: &Rc<ViewDescriptor>,
-        lock: Option<RowLock>,
-    ) -> Result<LogicalPlan, SqlError> {
+        bind: impl FnOnce(&mut Self, &ast::Query) -> Result<R, SqlError>,
+    ) -> Result<R, SqlError> {
         self.views.bytes += view.query.text.len() + VIEW_BYTES;
         if VIEWS_BYTES_MAX < self.views.bytes || limit::NESTING_MAX < self.views.depth {
             let message = "the views of the statement are too complex";
@@ -193,20 +193,34 @@ impl Binder<'_> {
         }
         let (resolver, query) =
             (NameResolver::of(&view.query)?, shardforge_parser::parse_query(&view.query.text)?);
-        let query = lock.map(|lock| locking_all(&query, lock)).unwrap_or(query);
+
         // The query cannot read names of the statement around it.
         let (levels, ctes) = (take(&mut self.levels), take(&mut self.visible_ctes));
         let (within, mentions) =
             (self.views.within.replace(Rc::clone(view)), take(&mut self.views.mentions));
         let resolver = replace(&mut self.resolver, resolver);
         self.views.depth += 1;
-        let bound = self.nested(|binder| binder.query(&query, None));
+        let bound = self.nested(|binder| bind(binder, &query));
         self.views.depth -= 1;
         self.resolver = resolver;
         (self.views.within, self.views.mentions) = (within, mentions);
         (self.levels, self.visible_ctes) = (levels, ctes);
         // Positions in the view's query mean nothing to the client.
-        let (bound, _) = bound.map_err(SqlError::without_position)?;
+        Ok(bound.map_err(SqlError::without_position)?.0)
+    }
+
+    /// Returns the plan of a view's query. The scope of the level does not change.
+    pub(super) fn user_view(
+        &mut self,
+        view: &Rc<ViewDescriptor>,
+        lock: Option<RowLock>,
+    ) -> Result<LogicalPlan, SqlError> {
+        let mut bound = self.within_view(view, |binder, query| {
+            binder.query(lock.map(|lock| locking_all(query, lock)).as_ref().unwrap_or(query), None)
+        })?;
+        if view.settings.is_on("security_barrier") {
+            bound.plan = bound.plan.behind_barrier();
+        }
         // Earlier programs derived other string types and lengths from `char(n)`. Their views keep the stored types.
         let family = |ty: &DataType| if ty.is_string() { oid::TEXT } else { ty.oid() };
         let types = bound.fields.iter().map(|field| family(&field.ty));
@@ -329,7 +343,9 @@ impl Binder<'_> {
 
     /// Records a column that the query of a new view refers to: the number of its table, and its own from 1.
     pub(super) fn note_column(&mut self, (table, number): (u32, i16)) {
-        self.require(table, Operation::Column(privilege::SELECT, number));
+        if number != 0 {
+            self.require(table, Operation::Column(privilege::SELECT, number));
+        }
         if let Some(mentions) = &mut self.views.mentions
             && table != 0
         {

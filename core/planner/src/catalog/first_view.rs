@@ -23,8 +23,9 @@ pub(super) struct ViewRow {
 
 impl From<ViewDescriptor> for ViewRow {
     fn from(view: ViewDescriptor) -> Self {
-        let ViewDescriptor { oid, database, schema, name, owner, columns, query, tables, uses } =
-            view;
+        let ViewDescriptor {
+            oid, database, schema, name, owner, columns, query, tables, uses, ..
+        } = view;
         Self { oid, database, schema, name, owner, columns, query, tables, path: Vec::new(), uses }
     }
 }
@@ -34,6 +35,17 @@ impl From<ViewRow> for ViewDescriptor {
         let ViewRow { oid, database, schema, name, owner, columns, mut query, tables, path, uses } =
             row;
         query.resolved.pending = Some(path);
-        Self { oid, database, schema, name, owner, columns, query, tables, uses }
+        Self {
+            oid,
+            database,
+            schema,
+            name,
+            owner,
+            columns,
+            query,
+            tables,
+            uses,
+            settings: Default::default(),
+        }
     }
 }

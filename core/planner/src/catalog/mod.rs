@@ -23,3 +23,4 @@ pub mod stored;
 pub mod system_table;
 pub mod update;
 mod uses;
+pub mod view_settings;

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
 use super::first_view::ViewRow;
 use super::stored::StoredSql;
+use super::view_settings::ViewSettings;
 use shardforge_value::types::DataType;
 use shardforge_value::types::enums::EnumType;
 
@@ -133,6 +134,30 @@ pub struct ViewDescriptor {
     pub tables: Vec<ViewTable>,
     /// What the query uses, in ascending order.
     pub uses: Vec<ViewUse>,
+    /// Its options, defaults and triggers.
+    pub settings: ViewSettings,
+}
+
+impl ViewDescriptor {
+    /// Returns a table with the view's number, names, columns, defaults and triggers. It stores no rows.
+    pub fn as_table(&self) -> TableDescriptor {
+        let mut table =
+            TableDescriptor::new(self.oid, self.database, (&self.schema, &self.name), self.owner);
+        for (own, id) in self.columns.iter().zip(0..) {
+            let default = self.settings.defaults.get(&table.columns.len()).cloned();
+            table.columns.push(ColumnDescriptor {
+                default,
+                ..ColumnDescriptor::new(id, &own.name, own.ty.clone())
+            });
+        }
+        table.triggers.clone_from(&self.settings.triggers);
+        table
+    }
+
+    /// Returns the role that needs the privileges for its query. `None` stands for the current role.
+    pub(crate) fn reader(&self) -> Option<u32> {
+        (!self.settings.is_on("security_invoker")).then_some(self.owner)
+    }
 }
 
 /// The kinds of user-defined types.

@@ -418,6 +418,9 @@ impl Described for ViewDescriptor {
         self.columns.iter().any(|own| own.ty.is_new())
     }
 
+    fn properties(&mut self, all: &mut Properties) {
+        self.settings.properties(all);
+    }
     fn key(&self) -> Key {
         Self::TABLE.key(&self.oid.to_be_bytes())
     }

@@ -148,6 +148,9 @@ impl<'a> Lowering<'a> {
                 PhysicalPlan::Sort { input: Rc::new(input), keys }
             }
             LogicalPlan::Distinct { input, on } => self.distinct(*input, on, conjuncts),
+            LogicalPlan::Limit { input, .. } if plan.is_barrier() => {
+                plain.barrier(*input, conjuncts, needed)
+            }
             LogicalPlan::Limit { input, limit, offset, ties: None } => {
                 let needed = conjuncts::marked(&conjuncts, needed);
                 filtered(plain.limited(*input, limit, offset, needed), conjuncts)

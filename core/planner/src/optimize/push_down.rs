@@ -56,6 +56,35 @@ impl Lowering<'_> {
         }
     }
 
+    /// Lowers the query of a view with `security_barrier`. Only conditions that cannot reveal a value move into it.
+    pub(super) fn barrier(
+        self,
+        input: LogicalPlan,
+        conditions: Vec<Expr>,
+        needed: Vec<bool>,
+    ) -> PhysicalPlan {
+        let needed = conjuncts::marked(&conditions, needed);
+        // Whether an operand is evaluated at all can depend on a hidden row.
+        let is_silent = |part: &Expr| {
+            treats_equals_alike(part)
+                && !conjuncts::contains(part, |own| {
+                    !own.children().is_empty() && own.columns().is_empty()
+                })
+        };
+        let (below, above) = conditions.into_iter().partition(is_silent);
+        let input = Rc::new(self.lower(input, below, needed));
+        filtered(
+            PhysicalPlan::Limit {
+                input,
+                limit: None,
+                offset: None,
+                ties: None,
+                counts_groups: false,
+            },
+            above,
+        )
+    }
+
     pub(super) fn distinct(
         self,
         input: LogicalPlan,

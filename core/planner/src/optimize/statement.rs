@@ -13,7 +13,8 @@ use super::renumber::Renumber;
 use crate::bind::{self, BoundRoot, BoundStatement, Names};
 use crate::plan::{
     ChangeSource, ConflictPlan, ConflictUpdatePlan, DeletePlan, InsertPlan, JoinSource,
-    LogicalPlan, MergePlan, ModifySource, Plan, PlanRoot, ScanSource, TableScan, UpdatePlan,
+    LogicalPlan, MergePlan, ModifySource, Plan, PlanRoot, RowOutput, ScanSource, TableScan,
+    UpdatePlan,
 };
 use shardforge_base::border::PanicSite;
 use shardforge_base::budget;
@@ -130,12 +131,11 @@ fn change(
     lowering: Lowering<'_>,
     source: bind::BoundChange,
     assignments: &[(usize, Expr)],
-    returning: Option<&[Expr]>,
+    returning: Option<&RowOutput>,
 ) -> ChangeSource {
     match source {
         bind::BoundChange::Scan(mut source) => {
-            let needed =
-                read_columns(lowering, &mut source, assignments, returning.unwrap_or_default());
+            let needed = read_columns(lowering, &mut source, assignments, returning);
             let mut source = modify(lowering, source);
             if let Some(needed) = needed {
                 source.scan.needed = needed;
@@ -153,7 +153,7 @@ fn read_columns(
     lowering: Lowering<'_>,
     source: &mut bind::BoundModify,
     assignments: &[(usize, Expr)],
-    returning: &[Expr],
+    returning: Option<&RowOutput>,
 ) -> Option<Vec<bool>> {
     let table = &*source.table;
     let moves = table
@@ -162,6 +162,7 @@ fn read_columns(
         .flat_map(|key| key.ordinals(table))
         .any(|at| assignments.iter().any(|(own, _)| *own == at));
     let reads_any = !table.triggers.is_empty()
+        || returning.is_some_and(|own| !own.checks.is_empty())
         || table.partitioning.is_some()
         || table.parent.is_some()
         || table.columns.iter().any(|own| own.is_computed())
@@ -184,7 +185,7 @@ fn read_columns(
     assignments
         .iter()
         .map(|(_, value)| value)
-        .chain(returning)
+        .chain(returning.iter().flat_map(|own| own.values.iter().flatten()))
         .chain(&source.filter)
         .chain(operands)
         .for_each(|expr| conjuncts::mark(expr, &mut needed));

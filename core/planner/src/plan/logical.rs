@@ -6,6 +6,7 @@ use std::rc::Rc;
 use super::{Aggregate, JoinType, LockedTable, SetCall, SortKey, Subquery, WindowCall};
 use crate::catalog::descriptor::TableDescriptor;
 use shardforge_base::budget;
+use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 
 /// The relation that a scan reads.
@@ -231,6 +232,18 @@ impl LogicalPlan {
             Self::Append { inputs } => inputs.first().map_or(0, Self::width),
             Self::SetOperation { right, .. } => right.width(), // a chain is deep on the left
         }
+    }
+
+    /// Hides the rows that the plan removes from the conditions above it. The barrier has the form of `LIMIT NULL`.
+    pub(crate) fn behind_barrier(self) -> Self {
+        let limit = Some(Expr::constant(Datum::Null));
+        Self::Limit { input: Box::new(self), limit, offset: None, ties: None }
+    }
+
+    /// Whether this is the result of [`Self::behind_barrier`].
+    pub(crate) fn is_barrier(&self) -> bool {
+        let Self::Limit { limit, offset: None, ties: None, .. } = self else { return false };
+        matches!(limit, Some(Expr::Const(Datum::Null, _)))
     }
 
     /// Keeps only the first `width` columns.

@@ -20,7 +20,7 @@ pub use scan::{Access, KeyRange, KeySearch, Lookup, RangeBound, ScanMethod, Tabl
 pub use statement::{
     ChangeSource, ConflictPlan, ConflictUpdatePlan, DeletePlan, Field, InsertPlan, JoinSource,
     LockedTable, MergeAction, MergePlan, ModifySource, Plan, PlanRoot, RowCheck, RowLock,
-    UpdatePlan,
+    RowOutput, UpdatePlan,
 };
 
 pub use parts::{Aggregate, JoinType, SetCall, SortKey, Subquery, SubqueryKind};

@@ -92,7 +92,7 @@ pub struct InsertPlan {
     /// ON CONFLICT.
     pub conflict: Option<ConflictPlan>,
     /// RETURNING, computed from the new row.
-    pub returning: Option<Vec<Expr>>,
+    pub returning: Option<Box<RowOutput>>,
 }
 
 /// ON CONFLICT of an INSERT.
@@ -172,7 +172,7 @@ pub struct UpdatePlan {
     /// row and the subqueries' values.
     pub assignments: Vec<(usize, Expr)>,
     /// RETURNING, computed from the new row. With a join, from its row with the new values.
-    pub returning: Option<Vec<Expr>>,
+    pub returning: Option<Box<RowOutput>>,
 }
 
 /// A DELETE.
@@ -181,7 +181,7 @@ pub struct DeletePlan {
     /// The rows to delete.
     pub source: ChangeSource,
     /// RETURNING, computed from the old row. With a join, from its row.
-    pub returning: Option<Vec<Expr>>,
+    pub returning: Option<Box<RowOutput>>,
 }
 
 /// MERGE
@@ -192,7 +192,7 @@ pub struct MergePlan {
     /// The WHEN clauses.
     pub actions: Vec<MergeAction>,
     /// RETURNING, over a joined row with the new values.
-    pub returning: Option<Vec<Expr>>,
+    pub returning: Option<Box<RowOutput>>,
 }
 
 /// A WHEN clause of MERGE. Its expressions read a joined row.
@@ -269,4 +269,17 @@ pub struct RowCheck {
     pub is_new: bool,
     /// Over the columns of the table.
     pub condition: Expr,
+}
+
+/// What a statement computes from each row that it has changed.
+#[derive(Clone, Debug)]
+pub struct RowOutput {
+    /// The values of RETURNING.
+    pub values: Option<Vec<Expr>>,
+    /// The name and the condition of each view whose CHECK OPTION applies. The conditions read the table's columns.
+    pub checks: Vec<(String, Expr)>,
+    /// The changed table.
+    pub table: Rc<TableDescriptor>,
+    /// The position of its first column.
+    pub first: usize,
 }

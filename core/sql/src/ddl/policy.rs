@@ -27,6 +27,7 @@ async fn condition(
         source.text
     );
     let create = CreateView {
+        options: Vec::new(),
         name: names::single(&table.name),
         columns: Vec::new(),
         or_replace: false,

@@ -12,11 +12,12 @@ use crate::protocol::NoticeSeverity;
 use crate::store::rows;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::error::TxnError;
-use shardforge_parser::ast::{AlterObject, CreateView, ObjectChange};
+use shardforge_parser::ast::{AlterObject, CreateView, ObjectChange, StorageOption};
 use shardforge_planner::bind::{self, Definer, ViewQuery};
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::objects::{ViewDescriptor, ViewField};
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+use shardforge_planner::catalog::view_settings::ViewSettings;
 use shardforge_value::types::DataType;
 
 pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result<(), SqlError> {
@@ -47,6 +48,7 @@ pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result
     };
     names::check_no_type(context, &catalog, &schema, name)?;
     let mut view = describe(create, query, schema, context)?;
+    set_options(&mut view, &create.options, context)?;
     match old {
         Some(oid) => {
             let find = |catalog: &Catalog| {
@@ -61,6 +63,8 @@ pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result
             check_columns(&locked.value.columns, &view.columns)?;
             check_cycle(&*context.open.catalog().await?, &view, oid)?;
             (view.oid, view.owner) = (oid, locked.value.owner);
+            view.settings =
+                ViewSettings { options: view.settings.options, ..locked.value.settings.clone() };
             rows::replace(&context.open.txn, &locked, &view).await?;
         }
         None => {
@@ -126,6 +130,38 @@ fn columns(create: &CreateView, query: &ViewQuery) -> Result<Vec<ViewField>, Sql
         columns.push(ViewField { name, ty: field.ty.clone() });
     }
     Ok(columns)
+}
+
+/// Adds or replaces options of a view.
+pub(super) fn set_options(
+    view: &mut ViewDescriptor,
+    options: &[StorageOption],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let invalid = |message: String| SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message);
+    for (at, StorageOption { name, value }) in options.iter().enumerate() {
+        let value = value.as_deref().unwrap_or("true").to_ascii_lowercase();
+        match name.text.as_str() {
+            _ if options[..at].iter().any(|earlier| earlier.name == *name) => {
+                return Err(invalid(format!("parameter \"{name}\" specified more than once")));
+            }
+            "security_barrier" | "security_invoker" => {
+                let message = format!("invalid value for boolean option \"{name}\": {value}");
+                ViewSettings::truth(&value).ok_or_else(|| invalid(message))?;
+            }
+            "check_option" if matches!(&*value, "local" | "cascaded") => {
+                bind::check_updatable(view, &PlanFacts::held(context)?)?
+            }
+            "check_option" => {
+                return Err(invalid(format!("invalid value for enum option \"{name}\": {value}"))
+                    .detail("Valid values are \"local\" and \"cascaded\"."));
+            }
+            _ => return Err(invalid(format!("unrecognized parameter \"{name}\""))),
+        }
+        view.settings.options.retain(|(own, _)| *own != name.text);
+        view.settings.options.push((name.text.clone(), value));
+    }
+    Ok(())
 }
 
 /// Checks that the new columns of a view begin with the old ones.
@@ -230,6 +266,7 @@ pub(super) fn describe(
         query: query.query,
         tables: query.tables,
         uses: query.uses,
+        settings: Default::default(),
     })
 }
 

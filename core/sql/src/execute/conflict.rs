@@ -31,9 +31,8 @@ use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::keys::RoutedKey;
 use shardforge_kv::txn::types::{CommandNumber, Isolation};
-use shardforge_planner::plan::{ConflictPlan, ConflictUpdatePlan, InsertPlan};
+use shardforge_planner::plan::{ConflictPlan, ConflictUpdatePlan, InsertPlan, RowOutput};
 use shardforge_value::datum::Row;
-use shardforge_value::expr::Expr;
 
 /// Estimated memory of a written key in bytes, beyond its content.
 const KEY_BYTES: usize = 64;
@@ -105,7 +104,7 @@ impl<'a> Upsert<'a> {
     async fn add(
         &mut self,
         rows: Vec<Row>,
-        returning: Option<&[Expr]>,
+        returning: Option<&RowOutput>,
         changed: &mut Changed,
     ) -> Result<(), SqlError> {
         let mut rows = rows.into_iter().peekable();
@@ -158,7 +157,7 @@ impl<'a> Upsert<'a> {
     async fn add_batch(
         &mut self,
         rows: Vec<Row>,
-        returning: Option<&[Expr]>,
+        returning: Option<&RowOutput>,
         changed: &mut Changed,
     ) -> Result<(), SqlError> {
         if self.plan.update.is_none() && self.run.context.nesting.has_nested_writes.get() {

@@ -15,13 +15,14 @@ use super::write::TableWriter;
 use super::{conflict, trigger};
 use crate::context::execution::ExecContext;
 use crate::store::table_access::TableAccess;
-use shardforge_base::error::SqlError;
+use shardforge_base::auth::privilege;
+use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::{
-    ChangeSource, DeletePlan, InsertPlan, PhysicalPlan, PlanRoot, UpdatePlan,
+    ChangeSource, DeletePlan, InsertPlan, PhysicalPlan, PlanRoot, RowOutput, UpdatePlan,
 };
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
@@ -38,12 +39,16 @@ impl Changed {
     /// Counts a row and computes its RETURNING. `row` contains what the expressions read.
     pub(super) async fn add(
         &mut self,
-        returning: Option<&[Expr]>,
+        returning: Option<&RowOutput>,
         row: &[Datum],
         run: &PlanState,
     ) -> Result<(), SqlError> {
         self.count += 1;
-        if let Some(exprs) = returning {
+        let Some(output) = returning else { return Ok(()) };
+        if !output.checks.is_empty() {
+            Box::pin(check_views(output, row, run)).await?;
+        }
+        if let Some(exprs) = &output.values {
             let values = run.values(exprs, row).await?;
             run.context.charge(row_bytes(&values))?;
             self.rows.push(values);
@@ -234,6 +239,11 @@ pub(super) async fn change(
         trigger::fire_statement(table, TriggerKind::BEFORE, &root.events(), &run.context).await?;
     }
     let done = match root {
+        _ if table
+            .is_some_and(|own| own.triggers.iter().any(|it| it.kind.has(TriggerKind::INSTEAD))) =>
+        {
+            Box::pin(instead(root, run)).await?
+        }
         PlanRoot::Insert(plan) => ("INSERT 0", insert(plan, known, run).await?),
         PlanRoot::Update(plan) => ("UPDATE", update(plan, known, run).await?),
         PlanRoot::Delete(plan) => ("DELETE", delete(plan, known, run).await?),
@@ -259,4 +269,49 @@ pub(super) async fn change_all(run: &PlanState) -> Result<(&'static str, Changed
     }
     run.context.nesting.replaced.take();
     Ok(done)
+}
+
+/// Fails with 44000 if a view with CHECK OPTION does not show a new row.
+async fn check_views(output: &RowOutput, row: &[Datum], run: &PlanState) -> Result<(), SqlError> {
+    let row = &row[output.first..][..output.table.columns.len()];
+    for (view, condition) in &output.checks {
+        if !run.passes(Some(condition), row).await? {
+            let message = format!("new row violates check option for view \"{view}\"");
+            let detail = run.context.failing_row(&output.table, privilege::SELECT, row);
+            return Err(SqlError::new(sqlstate::WITH_CHECK_OPTION_VIOLATION, message)
+                .with(|fields| fields.detail = detail));
+        }
+    }
+    Ok(())
+}
+
+/// Passes each row that a statement would change in a view to its INSTEAD OF triggers.
+async fn instead(root: &PlanRoot, run: &PlanState) -> Result<(&'static str, Changed), SqlError> {
+    let (verb, (view, plan, first), returning) = match root {
+        PlanRoot::Insert(own) => ("INSERT 0", (&own.table, &own.source, 0), &own.returning),
+        PlanRoot::Update(UpdatePlan { source: ChangeSource::Join(own), returning, .. }) => {
+            ("UPDATE", (&own.table, &own.plan, own.first), returning)
+        }
+        PlanRoot::Delete(DeletePlan { source: ChangeSource::Join(own), returning }) => {
+            ("DELETE", (&own.table, &own.plan, own.first), returning)
+        }
+        _ => unreachable!("the binder makes no other change of a view"),
+    };
+    run.context.open.check_writable(verb.trim_end_matches(" 0"))?;
+    let ((event, assignments), columns) = (root.events()[0], first..first + view.columns.len());
+    let mut changed = Changed::default();
+    for mut wide in collect(&mut build(plan), run).await? {
+        let old = &wide[columns.clone()];
+        let mut new = old.to_vec();
+        run.assign(assignments, &wide, &mut new).await?;
+        let (old, given) = (
+            (event != TriggerKind::INSERT).then_some(old),
+            (event != TriggerKind::DELETE).then_some(&mut new[..]),
+        );
+        if trigger::fire(view, (event | TriggerKind::ROW, &[]), old, given, &run.context).await? {
+            wide.splice(columns.clone(), new);
+            changed.add(returning.as_deref(), &wide, run).await?;
+        }
+    }
+    Ok((verb, changed))
 }

@@ -336,10 +336,10 @@ fn bind_and_optimize(
         PlanRoot::Query(_) => {
             !is_call || plan.fields.iter().any(|field| field.ty != DataType::Void)
         }
-        PlanRoot::Merge(merge) => merge.returning.is_some(),
-        PlanRoot::Insert(insert) => insert.returning.is_some(),
-        PlanRoot::Update(update) => update.returning.is_some(),
-        PlanRoot::Delete(delete) => delete.returning.is_some(),
+        PlanRoot::Merge(merge) => merge.returning.iter().any(|own| own.values.is_some()),
+        PlanRoot::Insert(insert) => insert.returning.iter().any(|own| own.values.is_some()),
+        PlanRoot::Update(update) => update.returning.iter().any(|own| own.values.is_some()),
+        PlanRoot::Delete(delete) => delete.returning.iter().any(|own| own.values.is_some()),
     };
     let mut tables: BTreeMap<TableId, TableUse> =
         tables.into_iter().map(|id| (id, TableUse::Read)).collect();

@@ -117,7 +117,7 @@ pub(crate) fn fire<'a>(
             {
                 continue;
             }
-            if !trigger.kind.has(TriggerKind::BEFORE) {
+            if !trigger.kind.has(TriggerKind::BEFORE | TriggerKind::INSTEAD) {
                 context.charge(due.old.iter().chain(&due.new).map(|row| row_bytes(row)).sum())?;
                 context.nesting.events.borrow_mut().push(due);
                 continue;

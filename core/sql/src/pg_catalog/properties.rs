@@ -9,7 +9,7 @@ use crate::context::execution::ExecContext;
 use crate::context::temporary::is_temporary;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Name, ObjectName};
-use shardforge_planner::bind::is_updatable;
+use shardforge_planner::bind::updatable_columns;
 use shardforge_planner::catalog::objects::ViewDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_value::datum::Datum;
@@ -72,7 +72,7 @@ pub(super) fn view_is_updatable(
     catalog: &Catalog,
     view: &Rc<ViewDescriptor>,
 ) -> bool {
-    is_updatable(view, &names::scope(context, catalog))
+    updatable_columns(view, None, &names::scope(context, catalog)).is_some()
 }
 
 /// Returns the highest number of a column that statements can change, or `None` if they cannot change the relation.

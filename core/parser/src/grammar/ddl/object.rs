@@ -2,11 +2,12 @@
 
 use crate::ast::{
     AlterObject, CreateEnum, CreateExtension, CreateSchema, CreateView, Name, ObjectChange,
-    ObjectKind, ObjectName, ObjectStatement, Statement,
+    ObjectKind, ObjectName, ObjectStatement, Statement, StorageOption,
 };
 use crate::cursor::Cursor;
 use crate::grammar::query;
 use shardforge_base::error::SqlError;
+use shardforge_base::identifier::quote_ident;
 use sqlparser::tokenizer::Token;
 
 /// Parses the rest of a CREATE statement for one of these objects. Returns `None` and reads nothing for others.
@@ -23,8 +24,9 @@ pub(super) fn create(cursor: &mut Cursor) -> Result<Option<Statement>, SqlError>
     let start = cursor.index();
     let or_replace = cursor.eat_all(&["or", "replace"]);
     let temporary = super::create_table::temporary(cursor);
+    let is_recursive = cursor.eat("recursive");
     if cursor.eat("view") {
-        return view(cursor, or_replace, temporary).map(Some);
+        return view(cursor, or_replace, temporary, is_recursive).map(Some);
     }
     cursor.seek(start);
     Ok(None)
@@ -93,18 +95,38 @@ fn extension(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     Ok(Statement::CreateExtension(CreateExtension { name, if_not_exists, schema }))
 }
 
-fn view(cursor: &mut Cursor, or_replace: bool, temporary: bool) -> Result<Statement, SqlError> {
+fn view(
+    cursor: &mut Cursor,
+    or_replace: bool,
+    temporary: bool,
+    is_recursive: bool,
+) -> Result<Statement, SqlError> {
     let name = cursor.object_name()?;
-    let columns = cursor.column_names()?;
-    if cursor.at_word("with") {
-        return Err(cursor.unsupported("WITH in CREATE VIEW"));
-    }
+    let columns =
+        if is_recursive { cursor.parens(Cursor::name)? } else { cursor.column_names()? };
+    let mut options = if cursor.eat("with") { cursor.storage_options()? } else { Vec::new() };
     cursor.expect("as")?;
-    let (query, position) = query_text(cursor)?;
-    if cursor.at_word("with") {
-        return Err(cursor.unsupported("WITH CHECK OPTION"));
+    let (mut query, mut position) = query_text(cursor)?;
+    if cursor.eat("with") {
+        let level =
+            if !cursor.eat("cascaded") && cursor.eat("local") { "local" } else { "cascaded" };
+        cursor.expect("check")?;
+        cursor.expect("option")?;
+        options.push(StorageOption {
+            name: Name::new("check_option", true, 0),
+            value: Some(level.to_owned()),
+        });
     }
-    let view = CreateView { name, columns, or_replace, temporary, query, position };
+    if is_recursive {
+        let (own, list) = (
+            quote_ident(&name.name().text),
+            Vec::from_iter(columns.iter().map(|own| quote_ident(&own.text))).join(", "),
+        );
+        let start = format!("WITH RECURSIVE {own}({list}) AS (");
+        position = position.saturating_sub(start.chars().count() as u32).max(1);
+        query = format!("{start}{query}) SELECT {list} FROM {own}");
+    }
+    let view = CreateView { name, columns, or_replace, temporary, options, query, position };
     Ok(Statement::CreateView(Box::new(view)))
 }
 

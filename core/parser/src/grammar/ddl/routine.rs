@@ -108,7 +108,15 @@ fn materialized(cursor: &mut Cursor) -> Result<ObjectStatement, SqlError> {
     cursor.refuse(&["USING", "WITH", "TABLESPACE"])?;
     cursor.expect("as")?;
     let (query, position) = object::query_text(cursor)?;
-    let view = CreateView { name, columns, or_replace: false, temporary: false, query, position };
+    let view = CreateView {
+        options: Vec::new(),
+        name,
+        columns,
+        or_replace: false,
+        temporary: false,
+        query,
+        position,
+    };
     Ok(ObjectStatement::CreateMaterialized { view, if_not_exists, with_data: with_data(cursor) })
 }
 

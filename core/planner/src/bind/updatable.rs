@@ -1,0 +1,214 @@
+//! Converts a change of a view to one of the table below it, or of the first view with an INSTEAD OF trigger.
+//!
+//! # Source
+//!
+//! PostgreSQL 15, "Updatable Views" in the page of CREATE VIEW.
+
+use std::rc::Rc;
+
+use super::apply::conjuncts;
+use super::binder::{Binder, Clause};
+use super::names::{Names, Relation};
+use super::security::guard;
+use super::target::{TargetPart, TargetView, both, only};
+use crate::catalog::descriptor::TableDescriptor;
+use crate::catalog::objects::ViewDescriptor;
+use shardforge_base::budget;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{Distinct, Query, Select, SetBody, TableRef, TriggerKind};
+use shardforge_value::expr::Expr;
+
+/// The columns and the condition of a view, over a row of its only relation.
+struct ViewSelection {
+    relation: Relation,
+    values: Vec<Expr>,
+    filter: Option<Expr>,
+}
+
+/// A result, or the words after "Views" that state why a view cannot be changed.
+type Updatable<T> = Result<T, &'static str>;
+
+const NOT_SINGLE: &str = "that do not select from a single table or view";
+
+impl Binder<'_> {
+    /// Makes a view the target of an event, and returns its table. `reads` is whether the statement may read its columns.
+    pub(super) fn target_view(
+        &mut self,
+        mut view: Rc<ViewDescriptor>,
+        event: u8,
+        reads: bool,
+    ) -> Result<Rc<TableDescriptor>, SqlError> {
+        let mut target = TargetPart { oid: view.oid, ..TargetPart::default() };
+        let (mut levels, mut cascades) = (Vec::new(), false);
+        let table = loop {
+            if view.settings.replaces(event) {
+                break Rc::new(target.instead.insert(view).as_table());
+            }
+            let own = self
+                .view_selection(&view, event, reads)?
+                .map_err(|reason| refused(&view, event, reason))?;
+            let option = view.settings.option("check_option");
+            cascades |= option == Some("cascaded");
+            let oid = own.relation.oid();
+            levels.push((
+                Rc::clone(&view),
+                oid,
+                own.values,
+                own.filter,
+                cascades || option.is_some(),
+            ));
+            match own.relation {
+                Relation::UserView(below) => view = below,
+                Relation::Table(table) => break table,
+                _ => return Err(refused(&view, event, NOT_SINGLE)), // a system view or a sequence
+            }
+        };
+        table.check_stored()?;
+        self.bind_indexes(&table)?;
+        for (view, relation, mut values, mut filter, is_checked) in levels.into_iter().rev() {
+            let below = values
+                .iter()
+                .map(|own| if let Expr::Column(at) = own { Some(*at) } else { None })
+                .collect();
+            if let Some(inner) = target.views.last() {
+                values
+                    .iter_mut()
+                    .chain(&mut filter)
+                    .for_each(|expr| substitute(expr, &inner.values));
+            }
+            if is_checked && event != TriggerKind::DELETE {
+                target.checks.extend(filter.clone().map(|own| (view.name.clone(), own)));
+            }
+            target.filter = both(target.filter, filter);
+            if let Some(all) =
+                target.filter.as_mut().filter(|_| view.settings.is_on("security_barrier"))
+            {
+                *all = guard(conjuncts(all).into_iter().map(|part| part.clone()).collect());
+            }
+            target.views.push(TargetView { view, relation, values, below });
+        }
+        target.views.reverse();
+        self.target = target;
+        Ok(table)
+    }
+
+    fn view_selection(
+        &mut self,
+        view: &Rc<ViewDescriptor>,
+        event: u8,
+        reads: bool,
+    ) -> Result<Updatable<ViewSelection>, SqlError> {
+        self.within_view(view, |binder, query| {
+            let select = match plain_select(query) {
+                Ok(select) => select,
+                Err(reason) => return Ok(Err(reason)),
+            };
+            let [TableRef::Table { name, only: is_only, .. }] = &select.from[..] else {
+                return Ok(Err(NOT_SINGLE));
+            };
+            let Some((_, table)) = binder.view_table(name) else { return Ok(Err(NOT_SINGLE)) };
+            let (relation, mut scope) = binder.former_scope(&table)?;
+            let own_rows = match &relation {
+                Relation::Table(table) if table.materialized.is_none() => only(table, *is_only),
+                Relation::UserView(_) => None,
+                _ => return Ok(Err(NOT_SINGLE)),
+            };
+            // A column without a number needs no privilege.
+            scope.columns.iter_mut().filter(|_| !reads).for_each(|own| own.attnum = 0);
+            (binder.level().scope, binder.level().has_from) = (scope, true);
+            binder.name_windows(&select.windows)?;
+            let mut filter = both(own_rows, binder.where_clause(select.filter.as_ref())?);
+            let items = binder.items(&select.items, Clause::Select)?.values.into_iter();
+            let mut values = items
+                .map(|own| Ok(binder.decided(own)?.expr))
+                .collect::<Result<Vec<_>, SqlError>>()?;
+            let level = binder.level();
+            let assigns = event & (TriggerKind::INSERT | TriggerKind::UPDATE) != 0;
+            Ok(match () {
+                () if level.groups() => Err("that return aggregate functions"),
+                () if !level.windows.is_empty() => Err("that return window functions"),
+                () if !level.sets.is_empty() => Err("that return set-returning functions"),
+                () if assigns && !values.iter().any(|own| matches!(own, Expr::Column(_))) => {
+                    Err("that have no updatable columns")
+                }
+                () => {
+                    binder.detach(values.iter_mut().chain(&mut filter))?;
+                    Ok(ViewSelection { relation, values, filter })
+                }
+            })
+        })
+    }
+}
+
+fn plain_select(query: &Query) -> Updatable<&Select> {
+    match &query.body {
+        SetBody::Select(own) if own.distinct != Distinct::No => Err("containing DISTINCT"),
+        SetBody::Select(own) if !own.group_by.is_empty() => Err("containing GROUP BY"),
+        SetBody::Select(own) if own.having.is_some() => Err("containing HAVING"),
+        SetBody::Operation(_) => Err("containing UNION, INTERSECT, or EXCEPT"),
+        _ if !query.with.is_empty() => Err("containing WITH"),
+        _ if query.limit.is_some() || query.offset.is_some() => Err("containing LIMIT or OFFSET"),
+        SetBody::Select(own) => Ok(own),
+        SetBody::Query(inner) => plain_select(inner),
+        SetBody::Values(_) | SetBody::Change(_) => Err(NOT_SINGLE),
+    }
+}
+
+/// Replaces each column by its value.
+fn substitute(expr: &mut Expr, values: &[Expr]) {
+    budget::step();
+    match expr {
+        Expr::Column(at) => *expr = values[*at].clone(),
+        _ => expr.children_mut().into_iter().for_each(|part| substitute(part, values)),
+    }
+}
+
+fn sentence(reason: &str) -> String {
+    format!("Views {reason} are not automatically updatable.")
+}
+
+fn refused(view: &ViewDescriptor, event: u8, reason: &str) -> SqlError {
+    let (verb, doing, word) = match event {
+        TriggerKind::INSERT => ("insert into", "inserting into", "INSERT"),
+        TriggerKind::UPDATE => ("update", "updating", "UPDATE"),
+        _ => ("delete from", "deleting from", "DELETE"),
+    };
+    let hint = format!(
+        "To enable {doing} the view, provide an INSTEAD OF {word} trigger or an unconditional ON {word} DO INSTEAD rule."
+    );
+    SqlError::new(
+        sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+        format!("cannot {verb} view \"{}\"", view.name),
+    )
+    .detail(sentence(reason))
+    .hint(hint)
+}
+
+/// Checks that a view can have CHECK OPTION.
+///
+/// # Errors
+///
+/// 0A000 if its own query prevents changes.
+pub fn check_updatable(view: &ViewDescriptor, names: &dyn Names) -> Result<(), SqlError> {
+    let selection = Binder::new(names, &[]).view_selection(
+        &Rc::new(view.clone()),
+        TriggerKind::UPDATE,
+        false,
+    )?;
+    let message = "WITH CHECK OPTION is supported only on automatically updatable views";
+    selection.map(drop).map_err(|reason| {
+        SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).hint(sentence(reason))
+    })
+}
+
+/// Returns for each column of a view whether it can be assigned, or `None` if no row can be changed. Only the triggers of
+/// `event` count.
+pub fn updatable_columns(
+    view: &Rc<ViewDescriptor>,
+    event: Option<u8>,
+    names: &dyn Names,
+) -> Option<Vec<bool>> {
+    let mut binder = Binder::new(names, &[]);
+    binder.nested(|binder| binder.target_view(Rc::clone(view), event.unwrap_or(0), true)).ok()?;
+    Some((0..view.columns.len()).map(|at| binder.target.ordinal(at, "").is_ok()).collect())
+}

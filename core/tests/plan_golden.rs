@@ -92,7 +92,7 @@ impl World {
                     ColumnConstraintKind::Default(expr) => {
                         default = Some(expr.text.as_str().into());
                     }
-                    ColumnConstraintKind::PrimaryKey => {
+                    ColumnConstraintKind::PrimaryKey(_) => {
                         nullable = false;
                         keys.push((true, vec![column.name.text.clone()]));
                     }

@@ -103,7 +103,7 @@ pub enum ColumnConstraintKind {
     /// `GENERATED ALWAYS AS (…) STORED`
     Computed(SourceExpr),
     /// `PRIMARY KEY`
-    PrimaryKey,
+    PrimaryKey(KeyOptions),
     /// `UNIQUE`
     Unique(KeyOptions),
     /// `REFERENCES …`

@@ -185,7 +185,11 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
                 .enumerate()
                 .map(|(at, c)| column(at, &c.name, &c.ty, table.oid, &table.schema))
                 .collect();
-            for key in table.declared_key().map_or(&[][..], |primary| &primary.columns) {
+            for key in table
+                .declared_key()
+                .filter(|key| key.unique)
+                .map_or(&[][..], |primary| &primary.columns)
+            {
                 columns[usize::from(key.column)].primary = true;
             }
             for (column, described) in columns.iter_mut().zip(&table.columns) {

@@ -40,7 +40,7 @@ pub struct IndexOptions {
     /// Whether the key of each entry ends with the values of [`IndexDescriptor::included`].
     #[serde(skip)]
     pub is_covering: bool,
-    /// Whether PRIMARY KEY USING INDEX has made this secondary index the primary key.
+    /// Whether this secondary index is the primary key, because of USING INDEX or DEFERRABLE.
     #[serde(skip)]
     pub is_adopted_key: bool,
     /// Set while the index is invalid. Queries and constraints do not rely on it then.

@@ -234,6 +234,13 @@ impl Described for TableDescriptor {
         Self::TABLE.key(&self.oid.to_be_bytes())
     }
 
+    fn properties(&mut self, all: &mut Properties) {
+        all.feature(
+            "deferrable primary key",
+            self.declared_key().is_some_and(|key| key.options.deferred.is_some()),
+        );
+    }
+
     fn decode_fields(row: &[u8]) -> Result<Self, CodecError> {
         match split_version(Self::FORMAT, row)? {
             (1, table) => first_table::decode(table),

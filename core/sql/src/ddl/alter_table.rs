@@ -13,7 +13,7 @@ use shardforge_parser::ast::{
     AlterObject, AlterSequence, AlterTable, AlterTableAction, ColumnChange, ColumnDefinition, Name,
     ObjectChange, ObjectKind, SequenceOptions, TableConstraint, TableConstraintKind,
 };
-use shardforge_planner::catalog::descriptor::IndexDescriptor;
+use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Reference, Relation};
 
 pub(super) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Result<(), SqlError> {
@@ -396,24 +396,15 @@ async fn adopt_index(
     name: &Name,
 ) -> Result<(), SqlError> {
     if change.new.routing().is_some() {
-        return Err(SqlError::unsupported("USING INDEX for a partitioned table"));
+        let message =
+            "ALTER TABLE / ADD CONSTRAINT USING INDEX is not supported on partitioned tables";
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
     }
-    let fits = |index: &IndexDescriptor| {
-        index.name == name.text && index.unique && !index.constraint && index.options.is_plain()
-    };
-    let Some(at) = change.new.indexes.iter().position(fits) else {
-        let message = format!("\"{name}\" is not a unique index on columns of the table");
-        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
-    };
-    if let Some(key) =
-        change.new.indexes[at].columns.iter().position(|key| key.descending || key.nulls_first)
-    {
-        let message = format!(
-            "index \"{name}\" column number {} does not have default sorting behavior",
-            key + 1
-        );
-        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message)
-            .detail("Cannot create a primary key or unique constraint using such an index."));
+    let catalog = change.context.open.catalog().await?;
+    let at = adoptable(&change.new, &name.text, &catalog)
+        .map_err(|error| error.at(constraint.position))?;
+    if let Some(is_deferred) = constraint.key.deferred {
+        change.defer_index(at, is_deferred).await?;
     }
     let index = &change.new.indexes[at];
     let columns = index
@@ -456,4 +447,46 @@ fn adopt_primary_key(change: &mut TableChange<'_>, at: usize) -> Result<(), SqlE
         }
     }
     Ok(())
+}
+
+/// Returns the position of an index that can become a constraint.
+fn adoptable(table: &TableDescriptor, name: &str, catalog: &Catalog) -> Result<usize, SqlError> {
+    let fails =
+        |state, problem: &str| Err(SqlError::new(state, format!("index \"{name}\" {problem}")));
+    let unready = sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
+    let Some(at) = table.indexes.iter().position(|index| index.name == name) else {
+        return match catalog.relation(table.database, &[], Some(&table.schema), name) {
+            Some(_) => fails(unready, &format!("does not belong to table \"{}\"", table.name)),
+            None => fails(sqlstate::UNDEFINED_OBJECT, "does not exist"),
+        };
+    };
+    let index = &table.indexes[at];
+    let is_special = |at: &usize| {
+        index.columns[*at].descending
+            || index.columns[*at].nulls_first
+            || index
+                .options
+                .classes
+                .get(*at)
+                .into_iter()
+                .flatten()
+                .any(|class| class.ends_with("pattern_ops"))
+    };
+    let message = if index.constraint {
+        return fails(unready, "is already associated with a constraint");
+    } else if index.options.build.is_some() {
+        return fails(unready, "is not valid");
+    } else if !index.unique {
+        format!("\"{name}\" is not a unique index")
+    } else if !index.options.expressions.is_empty() {
+        format!("index \"{name}\" contains expressions")
+    } else if index.options.predicate.is_some() {
+        format!("\"{name}\" is a partial index")
+    } else if let Some(key) = (0..index.columns.len()).find(is_special) {
+        format!("index \"{name}\" column number {} does not have default sorting behavior", key + 1)
+    } else {
+        return Ok(at);
+    };
+    Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message)
+        .detail("Cannot create a primary key or unique constraint using such an index."))
 }

@@ -174,7 +174,8 @@ impl<'a> TableChange<'a> {
         }
         let catalog = context.open.catalog().await?;
         let oid = context.new_number().await?;
-        let id = if primary { IndexId(0) } else { alter::added_id(context, table, oid) };
+        let stores_rows = primary && options.deferred.is_none();
+        let id = if stores_rows { IndexId(0) } else { alter::added_id(context, table, oid) };
         let ids = columns.iter().filter_map(|at| Some(table.columns.get(usize::from(*at))?.id));
         let ids: Vec<u16> = ids.collect();
         let draft = KeyDraft { id, oid, name, columns, primary, options };
@@ -182,13 +183,30 @@ impl<'a> TableChange<'a> {
         names::claim(context, &table.schema, &name, oid).await?;
         self.taken.push(name);
         if primary {
-            // Rows are stored under the primary key.
-            self.moves = true;
             self.not_null.extend(ids);
+        }
+        if stores_rows {
+            self.moves = true;
         } else {
             self.indexes.insert(oid);
         }
         Ok(oid)
+    }
+
+    /// Makes the unique index at a position deferrable. It gets new entries, which can have equal keys.
+    pub(super) async fn defer_index(
+        &mut self,
+        at: usize,
+        is_deferred: bool,
+    ) -> Result<(), SqlError> {
+        if !self.references_to(None, Some(self.new.indexes[at].oid)).await?.is_empty() {
+            return Err(SqlError::unsupported("DEFERRABLE for an index that a foreign key uses"));
+        }
+        let id = alter::added_id(self.context, &mut self.new, self.context.new_number().await?);
+        let index = &mut self.new.indexes[at];
+        (index.id, index.unique, index.options.deferred) = (id, false, Some(is_deferred));
+        self.indexes.insert(index.oid);
+        Ok(())
     }
 
     /// Adds an index like one of another table, and returns its OID. `id` converts the ids of columns.
@@ -528,7 +546,10 @@ pub(super) fn owned_sequences(
 
 /// Lets a table that is rewritten anyway store its rows under a primary key that is a secondary index so far.
 fn store_under_key(table: &mut TableDescriptor) {
-    let Some(at) = table.indexes.iter().position(|own| own.options.is_adopted_key) else { return };
+    let Some(at) = table.indexes.iter().position(|own| own.options.is_adopted_key && own.unique)
+    else {
+        return;
+    };
     // REINDEX exchanges the entries of two secondary indexes.
     if table.indexes.iter().any(|own| own.options.build.is_some()) {
         return;

@@ -216,8 +216,8 @@ impl<'a> Draft<'a> {
                 }
                 described.default = default::of_column(expr, described, self.context).await?;
             }
-            ColumnConstraintKind::PrimaryKey => {
-                self.key(name, vec![ordinal], true, IndexOptions::default())?
+            ColumnConstraintKind::PrimaryKey(key) => {
+                self.key(name, vec![ordinal], true, key_options(&self.table, key)?)?
             }
             ColumnConstraintKind::Unique(key) => {
                 self.key(name, vec![ordinal], false, key_options(&self.table, key)?)?
@@ -356,7 +356,11 @@ impl<'a> Draft<'a> {
         let mut taken: Vec<String> = vec![self.table.name.clone()];
         for (name, columns, primary, options) in std::mem::take(&mut self.keys) {
             let oid = self.context.new_number().await?;
-            let id = if primary { IndexId(0) } else { next_index(&mut self.table) };
+            let id = if primary && options.deferred.is_none() {
+                IndexId(0)
+            } else {
+                next_index(&mut self.table)
+            };
             let draft = KeyDraft { id, oid, name, columns, primary, options };
             taken.push(add_key(self.catalog, &mut self.table, draft, &taken)?);
         }
@@ -449,9 +453,10 @@ pub(super) fn add_key(
         oid,
         name: name.clone(),
         unique: !options.is_checked_later(),
-        primary,
+        // Rows cannot be stored under a key that may have duplicates until the commit.
+        primary: primary && options.deferred.is_none(),
         constraint: true,
-        options: IndexOptions { is_adopted_key: false, ..options },
+        options: IndexOptions { is_adopted_key: primary && options.deferred.is_some(), ..options },
         columns: columns.iter().map(ascending).collect(),
     };
     super::index::check_keys(table, &index)?;
@@ -459,6 +464,8 @@ pub(super) fn add_key(
         for column in &columns {
             table.columns[usize::from(*column)].nullable = false;
         }
+    }
+    if index.primary {
         table.hidden_rowid = false;
         table.shard_key = columns.first().copied().into_iter().collect();
         table.indexes.insert(0, index);

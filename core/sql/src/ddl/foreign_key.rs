@@ -216,13 +216,22 @@ fn referenced<'a>(
     let key_of = |index: &'a IndexDescriptor| {
         index.columns.iter().map(|key| &parent.columns[usize::from(key.column)])
     };
+    let deferrable = |kind: &str| {
+        let message =
+            format!("cannot use a deferrable {kind} for referenced table \"{}\"", parent.name);
+        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message))
+    };
     if names.is_empty() {
         let Some(primary) = parent.declared_key().filter(|own| own.options.build.is_none()) else {
             let message =
                 format!("there is no primary key for referenced table \"{}\"", parent.name);
             return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
         };
-        return Ok((primary, key_of(primary).collect()));
+        return if primary.unique {
+            Ok((primary, key_of(primary).collect()))
+        } else {
+            deferrable("primary key")
+        };
     }
     let columns = columns_of(parent, names)?;
     let is_repeated =
@@ -232,12 +241,13 @@ fn referenced<'a>(
         return Err(SqlError::new(sqlstate::INVALID_FOREIGN_KEY, message));
     }
     let fits = |index: &&'a IndexDescriptor| {
-        index.unique
+        index.is_key()
             && index.options.is_plain()
             && index.columns.len() == columns.len()
             && key_of(index).all(|key| columns.iter().any(|column| column.id == key.id))
     };
-    match parent.indexes.iter().find(fits) {
+    match parent.indexes.iter().filter(fits).min_by_key(|index| !index.unique) {
+        Some(index) if !index.unique => deferrable("unique constraint"),
         Some(index) => Ok((index, columns)),
         None => {
             let message = format!(

@@ -178,10 +178,12 @@ pub(super) fn key_options(
     table: &TableDescriptor,
     key: &KeyOptions,
 ) -> Result<IndexOptions, SqlError> {
-    let include: Vec<_> = super::create_table::key_columns(table, &key.include)?
-        .into_iter()
-        .map(|at| table.columns[usize::from(at)].id)
-        .collect();
+    // A column may be included several times.
+    let id = |name| {
+        super::create_table::key_columns(table, name).map(|at| table.columns[usize::from(at[0])].id)
+    };
+    let include = key.include.chunks(1).map(id).collect::<Result<Vec<_>, _>>()?;
+    check_count(include.len())?;
     Ok(IndexOptions {
         uses: include.clone(),
         include,

@@ -175,22 +175,19 @@ pub(super) fn table_constraint(cursor: &mut Cursor) -> Result<TableConstraint, S
     };
     if cursor.eat_all(&["using", "index"]) {
         key.index = Some(cursor.name()?);
+        key.deferred = super::reference::timing(cursor)?;
         return Ok(TableConstraint { name, kind, key, columns: Vec::new(), position });
     }
     let columns = cursor.parens(Cursor::name)?;
     if cursor.eat("include") {
         key.include = cursor.parens(Cursor::name)?;
     }
-    key.deferred = index_parameters(cursor, kind == TableConstraintKind::PrimaryKey)?;
+    index_parameters(cursor, &mut key)?;
     Ok(TableConstraint { name, kind, key, columns, position })
 }
 
-/// Skips `WITH (fillfactor = …) USING INDEX TABLESPACE name [NOT DEFERRABLE]` after a key.
-/// Returns [`KeyOptions::deferred`].
-pub(super) fn index_parameters(
-    cursor: &mut Cursor,
-    is_primary: bool,
-) -> Result<Option<bool>, SqlError> {
+/// Parses `WITH (…)`, `USING INDEX TABLESPACE name` and DEFERRABLE after a key.
+pub(super) fn index_parameters(cursor: &mut Cursor, key: &mut KeyOptions) -> Result<(), SqlError> {
     if cursor.at_word("with") && cursor.peek_word_at(1).is_none() {
         cursor.skip(1);
         // Storage parameters of an index have no effect.
@@ -199,15 +196,8 @@ pub(super) fn index_parameters(
     if cursor.eat_all(&["using", "index", "tablespace"]) {
         cursor.name()?;
     }
-    let is_deferrable = !cursor.eat_all(&["not", "deferrable"]) && cursor.eat("deferrable");
-    let is_deferred =
-        !cursor.eat_all(&["initially", "immediate"]) && cursor.eat_all(&["initially", "deferred"]);
-    match cursor.eat("deferrable") || is_deferrable || is_deferred {
-        true if is_primary => Err(cursor
-            .unsupported("a deferrable primary key")
-            .hint("Use NOT NULL and UNIQUE … DEFERRABLE.")),
-        is_deferrable => Ok(is_deferrable.then_some(is_deferred)),
-    }
+    key.deferred = super::reference::timing(cursor)?;
+    Ok(())
 }
 
 /// Parses `(condition) [NO INHERIT] [NOT VALID]` after CHECK.
@@ -294,17 +284,15 @@ fn column_constraint(cursor: &mut Cursor) -> Result<Option<ColumnConstraintKind>
         return Ok(Some(ColumnConstraintKind::Default(cursor.default_expr()?)));
     }
     if cursor.eat_all(&["primary", "key"]) {
-        index_parameters(cursor, true)?;
-        return Ok(Some(ColumnConstraintKind::PrimaryKey));
+        let mut key = KeyOptions::default();
+        index_parameters(cursor, &mut key)?;
+        return Ok(Some(ColumnConstraintKind::PrimaryKey(key)));
     }
     if cursor.eat("unique") {
-        let (nulls_equal, deferred) =
-            (super::index::nulls_equal(cursor)?, index_parameters(cursor, false)?);
-        return Ok(Some(ColumnConstraintKind::Unique(KeyOptions {
-            nulls_equal,
-            deferred,
-            ..KeyOptions::default()
-        })));
+        let mut key =
+            KeyOptions { nulls_equal: super::index::nulls_equal(cursor)?, ..KeyOptions::default() };
+        index_parameters(cursor, &mut key)?;
+        return Ok(Some(ColumnConstraintKind::Unique(key)));
     }
     if cursor.at_word("references") {
         let references = Box::new(references(cursor, false)?);

@@ -102,14 +102,11 @@ pub(super) fn exclude(cursor: &mut Cursor) -> Result<CreateIndex, SqlError> {
         .into_iter()
         .unzip();
     let include = if cursor.eat("include") { cursor.parens(Cursor::name)? } else { Vec::new() };
+    let mut key = KeyOptions { include, operators, ..KeyOptions::default() };
+    super::create_table::index_parameters(cursor, &mut key)?;
     let predicate =
-        if cursor.eat("where") { cursor.parens(Cursor::source_expr)?.pop() } else { None };
-    let key = KeyOptions {
-        include,
-        operators,
-        deferred: super::create_table::index_parameters(cursor, false)?,
-        ..KeyOptions::default()
-    };
+        cursor.eat("where").then(|| cursor.enclosed(Cursor::source_expr)).transpose()?;
+    key.deferred = key.deferred.or(super::reference::timing(cursor)?);
     let (name, if_not_exists, unique, concurrently, options, tablespace) = Default::default();
     Ok(CreateIndex {
         only: false,

@@ -55,7 +55,10 @@ pub(super) fn references(cursor: &mut Cursor, of_table: bool) -> Result<Referenc
             key.on_update = action;
         }
     }
-    attributes(cursor, &mut key, of_table)?;
+    let before = timing(cursor)?;
+    key.not_valid = of_table && cursor.eat_all(&["not", "valid"]);
+    let deferred = before.max(timing(cursor)?);
+    (key.deferrable, key.deferred) = (deferred.is_some(), deferred == Some(true));
     Ok(key)
 }
 
@@ -75,9 +78,9 @@ fn action(cursor: &mut Cursor) -> Result<ReferenceAction, SqlError> {
     Err(cursor.unexpected())
 }
 
-/// Parses `DEFERRABLE`, `INITIALLY …` and `NOT VALID` in any order.
-fn attributes(cursor: &mut Cursor, key: &mut References, of_table: bool) -> Result<(), SqlError> {
-    let mut deferrable = None;
+/// Parses `DEFERRABLE` and `INITIALLY …` in any order. For a deferrable constraint, returns whether it is initially deferred.
+pub(super) fn timing(cursor: &mut Cursor) -> Result<Option<bool>, SqlError> {
+    let (mut deferrable, mut deferred) = (None, false);
     loop {
         let position = cursor.position();
         if cursor.eat("deferrable") {
@@ -85,16 +88,13 @@ fn attributes(cursor: &mut Cursor, key: &mut References, of_table: bool) -> Resu
         } else if cursor.eat_all(&["not", "deferrable"]) {
             deferrable = Some(false);
         } else if cursor.eat_all(&["initially", "deferred"]) {
-            key.deferred = true;
+            deferred = true;
         } else if cursor.eat_all(&["initially", "immediate"]) {
-            key.deferred = false;
-        } else if of_table && cursor.eat_all(&["not", "valid"]) {
-            key.not_valid = true;
+            deferred = false;
         } else {
-            key.deferrable = deferrable.unwrap_or(key.deferred);
-            return Ok(());
+            return Ok(deferrable.unwrap_or(deferred).then_some(deferred));
         }
-        if key.deferred && deferrable == Some(false) {
+        if deferred && deferrable == Some(false) {
             let message = "constraint declared INITIALLY DEFERRED must be DEFERRABLE";
             return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
         }

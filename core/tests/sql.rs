@@ -51,6 +51,8 @@ mod padding;
 mod panics;
 #[path = "sql/plan_choice.rs"]
 mod plan_choice;
+#[path = "sql/properties.rs"]
+mod properties;
 #[path = "sql/protocol.rs"]
 mod protocol;
 #[path = "sql/references.rs"]

@@ -14,7 +14,9 @@ use super::OpenTransaction;
 use crate::context::services::Services;
 use crate::store::load::load_catalog;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::format::ClusterVersion;
 use shardforge_planner::catalog::authorize::{Authority, Operation};
+use shardforge_planner::catalog::property::has_properties;
 use shardforge_planner::catalog::snapshot::Catalog;
 
 /// What a transaction keeps about privileges.
@@ -147,9 +149,31 @@ impl OpenTransaction {
         }
     }
 
+    /// Fails with 0A000 if the transaction has written a descriptor that some nodes may be unable to read.
+    async fn check_cluster_version(&self, services: &Services) -> Result<(), SqlError> {
+        if ClusterVersion::PROPERTIES <= services.config.node_services.cluster_version() {
+            return Ok(());
+        }
+        self.catalog_changed();
+        let catalog = self.catalog().await?;
+        let source = catalog.source();
+        if source
+            .uncommitted
+            .iter()
+            .filter_map(|id| source.rows.get(id))
+            .any(|row| has_properties(row))
+        {
+            let message = "a definition of this transaction needs a newer cluster version";
+            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+                .hint("Run `shardforge cluster finalize`."));
+        }
+        Ok(())
+    }
+
     /// Fails with 42501 if a role has lost a privilege with which it has changed the catalog. Otherwise returns whether the
     /// changes may take access away from others.
     pub(super) async fn confirm_authority(&self, services: &Services) -> Result<bool, SqlError> {
+        self.check_cluster_version(services).await?;
         let Some(used) = self.authority.used.take() else { return Ok(false) };
         let (first, database) = (used.first.present(), used.database);
         let Some(now) = newer_catalog(first.version(), services).await? else {

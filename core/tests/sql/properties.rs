@@ -1,0 +1,25 @@
+//! Tests that no descriptor with properties is committed during an upgrade.
+
+use shardforge_core::base::format::ClusterVersion;
+use shardforge_core::node::CoreConfig;
+
+use crate::harness::World;
+
+#[test]
+fn a_descriptor_with_properties_needs_the_cluster_version() {
+    for (version_max, count) in [(ClusterVersion::JOBS, 0), (ClusterVersion::PROPERTIES, 2)] {
+        let mut world = World::with(CoreConfig { version_max, ..CoreConfig::default() });
+        let client = world.client();
+        assert_eq!(world.query(&client, "create table t (a int)"), "CREATE TABLE\n");
+        for sql in [
+            "create table u (a int primary key deferrable)",
+            "begin; alter table t add primary key (a) deferrable; commit",
+        ] {
+            let answer = world.query(&client, sql);
+            assert_eq!(answer.contains("0A000"), count == 0, "{answer}");
+        }
+        let keys = world.query(&client, "select count(*) from pg_constraint where condeferrable");
+        assert_eq!(keys, format!("{count}\nSELECT 1\n"));
+        assert_eq!(world.query(&client, "insert into t values (1)"), "INSERT 0 1\n");
+    }
+}

@@ -130,6 +130,7 @@ fn partitioned(table: TableDescriptor, version: u8) -> TableDescriptor {
         oid: 16_444,
         copies: [(16_445, 16_441)].into(),
         is_inline: false,
+        is_reordered: false,
     });
     TableDescriptor { partitioning: Some(Box::new(own)), parent, ..table }
 }
@@ -259,4 +260,16 @@ pub(crate) fn terms() -> Case {
     crate::values::case(shardforge_core::base::format::TERM, all, Vec::clone, |bytes| {
         Ok(bytes.to_vec())
     })
+}
+
+/// The record follows the first byte of the row.
+pub(crate) fn properties() -> Case {
+    let mut table = TableDescriptor::new(16_400, 5, ("public", "t"), 10);
+    table.inheritance.parents.push(16_384);
+    crate::values::case(
+        shardforge_core::base::format::PROPERTIES,
+        table,
+        |table| table.encode()[1..].to_vec(),
+        |bytes| TableDescriptor::decode(&[&[0xff], bytes].concat()),
+    )
 }

@@ -95,7 +95,7 @@ pub fn cases() -> Vec<Case> {
     cases.extend(group_records());
     cases.extend(rows());
     cases.extend(catalog());
-    cases.extend([snapshot_chunk(), peer_message(), objects::terms()]);
+    cases.extend([snapshot_chunk(), peer_message(), objects::terms(), objects::properties()]);
     cases
 }
 

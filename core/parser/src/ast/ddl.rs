@@ -25,6 +25,8 @@ pub struct CreateTable {
     pub partition_key: Option<(super::PartitionStrategy, Vec<IndexElement>)>,
     /// `PARTITION OF`
     pub partition_of: Option<PartitionOf>,
+    /// `INHERITS`
+    pub inherits: Vec<ObjectName>,
 }
 
 /// The parts of CREATE TABLE that only a partition has.
@@ -234,6 +236,8 @@ pub enum AlterTableAction {
         /// The change.
         change: ColumnChange,
     },
+    /// `INHERIT parent` (true) or `NO INHERIT parent`
+    Inherit(ObjectName, bool),
     /// `OWNER TO name`
     Owner(Name),
     /// `SET SCHEMA name`

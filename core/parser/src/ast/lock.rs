@@ -5,8 +5,8 @@ use super::ObjectName;
 /// `LOCK [TABLE] [ONLY] tables [IN mode MODE] [NOWAIT]`
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct LockTables {
-    /// The tables.
-    pub tables: Vec<ObjectName>,
+    /// The tables, and whether each has ONLY.
+    pub tables: Vec<(ObjectName, bool)>,
     /// The mode.
     pub mode: TableLockMode,
     /// `NOWAIT`

@@ -36,6 +36,7 @@ impl Binder<'_> {
             || !update.from.is_empty()
             || !update.assignments.iter().all(is_constant);
         let table = self.target_table(&update.table, TriggerKind::UPDATE, reads)?;
+        let table = self.changed_rows(table, update.only)?;
         self.target.filter =
             self.target.filter.take().or(only(&table, update.only && self.target.views.is_empty()));
         self.target.guard = self.protect_change(&table, privilege::UPDATE, reads)?;
@@ -52,6 +53,7 @@ impl Binder<'_> {
         let reads =
             delete.filter.is_some() || !delete.returning.is_empty() || !delete.using.is_empty();
         let table = self.target_table(&delete.table, TriggerKind::DELETE, reads)?;
+        let table = self.changed_rows(table, delete.only)?;
         self.target.filter =
             self.target.filter.take().or(only(&table, delete.only && self.target.views.is_empty()));
         self.target.guard = self.protect_change(&table, privilege::DELETE, reads)?;

@@ -84,7 +84,10 @@ impl Binder<'_> {
             TableRef::Table { name, alias, only } => {
                 let alias_name = alias.as_ref().map_or(&name.name().text, |a| &a.name.text);
                 let lock = lock(alias_name);
-                let plan = self.table(name, alias.as_ref(), lock)?;
+                let mut plan = self.table(name, alias.as_ref(), lock)?;
+                if !only {
+                    self.scan_descendants(&mut plan, alias_name)?;
+                }
                 let filter = if *only {
                     super::target::scanned(&plan).and_then(|table| super::target::only(table, true))
                 } else {

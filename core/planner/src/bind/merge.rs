@@ -32,7 +32,8 @@ impl Binder<'_> {
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
                 .detail(format!("This operation is not supported for {kind}.")));
         }
-        let table = self.target_table(&merge.table, TriggerKind::UPDATE, true)?;
+        let named = self.target_table(&merge.table, TriggerKind::UPDATE, true)?;
+        let table = self.changed_rows(Rc::clone(&named), merge.only)?;
         let left = self.bind_from_items(std::slice::from_ref(&merge.source), &|_| None)?;
         let (first, source) = (left.width(), self.level().scope.clone());
         let mut target = self.target_scope(&table, merge.alias.as_ref(), first);
@@ -61,7 +62,7 @@ impl Binder<'_> {
         let mut actions = Vec::new();
         for clause in &merge.clauses {
             self.level().scope = if clause.matched { both.clone() } else { source.clone() };
-            actions.push(self.merge_action(&table, clause)?);
+            actions.push(self.merge_action(&named, clause)?);
         }
         let plan = apply_with(plan, &mut self.level().subqueries, |applied| {
             for MergeAction { condition, values, .. } in &mut actions {

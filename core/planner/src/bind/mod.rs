@@ -20,6 +20,7 @@ mod constant;
 pub mod deparse;
 mod dml;
 mod expr;
+mod family;
 mod from;
 mod grouping;
 mod hook;

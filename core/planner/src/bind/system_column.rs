@@ -34,6 +34,7 @@ impl Binder<'_> {
         budget::search(columns.len());
         let mut found = columns.iter().filter(|own| {
             own.table_oid != 0
+                && own.table.is_some()
                 && !matches!(own.origin, ColumnOrigin::Derived | ColumnOrigin::View)
                 && qualifiers
                     .iter()
@@ -54,6 +55,12 @@ impl Binder<'_> {
 
     /// Returns the OID of the table or partition that stores the row with the column `first`.
     fn table_oid(&mut self, depth: usize, first: &ScopeColumn, position: u32) -> Option<Expr> {
+        let mut columns = self.levels[depth].scope.columns.iter();
+        if let Some(own) =
+            columns.find(|own| own.table.is_none() && own.schema == first.table).cloned()
+        {
+            return Some(self.found(depth, own.index, own.ty, position).expr);
+        }
         let oid = Expr::Const(Datum::Oid(first.table_oid), DataType::Oid);
         let Some(catalog) = self.names.scope().map(|scope| scope.catalog) else { return Some(oid) };
         let Some(table) =
@@ -62,9 +69,12 @@ impl Binder<'_> {
             return Some(oid);
         };
         let mut args = vec![Expr::constant(Datum::Null); table.columns.len()];
-        let keys = catalog
-            .partition_tree(table)
-            .flat_map(|own| own.partitioning.iter().flat_map(|key| key.key.ordinals(own)));
+        let keys = catalog.partition_tree(table).flat_map(|own| {
+            own.partitioning
+                .iter()
+                .flat_map(|key| key.key.ordinals(own))
+                .filter_map(|at| own.ordinal_in(table, at))
+        });
         for at in BTreeSet::from_iter(keys) {
             let attnum = table.columns[at].id as i16 + 1;
             let mut columns = self.levels[depth].scope.columns.iter();

@@ -196,6 +196,10 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
                 column.attnum = i16::try_from(described.id + 1).unwrap_or(0);
                 column.is_required = !described.nullable;
             }
+            // Only `tableoid` finds this column, by the alias in the place of the schema.
+            if let Some(last) = columns.last_mut().filter(|_| table.is_family()) {
+                (last.schema, last.merged) = (last.table.take(), true);
+            }
             columns
         }
         Relation::View { schema, oid, columns, .. } => columns

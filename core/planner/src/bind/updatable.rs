@@ -107,7 +107,15 @@ impl Binder<'_> {
                 return Ok(Err(NOT_SINGLE));
             };
             let Some((_, table)) = binder.view_table(name) else { return Ok(Err(NOT_SINGLE)) };
-            let (relation, mut scope) = binder.former_scope(&table)?;
+            let (mut relation, mut scope) = binder.former_scope(&table)?;
+            if let Relation::Table(own) = &mut relation
+                && !is_only
+                && event != TriggerKind::INSERT
+                && let Some(family) = binder.family(own)?
+            {
+                scope.add_family(&family, &table.name);
+                *own = family;
+            }
             let own_rows = match &relation {
                 Relation::Table(table) if table.materialized.is_none() => only(table, *is_only),
                 Relation::UserView(_) => None,

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use super::foreign_key::ForeignKeyDescriptor;
 use super::index::IndexOptions;
+use super::inheritance::Inheritance;
 use super::objects::{MaterializedView, TypeRules};
 use super::partition::{ParentTable, Partitioning};
 use super::routine::TriggerDescriptor;
@@ -226,6 +227,12 @@ pub struct TableDescriptor {
     /// Set for a partition.
     #[serde(skip)]
     pub parent: Option<ParentTable>,
+    /// Its parents by INHERITS.
+    #[serde(skip)]
+    pub inheritance: Inheritance,
+    /// For a family, the OIDs of the tables that store its rows. The catalog contains no such descriptor.
+    #[serde(skip)]
+    pub members: Vec<u32>,
     /// The statements that the cluster completes if their session is lost.
     #[serde(skip)]
     pub jobs: Vec<TableJob>,
@@ -263,6 +270,8 @@ impl TableDescriptor {
             materialized: None,
             partitioning: None,
             parent: None,
+            inheritance: Inheritance::default(),
+            members: Vec::new(),
             jobs: Vec::new(),
         }
     }

@@ -127,7 +127,12 @@ impl TableDescriptor {
                     columns: self.columns.iter().map(ColumnDescriptor::without_identity).collect(),
                     dropped: self.dropped.clone(),
                     checks: self.checks.clone(),
-                    parent: Some(ParentTable { oid: self.oid, copies, is_inline: true }),
+                    parent: Some(ParentTable {
+                        oid: self.oid,
+                        copies,
+                        is_inline: true,
+                        is_reordered: false,
+                    }),
                     indexes,
                     ..Self::new(*oid, self.database, (schema, name), self.owner)
                 }

@@ -10,6 +10,7 @@ mod first_table;
 mod first_view;
 pub mod foreign_key;
 pub mod index;
+pub mod inheritance;
 pub mod inline_partition;
 pub mod lookup;
 pub mod objects;

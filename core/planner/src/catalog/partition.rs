@@ -4,7 +4,7 @@
 //!
 //! # Invariants
 //!
-//! * A column has the same ordinal, name and type in a table and in its partitions. Its id may differ.
+//! * A column has the same name and type in a table and in its partitions. Its id and its ordinal may differ.
 //! * Each partition has a copy of each valid index, constraint and row trigger of its table.
 //! * The bounds of a table do not overlap. They are in ascending order, and the default is the last one.
 
@@ -56,6 +56,9 @@ pub struct ParentTable {
     /// Whether the table stores the rows. The descriptor of the partition is derived then.
     #[serde(skip)]
     pub is_inline: bool,
+    /// Whether the columns had another order than those of the table when the partition was attached.
+    #[serde(skip)]
+    pub is_reordered: bool,
 }
 
 /// Compares an end of a range with a whole key.
@@ -199,11 +202,14 @@ impl TableDescriptor {
 
 impl Catalog {
     /// Returns a table and its partitions at all levels, each before its own ones. Inline partitions are left out.
+    /// For a family, returns its members.
     pub fn partition_tree<'a>(
         &'a self,
         table: &'a Rc<TableDescriptor>,
     ) -> impl Iterator<Item = &'a Rc<TableDescriptor>> {
-        let (mut first, mut open) = (Some(table), Vec::new());
+        let mut first = Some(table).filter(|own| !own.is_family());
+        let mut open =
+            Vec::from_iter(table.members.iter().rev().filter_map(|oid| self.table_by_oid(*oid)));
         std::iter::from_fn(move || {
             let next = first.take().or_else(|| open.pop())?;
             if let Some(own) = next.routing() {

@@ -133,6 +133,8 @@ pub struct Catalog {
     pub(super) extensions: SharedMap<Key, Rc<ExtensionDescriptor>>,
     /// Foreign keys by the number of the referenced table.
     pub(super) references: SharedMap<u32, Rc<[Reference]>>,
+    /// The OID of each parent by INHERITS, with that of its child.
+    pub(super) heirs: SharedMap<(u32, u32), ()>,
     pub(super) routines: SharedMap<u32, Rc<RoutineDescriptor>>,
     /// Defaults of settings. Later ones have priority.
     pub settings: SharedMap<Key, DefaultSetting>,

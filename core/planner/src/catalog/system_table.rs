@@ -235,6 +235,8 @@ impl Described for TableDescriptor {
     }
 
     fn properties(&mut self, all: &mut Properties) {
+        all.field("inheritance", 0, &mut self.inheritance);
+        self.parent.iter_mut().for_each(|link| all.field("reordered", 0, &mut link.is_reordered));
         all.feature(
             "deferrable primary key",
             self.declared_key().is_some_and(|key| key.options.deferred.is_some()),

@@ -244,6 +244,9 @@ impl Catalog {
 
     fn set_table(&mut self, table: &Rc<TableDescriptor>, is_added: bool, links: &mut RowLinks) {
         links.defines.push(table.oid);
+        for parent in &table.inheritance.parents {
+            self.heirs.set((*parent, table.oid), is_added.then_some(()));
+        }
         for part in table.inline_partitions() {
             self.set_table(&Rc::new(part), is_added, links);
         }

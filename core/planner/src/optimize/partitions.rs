@@ -1,4 +1,4 @@
-//! Plans the scan of a partitioned table. Each partition chooses among its own indexes, with its own statistics.
+//! Plans the scan of a partitioned table or of a family. Each partition chooses among its own indexes, with its own statistics.
 
 use std::rc::Rc;
 
@@ -11,52 +11,47 @@ use super::estimate::{bounded_rows, table_estimate};
 use super::lower::Lowering;
 use super::{Planning, access, conjuncts, order};
 use crate::catalog::descriptor::TableDescriptor;
-use crate::catalog::partition::Partitioning;
 use crate::catalog::statistics::{ColumnStatistics, TableStatistics};
 use crate::plan::{Access, Estimate, PartitionScans, ScanMethod, TableScan};
 
 /// As [`super::scan::scan`].
 pub(super) fn scan(
-    (table, own): (&Rc<TableDescriptor>, &Partitioning),
+    table: &Rc<TableDescriptor>,
     conjuncts: Vec<Expr>,
     mut needed: Vec<bool>,
     lowering: Lowering<'_>,
 ) -> TableScan {
-    let mut keys = access::of_partition_key(table, &own.key, &conjuncts, lowering);
+    let own = table.routing();
+    let mut keys = own.map_or(Access::Full, |own| {
+        access::of_partition_key(table, &own.key, &conjuncts, lowering)
+    });
     let is_empty =
         conjuncts.iter().any(|own| matches!(own, Expr::Const(Datum::Bool(false) | Datum::Null, _)));
-    let selected = if is_empty { Some([].into()) } else { own.select(&keys) };
+    let selected = if is_empty { Some([].into()) } else { own.and_then(|own| own.select(&keys)) };
     let wanted = lowering.order.map_or(&[][..], |wanted| wanted.keys);
     wanted.iter().for_each(|key| conjuncts::mark(&key.expr, &mut needed));
     // The policies of the named table apply to the rows of its partitions.
     let hides_rows = (lowering.planning.hides_rows)(table);
     // Many small partitions are a large table.
-    let large_rows = lowering.planning.large_rows / own.parts.len().clamp(1, 4) as f64;
+    let large_rows = lowering.planning.large_rows / table.part_oids().count().clamp(1, 4) as f64;
     let planning = &Planning { hides_rows: &|_| hides_rows, large_rows, ..*lowering.planning };
     let parts =
-        own.parts.iter().filter(|part| selected.as_ref().is_none_or(|all| all.contains(&part.oid)));
-    let plan = |part| {
-        budget::steps(8 + needed.len() / 4);
-        Rc::new(super::scan::scan(
-            part,
-            conjuncts.clone(),
-            needed.clone(),
-            Lowering { planning, ..lowering },
-        ))
-    };
-    let mut scans: Vec<_> = parts.filter_map(|part| (planning.table)(part.oid)).map(plan).collect();
-    let order = if scans.iter().all(|scan| order::is_scanned(scan, wanted)) { wanted } else { &[] };
-    let by_bounds = order.first().filter(|first| {
+        table.part_oids().filter(|oid| selected.as_ref().is_none_or(|all| all.contains(oid)));
+    let plan =
+        |part| part_scan((table, part), &conjuncts, &needed, Lowering { planning, ..lowering });
+    let (mut scans, are_sorted): (Vec<_>, Vec<_>) =
+        parts.filter_map(planning.table).map(plan).unzip();
+    let order = if are_sorted.contains(&false) { &[] } else { wanted };
+    let by_bounds = order.first().zip(own).filter(|(first, own)| {
         own.strategy == PartitionStrategy::Range
             && matches!(own.key.columns[..], [key] if first.expr == Expr::Column(key.column.into()))
             && scans.last().map(|last| last.table.oid) != own.default_part()
     });
-    if by_bounds.is_some_and(|first| first.descending) {
+    if by_bounds.is_some_and(|(first, _)| first.descending) {
         scans.reverse();
     }
     let merges = !order.is_empty() && by_bounds.is_none() && 1 < scans.len();
-    let is_one =
-        matches!(&keys, Access::Range(range) if range.prefix.len() == own.key.columns.len());
+    let is_one = matches!((&keys, own), (Access::Range(range), Some(own)) if range.prefix.len() == own.key.columns.len());
     let sum = |of: fn(&Estimate) -> f64| {
         scans.iter().map(|scan| of(&scan.estimate)).sum::<f64>()
             / if is_one { scans.len().max(1) as f64 } else { 1.0 }
@@ -84,21 +79,70 @@ pub(super) fn scan(
     }
 }
 
+/// Plans the scan of one part in terms of its own columns. Also returns whether its rows have the wanted order.
+fn part_scan(
+    (table, part): (&TableDescriptor, Rc<TableDescriptor>),
+    conjuncts: &[Expr],
+    needed: &[bool],
+    lowering: Lowering<'_>,
+) -> (Rc<TableScan>, bool) {
+    budget::steps(8 + needed.len() / 4);
+    let (mut conjuncts, mut needed) = (conjuncts.to_vec(), needed.to_vec());
+    let mut keys = lowering.order.map_or(Vec::new(), |wanted| wanted.keys.to_vec());
+    if let Some(values) = table.columns_over(&part) {
+        let exprs = conjuncts.iter_mut().chain(keys.iter_mut().map(|key| &mut key.expr));
+        exprs.for_each(|expr| conjuncts::substitute(expr, &values));
+        needed = needed_in(&part, &values, &needed);
+    }
+    let order = lowering.order.map(|wanted| order::Wanted { keys: &keys, ..wanted });
+    let scan = super::scan::scan(part, conjuncts, needed, Lowering { order, ..lowering });
+    let is_sorted = order::is_scanned(&scan, &keys);
+    (Rc::new(scan), is_sorted)
+}
+
+/// Returns which columns of a part the needed `values` read. A further element for row ids remains.
+fn needed_in(part: &TableDescriptor, values: &[Expr], needed: &[bool]) -> Vec<bool> {
+    let mut own = vec![false; part.columns.len()];
+    values
+        .iter()
+        .zip(needed)
+        .filter(|(_, is_needed)| **is_needed)
+        .for_each(|(value, _)| conjuncts::mark(value, &mut own));
+    own.extend(needed.get(values.len()));
+    own
+}
+
+impl TableScan {
+    /// Converts a scan of `table` that uses no index to the columns of a part. Returns `None` if they are the same.
+    pub fn for_part(&self, table: &TableDescriptor, part: &Rc<TableDescriptor>) -> Option<Self> {
+        let values = table.columns_over(part)?;
+        let needed = needed_in(part, &values, &self.needed);
+        let mut scan =
+            Self { table: Rc::clone(part), needed, reader: Default::default(), ..self.clone() };
+        scan.filter.iter_mut().for_each(|own| conjuncts::substitute(own, &values));
+        Some(scan)
+    }
+}
+
 impl Planning<'_> {
     /// Returns the statistics of a table. A partitioned table has the rows of all partitions, and the values of the largest one.
     pub(super) fn statistics_of(&self, table: &TableDescriptor) -> Option<Rc<TableStatistics>> {
-        let Some(own) = table.routing() else { return (self.statistics)(table) };
-        budget::search(own.parts.len());
-        let parts = own.parts.iter().filter_map(|part| (self.table)(part.oid));
+        if !table.has_parts() {
+            return (self.statistics)(table);
+        }
+        budget::search(table.part_oids().count());
+        let parts = table.part_oids().filter_map(self.table);
         let all: Vec<_> =
             parts.filter_map(|part| Some((self.statistics_of(&part)?, part))).collect();
         let (largest, part) = all.iter().max_by(|a, b| a.0.rows.total_cmp(&b.0.rows))?;
         let rows: f64 = all.iter().map(|(known, _)| known.rows).sum();
         let column = |at: usize| {
-            let known = &largest.columns[largest.position(&part.columns[at])?];
+            let known =
+                &largest.columns[largest.position(&part.columns[table.ordinal_in(part, at)?])?];
             let column = (table.columns[at].id, known.column.1);
             let has_own_values =
-                own.key.ordinals(table).any(|key| key == at) || largest.rows < 2.0 * known.distinct;
+                table.routing().is_some_and(|own| own.key.ordinals(table).any(|key| key == at))
+                    || largest.rows < 2.0 * known.distinct;
             Some(if has_own_values {
                 ColumnStatistics {
                     column,

@@ -57,8 +57,8 @@ pub(super) fn scan(
     mut needed: Vec<bool>,
     lowering: Lowering<'_>,
 ) -> TableScan {
-    if let Some(own) = table.routing() {
-        return super::partitions::scan((&table, own), conjuncts, needed, lowering);
+    if table.has_parts() {
+        return super::partitions::scan(&table, conjuncts, needed, lowering);
     }
     let (planning, row_ids) = (lowering.planning, table.columns.len() < needed.len());
     needed.truncate(table.columns.len());

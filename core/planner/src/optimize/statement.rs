@@ -165,6 +165,7 @@ fn read_columns(
         || returning.is_some_and(|own| !own.checks.is_empty())
         || table.partitioning.is_some()
         || table.parent.is_some()
+        || table.is_family()
         || table.columns.iter().any(|own| own.is_computed())
         || (lowering.planning.hides_rows)(table);
     if moves || reads_any || !table.columns.iter().any(|own| own.ty.may_be_large()) {

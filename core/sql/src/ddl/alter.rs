@@ -143,9 +143,10 @@ pub(super) async fn replace_with(
     new: &TableDescriptor,
     how: &Recursion,
 ) -> Result<(), SqlError> {
+    let has_heirs = context.open.catalog().await?.heirs(new.oid).next().is_some();
     rows::replace(&context.open.txn, old, new).await?;
     context.open.catalog_changed();
-    if new.parent.is_some() || new.routing().is_some() {
+    if has_heirs || new.parent.is_some() || new.routing().is_some() {
         Box::pin(inherit::replaced(&old.value, new, how, context)).await?;
     }
     Ok(())

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use super::change::{TableChange, owned_sequences};
 use super::create_table::{self, Draft};
+use super::inheritance;
 use super::{alter_column, drop, foreign_key, lock, names, sequence};
 use crate::context::execution::ExecContext;
 use crate::protocol::NoticeSeverity;
@@ -118,6 +119,7 @@ fn pass(action: &AlterTableAction) -> u8 {
             TableConstraintKind::Check(_) | TableConstraintKind::ForeignKey(_) => 5,
         },
         AlterTableAction::ValidateConstraint(_)
+        | AlterTableAction::Inherit(..)
         | AlterTableAction::Owner(_)
         | AlterTableAction::Schema(_)
         | AlterTableAction::EnableTrigger(..)
@@ -127,6 +129,12 @@ fn pass(action: &AlterTableAction) -> u8 {
 
 async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Result<(), SqlError> {
     let context = change.context;
+    inheritance::check_action(
+        &change.new,
+        action,
+        change.recursion.only,
+        &*context.open.catalog().await?,
+    )?;
     match action {
         _ if change.new.materialized.is_some() && !matches!(action, AlterTableAction::Owner(_)) => {
             Err(SqlError::new(
@@ -141,13 +149,11 @@ async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Resul
         AlterTableAction::AddColumn { column, if_not_exists } => {
             add_column(change, column, *if_not_exists).await
         }
-        AlterTableAction::DropColumn { name, .. }
-            if change.new.parent.is_some() && change.new.ordinal(&name.text).is_some() =>
-        {
-            Err(SqlError::new(
-                sqlstate::INVALID_TABLE_DEFINITION,
-                format!("cannot drop inherited column \"{name}\""),
-            ))
+        AlterTableAction::Inherit(parent, true) => {
+            inheritance::add_parent(&mut change.new, parent, context).await
+        }
+        AlterTableAction::Inherit(parent, false) => {
+            inheritance::remove_parent(&mut change.new, parent, context).await
         }
         AlterTableAction::DropColumn { name, if_exists, cascade } => {
             drop_column(change, name, *if_exists, *cascade).await
@@ -158,15 +164,7 @@ async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Resul
         AlterTableAction::ValidateConstraint(name) => validate(change, name),
         AlterTableAction::AlterColumn { name, change: what } => {
             let ordinal = change.ordinal(&name.text)?;
-            if matches!(what, ColumnChange::Type { .. }) {
-                if change.new.parent.is_some() {
-                    return Err(SqlError::new(
-                        sqlstate::INVALID_TABLE_DEFINITION,
-                        format!("cannot alter inherited column \"{name}\""),
-                    ));
-                }
-                change.recursion.retyped.push((name.text.clone(), what.clone()));
-            }
+            change.recursion.note(&change.new.columns[ordinal], what);
             alter_column::alter(change, ordinal, what).await
         }
         AlterTableAction::Owner(name) => set_owner(change, name).await,

@@ -209,15 +209,9 @@ impl<'a> TableChange<'a> {
         Ok(())
     }
 
-    /// Adds an index like one of another table, and returns its OID. `id` converts the ids of columns.
-    pub(super) async fn copy_index(
-        &mut self,
-        index: &IndexDescriptor,
-        id: impl Fn(u16) -> u16,
-    ) -> Result<u32, SqlError> {
-        let mut options = IndexOptions { build: None, ..index.options.clone() };
-        options.include.iter_mut().chain(&mut options.uses).for_each(|own| *own = id(*own));
-        options.stored_mut().for_each(|text| text.move_columns(&id));
+    /// Adds a result of [`super::partition_rules::index_in`] under a new name, and returns its OID.
+    pub(super) async fn copy_index(&mut self, index: &IndexDescriptor) -> Result<u32, SqlError> {
+        let options = index.options.clone();
         if index.constraint && index.columns.iter().all(|key| !key.descending && !key.nulls_first) {
             return self
                 .add_key(
@@ -426,6 +420,7 @@ impl<'a> TableChange<'a> {
         let column = self.new.columns.remove(ordinal);
         self.values.remove(ordinal);
         self.not_null.remove(&column.id);
+        self.new.inheritance.columns.remove(&column.id);
         self.new.checks.retain(|check| !check.columns.contains(&column.id));
         self.new.foreign_keys.retain(|key| !key.columns.contains(&column.id));
         let later = |at: &mut u16| *at -= u16::from(ordinal < usize::from(*at));
@@ -467,10 +462,14 @@ impl<'a> TableChange<'a> {
 
     /// Checks and converts the rows, and writes the new descriptor.
     async fn write(mut self) -> Result<(), SqlError> {
+        if self.recursion.only || self.context.open.catalog().await?.children(&self.new).is_empty()
+        {
+            self.recursion.altered.clear();
+        }
         if self.recursion.only {
             inherit::await_copies(&self.old.value, &mut self.new);
         }
-        if self.new == *self.old.value && !self.converts {
+        if self.new == *self.old.value && !self.converts && self.recursion.altered.is_empty() {
             return Ok(());
         }
         let context = self.context;

@@ -2,8 +2,11 @@
 
 use std::rc::Rc;
 
+use super::partition_rules;
 use super::{definition, names};
 use crate::context::execution::ExecContext;
+use crate::execute::planned::PlanFacts;
+use crate::protocol::NoticeSeverity;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::CheckClause;
 use shardforge_planner::bind::StoredKind;
@@ -89,4 +92,24 @@ pub(super) fn used_columns(expr: &Expr) -> Vec<usize> {
         }
     });
     columns
+}
+
+/// Lets the table's constraint with the name of `wanted` stand for it. Fails with 42710 if their conditions differ.
+pub(super) async fn merge(
+    table: &TableDescriptor,
+    wanted: &CheckDescriptor,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let facts = PlanFacts::of(context).await?;
+    let Some(at) = partition_rules::same_check(&Rc::new(table.clone()), wanted, &facts) else {
+        return check_unused(table, &wanted.name);
+    };
+    partition_rules::check_mergeable(
+        &table.checks[at],
+        wanted,
+        &format!("relation \"{}\"", table.name),
+    )?;
+    let message = format!("merging constraint \"{}\" with inherited definition", wanted.name);
+    context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
+    Ok(())
 }

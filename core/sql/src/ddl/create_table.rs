@@ -14,7 +14,6 @@ use crate::protocol::NoticeSeverity;
 use crate::store::rows;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::IndexId;
-use shardforge_base::limit;
 use shardforge_parser::ast::{
     ColumnConstraint, ColumnConstraintKind, ColumnDefinition, CreateTable, Name, SequenceOptions,
     SourceExpr, StorageOption, TableConstraint, TableConstraintKind, TypeName,
@@ -52,6 +51,16 @@ pub(super) async fn create_table(
         Some(own) => Some((draft.partition_of(own).await?, &own.bound)),
         None => None,
     };
+    for name in &create.inherits {
+        if create.partition_key.is_some() {
+            return Err(SqlError::new(
+                sqlstate::INVALID_OBJECT_DEFINITION,
+                "cannot create partitioned table as inheritance child",
+            ));
+        }
+        let parent = super::inheritance::link(&mut draft.table, name, context).await?;
+        draft.inherit(&parent).await?;
+    }
     let mut likes = create.likes.iter().peekable();
     for (at, column) in create.columns.iter().enumerate() {
         while let Some(like) = likes.next_if(|like| like.before == at) {
@@ -98,6 +107,8 @@ pub(super) struct Draft<'a> {
     pub(super) indexes: Vec<IndexDescriptor>,
     /// Comments on columns: the id of the column and the text.
     pub(super) comments: Vec<(u16, String)>,
+    /// Ordinals of the columns for which parents have different defaults.
+    pub(super) ambiguous: Vec<usize>,
     /// New foreign keys.
     pub(super) references: Vec<ReferenceDraft>,
 }
@@ -136,26 +147,19 @@ impl<'a> Draft<'a> {
             indexes,
             comments,
             references: Vec::new(),
+            ambiguous: Vec::new(),
         }
     }
 
     /// Adds a column. Its sequences, keys and checks are only collected.
     pub(super) async fn column(&mut self, column: &ColumnDefinition) -> Result<(), SqlError> {
-        if self.table.ordinal(&column.name.text).is_some() {
-            let message = format!("column \"{}\" specified more than once", column.name);
-            return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
-        }
-        if limit::COLUMNS_MAX <= usize::from(self.table.next_column()) {
-            let message = format!("tables can have at most {} columns", limit::COLUMNS_MAX);
-            return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message));
-        }
-        let ordinal = u16::try_from(self.table.columns.len()).unwrap_or(u16::MAX);
+        let (at, id) = self.place_column(&column.name.text)?;
+        let ordinal = at as u16;
         let (ty, serial) = column_type(&column.ty, self.context).await?;
         if ty.is_transient() {
             let message = format!("column \"{}\" has pseudo-type {}", column.name, ty.name());
             return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
         }
-        let id = self.table.next_column();
         let mut described = ColumnDescriptor::new(id, &column.name.text, ty);
         if serial {
             described.nullable = false;
@@ -176,16 +180,15 @@ impl<'a> Draft<'a> {
             }
         }
         described.rules = rules_in(&column.ty, &pg_catalog::scope(self.context, self.catalog));
-        if described.default.is_none()
-            && !column
+        let has_default = described.default.is_some()
+            || column
                 .constraints
                 .iter()
-                .any(|own| matches!(own.kind, ColumnConstraintKind::Default(_)))
-        {
+                .any(|own| matches!(own.kind, ColumnConstraintKind::Default(_)));
+        if !has_default {
             described.default = default_of(described.rules, self.catalog);
         }
-        self.table.columns.push(described);
-        Ok(())
+        self.put_column(at, described, has_default)
     }
 
     pub(super) async fn column_constraint(
@@ -322,7 +325,7 @@ impl<'a> Draft<'a> {
         }
         for check in std::mem::take(&mut self.copied_checks) {
             let oid = self.context.new_number().await?;
-            self.table.checks.push(CheckDescriptor { oid, ..check });
+            self.add_check(CheckDescriptor { oid, ..check }).await?;
         }
         self.context.open.catalog().await?;
         if !self.computed.is_empty() {
@@ -335,21 +338,27 @@ impl<'a> Draft<'a> {
         }
         self.checks.sort_by_key(|check| check.position);
         let first = self.table.checks.len();
-        for check in std::mem::take(&mut self.checks) {
+        for mut check in std::mem::take(&mut self.checks) {
             let name = check.name.as_deref().unwrap_or_default();
             if self.table.checks.iter().skip(first).any(|other| other.name == name) {
                 let message = format!("check constraint \"{name}\" already exists");
                 return Err(SqlError::new(sqlstate::DUPLICATE_OBJECT, message));
             }
             let oid = self.context.new_number().await?;
+            let taken = check.name.take_if(|name| self.table.passes_check(name));
             let check = check.describe(oid, &self.table, self.context)?;
-            self.table.checks.push(check);
+            self.add_check(CheckDescriptor { name: taken.unwrap_or(check.name), ..check }).await?;
         }
         Ok(())
     }
 
     pub(super) async fn write(mut self) -> Result<(), SqlError> {
+        self.check_defaults()?;
         self.settle().await?;
+        if self.table.inheritance.parents.is_empty() {
+            // All columns of a partition belong to its table, so it needs no list of them.
+            self.table.inheritance = Default::default();
+        }
         // No rows exist, so NOT VALID has no effect.
         self.table.checks.iter_mut().for_each(|check| check.valid = true);
         self.keys.sort_by_key(|(_, _, primary, _)| !primary);

@@ -147,6 +147,7 @@ impl Search<'_> {
                         .flat_map(|table| table.partitions())
                         .map(|part| (Object::Relation(part.oid), true)),
                 );
+                found.extend(self.catalog.heirs(oid).map(|child| (Object::Relation(child), false)));
                 let above = self
                     .catalog
                     .table_by_oid(oid)

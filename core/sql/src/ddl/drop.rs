@@ -537,7 +537,8 @@ async fn remove_part(
             return Err(SqlError::unsupported("DROP … CASCADE of a type of a materialized view")
                 .hint("Drop the view first."));
         }
-        Object::Column(_, at) => {
+        // It may have gone with the column of a parent.
+        Object::Column(_, at) if change.new.ordinal(&name(at).text).is_some() => {
             super::alter_table::drop_column(&mut change, &name(at), true, true).await?
         }
         Object::Default(_, at) => {

@@ -1,15 +1,15 @@
-//! Passes the changes of a partitioned table on to its partitions.
+//! Passes the changes of a table on to its partitions, or to the tables that inherit from it.
 //!
 //! Each new descriptor is compared with the old one. So all statements share this code, also those that change a table by CASCADE.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::change::TableChange;
 use super::create_table::Draft;
 use super::names;
-use super::partition_rules::{self, is_same_index, objects, same_check};
+use super::partition_rules::{self, index_in, is_same_index, objects};
 use super::{alter_column, alter_table, foreign_key, lock};
 use crate::context::execution::ExecContext;
 use crate::execute::planned::PlanFacts;
@@ -31,6 +31,11 @@ use shardforge_planner::catalog::index::IndexBuild;
 use shardforge_planner::catalog::partition::ParentTable;
 use shardforge_planner::catalog::routine::TriggerDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::stored::StoredSql;
+use std::collections::BTreeMap;
+
+/// By the name of a column, its default before the first ALTER COLUMN of the statement.
+type FirstDefaults = BTreeMap<String, Option<StoredSql>>;
 
 /// What the descriptors do not show of a change.
 #[derive(Clone, Default)]
@@ -41,8 +46,54 @@ pub(super) struct Recursion {
     pub(super) only: bool,
     /// Objects that need a dropped part of a partition are dropped, too.
     pub(super) cascade: bool,
-    /// The columns that get a type, with its USING.
-    pub(super) retyped: Vec<(String, ColumnChange)>,
+    /// The changes of columns that each child repeats.
+    pub(super) altered: Vec<(String, ColumnChange)>,
+    /// The existing rows of children get these values for new columns.
+    first_defaults: FirstDefaults,
+    /// The children that have repeated them. Several paths can lead to one.
+    visited: Rc<RefCell<BTreeSet<u32>>>,
+}
+
+impl Recursion {
+    /// Records a change of a column, unless children do not inherit it.
+    pub(super) fn note(&mut self, column: &ColumnDescriptor, change: &ColumnChange) {
+        self.first_defaults.entry(column.name.clone()).or_insert_with(|| column.default.clone());
+        if !matches!(
+            change,
+            ColumnChange::AddIdentity { .. }
+                | ColumnChange::SetIdentity { .. }
+                | ColumnChange::DropIdentity { .. }
+        ) {
+            self.altered.push((column.name.clone(), change.clone()));
+        }
+    }
+}
+
+/// Fails with 42P16 if a change with ONLY needs a change of the children.
+fn check_only(old: &TableDescriptor, new: &TableDescriptor) -> Result<(), SqlError> {
+    let fails = |what: &str| {
+        Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, format!("{what} child tables too")))
+    };
+    if old.next_column() != new.next_column() {
+        return fails("column must be added to");
+    }
+    for check in new.checks.iter().filter(|own| !own.no_inherit) {
+        match old.checks.iter().find(|was| was.oid == check.oid) {
+            None => return fails("constraint must be added to"),
+            Some(was) if was.valid != check.valid => {
+                return fails("constraint must be validated on");
+            }
+            Some(_) => {}
+        }
+    }
+    let loses_column = new.columns.len() < old.columns.len();
+    if new.routing().is_some() && (loses_column || new.checks.len() < old.checks.len()) {
+        let what = if loses_column { "drop column" } else { "remove constraint" };
+        return Err(needs_partitions(&format!(
+            "cannot {what} from only the partitioned table when partitions exist"
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the error for a change that ONLY does not allow.
@@ -84,17 +135,13 @@ pub(super) async fn replaced(
     partition_rules::check_table(new)?;
     let keeps_rest = (&old.columns, &old.checks, &old.triggers, &old.foreign_keys)
         == (&new.columns, &new.checks, &new.triggers, &new.foreign_keys)
-        && how.retyped.is_empty();
-    let Some(own) = new
-        .routing()
-        .filter(|own| !(own.parts.is_empty() || keeps_rest && old.indexes == new.indexes))
-    else {
+        && how.altered.is_empty();
+    let children = context.open.catalog().await?.children(new);
+    if children.is_empty() || keeps_rest && (old.indexes == new.indexes || new.routing().is_none())
+    {
         return Ok(());
-    };
-    let shape =
-        |table: &TableDescriptor| (table.next_column(), table.columns.len(), table.checks.len());
-    if how.only && (shape(old) != shape(new) || !how.retyped.is_empty()) {
-        return Err(needs_partitions("this change must apply to the partitions too"));
+    } else if how.only {
+        check_only(old, new)?;
     }
     if new.foreign_keys.iter().any(|key| key.table == new.oid && !old.foreign_keys.contains(key)) {
         foreign_key::raise_versions(new.oid, new.oid, context).await?;
@@ -109,35 +156,104 @@ pub(super) async fn replaced(
         Rc::new(new.clone()),
     );
     let needed = needed_for_partitions(old, &new, how);
-    for part in &own.parts {
-        let Some(locked) = lock::bind_against(context, against, |catalog: &Catalog| {
-            needed.map_or(Ok(()), |own| context.authorize(catalog, own, part.oid))?;
-            Ok(catalog.table_by_oid(part.oid).cloned())
-        })
-        .await?
-        else {
-            continue;
+    for oid in children {
+        let find = |catalog: &Catalog| {
+            needed.map_or(Ok(()), |own| context.authorize(catalog, own, oid))?;
+            Ok(catalog.table_by_oid(oid).cloned())
         };
+        let Some(locked) = lock::bind_against(context, against, find).await? else { continue };
         let mut change = TableChange::new(context, locked);
         change.recursion = Recursion { only: false, ..how.clone() };
-        remove_copies(&mut change, &new).await?;
-        follow_columns(&mut change, (old, &new), how).await?;
-        let known = BTreeSet::from_iter(objects(old).map(|own| own.0));
-        add_copies(&mut change, &new, |oid| {
-            !known.contains(&oid)
-                && !new.indexes.iter().any(|own| own.oid == oid && own.options.build.is_some())
-        })
-        .await?;
-        for wanted in new.triggers.iter().filter(|own| !how.only && !old.triggers.contains(own)) {
-            let copy = copy_of(&change.new, wanted.oid);
-            change
-                .new
-                .triggers
-                .iter_mut()
-                .filter(|own| Some(own.oid) == copy)
-                .for_each(|own| own.enabled = wanted.enabled);
+        if !how.visited.borrow_mut().insert(oid) {
+            change.recursion.altered.clear();
+        }
+        if new.routing().is_some() {
+            follow_table(&mut change, (old, &new), how).await?;
+        } else if change.new.inheritance.parents.contains(&new.oid) {
+            follow_parent(&mut change, (old, &new), how).await?;
         }
         Box::pin(change.finish()).await?;
+    }
+    Ok(())
+}
+
+/// Applies the change of a partitioned table to a partition.
+async fn follow_table(
+    change: &mut TableChange<'_>,
+    (old, new): (&TableDescriptor, &Rc<TableDescriptor>),
+    how: &Recursion,
+) -> Result<(), SqlError> {
+    remove_copies(change, new).await?;
+    follow_names(&mut change.new, old, new)?;
+    let dropped = old.columns.iter().filter(|own| new.column_by_id(own.id).is_none());
+    follow_columns(change, (old, new), dropped.map(|own| own.name.clone()).collect(), how).await?;
+    let known = BTreeSet::from_iter(objects(old).map(|own| own.0));
+    add_copies(change, new, |oid| {
+        !known.contains(&oid)
+            && !new.indexes.iter().any(|own| own.oid == oid && own.options.build.is_some())
+    })
+    .await?;
+    for wanted in new.triggers.iter().filter(|own| !how.only && !old.triggers.contains(own)) {
+        let copy = copy_of(&change.new, wanted.oid);
+        change
+            .new
+            .triggers
+            .iter_mut()
+            .filter(|own| Some(own.oid) == copy)
+            .for_each(|own| own.enabled = wanted.enabled);
+    }
+    Ok(())
+}
+
+/// Applies the change of a table to one that inherits from it. With ONLY, the child keeps what the parent loses.
+async fn follow_parent(
+    change: &mut TableChange<'_>,
+    (old, new): (&TableDescriptor, &TableDescriptor),
+    how: &Recursion,
+) -> Result<(), SqlError> {
+    follow_names(&mut change.new, old, new)?;
+    // One statement can drop a column or constraint, and add another one with its name.
+    let mut kept = new.clone();
+    kept.columns.retain(|own| own.id < old.next_column());
+    kept.checks.retain(|own| old.checks.iter().any(|was| was.oid == own.oid));
+    let orphans = super::inheritance::take_orphans(
+        &mut change.new,
+        &kept,
+        &*change.context.open.catalog().await?,
+    );
+    let [columns, checks] = if how.only { Default::default() } else { orphans };
+    change.new.checks.retain(|own| !checks.contains(&own.name));
+    follow_columns(change, (old, new), columns, how).await?;
+    for wanted in new.checks.iter().filter(|own| !own.no_inherit && !old.checks.contains(own)) {
+        let count = change.new.checks.len();
+        let oid =
+            copy_check(change, new.check_in(&change.new, wanted), !kept.passes_check(&wanted.name))
+                .await?;
+        change.new.inheritance.checks.extend((count < change.new.checks.len()).then_some(oid));
+    }
+    Ok(())
+}
+
+/// Renames the columns and CHECK constraints of a child, unless another parent has done so.
+fn follow_names(
+    child: &mut TableDescriptor,
+    old: &TableDescriptor,
+    new: &TableDescriptor,
+) -> Result<(), SqlError> {
+    for (was, now) in old.columns.iter().zip(&new.columns) {
+        if was.id == now.id && was.name != now.name && child.ordinal(&was.name).is_some() {
+            super::rename::rename_column(child, &was.name, &now.name)?;
+        }
+    }
+    for (was, now) in old.checks.iter().zip(&new.checks) {
+        if was.oid == now.oid
+            && was.name != now.name
+            && !now.no_inherit
+            && let Some(at) = child.checks.iter().position(|own| own.name == was.name)
+        {
+            super::check::check_unused(child, &now.name)?;
+            child.checks[at].name.clone_from(&now.name);
+        }
     }
     Ok(())
 }
@@ -171,14 +287,6 @@ fn copy_of(part: &TableDescriptor, oid: u32) -> Option<u32> {
     part.parent.as_ref()?.copies.get(&oid).copied()
 }
 
-/// Returns the function from the id of a column in a table to its id in a partition.
-fn column_ids(parent: &TableDescriptor, part: &TableDescriptor) -> impl Fn(u16) -> u16 + use<> {
-    let ids = BTreeMap::from_iter(
-        parent.columns.iter().zip(&part.columns).map(|(from, to)| (from.id, to.id)),
-    );
-    move |id| ids.get(&id).copied().unwrap_or(id)
-}
-
 /// Removes the copies of the objects that the table has lost.
 async fn remove_copies(
     change: &mut TableChange<'_>,
@@ -204,71 +312,83 @@ async fn remove_copies(
 async fn follow_columns(
     change: &mut TableChange<'_>,
     (old, new): (&TableDescriptor, &TableDescriptor),
+    dropped: Vec<String>,
     how: &Recursion,
 ) -> Result<(), SqlError> {
-    for dropped in old.columns.iter().filter(|own| new.column_by_id(own.id).is_none()) {
+    for name in dropped {
         // A computed column goes with the columns that it reads.
-        if change.new.ordinal(&dropped.name).is_some() {
-            alter_table::drop_column(
-                change,
-                &Name::new(&dropped.name, true, 0),
-                false,
-                how.cascade,
-            )
-            .await?;
+        if change.new.ordinal(&name).is_some() {
+            alter_table::drop_column(change, &Name::new(&name, true, 0), false, how.cascade)
+                .await?;
         }
     }
-    for (name, retyped) in &how.retyped {
-        alter_column::alter(change, change.ordinal(name)?, retyped).await?;
+    let is_old =
+        |name: &str| new.ordinal(name).is_some_and(|at| new.columns[at].id < old.next_column());
+    let altered = change.recursion.altered.clone();
+    for (name, what) in altered.iter().filter(|own| is_old(&own.0)) {
+        alter_column::alter(change, change.ordinal(name)?, what).await?;
     }
+    add_columns(change, new, old.next_column(), &how.first_defaults).await?;
+    for (name, what) in
+        altered.iter().filter(|own| !is_old(&own.0) && new.ordinal(&own.0).is_some())
+    {
+        alter_column::alter(change, change.ordinal(name)?, what).await?;
+    }
+    // A new primary key sets NOT NULL, too.
+    for wanted in new
+        .columns
+        .iter()
+        .filter(|own| old.column_by_id(own.id).is_some_and(|was| was.nullable != own.nullable))
+    {
+        let at = change.ordinal(&wanted.name)?;
+        if how.only && new.routing().is_some() {
+            check_only_not_null(&change.new, at, wanted.nullable)?;
+        } else if !how.only && !wanted.nullable {
+            alter_column::alter(change, at, &ColumnChange::NotNull).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Gives a child the columns of its parent from an id on. One that it has already must have the same type.
+async fn add_columns(
+    change: &mut TableChange<'_>,
+    parent: &TableDescriptor,
+    first_id: u16,
+    defaults: &FirstDefaults,
+) -> Result<(), SqlError> {
     let (mut table, first) = (change.new.clone(), change.new.columns.len());
-    for added in &new.columns[first..] {
-        table.columns.push(ColumnDescriptor {
-            id: table.next_column(),
-            missing: None,
-            ..added.clone()
-        });
+    for added in parent.columns.iter().filter(|own| first_id <= own.id) {
+        let (id, name) = (table.next_column(), &added.name);
+        if let Some(at) = table.ordinal(name) {
+            partition_rules::check_type(&table.name, &table.columns[at], added)?;
+            alter_table::notice(
+                change.context,
+                format!("merging definition of column \"{name}\" for child \"{}\"", table.name),
+            );
+            continue;
+        } else if table.parent.is_none() && added.generated.is_some() && !added.is_computed() {
+            let message = "cannot recursively add identity column to table that has child tables";
+            return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
+        } else if limit::COLUMNS_MAX <= usize::from(id) {
+            return Err(SqlError::new(
+                sqlstate::TOO_MANY_COLUMNS,
+                format!("tables can have at most {} columns", limit::COLUMNS_MAX),
+            ));
+        }
+        let mut default = defaults
+            .get(name)
+            .filter(|_| added.generated.is_none())
+            .unwrap_or(&added.default)
+            .clone();
+        default.iter_mut().for_each(|text| text.move_columns(|id| parent.id_in(&table, id)));
+        table.columns.push(ColumnDescriptor { id, missing: None, default, ..added.clone() });
+        table.inheritance.columns.extend(table.parent.is_none().then_some(id));
     }
-    if limit::COLUMNS_MAX < usize::from(table.next_column()) {
-        return Err(SqlError::new(
-            sqlstate::TOO_MANY_COLUMNS,
-            format!("tables can have at most {} columns", limit::COLUMNS_MAX),
-        ));
-    }
-    let id = column_ids(new, &table);
-    table.columns[first..]
-        .iter_mut()
-        .flat_map(|own| &mut own.default)
-        .for_each(|text| text.move_columns(&id));
     change
         .extend(Draft::extending(change.context, &*change.context.open.catalog().await?, table))
         .await?;
-    for (at, wanted) in new.columns.iter().map(ColumnDescriptor::without_identity).enumerate() {
-        let own = &mut change.new.columns[at];
-        let Some(before) = old.column_by_id(wanted.id).map(ColumnDescriptor::without_identity)
-        else {
-            *own = own.without_identity();
-            continue;
-        };
-        own.name.clone_from(&wanted.name);
-        if before.default != wanted.default
-            && !wanted.is_computed()
-            && (before.is_computed() || !how.only && own.generated.is_none())
-        {
-            (own.default, own.generated) = (wanted.default, None);
-        }
-        if before.nullable != wanted.nullable {
-            if how.only {
-                check_only_not_null(&change.new, at, wanted.nullable)?;
-            }
-            alter_column::alter(
-                change,
-                at,
-                if wanted.nullable { &ColumnChange::Nullable } else { &ColumnChange::NotNull },
-            )
-            .await?;
-        }
-    }
+    change.new.columns[first..].iter_mut().for_each(|own| *own = own.without_identity());
     Ok(())
 }
 
@@ -278,9 +398,10 @@ pub(super) async fn add_copies(
     parent: &Rc<TableDescriptor>,
     is_new: impl Fn(u32) -> bool,
 ) -> Result<(), SqlError> {
-    let (facts, id) = (PlanFacts::of(change.context).await?, column_ids(parent, &change.new));
+    let facts = PlanFacts::of(change.context).await?;
     let (part, mut copies) =
         (Rc::new(change.new.clone()), change.new.parent.clone().unwrap_or_default().copies);
+    let id = |id| parent.id_in(&part, id);
     for wanted in parent.indexes.iter().filter(|own| is_new(own.oid)) {
         change.context.tick(part.indexes.len()).await;
         let same = part.indexes.iter().find(|own| {
@@ -292,21 +413,21 @@ pub(super) async fn add_copies(
             wanted.oid,
             match same {
                 Some(own) => own.oid,
-                None => change.copy_index(wanted, &id).await?,
+                None => change.copy_index(&index_in(&part, parent, wanted)).await?,
             },
         );
     }
     for wanted in &parent.checks {
-        let known = copies
-            .get(&wanted.oid)
-            .copied()
-            .or_else(|| same_check(&part, (parent, wanted), &facts));
-        copies.insert(wanted.oid, copy_check(change, (wanted, known), &id).await?);
+        let is_added = part.parent.is_some() && is_new(wanted.oid);
+        copies.insert(
+            wanted.oid,
+            copy_check(change, parent.check_in(&part, wanted), is_added).await?,
+        );
     }
     for wanted in &parent.foreign_keys {
         let key = ForeignKeyDescriptor {
-            columns: wanted.columns.iter().copied().map(&id).collect(),
-            set_columns: wanted.set_columns.iter().copied().map(&id).collect(),
+            columns: wanted.columns.iter().copied().map(id).collect(),
+            set_columns: wanted.set_columns.iter().copied().map(id).collect(),
             ..wanted.clone()
         };
         let is_same = |own: &&ForeignKeyDescriptor| {
@@ -330,41 +451,33 @@ pub(super) async fn add_copies(
         let mut own =
             TriggerDescriptor { oid: change.context.new_number().await?, ..wanted.clone() };
         own.columns.iter_mut().chain(&mut own.uses).for_each(|own| *own = id(*own));
-        own.condition.iter_mut().for_each(|text| text.move_columns(&id));
+        own.condition.iter_mut().for_each(|text| text.move_columns(id));
         copies.insert(wanted.oid, own.oid);
         super::trigger::add(&mut change.new, own, false)?;
     }
-    change.new.parent = Some(ParentTable { oid: parent.oid, copies, is_inline: false });
+    let is_reordered =
+        parent.columns.iter().zip(&part.columns).any(|(one, other)| one.name != other.name);
+    change.new.parent =
+        Some(ParentTable { oid: parent.oid, copies, is_inline: false, is_reordered });
     Ok(())
 }
 
-/// Adds or updates the copy of a CHECK constraint, and returns its OID.
+/// Adds or validates the copy of a CHECK constraint, and returns its OID. One that `is_added` to the parent merges with an equal one.
 async fn copy_check(
     change: &mut TableChange<'_>,
-    (wanted, known): (&CheckDescriptor, Option<u32>),
-    id: impl Fn(u16) -> u16,
+    wanted: CheckDescriptor,
+    is_added: bool,
 ) -> Result<u32, SqlError> {
-    let at = change
-        .new
-        .checks
-        .iter()
-        .position(|own| Some(own.oid) == known)
-        .unwrap_or(change.new.checks.len());
-    if change.new.checks.get(at).is_none_or(|own| own.name != wanted.name) {
+    let known = change.new.checks.iter().position(|own| own.name == wanted.name);
+    let at = known.unwrap_or(change.new.checks.len());
+    if known.is_none() {
         super::check::check_unused(&change.new, &wanted.name)?;
-    }
-    if at == change.new.checks.len() {
-        let mut own = CheckDescriptor {
-            oid: change.context.new_number().await?,
-            valid: false,
-            columns: wanted.columns.iter().copied().map(&id).collect(),
-            ..wanted.clone()
-        };
-        own.expr.move_columns(id);
-        change.new.checks.push(own);
+        let oid = change.context.new_number().await?;
+        change.new.checks.push(CheckDescriptor { oid, valid: false, ..wanted.clone() });
+    } else if is_added {
+        super::check::merge(&change.new, &wanted, change.context).await?;
     }
     let own = &mut change.new.checks[at];
-    own.name.clone_from(&wanted.name);
     if wanted.valid && !std::mem::replace(&mut own.valid, true) {
         change.checks.insert(own.oid);
     }
@@ -386,7 +499,10 @@ async fn copy_foreign_key(
     if at == table.foreign_keys.len() {
         let is_taken = |name: &str| super::check::has_constraint(table, name);
         let name = if is_taken(&wanted.name) {
-            names::choose_unless((&table.name, "", "fkey"), is_taken)
+            let columns = Vec::from_iter(
+                wanted.columns.iter().filter_map(|id| Some(&*table.column_by_id(*id)?.name)),
+            );
+            names::choose_unless((&table.name, &columns.join("_"), "fkey"), is_taken)
         } else {
             wanted.name.clone()
         };

@@ -151,7 +151,7 @@ pub(crate) async fn used_oid(
     used(context, (TableUse::Read, context.facts.wait), find).await
 }
 
-async fn used(
+pub(super) async fn used(
     context: &ExecContext,
     (what, wait): (TableUse, LockWait),
     find: impl Fn(&Catalog) -> Result<Option<Rc<TableDescriptor>>, SqlError>,

@@ -16,8 +16,8 @@ use shardforge_parser::ast::{LockTables, ObjectName, TableLockMode};
 
 /// Locks tables until the end of the transaction.
 pub(super) async fn lock_tables(lock: &LockTables, context: &ExecContext) -> Result<(), SqlError> {
-    for name in &lock.tables {
-        lock_one(name, lock, context).await.map_err(|error| {
+    for (name, only) in &lock.tables {
+        lock_one((name, *only), lock, context).await.map_err(|error| {
             if !lock.nowait || error.state != sqlstate::LOCK_NOT_AVAILABLE {
                 return error;
             }
@@ -39,41 +39,51 @@ pub(super) fn rights(mode: TableLockMode) -> Rights {
 }
 
 async fn lock_one(
-    name: &ObjectName,
+    (name, only): (&ObjectName, bool),
     lock: &LockTables,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let wait = if lock.nowait { LockWait::No } else { context.facts.wait };
-    let against = match lock.mode {
-        TableLockMode::AccessShare | TableLockMode::RowShare => {
-            return used_table(context, name, (TableUse::Read, rights(lock.mode)), wait)
-                .await
-                .map(|_| ());
-        }
-        TableLockMode::RowExclusive => {
-            return used_table(context, name, (TableUse::Write, rights(lock.mode)), wait)
-                .await
-                .map(|_| ());
-        }
+    // A weak mode is a use of the table. A strong one excludes a use.
+    let (what, is_weak) = match lock.mode {
+        TableLockMode::AccessShare | TableLockMode::RowShare => (TableUse::Read, true),
+        TableLockMode::RowExclusive => (TableUse::Write, true),
         TableLockMode::ShareUpdateExclusive
         | TableLockMode::Share
         | TableLockMode::ShareRowExclusive
-        | TableLockMode::Exclusive => TableUse::Write,
-        TableLockMode::AccessExclusive => TableUse::Read,
+        | TableLockMode::Exclusive => (TableUse::Write, false),
+        TableLockMode::AccessExclusive => (TableUse::Read, false),
     };
+    if is_weak {
+        let table = used_table(context, name, (what, rights(lock.mode)), wait).await?;
+        let catalog = context.open.catalog().await?;
+        for own in catalog
+            .descendants(&table, &context.facts.search_path)
+            .into_iter()
+            .skip(1)
+            .filter(|own| !only && own.parent.is_none())
+        {
+            super::lock::used(context, (what, wait), |now| Ok(now.table_by_oid(own.oid).cloned()))
+                .await?;
+        }
+        return Ok(());
+    }
     let open = &context.open;
     let ids = async || {
         let catalog = open.catalog().await?;
         let table = names::table(context, &catalog, name)?;
-        table
-            .check_stored()
-            .map(|()| Vec::from_iter(catalog.partition_tree(&table).map(|own| own.id)))
+        let all = if only {
+            vec![&table]
+        } else {
+            catalog.descendants(&table, &context.facts.search_path)
+        };
+        table.check_stored().map(|()| Vec::from_iter(all.iter().map(|own| own.id)))
     };
     for _ in 0..BINDS_MAX {
         context.tick(LOOKUP_ROWS).await;
         let locked = ids().await?;
         for id in locked.iter().filter(|id| !open.is_new(**id)) {
-            open.txn.lock_table(*id, against, wait).await?;
+            open.txn.lock_table(*id, what, wait).await?;
             open.renew_catalog(&context.services).await?;
         }
         // The table may have been dropped and created again during the wait.

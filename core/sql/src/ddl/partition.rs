@@ -126,20 +126,28 @@ async fn check_rows(
     else {
         return Ok(());
     };
-    let keys = catalog
-        .ancestors(table)
-        .flat_map(|own| own.partitioning.iter().flat_map(|key| key.key.ordinals(own)));
-    let (wanted, owners) = (
-        Vec::from_iter(BTreeSet::from_iter(keys)),
-        Box::new(context.as_owner(&catalog, catalog.parent_of(table).unwrap_or(table).owner)),
-    );
+    let owners =
+        Box::new(context.as_owner(&catalog, catalog.parent_of(table).unwrap_or(table).owner));
     for part in catalog.partition_tree(table) {
-        let access = access_in(&catalog, part);
+        let keys = catalog.ancestors(table).flat_map(|own| {
+            own.partitioning
+                .iter()
+                .flat_map(|key| key.key.ordinals(own))
+                .filter_map(|at| own.ordinal_in(part, at))
+        });
+        let (wanted, access) =
+            (Vec::from_iter(BTreeSet::from_iter(keys)), access_in(&catalog, part));
         let mut rows = Rows::new(&access);
         while let Some(batch) = rows.next(context).await? {
             for found in batch {
                 context.tick(1).await;
-                if !is_within(table, &access.decode_some(&found.row, &wanted)?, &owners).await? {
+                if !is_within(
+                    table,
+                    &table.row_from(part, &access.decode_some(&found.row, &wanted)?),
+                    &owners,
+                )
+                .await?
+                {
                     return Err(SqlError::new(sqlstate::CHECK_VIOLATION, message(&part.name)));
                 }
             }
@@ -178,7 +186,10 @@ fn is_bound_implied(table: &Rc<TableDescriptor>, catalog: &Catalog, context: &Ex
     );
     catalog.ancestors(table).all(|part| {
         catalog.parent_of(part).is_none_or(|parent| {
-            parent.bound_condition(part.oid).is_some_and(|bound| known.implies(&bound.normalized()))
+            !part.is_reordered()
+                && parent
+                    .bound_condition(part.oid)
+                    .is_some_and(|bound| known.implies(&bound.normalized()))
         })
     })
 }

@@ -52,10 +52,18 @@ pub(super) fn check_table(table: &TableDescriptor) -> Result<(), SqlError> {
     Ok(())
 }
 
-fn has_column(own: &ColumnDescriptor, wanted: &ColumnDescriptor) -> bool {
-    (&own.name, &own.ty, own.rules, own.is_computed())
-        == (&wanted.name, &wanted.ty, wanted.rules, wanted.is_computed())
-        && (wanted.nullable || !own.nullable)
+/// Fails with 42804 unless two columns have the same values.
+pub(super) fn check_type(
+    table: &str,
+    own: &ColumnDescriptor,
+    wanted: &ColumnDescriptor,
+) -> Result<(), SqlError> {
+    if (&own.ty, own.rules) != (&wanted.ty, wanted.rules) {
+        let message =
+            format!("child table \"{table}\" has different type for column \"{}\"", own.name);
+        return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
+    }
+    Ok(())
 }
 
 /// Fails if a change of a partition has touched what it has from its table.
@@ -74,8 +82,12 @@ pub(super) fn check_partition(
         .hint("Change the partitioned table."))
     };
     for (at, wanted) in parent.columns.iter().enumerate() {
-        if !part.columns.get(at).is_some_and(|own| has_column(own, wanted)) {
+        let Some(at) = parent.ordinal_in(part, at) else {
             return inherited(sqlstate::INVALID_TABLE_DEFINITION, "column", &wanted.name);
+        };
+        if part.columns[at].nullable && !wanted.nullable {
+            let message = format!("column \"{}\" is marked NOT NULL in parent table", wanted.name);
+            return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
         }
     }
     let own: BTreeMap<_, _> = objects(part).map(|(oid, _, name)| (oid, name)).collect();
@@ -138,13 +150,12 @@ pub(super) fn check_attachable(
     } else if table.materialized.is_some() {
         return fails(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a table"));
     } else if catalog.ancestors(parent).any(|own| own.oid == table.oid) {
-        return fails(sqlstate::DUPLICATE_TABLE, "circular inheritance not allowed".into());
-    } else if table.schema != parent.schema
-        && (is_temporary(&table.schema) || is_temporary(&parent.schema))
-    {
+        return Err(circular(table, parent));
+    } else if !table.inheritance.parents.is_empty() || catalog.heirs(table.oid).next().is_some() {
+        let role = if table.inheritance.parents.is_empty() { "parent" } else { "child" };
         return fails(
             sqlstate::WRONG_OBJECT_TYPE,
-            "a table and its partitions must all be permanent, or all be temporary".into(),
+            format!("cannot attach inheritance {role} as partition"),
         );
     } else if LEVELS_MAX < levels + catalog.ancestors(parent).count() {
         return fails(
@@ -152,55 +163,130 @@ pub(super) fn check_attachable(
             format!("partitions can have at most {LEVELS_MAX} levels"),
         );
     }
-    let is_present = |wanted: &ColumnDescriptor| {
-        table.ordinal(&wanted.name).is_some_and(|at| has_column(&table.columns[at], wanted))
-    };
-    if table.columns.len() != parent.columns.len() || !parent.columns.iter().all(is_present) {
-        return fails(
-            sqlstate::DATATYPE_MISMATCH,
-            format!("table \"{name}\" does not have the columns of table \"{}\"", parent.name),
+    check_persistence("attach", table, parent)?;
+    if let Some(own) = table.columns.iter().find(|own| parent.ordinal(&own.name).is_none()) {
+        let message = format!(
+            "table \"{name}\" contains column \"{}\" not found in parent \"{}\"",
+            own.name, parent.name
         );
+        return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message)
+            .detail("The new partition may contain only the columns present in parent."));
     }
-    for (at, (own, wanted)) in table.columns.iter().zip(&parent.columns).enumerate() {
-        let computed = |of: &Rc<TableDescriptor>| {
-            bind_stored(of.columns[at].default.as_ref()?, StoredKind::Computed(of, at), facts).ok()
+    check_child(table, parent, facts)
+}
+
+/// Fails with 42809 unless a table and its new partition are both permanent, or belong to the same session.
+pub(super) fn check_persistence(
+    verb: &str,
+    part: &TableDescriptor,
+    parent: &TableDescriptor,
+) -> Result<(), SqlError> {
+    let [own, wanted] = [part, parent]
+        .map(|table| if is_temporary(&table.schema) { "temporary" } else { "permanent" });
+    if part.schema == parent.schema || [own, wanted] == ["permanent"; 2] {
+        return Ok(());
+    }
+    let message = format!(
+        "cannot {verb} a {own} relation as partition of {wanted} relation \"{}\"",
+        parent.name
+    );
+    Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message))
+}
+
+pub(super) fn circular(table: &TableDescriptor, parent: &TableDescriptor) -> SqlError {
+    SqlError::new(sqlstate::DUPLICATE_TABLE, "circular inheritance not allowed")
+        .detail(format!("\"{}\" is already a child of \"{}\".", parent.name, table.name))
+}
+
+/// Fails unless a table has the columns and CHECK constraints of a new parent.
+pub(super) fn check_child(
+    table: &Rc<TableDescriptor>,
+    parent: &TableDescriptor,
+    facts: &PlanFacts,
+) -> Result<(), SqlError> {
+    let differs = |message: String| Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
+    for wanted in &parent.columns {
+        let name = &wanted.name;
+        let Some(at) = table.ordinal(name) else {
+            return differs(format!("child table is missing column \"{name}\""));
         };
-        if own.name != wanted.name {
-            return Err(SqlError::unsupported("a partition with its own order of columns")
-                .hint("Create it with LIKE, and copy the rows."));
-        } else if own.is_computed() && computed(table) != computed(parent) {
-            return fails(
-                sqlstate::DATATYPE_MISMATCH,
-                format!(
-                    "column \"{}\" in child table has a conflicting generation expression",
-                    own.name
-                ),
-            );
-        }
+        let (own, mut expr) = (&table.columns[at], wanted.default.clone());
+        check_type(&table.name, own, wanted)?;
+        expr.iter_mut().for_each(|text| text.move_columns(|id| parent.id_in(table, id)));
+        let bound = |text| bind_stored(text, StoredKind::Computed(table, at), facts).ok();
+        let problem = match (wanted.is_computed(), own.is_computed()) {
+            _ if own.nullable && !wanted.nullable => "must be marked NOT NULL",
+            (true, false) => "must be a generated column",
+            (false, true) if parent.partitioning.is_some() => "must not be a generated column",
+            (true, true) if own.default.as_ref().map(bound) != expr.as_ref().map(bound) => {
+                "has a conflicting generation expression"
+            }
+            _ => continue,
+        };
+        return differs(format!("column \"{name}\" in child table {problem}"));
     }
-    for wanted in &parent.checks {
-        if same_check(table, (parent, wanted), facts).is_none() {
-            return fails(
-                sqlstate::DATATYPE_MISMATCH,
-                format!("child table is missing constraint \"{}\"", wanted.name),
-            );
+    for wanted in parent.checks.iter().filter(|own| !own.no_inherit) {
+        let name = &wanted.name;
+        let Some(own) = table.checks.iter().find(|own| own.name == *name) else {
+            return differs(format!("child table is missing constraint \"{name}\""));
+        };
+        if same_check(table, &parent.check_in(table, wanted), facts).is_none() {
+            return differs(format!(
+                "child table \"{}\" has different definition for check constraint \"{name}\"",
+                table.name
+            ));
         }
+        check_mergeable(own, wanted, &format!("child table \"{}\"", table.name))?;
     }
     Ok(())
 }
 
-/// Returns the OID of the CHECK constraint of `part` that can be the copy of another one.
+/// Fails with 42P17 unless a CHECK constraint can stand for another one with the same condition.
+pub(super) fn check_mergeable(
+    own: &CheckDescriptor,
+    wanted: &CheckDescriptor,
+    place: &str,
+) -> Result<(), SqlError> {
+    let kinds = [
+        (own.no_inherit, "non-inherited"),
+        (wanted.no_inherit, "inherited"),
+        (wanted.valid && !own.valid, "NOT VALID"),
+    ];
+    let Some((_, kind)) = kinds.into_iter().find(|kind| kind.0) else { return Ok(()) };
+    let message =
+        format!("constraint \"{}\" conflicts with {kind} constraint on {place}", own.name);
+    Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message))
+}
+
+/// Returns the position of the CHECK constraint with the name and the condition of `wanted`, which has the columns of `part`.
 pub(super) fn same_check(
     part: &Rc<TableDescriptor>,
-    (parent, wanted): (&Rc<TableDescriptor>, &CheckDescriptor),
+    wanted: &CheckDescriptor,
     facts: &PlanFacts,
-) -> Option<u32> {
-    let own = part.checks.iter().find(|own| own.name == wanted.name && !own.no_inherit)?;
-    let bound = |table, check: &CheckDescriptor| {
-        Some(bind_stored(&check.expr, StoredKind::Check(table), facts).ok()?.0.normalized())
+) -> Option<usize> {
+    let at = part.checks.iter().position(|own| own.name == wanted.name)?;
+    let bound = |check: &CheckDescriptor| {
+        Some(bind_stored(&check.expr, StoredKind::Check(part), facts).ok()?.0.normalized())
     };
-    (own.expr == wanted.expr || bound(part, own)?.is_identical(&bound(parent, wanted)?))
-        .then_some(own.oid)
+    (part.checks[at].expr == wanted.expr || bound(&part.checks[at])?.is_identical(&bound(wanted)?))
+        .then_some(at)
+}
+
+/// Returns an index of `from` with the columns of the same names in another table.
+pub(super) fn index_in(
+    table: &TableDescriptor,
+    from: &TableDescriptor,
+    index: &IndexDescriptor,
+) -> IndexDescriptor {
+    let (mut copy, id) = (index.clone(), |id| from.id_in(table, id));
+    for key in &mut copy.columns {
+        key.column = from.ordinal_in(table, key.column.into()).map_or(key.column, |at| at as u16);
+    }
+    let options = &mut copy.options;
+    options.include.iter_mut().chain(&mut options.uses).for_each(|own| *own = id(*own));
+    options.stored_mut().for_each(|text| text.move_columns(id));
+    options.build = None;
+    copy
 }
 
 /// Whether an index of a partition can be the copy of one of its table.
@@ -208,7 +294,8 @@ pub(super) fn is_same_index(
     both: [(&Rc<TableDescriptor>, &IndexDescriptor); 2],
     facts: &PlanFacts,
 ) -> bool {
-    let [own, wanted] = both.map(|(table, index)| {
+    let (table, converted) = (both[0].0, index_in(both[0].0, both[1].0, both[1].1));
+    let [own, wanted] = [both[0].1, &converted].map(|index| {
         let (bound, options) = (bind_index(table, index, facts).ok()?, &index.options);
         let exprs = Vec::from_iter(
             bound

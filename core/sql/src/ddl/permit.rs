@@ -86,7 +86,7 @@ impl Permit<'_> {
                 let rights = super::lock_table::rights(lock.mode);
                 lock.tables
                     .iter()
-                    .try_for_each(|name| self.relation(name, Operation::Whole(rights)))
+                    .try_for_each(|(name, _)| self.relation(name, Operation::Whole(rights)))
             }
             Statement::Comment(_) | Statement::Vacuum(_) | Statement::Analyze(_) => Ok(()),
             Statement::Object(own) => self.object(own),

@@ -27,8 +27,7 @@ pub(super) async fn rename(what: &Rename, context: &ExecContext) -> Result<(), S
         (Some(Relation::Index(..)), ObjectKind::Index | ObjectKind::Table) if is_whole => {
             return rename_index(what, context).await;
         }
-        (Some(Relation::Table(table)), ObjectKind::Index | ObjectKind::Table) => {
-            check_only(what, table)?;
+        (Some(Relation::Table(_)), ObjectKind::Index | ObjectKind::Table) => {
             return rename_table(what, context).await;
         }
         (Some(_), ObjectKind::Sequence) => "a sequence",
@@ -37,20 +36,6 @@ pub(super) async fn rename(what: &Rename, context: &ExecContext) -> Result<(), S
     };
     let message = format!("\"{}\" is not {kind}", what.name.name());
     Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message))
-}
-
-/// Fails with 42P16 if ONLY would leave the partitions with the old name of a column or a check.
-fn check_only(what: &Rename, table: &TableDescriptor) -> Result<(), SqlError> {
-    let (kind, name) = match &what.part {
-        _ if !what.only || table.partitions().is_empty() => return Ok(()),
-        RenamedPart::Column(name) => ("column", name),
-        RenamedPart::Constraint(name) if table.checks.iter().any(|own| own.name == name.text) => {
-            ("constraint", name)
-        }
-        RenamedPart::Constraint(_) | RenamedPart::Whole => return Ok(()),
-    };
-    let message = format!("inherited {kind} \"{name}\" must be renamed in child tables too");
-    Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message))
 }
 
 async fn rename_sequence(what: &Rename, context: &ExecContext) -> Result<(), SqlError> {
@@ -128,6 +113,7 @@ async fn rename_table(what: &Rename, context: &ExecContext) -> Result<(), SqlErr
     };
     let catalog = context.open.catalog().await?;
     let old = &locked.value;
+    super::inheritance::check_rename(old, what, &catalog)?;
     let (mut new, to) = ((**old).clone(), &what.to.text);
     match &what.part {
         RenamedPart::Whole => {
@@ -168,7 +154,11 @@ async fn rename_table(what: &Rename, context: &ExecContext) -> Result<(), SqlErr
 }
 
 /// Renames a column. Stored expressions refer to its id.
-fn rename_column(table: &mut TableDescriptor, from: &str, to: &str) -> Result<(), SqlError> {
+pub(super) fn rename_column(
+    table: &mut TableDescriptor,
+    from: &str,
+    to: &str,
+) -> Result<(), SqlError> {
     let Some(ordinal) = table.ordinal(from) else {
         let message = format!("column \"{from}\" does not exist");
         return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message));

@@ -36,7 +36,13 @@ pub(super) async fn truncate(
             let message = format!("\"{name}\" is not a table");
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
         }
-        add_tree(&mut all, &locked.value, &*context.open.catalog().await?);
+        let catalog = context.open.catalog().await?;
+        let below = catalog.descendants(&locked.value, &context.facts.search_path);
+        for own in below.into_iter().take(if *only { 1 } else { usize::MAX }) {
+            if !all.contains(&own.oid) {
+                all.push(own.oid);
+            }
+        }
     }
     add_referring(&mut all, cascade, context).await?;
     fire(&all, TriggerKind::BEFORE, context).await?;
@@ -53,15 +59,6 @@ pub(super) async fn truncate(
         context.open.catalog_changed();
     }
     fire(&all, 0, context).await
-}
-
-/// Adds a table and its partitions, each once.
-fn add_tree(all: &mut Vec<u32>, table: &Rc<TableDescriptor>, catalog: &Catalog) {
-    for own in catalog.partition_tree(table) {
-        if !all.contains(&own.oid) {
-            all.push(own.oid);
-        }
-    }
 }
 
 /// Removes all rows of a table, without triggers. Returns the old descriptor, or `None` if the table was dropped.
@@ -124,9 +121,14 @@ async fn add_referring(
                     )));
             }
             context.authorize(&catalog, Operation::Whole(privilege::TRUNCATE), other.oid)?;
-            let message = format!("truncate cascades to table \"{}\"", other.name);
-            context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
-            add_tree(all, other, &catalog);
+            for own in catalog.partition_tree(other) {
+                if !all.contains(&own.oid) {
+                    let message = format!("truncate cascades to table \"{}\"", own.name);
+                    context
+                        .notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
+                    all.push(own.oid);
+                }
+            }
         }
     }
     Ok(())

@@ -111,9 +111,13 @@ fn blocks(scan: &Rc<TableScan>) -> BoxOperator {
     };
     Box::new(Pipeline::default().then(async move |_, run: &PlanState| {
         let scans = super::scan::partitions::selected(&table, &planned, run).await?;
-        Ok(Pipeline::concatenated(
-            scans.into_iter().map(|part| Pipeline::of(build(&PhysicalPlan::Scan(part)))),
-        ))
+        Ok(Pipeline::concatenated(scans.into_iter().map(|part| {
+            let (values, scan) = (table.columns_over(&part.table), PhysicalPlan::Scan(part));
+            Pipeline::of(build(&match values {
+                Some(exprs) => PhysicalPlan::Project { input: Rc::new(scan), exprs },
+                None => scan,
+            }))
+        })))
     }))
 }
 

@@ -131,6 +131,11 @@ impl<'a> Upsert<'a> {
         Ok(())
     }
 
+    /// Returns a table whose rows have the columns in the order of the statement.
+    fn row_form(&self) -> &Rc<TableAccess> {
+        if self.writer.converts() { &self.named } else { &self.access }
+    }
+
     /// Turns to another partition.
     fn enter(&mut self, part: Rc<TableAccess>) -> Result<(), SqlError> {
         let (catalog, table) = (self.run.context.catalog()?, &part.descriptor);
@@ -231,7 +236,7 @@ impl<'a> Upsert<'a> {
                 .await?;
         let Some(Some(then)) = then.first() else { return Ok(false) };
         Ok(then.has_version(row.version)
-            && Box::pin(decoded(&self.access, then.clone(), command, context)).await?.values
+            && Box::pin(decoded(self.row_form(), then.clone(), command, context)).await?.values
                 == row.values)
     }
 
@@ -285,6 +290,11 @@ impl<'a> Upsert<'a> {
     /// Returns the key of a row in the index at this position.
     async fn key(&self, at: usize, row: &Row) -> Result<Option<RoutedKey>, SqlError> {
         let index = &self.access.descriptor.indexes[at];
+        let own = self
+            .writer
+            .converts()
+            .then(|| self.access.descriptor.row_from(&self.named.descriptor, row));
+        let row = own.as_ref().unwrap_or(row);
         let values = super::constraints::keys(&self.access, &self.run.context, index, row).await?;
         Ok(values.and_then(|values| self.access.unique_key(index, &values)))
     }
@@ -364,7 +374,7 @@ impl<'a> Upsert<'a> {
             let row = match found {
                 Some(found) if self.is_visible(found.version) => {
                     let row =
-                        decoded(&self.access, found, CommandNumber::NEWEST, &self.run.context)
+                        decoded(self.row_form(), found, CommandNumber::NEWEST, &self.run.context)
                             .await?;
                     let has_key =
                         self.key(at, &row.values).await?.is_some_and(|(now, _)| now == key);

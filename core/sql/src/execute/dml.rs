@@ -180,7 +180,7 @@ pub(super) fn key_columns(
     context: &ExecContext,
 ) -> Vec<usize> {
     let mut columns = Vec::new();
-    let mut add = |table: &Rc<TableDescriptor>| {
+    let add = |table: &Rc<TableDescriptor>, columns: &mut Vec<usize>| {
         let unique = table.indexes.iter().filter(|index| index.unique || index.primary);
         unique
             .chain(table.routing().map(|own| &own.key))
@@ -188,11 +188,17 @@ pub(super) fn key_columns(
     };
     match access.descriptor.routing().and_then(|_| context.catalog().ok()) {
         Some(catalog) => {
-            catalog.partition_tree(&access.descriptor).for_each(add);
+            for part in catalog.partition_tree(&access.descriptor) {
+                let mut own = Vec::new();
+                add(part, &mut own);
+                columns.extend(
+                    own.into_iter().filter_map(|at| part.ordinal_in(&access.descriptor, at)),
+                );
+            }
             columns.sort_unstable();
             columns.dedup();
         }
-        None => add(&access.descriptor),
+        None => add(&access.descriptor, &mut columns),
     }
     if trigger::has_any(&access.descriptor, context) {
         return columns; // a trigger can change any column

@@ -13,6 +13,7 @@ use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::partition::Partitioning;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::datum::Datum;
+use std::borrow::Cow;
 use std::rc::Rc;
 
 /// Returns the codec of a table. The catalog keeps it.
@@ -33,7 +34,7 @@ pub(super) fn holder(
     key: &Key,
     context: &ExecContext,
 ) -> Result<Rc<TableAccess>, SqlError> {
-    if access.descriptor.routing().is_none() {
+    if !access.descriptor.has_parts() {
         return Ok(Rc::clone(access));
     }
     let catalog = context.catalog()?;
@@ -58,10 +59,18 @@ pub(super) async fn destination(
     row: &[Datum],
     context: &ExecContext,
 ) -> Result<Rc<TableAccess>, SqlError> {
-    let mut access = Rc::clone(access);
-    while let Some(own) = access.descriptor.routing() {
-        let (oid, catalog) = (part_for(&access, own, row, context).await?, context.catalog()?);
-        access = access_in(&catalog, catalog.table_by_oid(oid).ok_or_else(changed_in_use)?);
+    let (mut access, mut row, catalog) =
+        (Rc::clone(access), Cow::Borrowed(row), context.catalog()?);
+    while access.descriptor.has_parts() {
+        let oid = match access.descriptor.routing() {
+            Some(own) => part_for(&access, own, &row, context).await?,
+            None => access.descriptor.oid,
+        };
+        let part = catalog.table_by_oid(oid).ok_or_else(changed_in_use)?;
+        if part.is_reordered() {
+            row = part.row_from(&access.descriptor, &row).into();
+        }
+        access = access_in(&catalog, part);
     }
     Ok(access)
 }
@@ -106,12 +115,16 @@ pub(crate) async fn is_within(
     context: &ExecContext,
 ) -> Result<bool, SqlError> {
     let catalog = context.catalog()?;
+    let mut row = Cow::Borrowed(row);
     for part in catalog.ancestors(table) {
         if let Some(parent) = catalog.parent_of(part)
             && let Some(own) = &parent.partitioning
         {
+            if part.is_reordered() {
+                row = parent.row_from(part, &row).into();
+            }
             let key =
-                constraints::keys(&access_in(&catalog, parent), context, &own.key, row).await?;
+                constraints::keys(&access_in(&catalog, parent), context, &own.key, &row).await?;
             if key.and_then(|key| own.find(&key)) != Some(part.oid) {
                 return Ok(false);
             }

@@ -93,7 +93,7 @@ impl Scanner {
         scanner.counters.add(1, 0);
         scanner.left = Some(skip.saturating_add(give)).filter(|left| *left < usize::MAX);
         scanner.dropped = if scan.drops_offset { skip } else { 0 };
-        if access.descriptor.routing().is_some() {
+        if access.descriptor.has_parts() {
             scanner.partitions =
                 Some(Box::pin(PartitionScanners::new(scan, &access.descriptor, run)).await?);
             return Ok(scanner);
@@ -179,7 +179,7 @@ impl Scanner {
         if let Some(own) = access.descriptor.routing() {
             scanner.partitions = Some(PartitionScanners::lookup(
                 scan,
-                (own, &access.descriptor.indexes[index]),
+                (&access.descriptor, own, index),
                 wanted,
                 run,
             )?);

@@ -21,7 +21,7 @@ pub(super) async fn lock_rows(
     context: &ExecContext,
 ) -> Result<Vec<Option<Found>>, SqlError> {
     let txn = &context.open.txn;
-    if access.descriptor.routing().is_none() {
+    if !access.descriptor.has_parts() {
         return access.lock(txn, keys, how, command).await;
     }
     let (mut order, mut all) = (Vec::from_iter(0..keys.len()), vec![None; keys.len()]);
@@ -42,8 +42,12 @@ pub(super) async fn decoded(
     command: CommandNumber,
     context: &ExecContext,
 ) -> Result<OldRow, SqlError> {
+    let named = &access.descriptor;
     let access = holder(access, &found.key, context)?;
     super::large::restore_one(&access, &mut found, (&[], command), context).await?;
-    let values = access.decode(&found.row)?;
+    let mut values = access.decode(&found.row)?;
+    if named.has_parts() {
+        values = named.row_from(&access.descriptor, &values);
+    }
     Ok(OldRow { key: found.key, version: found.version, values })
 }

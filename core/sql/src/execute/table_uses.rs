@@ -47,7 +47,7 @@ pub(super) fn add_written(
         .filter(|(event, _)| *event == TriggerKind::UPDATE)
         .flat_map(|(_, values)| *values);
     // A trigger can change any key.
-    let removes = first.routing().is_some()
+    let removes = first.has_parts()
         || !first.triggers.is_empty()
         || events.iter().any(|(event, _)| *event == TriggerKind::DELETE);
     let (mut visited, mut visited_keys, mut visited_targets) =

@@ -18,7 +18,7 @@ use shardforge_value::expr::Expr;
 #[inline]
 pub(crate) fn has_any(table: &Rc<TableDescriptor>, context: &ExecContext) -> bool {
     !table.triggers.is_empty()
-        || table.routing().is_some()
+        || table.has_parts()
             && context.catalog().is_ok_and(|catalog| {
                 catalog.partition_tree(table).any(|own| !own.triggers.is_empty())
             })
@@ -28,6 +28,15 @@ pub(crate) fn has_any(table: &Rc<TableDescriptor>, context: &ExecContext) -> boo
 pub(crate) fn prepare(table: &Rc<TableDescriptor>, context: &ExecContext) {
     if has_any(table, context) {
         context.allow_nested_writes();
+        if table.is_family()
+            && let Ok(catalog) = context.catalog()
+        {
+            context
+                .nesting
+                .tables
+                .borrow_mut()
+                .extend(catalog.partition_tree(table).map(|own| own.id));
+        }
         context.nesting.tables.borrow_mut().push(table.id);
     }
 }

@@ -3,6 +3,7 @@
 //! Rows are buffered in the transaction. If this transaction has created or truncated the table, they are written as
 //! a bulk load instead. Index entries are derived from rows only in this module.
 
+mod convert;
 pub(crate) mod encode;
 mod entries;
 mod large;
@@ -76,7 +77,7 @@ impl<'a> TableWriter<'a> {
         if context.nesting.allows_writes.get() {
             context.open.end_bulk_load(access.descriptor.id);
         }
-        let routing = access.descriptor.routing().map(|_| Routing::new(&access, context));
+        let routing = access.descriptor.has_parts().then(|| Routing::new(&access, context));
         let is_bulk = routing.is_none() && context.open.is_bulk(access.descriptor.id);
         let tags = tags_of(&access, context);
         let (unsent, bulk) = Default::default();
@@ -167,6 +168,9 @@ impl<'a> TableWriter<'a> {
         assigned: impl Iterator<Item = usize>,
     ) -> Result<bool, SqlError> {
         self.enter_holder(old)?;
+        if self.converts() {
+            return self.complete_converted(old, row, assigned.collect()).await;
+        }
         if !self.access.descriptor.triggers.is_empty() {
             self.assigned = constraints::updated_columns(&self.access, self.context, assigned)?;
             // A BEFORE trigger does not see the computed columns of the new row.
@@ -253,6 +257,9 @@ impl<'a> TableWriter<'a> {
     pub(crate) async fn check(&mut self, command: Rights, row: &[Datum]) -> Result<(), SqlError> {
         if self.routing.is_some() {
             Box::pin(self.enter_destination(row)).await?;
+            if self.converts() {
+                return self.check_converted(command, row).await;
+            }
         }
         let named = self.routing.as_ref().map_or(&self.access, |own| &own.table);
         constraints::check_policies(named, self.context, (command, true), row).await?;
@@ -266,6 +273,9 @@ impl<'a> TableWriter<'a> {
     /// Inserts a row.
     pub(crate) async fn insert(&mut self, row: &[Datum]) -> Result<(), SqlError> {
         self.check(privilege::INSERT, row).await?;
+        if self.converts() {
+            return self.insert_converted(row).await;
+        }
         self.insert_checked(row).await
     }
 
@@ -323,6 +333,9 @@ impl<'a> TableWriter<'a> {
 
     /// Replaces a row.
     pub(crate) async fn update(&mut self, old: &OldRow, new: &[Datum]) -> Result<(), SqlError> {
+        if self.converts() {
+            return self.update_converted(old, new).await;
+        }
         self.check(privilege::UPDATE, new).await?;
         if self.routing.is_some() && !partition::stores(&self.access.descriptor, &old.key) {
             return Box::pin(self.move_row(old, new)).await;
@@ -370,6 +383,9 @@ impl<'a> TableWriter<'a> {
     /// Returns false if the row was skipped.
     pub(crate) async fn delete(&mut self, old: &OldRow) -> Result<bool, SqlError> {
         self.enter_holder(old)?;
+        if self.converts() {
+            return self.delete_converted(old).await;
+        }
         if !self.is_first_change(old)
             || !self
                 .fire(TriggerKind::BEFORE | TriggerKind::DELETE, Some(&old.values), None)
@@ -411,17 +427,24 @@ impl<'a> TableWriter<'a> {
         for table in catalog.ancestors(own).filter(|table| {
             !catalog.references_to(table.oid).is_empty() && !self.context.is_replica()
         }) {
-            let new = new
-                .filter(|(part, _)| catalog.ancestors(part).any(|above| above.oid == table.oid))
-                .map(|(_, row)| row);
-            let changes_key = |new: &[Datum]| {
+            let new =
+                new.filter(|(part, _)| catalog.ancestors(part).any(|above| above.oid == table.oid));
+            let changes_key = |(part, new): (&TableDescriptor, &[Datum])| {
                 let unique = table.indexes.iter().filter(|index| index.unique || index.primary);
                 let mut keys = unique.flat_map(|index| index.ordinals(table));
-                keys.any(|at| !is_identical(&old.values[at], &new[at]))
+                keys.any(|at| {
+                    table
+                        .ordinal_in(own, at)
+                        .zip(table.ordinal_in(part, at))
+                        .is_none_or(|(was, at)| !is_identical(&old.values[was], &new[at]))
+                })
             };
             if new.is_none_or(changes_key) {
                 self.context.charge(2 * row_bytes(&old.values))?;
-                let row = ReplacedRow { old: old.values.clone(), new: new.map(<[Datum]>::to_vec) };
+                let row = ReplacedRow {
+                    old: table.row_from(own, &old.values),
+                    new: new.map(|(part, row)| table.row_from(part, row)),
+                };
                 self.context.references.borrow_mut().replace(table.oid, row);
             }
         }

@@ -145,7 +145,12 @@ fn of_partition(table: &TableDescriptor, add: &mut impl FnMut((u32, u32), BTreeS
 fn of_table(table: &TableDescriptor, add: &mut impl FnMut((u32, u32), BTreeSet<u32>)) {
     add(
         (RELATION, table.oid),
-        table.columns.iter().filter_map(ColumnDescriptor::user_type).collect(),
+        table
+            .columns
+            .iter()
+            .filter_map(ColumnDescriptor::user_type)
+            .chain(table.inheritance.parents.iter().copied())
+            .collect(),
     );
     for index in &table.indexes {
         if index.constraint {

@@ -10,6 +10,7 @@ use shardforge_parser::ast::RangeEnd;
 use shardforge_planner::bind::bind_index;
 use shardforge_planner::catalog::descriptor::IndexColumn;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::descriptor::{CheckDescriptor, ColumnDescriptor};
 use shardforge_planner::catalog::index::FIRST_EXPRESSION;
 use shardforge_planner::catalog::partition::Partitioning;
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -19,21 +20,25 @@ use shardforge_value::expr::eval;
 use shardforge_value::types::DataType;
 use std::rc::Rc;
 
-/// `pg_inherits`: each partition with its table, and each of its indexes with that of the table.
+/// `pg_inherits`: each child with its parents, and each of its indexes with that of the table.
 pub(super) fn inherits(source: &Source<'_>) -> Vec<Row> {
-    let mut pairs = Vec::new();
-    for part in source.catalog.tables(source.database) {
-        pairs.extend(part.parent.as_ref().map(|parent| (part.oid, parent.oid)));
-        pairs.extend(
-            part.indexes.iter().filter_map(|own| Some((own.oid, part.original_of(own.oid)?))),
+    let mut links = Vec::new();
+    for table in source.catalog.tables(source.database) {
+        links.extend(
+            source
+                .catalog
+                .parents(table)
+                .zip(1..)
+                .map(|(parent, number)| (table.oid, parent.oid, number)),
+        );
+        links.extend(
+            table.indexes.iter().filter_map(|own| Some((own.oid, table.original_of(own.oid)?, 1))),
         );
     }
-    pairs
-        .into_iter()
-        .map(|(own, parent)| {
-            source.line().oid("inhrelid", own).oid("inhparent", parent).int4("inhseqno", 1).done()
-        })
-        .collect()
+    let line = |(own, parent, number)| {
+        source.line().oid("inhrelid", own).oid("inhparent", parent).int4("inhseqno", number).done()
+    };
+    links.into_iter().map(line).collect()
 }
 
 /// `pg_partitioned_table`.
@@ -335,9 +340,11 @@ pub(super) fn partition_of(
     row: &[Datum],
 ) -> Result<Datum, SqlError> {
     let catalog = context.catalog()?;
+    let named = catalog.table_by_oid(oid).filter(|own| own.columns.len() == row.len());
     while let Some(table) = catalog.table_by_oid(oid)
         && let Some(own) = &table.partitioning
     {
+        let row = &named.map_or_else(|| row.to_vec(), |named| table.row_from(named, row));
         let bound = bind_index(table, &own.key, &super::scope(context, &catalog))?;
         let value = |key: &IndexColumn| match key.column.checked_sub(FIRST_EXPRESSION) {
             Some(at) => eval(&bound.expressions[usize::from(at)], row, evaluation),
@@ -354,12 +361,42 @@ pub(super) fn partition_of(
 }
 
 impl Line {
+    /// Sets the columns of `pg_attribute` that show where a column is defined.
+    pub(super) fn inherited_column(
+        self,
+        catalog: &Catalog,
+        table: &TableDescriptor,
+        column: &ColumnDescriptor,
+    ) -> Self {
+        let count =
+            catalog.parents(table).filter(|own| own.ordinal(&column.name).is_some()).count();
+        self.bool(
+            "attislocal",
+            table.parent.is_none() && !table.inheritance.columns.contains(&column.id),
+        )
+        .int4("attinhcount", count as i32)
+    }
+
+    /// Does the same in `pg_constraint`, for a CHECK constraint.
+    pub(super) fn inherited_check(
+        self,
+        catalog: &Catalog,
+        table: &TableDescriptor,
+        check: &CheckDescriptor,
+    ) -> Self {
+        let count = catalog.parents(table).filter(|own| own.passes_check(&check.name)).count();
+        self.bool(
+            "conislocal",
+            count == 0 || table.parent.is_none() && !table.inheritance.checks.contains(&check.oid),
+        )
+        .int4("coninhcount", count as i32)
+    }
+
     /// Sets the columns of `pg_constraint` that show whether a constraint is a partition's copy.
     pub(super) fn inherited(self, table: &TableDescriptor, oid: u32) -> Self {
         let original = table.original_of(oid);
-        let is_check = table.checks.iter().any(|check| check.oid == oid);
         self.bool("conislocal", original.is_none())
             .int4("coninhcount", original.is_some().into())
-            .oid("conparentid", original.filter(|_| !is_check).unwrap_or(0))
+            .oid("conparentid", original.unwrap_or(0))
     }
 }

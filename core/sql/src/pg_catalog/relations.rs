@@ -148,8 +148,7 @@ pub(super) fn attributes(source: &Source<'_>) -> Vec<Row> {
                         attribute(source, &described)
                             .oid("atttypid", ty)
                             .int4("atttypmod", modifier)
-                            .bool("attislocal", table.parent.is_none())
-                            .int4("attinhcount", table.parent.is_some().into())
+                            .inherited_column(&source.catalog, table, column)
                             .done(),
                     );
                 }
@@ -349,7 +348,7 @@ fn checks(source: &Source<'_>) -> impl Iterator<Item = Row> {
                 .text("contype", "c")
                 .bool("convalidated", check.valid)
                 .oid("conrelid", table.oid)
-                .inherited(table, check.oid)
+                .inherited_check(&source.catalog, table, check)
                 .bool("connoinherit", check.no_inherit)
                 .set("conkey", vector(DataType::Int2, check.columns.iter().map(|id| attnum(*id))))
                 .set(
@@ -542,7 +541,10 @@ fn table_class(source: &Source<'_>, line: Line, table: &TableDescriptor) -> Line
         },
     )
     .bool("relispartition", table.parent.is_some())
-    .bool("relhassubclass", !table.partitions().is_empty())
+    .bool(
+        "relhassubclass",
+        !table.partitions().is_empty() || source.catalog.heirs(table.oid).next().is_some(),
+    )
     .set("relpartbound", bound_text(&source.catalog, table).unwrap_or(Datum::Null))
     .bool("relispopulated", table.materialized.as_ref().is_none_or(|view| view.is_populated))
     .oid("reltype", table.oid)

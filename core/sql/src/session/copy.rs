@@ -53,7 +53,7 @@ impl Session {
                 .await?;
                 let ordinals = read::columns(&table, columns)?;
                 let names = ordinals.iter().map(|at| table.columns[*at].name.as_str());
-                let statement = select_columns(name, names);
+                let statement = select_columns(name, table.partitioning.is_none(), names);
                 let plan = self.plan_once(&statement, (&[], &[]), open).await?;
                 self.copy_out(copy, &plan, &context).await?
             }
@@ -183,7 +183,11 @@ impl Session {
 }
 
 /// Returns the statement `SELECT columns FROM table`.
-fn select_columns<'a>(table: &ObjectName, names: impl Iterator<Item = &'a str>) -> Statement {
+fn select_columns<'a>(
+    table: &ObjectName,
+    only: bool,
+    names: impl Iterator<Item = &'a str>,
+) -> Statement {
     let item = |name: &str| {
         let kind = ExprKind::Column(vec![Name::new(name, true, 0)]);
         SelectItem::Expr { expr: Expr { kind, position: 0 }, alias: None }
@@ -191,7 +195,7 @@ fn select_columns<'a>(table: &ObjectName, names: impl Iterator<Item = &'a str>) 
     let select = Select {
         distinct: Distinct::No,
         items: names.map(item).collect(),
-        from: vec![TableRef::Table { only: false, name: table.clone(), alias: None }],
+        from: vec![TableRef::Table { only, name: table.clone(), alias: None }],
         filter: None,
         group_by: Vec::new(),
         having: None,

@@ -118,6 +118,10 @@ fn action(cursor: &mut Cursor) -> Result<AlterTableAction, SqlError> {
             if cursor.eat("all") || cursor.eat("user") { None } else { Some(cursor.name()?) };
         return Ok(AlterTableAction::EnableTrigger(name, enables));
     }
+    let inherits = cursor.eat("inherit");
+    if inherits || cursor.eat_all(&["no", "inherit"]) {
+        return Ok(AlterTableAction::Inherit(cursor.object_name()?, inherits));
+    }
     if cursor.eat_all(&["validate", "constraint"]) {
         return Ok(AlterTableAction::ValidateConstraint(cursor.name()?));
     }

@@ -49,6 +49,7 @@ pub(super) fn create_table(cursor: &mut Cursor, temporary: bool) -> Result<State
         tablespace: None,
         partition_key: None,
         partition_of: None,
+        inherits: Vec::new(),
         temporary,
     };
     if is_partition {
@@ -57,6 +58,9 @@ pub(super) fn create_table(cursor: &mut Cursor, temporary: bool) -> Result<State
         cursor.skip(2);
     } else {
         cursor.parens(|cursor| element(cursor, &mut table))?;
+    }
+    if !is_partition && cursor.eat("inherits") {
+        table.inherits = cursor.parens(Cursor::object_name)?;
     }
     while !cursor.at_end() {
         table_suffix(cursor, &mut table)?;
@@ -123,7 +127,7 @@ fn table_suffix(cursor: &mut Cursor, table: &mut CreateTable) -> Result<(), SqlE
         table.temporary = on_commit(cursor, table.temporary)?;
     } else {
         return match cursor.peek_word().as_deref() {
-            Some(word @ ("inherits" | "partition" | "using" | "as")) => {
+            Some(word @ ("partition" | "using" | "as")) => {
                 let what = format!("CREATE TABLE … {}", word.to_ascii_uppercase());
                 Err(cursor.unsupported(&what))
             }

@@ -23,10 +23,10 @@ pub(super) fn lock(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.expect("lock")?;
     cursor.eat("table");
     let tables = cursor.list(|cursor| {
-        cursor.eat("only");
+        let only = cursor.eat("only");
         let name = cursor.object_name()?;
         cursor.eat_token(&Token::Mul);
-        Ok(name)
+        Ok((name, only))
     })?;
     let mut mode = TableLockMode::AccessExclusive;
     if cursor.eat("in") {

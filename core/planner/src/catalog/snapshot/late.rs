@@ -22,7 +22,7 @@ impl Catalog {
     }
 
     /// Returns the catalog that contains the relation with an OID, if one does.
-    pub(super) fn holder_of(&self, oid: u32) -> &Self {
+    pub(in crate::catalog) fn holder_of(&self, oid: u32) -> &Self {
         self.later().filter(|_| self.relations.get(&oid).is_none()).unwrap_or(self)
     }
 }

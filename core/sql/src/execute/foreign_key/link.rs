@@ -115,24 +115,28 @@ impl ForeignLink {
     }
 
     fn parent_key(&self, values: &[Datum], catalog: &Catalog) -> Option<(IndexRef, RoutedKey)> {
-        let value = |key: &IndexColumn| {
-            let ordinal = usize::from(key.column);
+        let value = |table: &TableDescriptor, key: &IndexColumn| {
+            let ordinal = table.ordinal_in(&self.parent.descriptor, key.column.into())?;
             key_value(
                 &values[self.parent_columns.iter().position(|column| *column == ordinal)?],
                 &self.parent.descriptor.columns[ordinal].ty,
             )
         };
-        let key =
-            |index: &IndexDescriptor| index.columns.iter().map(value).collect::<Option<Row>>();
+        let key = |table: &TableDescriptor, index: &IndexDescriptor| {
+            index.columns.iter().map(|key| value(table, key)).collect::<Option<Row>>()
+        };
         let (mut holder, mut at) = (Rc::clone(&self.parent), self.index);
         // A unique key contains the partition key.
         while let Some(own) = holder.descriptor.routing() {
-            let part = catalog.table_by_oid(own.find(&key(&own.key)?)?)?;
+            let part = catalog.table_by_oid(own.find(&key(&holder.descriptor, &own.key)?)?)?;
             (at, holder) =
                 (part.index_copy(holder.descriptor.indexes[at].oid)?, access_in(catalog, part));
         }
         let index = &holder.descriptor.indexes[at];
-        Some((holder.index_ref(index.id), holder.unique_key(index, &key(index)?)?))
+        Some((
+            holder.index_ref(index.id),
+            holder.unique_key(index, &key(&holder.descriptor, index)?)?,
+        ))
     }
 
     /// Returns the values of the referenced columns in a row.

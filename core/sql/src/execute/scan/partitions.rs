@@ -14,7 +14,6 @@ use shardforge_base::error::SqlError;
 use shardforge_base::limit;
 use shardforge_base::work;
 use shardforge_planner::catalog::descriptor::IndexColumn;
-use shardforge_planner::catalog::descriptor::IndexDescriptor;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::index::FIRST_EXPRESSION;
 use shardforge_planner::catalog::partition::Partitioning;
@@ -61,8 +60,16 @@ impl PartitionScanners {
         let mut own = Box::<Self>::default();
         let Some(planned) = &scan.partitions else {
             let catalog = run.context.catalog()?;
-            for part in catalog.partition_tree(table).filter(|part| part.routing().is_none()) {
-                own.add(Scanner::new(scan, &access_in(&catalog, part), run).await?);
+            for part in table.part_oids().filter_map(|oid| catalog.table_by_oid(oid)) {
+                let converted = scan.for_part(table, part);
+                own.add(
+                    Scanner::new(
+                        converted.as_ref().unwrap_or(scan),
+                        &access_in(&catalog, part),
+                        run,
+                    )
+                    .await?,
+                );
                 run.context.tick(4).await;
             }
             return Ok(own);
@@ -80,10 +87,11 @@ impl PartitionScanners {
     /// As [`Scanner::lookup`]. A list of values that contains the partition key is searched only in its partition.
     pub(super) fn lookup(
         scan: &TableScan,
-        (table, index): (&Partitioning, &IndexDescriptor),
+        (whole, table, index): (&TableDescriptor, &Partitioning, usize),
         wanted: Vec<Row>,
         run: &PlanState,
     ) -> Result<Box<Self>, SqlError> {
+        let index = &whole.indexes[index];
         let given = &index.columns[..wanted.first().map_or(0, Vec::len)];
         let place = |key: &IndexColumn| {
             given.iter().position(|own| own.column == key.column && key.column < FIRST_EXPRESSION)
@@ -111,7 +119,14 @@ impl PartitionScanners {
                 .and_then(|part| Some((part, part.index_copy(index.oid)?)))
                 .ok_or_else(changed_in_use)?;
             work::charge(work::ROW * wanted.len() as u64);
-            own.add(Scanner::lookup(scan, &access_in(&catalog, part), run, at, wanted)?);
+            let converted = scan.for_part(whole, part);
+            own.add(Scanner::lookup(
+                converted.as_ref().unwrap_or(scan),
+                &access_in(&catalog, part),
+                run,
+                at,
+                wanted,
+            )?);
         }
         Ok(own)
     }
@@ -161,7 +176,13 @@ impl Scanner {
             if !keys.is_empty() {
                 scanner.batch = scanner.batch.min(limit::SCAN_ROWS_MAX.div_ceil(count).max(8));
             }
-            match scanner.next(run).await? {
+            let mut found = scanner.next(run).await?;
+            if let Some(values) = self.access.descriptor.columns_over(&scanner.access.descriptor) {
+                for row in found.iter_mut().flatten() {
+                    row.values = run.values(&values, &row.values).await?;
+                }
+            }
+            match found {
                 None => drop(parts.all.remove(at)),
                 Some(rows) if keys.is_empty() => break rows,
                 Some(rows) => {

@@ -21,6 +21,10 @@ pub(super) struct Routing {
     pub(super) table: Rc<TableAccess>,
     /// Whether a partition has triggers, checks that call routines, or keys that are checked later.
     pub(super) runs_routines: bool,
+    /// Whether a part has other columns than the table, or another order.
+    pub(super) converts: bool,
+    /// For a family, the old and the new row of the current update, with all columns of their table.
+    pub(super) changed: Option<(OldRow, Vec<Datum>)>,
     /// Whether a change may take a row to another partition.
     allows_moves: bool,
     /// The tags of the partitions so far, by OID.
@@ -40,6 +44,11 @@ impl Routing {
             table: Rc::clone(table),
             runs_routines,
             allows_moves: true,
+            changed: None,
+            converts: table.descriptor.is_family()
+                || context.catalog().is_ok_and(|catalog| {
+                    catalog.partition_tree(&table.descriptor).any(|own| own.is_reordered())
+                }),
             tags: BTreeMap::new(),
         })
     }
@@ -67,9 +76,10 @@ impl TableWriter<'_> {
     /// Turns to the partition of a stored row.
     #[inline]
     pub(super) fn enter_holder(&mut self, old: &OldRow) -> Result<(), SqlError> {
-        if let Some(own) =
-            self.routing.as_ref().filter(|_| !partition::stores(&self.access.descriptor, &old.key))
-        {
+        if let Some(own) = self.routing.as_ref().filter(|_| {
+            self.access.descriptor.is_family()
+                || !partition::stores(&self.access.descriptor, &old.key)
+        }) {
             self.enter(partition::holder(&own.table, &old.key, self.context)?);
         }
         Ok(())
@@ -91,9 +101,10 @@ impl TableWriter<'_> {
 
     /// Rounds the times of a row, because that can decide its partition.
     async fn round_times(&self, row: &mut [Datum]) -> Result<(), SqlError> {
-        let all = constraints::rules(&self.access, self.context)?.restricted.iter();
+        let named = self.named();
+        let all = constraints::rules(named, self.context)?.restricted.iter();
         for (at, expr) in
-            all.filter(|(at, _)| self.access.descriptor.columns[*at].rules.precision.is_some())
+            all.filter(|(at, _)| named.descriptor.columns[*at].rules.precision.is_some())
         {
             row[*at] = Evaluator::of(self.context).value(expr, row).await?;
         }
@@ -109,6 +120,17 @@ impl TableWriter<'_> {
                 .await?;
         }
         self.enter_destination(row).await?;
+        if !self.converts() {
+            return self.complete_entered(row).await;
+        }
+        let mut own = self.stored(row).into_owned();
+        let is_kept = self.complete_entered(&mut own).await?;
+        self.named().descriptor.assign_from(row, &self.access.descriptor, &own);
+        Ok(is_kept)
+    }
+
+    /// Completes a new row of the current partition.
+    async fn complete_entered(&mut self, row: &mut [Datum]) -> Result<bool, SqlError> {
         if !self.fire(TriggerKind::BEFORE | TriggerKind::INSERT, None, Some(row)).await? {
             return Ok(false);
         }
@@ -133,14 +155,14 @@ impl TableWriter<'_> {
     }
 
     /// If a change takes a row to another partition, deletes it and fires the BEFORE triggers of an insertion. Returns
-    /// false if triggers have kept the row where it is, or have only let it leave.
+    /// false if triggers have kept the row where it is, or have only let it leave. `old` has the columns of its partition.
     pub(super) async fn begin_move(
         &mut self,
         old: &OldRow,
         row: &mut [Datum],
     ) -> Result<bool, SqlError> {
         self.round_times(row).await?;
-        if partition::is_within(&self.access.descriptor, row, self.context).await? {
+        if partition::is_within(&self.access.descriptor, &self.stored(row), self.context).await? {
             return Ok(true);
         }
         if self.routing.as_ref().is_some_and(|own| !own.allows_moves) {

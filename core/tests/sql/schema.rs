@@ -69,7 +69,6 @@ fn unsupported_statements_fail_with_0a000() {
     let client = world.client();
     world.query(&client, "create table d (a int primary key, b int)");
     for sql in [
-        "alter table d inherit e",
         "create table part (a int[]) partition by hash (a)",
         "create temp sequence ts",
         "create extension postgis",

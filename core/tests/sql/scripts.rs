@@ -433,6 +433,16 @@ fn cached_literals() {
 }
 
 #[test]
+fn deferrable_keys() {
+    run(include_str!("../slt/deferrable_keys.slt"));
+}
+
+#[test]
+fn inheritance() {
+    run(include_str!("../slt/inheritance.slt"));
+}
+
+#[test]
 fn adopted_keys() {
     run(include_str!("../slt/adopted_keys.slt"));
 }

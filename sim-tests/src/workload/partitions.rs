@@ -9,7 +9,8 @@ const OBJECTS: &str = "
     CREATE TABLE parcels (id int, depot int, n int, body text, PRIMARY KEY (id, depot)) PARTITION BY RANGE (depot);
     CREATE TABLE near_parcels PARTITION OF parcels FOR VALUES FROM (0) TO (2) PARTITION BY HASH (id);
     CREATE TABLE near_parcels_0 PARTITION OF near_parcels FOR VALUES WITH (MODULUS 2, REMAINDER 0);
-    CREATE TABLE near_parcels_1 PARTITION OF near_parcels FOR VALUES WITH (MODULUS 2, REMAINDER 1);
+    CREATE TABLE near_parcels_1 (body text, n int, depot int NOT NULL, id int NOT NULL);
+    ALTER TABLE near_parcels ATTACH PARTITION near_parcels_1 FOR VALUES WITH (MODULUS 2, REMAINDER 1);
     CREATE TABLE lost_parcels PARTITION OF parcels DEFAULT;
     CREATE INDEX ON parcels (n);
     INSERT INTO parcels SELECT g, g, g, body_of(g) FROM generate_series(0, 3) g;

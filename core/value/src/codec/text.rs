@@ -246,7 +246,9 @@ pub fn parse_text(
         DataType::Time => Datum::Time(parse_time(text, *context)?),
         DataType::Timestamp => Datum::Timestamp(parse_timestamp(text, *context)?),
         DataType::Timestamptz => Datum::Timestamptz(parse_timestamptz(text, *context)?),
-        DataType::Interval => Datum::Interval(parse_interval_as(text, context.style.interval)?),
+        DataType::Interval => {
+            Datum::Interval(parse_interval_as(text, context.style.interval, None)?)
+        }
         DataType::Uuid => Datum::Uuid(parse_uuid(text)?),
         DataType::Json => {
             crate::types::json::check(text)?;

@@ -7,9 +7,10 @@ use super::registry::Outcome;
 use crate::datum::{DAY_MICROS, Datum, date_to_timestamp};
 use crate::expr::EvalContext;
 use crate::types::compound::Compound;
+use crate::types::compound::simple::{local_time, timetz};
 use crate::types::datetime::{
-    Zone, civil_from_days, date_part, date_trunc, date_trunc_interval, days_in_month,
-    interval_part, timestamp_in_range, write_interval,
+    Zone, canonical_unit, civil_from_days, date_part, date_trunc, date_trunc_interval,
+    days_in_month, interval_part, timestamp_in_range, write_interval,
 };
 use crate::types::interval::Interval;
 use crate::types::numeric::Numeric;
@@ -37,6 +38,7 @@ functions!(
     #[sql(6202 extract(TEXT, TIMESTAMP) -> NUMERIC, Immutable)]
     #[sql(6203 extract(TEXT, TIMESTAMPTZ) -> NUMERIC, Stable)]
     #[sql(6204 extract(TEXT, INTERVAL) -> NUMERIC, Immutable)]
+    #[sql(6201 extract(TEXT, TIMETZ) -> NUMERIC, Immutable)]
     fn extract(field: &str, value: &Datum, context: &EvalContext<'_>) -> Outcome {
         Ok(part(field, value, context)?.map_or(Datum::Null, Datum::Numeric))
     }
@@ -46,6 +48,7 @@ functions!(
     #[sql(1384 date_part(TEXT, DATE) -> FLOAT8, Immutable)]
     #[sql(1385 date_part(TEXT, TIME) -> FLOAT8, Immutable)]
     #[sql(2021 date_part(TEXT, TIMESTAMP) -> FLOAT8, Immutable)]
+    #[sql(1273 date_part(TEXT, TIMETZ) -> FLOAT8, Immutable)]
     fn date_part_fn(field: &str, value: &Datum, context: &EvalContext<'_>) -> Outcome {
         Ok(part(field, value, context)?.map_or(Datum::Null, |value| Datum::Float8(value.to_f64())))
     }
@@ -90,7 +93,9 @@ functions!(
     #[sql(1159 timezone(TEXT, TIMESTAMPTZ) -> TIMESTAMP, Immutable)]
     #[sql(2069 timezone(TEXT, TIMESTAMP) -> TIMESTAMPTZ, Immutable)]
     #[sql(2070 timezone(INTERVAL, TIMESTAMP) -> TIMESTAMPTZ, Immutable)]
-    fn at_zone(zone: &Datum, moment: &Datum) -> Outcome {
+    #[sql(2037 timezone(TEXT, TIMETZ) -> TIMETZ, Stable)]
+    #[sql(2038 timezone(INTERVAL, TIMETZ) -> TIMETZ, Immutable)]
+    fn at_zone(zone: &Datum, moment: &Datum, context: &EvalContext<'_>) -> Outcome {
         let zone = match zone {
             Datum::Interval(interval) if (interval.months, interval.days) == (0, 0) => {
                 Zone::fixed((interval.micros / 1_000_000) as i32)
@@ -105,6 +110,11 @@ functions!(
             _ => Zone::parse(zone.get::<&str>()?)?, // the time zone is given by its name
         };
         Ok(match moment {
+            Datum::Compound(time) => {
+                let east = zone.offset_at(context.transaction_time);
+                let local = time.number(0) + i64::from(east) * 1_000_000;
+                timetz(local.rem_euclid(DAY_MICROS), east.saturating_neg())
+            }
             Datum::Timestamp(micros) if is_infinite(*micros) => Datum::Timestamptz(*micros),
             Datum::Timestamp(micros) => Datum::Timestamptz(zone.to_utc(*micros)),
             _ => {
@@ -118,7 +128,10 @@ functions!(
     #[sql(1158 to_timestamp(FLOAT8) -> TIMESTAMPTZ, Immutable)]
     fn from_unix(seconds: f64) -> Outcome {
         if seconds.is_nan() {
-            return Err(overflow("timestamp"));
+            return Err(SqlError::new(
+                sqlstate::DATETIME_FIELD_OVERFLOW,
+                "timestamp cannot be NaN",
+            ));
         }
         if seconds.is_infinite() {
             return Ok(Datum::Timestamptz(if seconds < 0.0 { i64::MIN } else { i64::MAX }));
@@ -183,7 +196,8 @@ functions!(
             micros -= DAY_MICROS;
             days += 1;
         }
-        Ok(Datum::Interval(Interval { months: months as i32, days: days as i32, micros }))
+        let months = i32::try_from(months).map_err(|_| overflow("interval"))?;
+        Ok(Datum::Interval(Interval { months, days: days as i32, micros }))
     }
 
     /// `date_bin(width, timestamp, origin)`: the start of the bin that contains the timestamp.
@@ -207,6 +221,7 @@ functions!(
             return Err(SqlError::new(sqlstate::DATETIME_FIELD_OVERFLOW, message));
         }
         let since = i128::from(moment) - i128::from(origin);
+        i64::try_from(since).and(i64::try_from(width)).map_err(|_| overflow("interval"))?;
         let start = i128::from(moment) - since.rem_euclid(width);
         let start = timestamp_in_range(start).ok_or_else(|| overflow("timestamp"))?;
         Ok(match value {
@@ -247,6 +262,12 @@ functions!(
     fn round_time(value: &Datum, digits: i64) -> Outcome {
         Ok(rounded(value, 10i64.pow(6 - digits.clamp(0, 6) as u32)))
     }
+
+    #[sql(274 timeofday() -> TEXT, Volatile)]
+    fn time_of_day(context: &EvalContext<'_>) -> Outcome {
+        let now = Datum::Timestamptz(context.clock_time);
+        super::datetime_format::to_char(&now, "Dy Mon DD HH24:MI:SS.US YYYY TZ", context)
+    }
 );
 
 pub(super) fn overflow(what: &str) -> SqlError {
@@ -267,6 +288,9 @@ fn part(
     let (local, offset, type_name) = match value {
         Datum::Interval(interval) => return interval_part(field, interval).map(Some),
         Datum::Date(days) => (date_to_timestamp(*days), None, "date"),
+        Datum::Compound(time) => {
+            (local_time(time), Some(-time.number(1) as i32), "time with time zone")
+        }
         Datum::Time(micros) => (*micros, None, "time without time zone"),
         Datum::Timestamp(micros) => (*micros, None, "timestamp without time zone"),
         _ => {
@@ -280,8 +304,9 @@ fn part(
         }
     };
     if is_infinite(local) {
+        date_part(field, 0, Some(0), type_name)?;
         let grows = matches!(
-            field.to_ascii_lowercase().as_str(),
+            canonical_unit(field).as_str(),
             "year" | "decade" | "century" | "millennium" | "julian" | "isoyear" | "epoch"
         );
         return Ok(grows.then(|| Numeric::infinity(local < 0)));

@@ -64,7 +64,7 @@ functions!(
         context: &EvalContext<'_>,
     ) -> Outcome {
         let local = timestamp(date, time)?;
-        let named = zone.map(Zone::parse).transpose()?;
+        let named = zone.map(Zone::of_offset_or_name).transpose()?;
         Ok(Datum::Timestamptz(named.as_ref().unwrap_or(context.zone).to_utc(local)))
     }
 );

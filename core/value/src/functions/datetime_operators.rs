@@ -7,6 +7,8 @@ use super::datetime::{is_infinite, overflow};
 use super::registry::{Outcome, beyond};
 use crate::datum::{DAY_MICROS, Datum, date_to_timestamp};
 use crate::expr::EvalContext;
+use crate::types::compound::Compound;
+use crate::types::compound::simple::{local_time, timetz};
 use crate::types::datetime::{
     civil_from_days, date_in_range, days_from_civil, days_in_month, timestamp_in_range,
 };
@@ -57,6 +59,7 @@ functions!(
     #[sql(1747 time_pl_interval(TIME, INTERVAL) -> TIME as "+", Immutable)]
     #[sql(2032 timestamp_pl_interval(TIMESTAMP, INTERVAL) -> TIMESTAMP as "+", Immutable)]
     #[sql(2071 date_pl_interval(DATE, INTERVAL) -> TIMESTAMP as "+", Immutable)]
+    #[sql(1749 timetz_pl_interval(TIMETZ, INTERVAL) -> TIMETZ as "+", Immutable)]
     pub(super) fn later(datum: &Datum, interval: Interval, context: &EvalContext<'_>) -> Outcome {
         Ok(match datum {
             Datum::Date(days) => {
@@ -81,6 +84,10 @@ functions!(
             Datum::Time(micros) => {
                 Datum::Time(micros.wrapping_add(interval.micros).rem_euclid(DAY_MICROS))
             }
+            Datum::Compound(time) => {
+                let local = local_time(time) + interval.micros % DAY_MICROS;
+                timetz(local.rem_euclid(DAY_MICROS), time.number(1) as i32)
+            }
             _ => return Ok(Datum::Null), // no other type has this operator
         })
     }
@@ -89,6 +96,7 @@ functions!(
     #[sql(2546 interval_pl_date(INTERVAL, DATE) -> TIMESTAMP as "+", Immutable)]
     #[sql(2548 interval_pl_timestamp(INTERVAL, TIMESTAMP) -> TIMESTAMP as "+", Immutable)]
     #[sql(2549 interval_pl_timestamptz(INTERVAL, TIMESTAMPTZ) -> TIMESTAMPTZ as "+", Stable)]
+    #[sql(2547 interval_pl_timetz(INTERVAL, TIMETZ) -> TIMETZ as "+", Immutable)]
     fn after(interval: Interval, moment: &Datum, context: &EvalContext<'_>) -> Outcome {
         later(moment, interval, context)
     }
@@ -97,11 +105,13 @@ functions!(
     #[sql(1748 time_mi_interval(TIME, INTERVAL) -> TIME as "-", Immutable)]
     #[sql(2033 timestamp_mi_interval(TIMESTAMP, INTERVAL) -> TIMESTAMP as "-", Immutable)]
     #[sql(2072 date_mi_interval(DATE, INTERVAL) -> TIMESTAMP as "-", Immutable)]
+    #[sql(1750 timetz_mi_interval(TIMETZ, INTERVAL) -> TIMETZ as "-", Immutable)]
     fn earlier(moment: &Datum, interval: Interval, context: &EvalContext<'_>) -> Outcome {
         later(moment, negated(interval)?, context)
     }
 
     #[sql(1272 datetime_pl(DATE, TIME) -> TIMESTAMP as "+", Immutable)]
+    #[sql(2025 timestamp(DATE, TIME) -> TIMESTAMP, Immutable)]
     fn date_plus_time(Days(days): Days, Micros(time): Micros) -> Outcome {
         let micros = date_to_timestamp(days);
         if is_infinite(micros) {
@@ -202,6 +212,41 @@ functions!(
         } else {
             Datum::Bool(start == next)
         })
+    }
+
+    /// OVERLAPS with the length of a period in the place of its end.
+    #[sql(1305 overlaps(TIMESTAMPTZ, INTERVAL, TIMESTAMPTZ, INTERVAL) -> BOOL, Stable, lax)]
+    #[sql(1306 overlaps(TIMESTAMPTZ, TIMESTAMPTZ, TIMESTAMPTZ, INTERVAL) -> BOOL, Stable, lax)]
+    #[sql(1307 overlaps(TIMESTAMPTZ, INTERVAL, TIMESTAMPTZ, TIMESTAMPTZ) -> BOOL, Stable, lax)]
+    #[sql(1309 overlaps(TIME, INTERVAL, TIME, INTERVAL) -> BOOL, Immutable, lax)]
+    #[sql(1310 overlaps(TIME, TIME, TIME, INTERVAL) -> BOOL, Immutable, lax)]
+    #[sql(1311 overlaps(TIME, INTERVAL, TIME, TIME) -> BOOL, Immutable, lax)]
+    #[sql(2042 overlaps(TIMESTAMP, INTERVAL, TIMESTAMP, INTERVAL) -> BOOL, Immutable, lax)]
+    #[sql(2043 overlaps(TIMESTAMP, TIMESTAMP, TIMESTAMP, INTERVAL) -> BOOL, Immutable, lax)]
+    #[sql(2044 overlaps(TIMESTAMP, INTERVAL, TIMESTAMP, TIMESTAMP) -> BOOL, Immutable, lax)]
+    fn overlaps_lengths(ends: &[Datum], context: &EvalContext<'_>) -> Outcome {
+        let end = |at: usize| match &ends[at] {
+            Datum::Interval(length) => later(&ends[at - 1], *length, context),
+            end => Ok(end.clone()),
+        };
+        overlaps(&ends[0], &end(1)?, &ends[2], &end(3)?)
+    }
+
+    #[sql(1297 datetimetz_pl(DATE, TIMETZ) -> TIMESTAMPTZ as "+", Immutable)]
+    #[sql(1359 timestamptz(DATE, TIMETZ) -> TIMESTAMPTZ, Immutable)]
+    fn date_plus_zoned(date: Days, time: &Compound) -> Outcome {
+        Ok(Datum::Timestamptz(date_plus_time(date, Micros(time.number(0)))?.get::<Micros>()?.0))
+    }
+
+    #[sql(1298 timetzdate_pl(TIMETZ, DATE) -> TIMESTAMPTZ as "+", Immutable)]
+    fn zoned_plus_date(time: &Compound, date: Days) -> Outcome {
+        date_plus_zoned(date, time)
+    }
+
+    #[sql(1176 timestamptz(DATE, TIME) -> TIMESTAMPTZ, Stable)]
+    fn in_session_zone(date: Days, time: Micros, context: &EvalContext<'_>) -> Outcome {
+        let Micros(local) = date_plus_time(date, time)?.get()?;
+        Ok(Datum::Timestamptz(if is_infinite(local) { local } else { context.zone.to_utc(local) }))
     }
 );
 

@@ -23,6 +23,7 @@ mod datetime_construction;
 mod datetime_format;
 mod datetime_operators;
 mod datetime_parse;
+mod datetime_template;
 mod digest;
 mod enumeration;
 mod geometry;

@@ -4,14 +4,14 @@ use super::multirange::RangeSet;
 use super::network::InetAddress;
 use super::range::member_oid;
 use super::{Compound, CompoundType};
-use crate::codec::text::{ParseContext, RenderOptions, invalid};
+use crate::codec::text::{ParseContext, invalid};
 use crate::datum::{DAY_MICROS, Datum};
 use crate::expr::EvalContext;
 use crate::types::DataType;
 use crate::types::bounds::check_size;
-use crate::types::datetime::{parse_time, parse_timestamp, parse_timestamptz, write_time};
 use crate::types::geometry::format::is_geometric;
 use crate::types::geometry::shape::Shape;
+use crate::types::datetime::{parse_zoned_time, write_time};
 use crate::types::numeric::Numeric;
 use crate::types::type_table::oid;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
@@ -99,30 +99,19 @@ pub(super) fn write_money(cents: i64, out: &mut String) {
 }
 
 /// Creates a `timetz`: the time in UTC, and the seconds west of it.
-fn timetz(local: i64, west: i32) -> Datum {
+pub(crate) fn timetz(local: i64, west: i32) -> Datum {
     Compound::datum(
         oid::TIMETZ,
         vec![Datum::Int8(local + i64::from(west) * SECOND), Datum::Int4(west)],
     )
 }
 
-pub(super) fn local_time(value: &Compound) -> i64 {
+pub(crate) fn local_time(value: &Compound) -> i64 {
     value.number(0).saturating_sub(value.number(1) * SECOND)
 }
 
 pub(super) fn parse_timetz(text: &str, context: &ParseContext<'_>) -> Result<Datum, SqlError> {
-    let local = parse_time(text, *context)?;
-    // The offset is the difference of the two kinds of timestamps with this time.
-    let offset = |text: &str| {
-        Ok::<_, SqlError>(
-            parse_timestamptz(text, *context)?.saturating_sub(parse_timestamp(text, *context)?)
-                / SECOND,
-        )
-    };
-    let today = Datum::Date((context.zone.to_local(context.now) / DAY_MICROS) as i32)
-        .to_text(&DataType::Date, &RenderOptions::new(context.zone));
-    let west = offset(&format!("{today} {text}")).or_else(|_| offset(text))?;
-    Ok(timetz(local, west as i32))
+    parse_zoned_time(text, *context).map(|(local, east)| timetz(local, -east))
 }
 
 pub(super) fn write_timetz(value: &Compound, out: &mut String) {

@@ -12,6 +12,14 @@ const EPOCH_DAYS: i64 = 10_957;
 /// Microseconds per day.
 const DAY: i64 = 86_400_000_000;
 
+#[rustfmt::skip]
+pub(crate) const MONTHS: [&str; 12] = [
+    "January", "February", "March", "April", "May", "June",
+    "July", "August", "September", "October", "November", "December",
+];
+pub(crate) const WEEKDAYS: [&str; 7] =
+    ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
+
 /// The first date: 4714-11-24 BC.
 pub const DATE_MIN: i32 = -2_451_545;
 /// The last date: 5874897-12-31.

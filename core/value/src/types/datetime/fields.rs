@@ -47,22 +47,24 @@ fn unknown(field: &str, type_name: &str) -> SqlError {
 }
 
 /// Returns the singular name of a unit in lower case.
-fn canonical(field: &str) -> String {
+pub(crate) fn canonical(field: &str) -> String {
     let lower = field.to_ascii_lowercase();
     let name = match lower.as_str() {
-        "years" | "yr" | "y" => "year",
+        "years" | "yr" | "yrs" | "y" => "year",
         "months" | "mon" | "mons" => "month",
         "days" | "d" => "day",
-        "hours" | "h" | "hr" => "hour",
+        "hours" | "h" | "hr" | "hrs" => "hour",
         "minutes" | "min" | "mins" | "m" => "minute",
         "seconds" | "sec" | "secs" | "s" => "second",
-        "millisecond" | "msec" | "ms" => "milliseconds",
-        "microsecond" | "usec" | "us" => "microseconds",
+        "millisecond" | "msec" | "msecs" | "msecond" | "mseconds" | "ms" => "milliseconds",
+        "microsecond" | "usec" | "usecs" | "usecond" | "useconds" | "us" => "microseconds",
         "weeks" | "w" => "week",
         "quarters" | "qtr" => "quarter",
-        "decades" | "dec" => "decade",
-        "centuries" | "c" => "century",
-        "millenniums" | "millennia" | "mil" => "millennium",
+        "decades" | "dec" | "decs" => "decade",
+        "centuries" | "c" | "cent" => "century",
+        "millenniums" | "millennia" | "mil" | "mils" => "millennium",
+        "timezone_h" => "timezone_hour",
+        "timezone_m" => "timezone_minute",
         other => other,
     };
     name.to_owned()
@@ -83,11 +85,11 @@ pub fn date_part(
     let name = canonical(field);
     let (has_date, has_time) = match type_name {
         "date" => (true, false),
-        "time without time zone" => (false, true),
+        "time with time zone" | "time without time zone" => (false, true),
         _ => (true, true), // timestamps have both
     };
     let days = local.div_euclid(DAY);
-    let micros = local.rem_euclid(DAY);
+    let micros = if has_date { local.rem_euclid(DAY) } else { local };
     let (year, month, day) = civil_from_days(days);
     if has_time {
         match name.as_str() {
@@ -113,7 +115,7 @@ pub fn date_part(
             Numeric::from(unix / i128::from(SECOND))
         });
     }
-    if !has_date {
+    if !has_date && !name.starts_with("timezone") {
         return Err(unknown(field, type_name));
     }
     // There is no year 0. The year before 1 is -1.

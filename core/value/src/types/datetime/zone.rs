@@ -20,7 +20,8 @@ use jiff::tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase};
 
 use super::abbreviation;
 use super::calendar::civil_from_days;
-use super::interval_text::parse_interval;
+use super::interval_parse::parse_interval;
+use super::token::{Fault, offset_seconds};
 use shardforge_base::error::{SqlError, sqlstate};
 
 const SECOND: i64 = 1_000_000;
@@ -179,6 +180,28 @@ impl Zone {
         zone.ok().map(|zone| Self { name, rule: Rule::Clock(zone) })
     }
 
+    /// As [`Self::parse`], but a number with a sign is an offset east of Greenwich.
+    pub(crate) fn of_offset_or_name(name: &str) -> Result<Self, SqlError> {
+        let invalid = |message| SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message);
+        match name.strip_prefix(['+', '-']).map(offset_seconds) {
+            Some(Ok(seconds)) if name.starts_with('-') => Ok(Self::fixed(-seconds as i32)),
+            Some(Ok(seconds)) => Ok(Self::fixed(seconds as i32)),
+            Some(Err(Fault::Displacement)) => {
+                Err(invalid(format!("numeric time zone \"{name}\" out of range")))
+            }
+            None if name.starts_with(|c: char| c.is_ascii_digit()) => {
+                Err(invalid(format!("invalid input syntax for type numeric time zone: \"{name}\""))
+                    .hint("Numeric time zones must have \"-\" or \"+\" as first character."))
+            }
+            Some(Err(_)) | None => Self::parse(name),
+        }
+    }
+
+    /// Whether the clocks of the zone have ever been changed.
+    pub(super) fn has_changes(&self) -> bool {
+        matches!(&self.rule, Rule::Clock(zone) if zone.preceding(timestamp(0)).next().is_some())
+    }
+
     /// Returns the name that `SHOW TimeZone` prints.
     pub fn name(&self) -> &str {
         &self.name
@@ -243,17 +266,22 @@ impl Zone {
     }
 }
 
-/// Converts a time to jiff's type. Times outside of its range become its first or last value, so that the
-/// rules of that year apply.
+/// Moves a time after the year 9600 back by cycles of 400 years. The calendar repeats after each.
+fn within_rules(micros: i64) -> i64 {
+    const CYCLE: i64 = 146_097 * 86_400 * SECOND;
+    if micros < 19 * CYCLE { micros } else { CYCLE + micros % CYCLE }
+}
+
+/// Converts a time to a value of jiff's type with the same offset.
 fn timestamp(micros: i64) -> Timestamp {
-    let seconds = micros.div_euclid(SECOND) + EPOCH_SECONDS;
+    let seconds = within_rules(micros).div_euclid(SECOND) + EPOCH_SECONDS;
     let (min, max) = (Timestamp::MIN.as_second(), Timestamp::MAX.as_second());
     Timestamp::from_second(seconds.clamp(min, max)).unwrap_or_default()
 }
 
 /// Returns the offset of a time zone for a local time, in seconds east of Greenwich.
 fn clock_offset(zone: &TimeZone, local_micros: i64) -> i32 {
-    let Some(civil) = civil_time(local_micros) else {
+    let Some(civil) = civil_time(within_rules(local_micros)) else {
         return zone.to_offset(timestamp(local_micros)).seconds();
     };
     match zone.to_ambiguous_timestamp(civil).offset() {

@@ -84,6 +84,8 @@ fn values(oid: u32, size: usize) -> Vec<Datum> {
             arrays(size).remove(0),
             Datum::array(DataType::Int4, vec![Datum::Int4(i32::MAX); 3]),
         ],
+        1016 => vec![Datum::array(DataType::Int8, vec![Datum::Int8(i64::MAX); 2])],
+        1022 => vec![Datum::array(DataType::Float8, vec![Datum::Float8(f64::MAX); 3])],
         1021 => vec![Datum::array(DataType::Float4, vec![Datum::Float4(0.0); 4])],
         22 | 30 => vec![Datum::array(DataType::Oid, vec![Datum::Oid(23)])],
         3831 => compounds(3926, size),

@@ -17,7 +17,7 @@ functions!(
     #[sql(841 int28pl(INT2, INT8) -> INT8 as "+", Immutable)]
     #[sql(1274 int84pl(INT8, INT4) -> INT8 as "+", Immutable)]
     #[sql(1278 int48pl(INT4, INT8) -> INT8 as "+", Immutable)]
-    fn add(left: i64, right: i64, function: &FunctionDef) -> Outcome {
+    pub(super) fn add(left: i64, right: i64, function: &FunctionDef) -> Outcome {
         integer(left.checked_add(right), function)
     }
 

@@ -52,6 +52,7 @@ mod series;
 mod string;
 mod string_format;
 mod subscript;
+mod support;
 mod system_information;
 mod text_search;
 pub(crate) mod trigram;

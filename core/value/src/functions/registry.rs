@@ -190,6 +190,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::string::FUNCTIONS,
     super::string_format::FUNCTIONS,
     super::subscript::FUNCTIONS,
+    super::support::FUNCTIONS,
     super::system_information::FUNCTIONS,
     super::system_information::DECLARATIONS,
     super::text_search::FUNCTIONS,

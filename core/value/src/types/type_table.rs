@@ -94,6 +94,7 @@ pub mod oid {
     pub const NAME_ARRAY: u32 = 1003;
     pub const INT4_ARRAY: u32 = 1007;
     pub const TEXT_ARRAY: u32 = 1009;
+    pub const INT8_ARRAY: u32 = 1016;
     pub const FLOAT4_ARRAY: u32 = 1021;
     pub const FLOAT8_ARRAY: u32 = 1022;
     pub const INTERVAL_ARRAY: u32 = 1187;

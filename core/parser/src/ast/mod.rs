@@ -32,7 +32,7 @@ pub use ddl::{
 pub use expr::{CaseBranch, Expr, ExprKind, FunctionCall, GroupingKind, LikeKind, Literal};
 pub use lock::{LockTables, TableLockMode};
 pub use merge::{MergeClause, MergeStatement, MergeVerb};
-pub use name::{Name, ObjectName, TypeName};
+pub use name::{INTERVAL_FIELDS, Name, ObjectName, TypeName};
 pub use objects::{
     AlterObject, Comment, CommentTarget, CreateEnum, CreateExtension, CreateSchema, CreateTableAs,
     CreateView, LikePart, ObjectChange, OnCommit, PartitionBound, PartitionStrategy, RangeEnd,

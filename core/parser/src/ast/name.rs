@@ -92,3 +92,6 @@ pub struct TypeName {
     /// Position in the query string.
     pub position: u32,
 }
+
+/// The fields of an interval. A type with fields has three modifiers: the digits of its seconds, and the positions of its first and last field.
+pub const INTERVAL_FIELDS: [&str; 6] = ["year", "month", "day", "hour", "minute", "second"];

@@ -2,14 +2,11 @@
 
 use sqlparser::tokenizer::Token;
 
-use crate::ast::{Name, ObjectName, TypeName};
+use crate::ast::{INTERVAL_FIELDS, Name, ObjectName, TypeName};
 use crate::cursor::Cursor;
 
 use shardforge_base::error::SqlError;
 use shardforge_base::error::sqlstate;
-
-/// The fields of an interval.
-pub(super) const INTERVAL_FIELDS: [&str; 6] = ["YEAR", "MONTH", "DAY", "HOUR", "MINUTE", "SECOND"];
 
 impl Cursor<'_, '_> {
     /// Reads a type name.
@@ -18,14 +15,14 @@ impl Cursor<'_, '_> {
         let is_qualified = self.peek_at(1) == Some(&Token::Period);
         let (position, word) =
             (self.position(), self.peek_word().filter(|_| !is_qualified).unwrap_or_default());
-        let (name, modifiers) = match standard(self, &word)? {
+        let (name, mut modifiers) = match standard(self, &word)? {
             Some((text, modifiers)) => {
                 (ObjectName { parts: vec![Name { text, position }] }, modifiers)
             }
             None => (self.function_name()?, modifiers(self)?),
         };
-        if word == "interval" {
-            self.refuse(&INTERVAL_FIELDS)?;
+        if word == "interval" && modifiers.is_empty() {
+            modifiers = interval_fields(self)?;
         }
         // As in PostgreSQL, the number of dimensions is not part of the type.
         let mut array = self.eat("array");
@@ -38,6 +35,25 @@ impl Cursor<'_, '_> {
         }
         Ok(TypeName { name, modifiers, array, position })
     }
+}
+
+/// Reads fields such as `DAY TO SECOND(3)` if they are next. Returns the modifiers that [`INTERVAL_FIELDS`] describes.
+pub(super) fn interval_fields(cursor: &mut Cursor) -> Result<Vec<i64>, SqlError> {
+    let Some(first) = INTERVAL_FIELDS.iter().position(|field| cursor.eat(field)) else {
+        return Ok(Vec::new());
+    };
+    // Years and months cannot be combined with the smaller fields.
+    let mut later = first + 1..if first < 2 { 2 } else { INTERVAL_FIELDS.len() };
+    let last = match !later.is_empty() && cursor.eat("to") {
+        true => {
+            later.find(|at| cursor.eat(INTERVAL_FIELDS[*at])).ok_or_else(|| cursor.unexpected())?
+        }
+        false => first,
+    };
+    let has_digits =
+        cursor.peek_is_open() && (INTERVAL_FIELDS[last] == "second" || cursor.is_stored());
+    let digits = if has_digits { cursor.enclosed(Cursor::integer)? } else { 6 };
+    Ok(vec![digits, first as i64, last as i64])
 }
 
 /// Reads `(integers)` if it is next.

@@ -1,6 +1,7 @@
 //! Explicit and implicit casts.
 
 use super::binder::{Binder, Typed};
+use super::literal::located;
 use super::types::restricted_row;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_value::datum::Datum;
@@ -140,7 +141,7 @@ pub(super) fn cast_to(
         && ty == DataType::Unknown
         && let Err(error) = cast(datum, &ty, to, *explicit, &surroundings)
     {
-        return Err(if position == 0 { error } else { error.at(position) });
+        return Err(located(error, datum, to, position, &surroundings));
     }
     Ok(Typed::new(folded, to.clone(), position).collated(collation))
 }

@@ -204,7 +204,7 @@ impl Binder<'_> {
         }
     }
 
-    fn cast(
+    pub(super) fn cast(
         &mut self,
         operand: &ast::Expr,
         ty: &TypeName,
@@ -266,6 +266,9 @@ impl Binder<'_> {
         ty: &TypeName,
         position: u32,
     ) -> Result<Typed, SqlError> {
+        if let Some(interval) = self.interval_cast(operand, ty, position)? {
+            return Ok(interval);
+        }
         let (value, rules) = (self.cast(operand, ty, position)?, self.type_rules(ty));
         let expr = super::types::restricted_row(value.expr, &value.ty, self.names);
         Ok(Typed { expr: restricted(expr, &value.ty, rules), ..value })

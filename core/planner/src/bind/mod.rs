@@ -27,6 +27,7 @@ mod hook;
 mod inlining;
 mod insert;
 mod join_condition;
+mod literal;
 mod local;
 mod merge;
 mod names;

@@ -11,6 +11,7 @@ use crate::plan::RowCheck;
 use shardforge_base::error::SqlError;
 use shardforge_parser::NamePrecedence;
 use shardforge_parser::ast::Name;
+use shardforge_value::codec::style::TextStyle;
 use shardforge_value::types::DataType;
 
 /// A column of a system view.
@@ -59,6 +60,11 @@ pub trait Names {
 
     /// Returns a user-defined type by its name. Searches as [`Names::relation`].
     fn user_type(&self, _schema: Option<&str>, _name: &str) -> Option<DataType> {
+        None
+    }
+
+    /// Returns the styles in which the session reads literals, if there is a session.
+    fn style(&self) -> Option<TextStyle> {
         None
     }
 

@@ -278,7 +278,8 @@ impl<'a> Binder<'a> {
         context: CastContext,
     ) -> Result<Typed, SqlError> {
         if matches!(self.resolver, NameResolver::Session) {
-            return cast_to(value, to, context);
+            let cast = cast_to(value, to, context)?;
+            return self.check_literal(&cast).map(|()| cast);
         }
         self.convert_fields(&mut value, to, context)?;
         let (Expr::Const(Datum::Text(text), _), DataType::Unknown) = (&value.expr, &value.ty)

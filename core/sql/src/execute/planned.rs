@@ -36,6 +36,7 @@ use shardforge_planner::catalog::statistics::{ColumnStatistics, TableStatistics}
 use shardforge_planner::optimize;
 use shardforge_planner::optimize::{DisabledMethods, Planning};
 use shardforge_planner::plan::{Field, PhysicalPlan, Plan, PlanRoot, RowCheck};
+use shardforge_value::codec::style::TextStyle;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{Expr, cast, eval};
 use shardforge_value::types::DataType;
@@ -55,6 +56,7 @@ pub(crate) struct PlanFacts {
     pub(crate) temporary: Rc<TemporaryObjects>,
     pub(crate) services: Rc<Services>,
     pub(crate) disabled: DisabledMethods,
+    pub(crate) style: TextStyle,
     /// The values of the parameters, if the plan runs only with these.
     pub(crate) values: Option<Rc<[Datum]>>,
 }
@@ -110,6 +112,7 @@ impl PlanFacts {
             temporary: Rc::clone(&context.facts.temporary),
             services: Rc::clone(&context.services),
             disabled: context.facts.disabled,
+            style: context.facts.style,
             values: None,
         }
     }
@@ -178,6 +181,10 @@ pub(super) fn relation_for_binder(relation: &Relation) -> bind::Relation {
 }
 
 impl Names for PlanFacts {
+    fn style(&self) -> Option<TextStyle> {
+        Some(self.style)
+    }
+
     fn relation(&self, schema: Option<&str>, name: &str) -> Option<bind::Relation> {
         let schema = self.schema(schema);
         // `pg_catalog` is searched first, unless the statement names a schema.
@@ -395,6 +402,10 @@ impl Recorder<'_> {
 }
 
 impl Names for Recorder<'_> {
+    fn style(&self) -> Option<TextStyle> {
+        self.facts.style()
+    }
+
     fn relation(&self, schema: Option<&str>, name: &str) -> Option<bind::Relation> {
         self.recorded(self.facts.relation(schema, name))
     }

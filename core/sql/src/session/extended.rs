@@ -236,6 +236,7 @@ impl Session {
             temporary: Rc::clone(&self.temporary),
             services: Rc::clone(&self.services),
             disabled: self.settings.hot().disabled,
+            style: self.settings.hot().style,
             values: None,
         }
     }

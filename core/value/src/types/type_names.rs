@@ -136,6 +136,9 @@ fn time_of(plain: DataType, name: &str, modifiers: &[i64]) -> Result<DataType, S
         // PostgreSQL prints a warning and uses 6.
         // The binder and the columns apply the precision.
         [] | [_] => Ok(plain),
+        [_, _, _] if plain == DataType::Interval => {
+            Err(SqlError::unsupported("an interval with fields outside of a cast"))
+        }
         _ => Err(invalid("invalid type modifier".to_owned())),
     }
 }

@@ -6,8 +6,8 @@ use sqlparser::tokenizer::Token;
 
 use crate::ast::{Expr, ExprKind, Literal, Name, ObjectName, TypeName};
 use crate::cursor::Cursor;
-use crate::error::{error_near, unsupported};
-use crate::grammar::type_name::{INTERVAL_FIELDS, modifiers};
+use crate::error::{error_near, scan_error};
+use crate::grammar::type_name::{interval_fields, modifiers};
 use crate::lexer::string_of;
 
 /// Parses a constant or a parameter.
@@ -51,7 +51,10 @@ pub(crate) fn number(value: u128, position: u32) -> Expr {
 fn parameter(name: &str, position: u32) -> Result<Expr, SqlError> {
     let digits = name.strip_prefix('$').unwrap_or_default();
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(error_near(name, position));
+        return Err(match digits.starts_with(|c: char| c.is_ascii_digit()) {
+            true => scan_error("trailing junk after parameter", name, position),
+            false => error_near(name, position),
+        });
     }
     match digits.parse::<u32>() {
         Ok(number) if 0 < number && number as usize <= limit::PARAMETERS_MAX => {
@@ -107,21 +110,12 @@ pub(super) fn of_standard_type(cursor: &mut Cursor) -> Result<Expr, SqlError> {
     {
         ty.modifiers.clear();
     }
-    let mut value = string(cursor)?;
+    let value = string(cursor)?;
     if ty.name.name().text == "interval"
-        && let Some(unit) = INTERVAL_FIELDS.into_iter().find(|unit| cursor.eat(unit))
+        && ty.modifiers.is_empty()
+        && matches!(value.kind, ExprKind::Literal(_))
     {
-        let is_alone = !cursor.at_word("to") && ty.modifiers.is_empty();
-        match &mut value.kind {
-            ExprKind::Literal(Literal::String(count))
-                if is_alone && count.trim().parse::<i64>().is_ok() =>
-            {
-                *count = format!("{count} {unit}");
-            }
-            _ => return Err(unsupported("fields of an interval literal", value.position)),
-        }
-        // No precision changes an integer.
-        modifiers(cursor)?;
+        ty.modifiers = interval_fields(cursor)?;
     }
     Ok(cast(value, ty))
 }

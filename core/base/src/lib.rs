@@ -39,6 +39,7 @@ pub mod budget;
 pub mod buggify;
 pub mod codec;
 pub mod error;
+pub mod escape;
 pub mod format;
 pub mod id;
 pub mod identifier;

@@ -13,7 +13,8 @@
 //! | `1..10` | the numbers `1.` and `.10` | `lexer.rs` |
 //! | `(a)._b` | an error | `lexer.rs` |
 //! | `U&"a"`, `12ab` | several tokens | `lexer.rs` |
-//! | `E'\xc3\xa4'`, `UESCAPE`, a string that continues on the next line, `#--comment` | an error, or other tokens | no file: 0A000 |
+//! | `E'\xc3\xa4'`, `UESCAPE`, a string that continues on the next line | an error, or other tokens | `lexer.rs` |
+//! | `#--comment` | other tokens | no file: 0A000 |
 //! | `top`, `minus`, `a XOR b` | keywords of other databases | `shardforge_base::keyword` |
 //! | `SELECT WHERE a`, `SELECT a ISNULL`, `FROM ONLY t` | reserved words are names | `shardforge_base::keyword` |
 //! | `-2 ^ 2`, `@ a + b`, `a = b ~ c`, `NOT EXISTS (…) IS NULL` | other precedences | `precedence.rs` |
@@ -136,10 +137,6 @@ impl Dialect for Postgres {
     }
 
     fn supports_string_escape_constant(&self) -> bool {
-        true
-    }
-
-    fn supports_unicode_string_literal(&self) -> bool {
         true
     }
 }

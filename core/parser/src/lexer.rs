@@ -14,11 +14,12 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::keyword::SqlKeyword;
 use shardforge_base::{budget, limit};
 use sqlparser::keywords::Keyword;
-use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
+use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer, Word};
 
 use crate::cursor::Origin;
 use crate::dialect::Postgres;
-use crate::error::{error_at_end, error_near, scan_error, syntax_error, too_complex, unsupported};
+use crate::error::{error_at_end, error_near, scan_error, too_complex, unsupported};
+use crate::escape::{escaped_string, unicode_string};
 
 /// The characters of the operators of standard SQL.
 const STANDARD_SIGNS: [char; 7] = ['+', '-', '*', '/', '<', '>', '='];
@@ -74,8 +75,21 @@ pub(crate) fn tokenize(text: &str, origin: Origin) -> Result<(Scan, Vec<TokenWit
                 let place = lexer.advance(Location::new(1, 1), Location::new(1, 2));
                 lexer.read(Token::Period, place)?;
             }
-            Err(error) => return Err(lexer.error(&error.message)),
+            Err(_) if matches!(text.as_bytes()[lexer.byte..], [b'e' | b'E', b'\'', ..]) => {
+                let (start, position) = (lexer.byte, lexer.position);
+                let (value, len) = escaped_string(&text[start..], position)?;
+                lexer.byte += len;
+                lexer.position += text[start..lexer.byte].chars().count() as u32;
+                lexer.push(
+                    Token::EscapedStringLiteral(value),
+                    Place { bytes: start..lexer.byte, position, keyword: None },
+                );
+            }
+            Err(_) => return Err(lexer.error()),
         }
+    }
+    if lexer.has_unicode {
+        lexer.decode_unicode()?;
     }
     Ok((Scan { text: text.to_owned(), places: lexer.places, end: lexer.position }, lexer.tokens))
 }
@@ -85,7 +99,6 @@ pub(crate) fn string_of(token: &Token) -> Option<&str> {
     match token {
         Token::SingleQuotedString(text)
         | Token::EscapedStringLiteral(text)
-        | Token::UnicodeStringLiteral(text)
         | Token::NationalStringLiteral(text) => Some(text),
         Token::DollarQuotedString(text) => Some(&text.value),
         _ => None, // no string
@@ -104,6 +117,8 @@ struct Lexer<'a> {
     /// Characters of operators that have been read, and are no tokens yet.
     signs: Option<Place>,
     open_brackets: usize,
+    /// Whether a token begins with `U&`.
+    has_unicode: bool,
 }
 
 impl Lexer<'_> {
@@ -151,8 +166,12 @@ impl Lexer<'_> {
             Token::Word(word) if word.value.is_empty() => {
                 return Err(scan_error("zero-length delimited identifier", raw, place.position));
             }
-            Token::Word(word) if glued == "&" => self.unescape_name(&mut word.value, &mut place)?,
-            Token::UnicodeStringLiteral(text) => check_escapes(text, place.position)?,
+            Token::Word(_) | Token::SingleQuotedString(_) if glued == "&" => {
+                self.join_prefix(&mut place)
+            }
+            Token::SingleQuotedString(part) if self.is_continuation(&place) => {
+                return self.continue_string(part, &place);
+            }
             Token::Period | Token::Number(..)
                 if raw.starts_with('.') && glued.ends_with('.') && glued != ".." =>
             {
@@ -215,38 +234,91 @@ impl Lexer<'_> {
         }
     }
 
-    /// If `U&` precedes a quoted name, makes it a part of the name's token and decodes the escapes.
-    fn unescape_name(&mut self, name: &mut String, place: &mut Place) -> Result<(), SqlError> {
-        let [earlier @ .., prefix, _] = self.places.as_slice() else { return Ok(()) };
-        if !self.text[prefix.bytes.start..place.bytes.start].eq_ignore_ascii_case("u&") {
-            return Ok(());
+    /// If `U&` precedes a quoted name or a string, makes it a part of that token.
+    fn join_prefix(&mut self, place: &mut Place) {
+        if let [earlier @ .., prefix, _] = self.places.as_slice()
+            && self.text[prefix.bytes.start..place.bytes.start].eq_ignore_ascii_case("u&")
+        {
+            (place.bytes.start, place.position) = (prefix.bytes.start, prefix.position);
+            self.tokens.truncate(earlier.len());
+            self.places.truncate(self.tokens.len());
+            self.has_unicode = true;
         }
-        (place.bytes.start, place.position) = (prefix.bytes.start, prefix.position);
-        self.tokens.truncate(earlier.len());
-        self.places.truncate(self.tokens.len());
-        let literal = format!("U&'{}'", name.replace('\'', "''"));
-        let mut tokens =
-            Tokenizer::new(&Postgres::default(), &literal).tokenize().unwrap_or_default();
-        let Some(Token::UnicodeStringLiteral(decoded)) = tokens.pop() else {
-            return Err(invalid_escape(&self.text[place.bytes.start..], place.position));
+    }
+
+    /// Decodes the tokens that begin with `U&`, and makes `UESCAPE 'c'` a part of them.
+    fn decode_unicode(&mut self) -> Result<(), SqlError> {
+        let text = self.text;
+        let raw = |place: &Place| &text[place.bytes.clone()];
+        let mut all = std::mem::take(&mut self.tokens)
+            .into_iter()
+            .zip(std::mem::take(&mut self.places))
+            .peekable();
+        while let Some((TokenWithSpan { mut token, .. }, mut place)) = all.next() {
+            if let [b'u' | b'U', b'&', ..] = raw(&place).as_bytes()
+                && let Token::SingleQuotedString(value) | Token::Word(Word { value, .. }) =
+                    &mut token
+            {
+                let mut mark = b'\\';
+                if all.next_if(|next| raw(&next.1).eq_ignore_ascii_case("uescape")).is_some() {
+                    let (given, last) = all.next().ok_or_else(|| error_at_end(self.position))?;
+                    let fail = |what| Err(scan_error(what, raw(&last), last.position));
+                    mark = match string_of(&given.token).map(str::as_bytes) {
+                        Some([one])
+                            if one.is_ascii_graphic()
+                                && !one.is_ascii_hexdigit()
+                                && !b"+'\"".contains(one) =>
+                        {
+                            *one
+                        }
+                        Some(_) => return fail("invalid Unicode escape character"),
+                        None => return fail("UESCAPE must be followed by a simple string literal"),
+                    };
+                    place.bytes.end = last.bytes.end;
+                }
+                *value = unicode_string(value, mark.into(), place.position)?;
+            }
+            self.push(token, place);
+        }
+        Ok(())
+    }
+
+    /// Whether a string follows another one on a later line.
+    fn is_continuation(&self, place: &Place) -> bool {
+        let end = self.places.last().map_or(0, |last| last.bytes.end);
+        let (before, gap) = self.text[..place.bytes.start].split_at(end);
+        before.ends_with('\'')
+            && gap.contains(['\n', '\r'])
+            && !gap.lines().any(|line| line.trim_start().starts_with("/*"))
+    }
+
+    fn continue_string(&mut self, part: &str, place: &Place) -> Result<(), SqlError> {
+        let (Some(last), Some(whole)) = (self.tokens.last_mut(), self.places.last_mut()) else {
+            return Ok(());
         };
-        *name = decoded;
-        check_escapes(name, place.position)
+        whole.bytes.end = place.bytes.end;
+        match &mut last.token {
+            Token::SingleQuotedString(value)
+            | Token::NationalStringLiteral(value)
+            | Token::HexStringLiteral(value)
+            | Token::SingleQuotedByteStringLiteral(value) => value.push_str(part),
+            Token::EscapedStringLiteral(value)
+                if let (part, len) =
+                    escaped_string(&self.text[place.bytes.start..], place.position)?
+                    && len == place.bytes.len() =>
+            {
+                value.push_str(&part)
+            }
+            // The tokenizer has found another end of the string.
+            _ => return Err(unsupported("\\' in the continuation of a string", place.position)),
+        }
+        Ok(())
     }
 
     /// Returns the error for the token that the tokenizer could not read.
-    fn error(&self, message: &str) -> SqlError {
+    fn error(&self) -> SqlError {
         let rest = &self.text[self.byte..];
         let what = match rest.as_bytes() {
-            [b'e' | b'E', b'\'', text @ ..] if has_closing_quote(text) => {
-                return unsupported(
-                    "an escape for an incomplete or invalid character",
-                    self.position,
-                );
-            }
-            [b'u' | b'U', b'&', ..] if !message.starts_with("Unterminated") => {
-                return invalid_escape(rest, self.position);
-            }
             [b'\'', ..] | [_, b'\'' | b'&', ..] if !rest.starts_with('"') => {
                 "unterminated quoted string"
             }
@@ -276,34 +348,6 @@ fn operator(text: &str) -> Token {
         "==" => Token::DoubleEq,
         "=>" => Token::RArrow,
         _ => Token::CustomBinaryOperator(text.to_owned()),
-    }
-}
-
-/// Whether the text after `E'` contains the end of the string.
-fn has_closing_quote(mut text: &[u8]) -> bool {
-    loop {
-        text = match text {
-            [b'\\', _, rest @ ..] | [b'\'', b'\'', rest @ ..] => rest,
-            [b'\'', ..] => return true,
-            [_, rest @ ..] => rest,
-            [] => return false,
-        };
-    }
-}
-
-/// Returns the error for a text that begins with `U&`. Its backslashes may be ordinary characters if UESCAPE follows.
-fn invalid_escape(text: &str, position: u32) -> SqlError {
-    match text.to_ascii_lowercase().contains("uescape") {
-        true => unsupported("UESCAPE", position),
-        false => syntax_error("invalid Unicode escape", position),
-    }
-}
-
-/// Fails with 42601 if an escape has produced the zero character. No text value and no name contains it.
-fn check_escapes(text: &str, position: u32) -> Result<(), SqlError> {
-    match text.contains('\0') {
-        true => Err(syntax_error("invalid Unicode escape value", position)),
-        false => Ok(()),
     }
 }
 
@@ -337,18 +381,9 @@ impl Scan {
         self.places.binary_search_by_key(&position, |place| place.position).ok()
     }
 
-    /// Returns the error for a token that the grammar does not allow: 0A000 if it continues the token before it in
-    /// PostgreSQL, otherwise 42601.
+    /// Returns the error for a token that the grammar does not allow.
     pub(crate) fn unexpected(&self, index: usize) -> SqlError {
         let Some(place) = self.places.get(index) else { return error_at_end(self.end) };
-        let (raw, before) = (self.raw(index), self.raw(index.wrapping_sub(1)));
-        let between = || &self.text[self.places[index - 1].bytes.end..place.bytes.start];
-        if raw.starts_with('\'') && before.ends_with('\'') && between().contains('\n') {
-            unsupported("a string that continues on the next line", place.position)
-        } else if [raw, before].iter().any(|word| word.eq_ignore_ascii_case("uescape")) {
-            unsupported("UESCAPE", place.position)
-        } else {
-            error_near(raw, place.position)
-        }
+        error_near(self.raw(index), place.position)
     }
 }

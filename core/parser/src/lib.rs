@@ -67,6 +67,7 @@ mod cursor;
 mod depth;
 mod dialect;
 mod error;
+mod escape;
 mod fingerprint;
 mod grammar;
 mod lexer;

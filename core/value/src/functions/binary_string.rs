@@ -3,7 +3,7 @@
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 
-use super::registry::{Outcome, int, text};
+use super::registry::{FunctionDef, Outcome, int, text};
 use super::string::window;
 use crate::codec::text::{decode_hex, write_hex, write_octal};
 use crate::datum::Datum;
@@ -138,6 +138,40 @@ functions!(
     #[sql(6163 bit_count(BYTEA) -> INT8, Immutable)]
     fn bit_count(bytes: &[u8]) -> Outcome {
         Ok(Datum::Int8(bytes.iter().map(|byte| i64::from(byte.count_ones())).sum()))
+    }
+
+    #[sql(2015 btrim(BYTEA, BYTEA) -> BYTEA, Immutable)]
+    #[sql(6195 ltrim(BYTEA, BYTEA) -> BYTEA, Immutable)]
+    #[sql(6196 rtrim(BYTEA, BYTEA) -> BYTEA, Immutable)]
+    fn trim(bytes: &[u8], removed: &[u8], function: &FunctionDef) -> Outcome {
+        let mut set = [false; 256];
+        removed.iter().for_each(|byte| set[usize::from(*byte)] = true);
+        let is_removed = |byte: &&u8| set[usize::from(**byte)];
+        let start =
+            if function.name == "rtrim" { 0 } else { bytes.iter().take_while(is_removed).count() };
+        let end = if function.name == "ltrim" {
+            0
+        } else {
+            bytes[start..].iter().rev().take_while(is_removed).count()
+        };
+        Ok(Datum::Bytea(bytes[start..bytes.len() - end].into()))
+    }
+
+    #[sql(749 overlay(BYTEA, BYTEA, INT4, INT4) -> BYTEA, Immutable)]
+    #[sql(752 overlay(BYTEA, BYTEA, INT4) -> BYTEA, Immutable)]
+    fn overlay(bytes: &[u8], new: &[u8], start: i64, count: Option<i64>) -> Outcome {
+        let (_, head) = window(1, Some(start - 1), bytes.len())?;
+        let (tail, _) = window(start + count.unwrap_or(new.len() as i64), None, bytes.len())?;
+        concat(&[&bytes[..head], new].concat(), &bytes[tail..])
+    }
+
+    #[sql(2005 bytealike(BYTEA, BYTEA) -> BOOL as "~~", Immutable)]
+    #[sql(2006 byteanlike(BYTEA, BYTEA) -> BOOL as "!~~", Immutable)]
+    fn like(bytes: &[u8], pattern: &[u8], function: &FunctionDef) -> Outcome {
+        let [string, pattern] =
+            [bytes, pattern].map(|own| String::from_iter(own.iter().copied().map(char::from)));
+        let found = crate::expr::like_matches(&string, &pattern, Some('\\'))?;
+        Ok(Datum::Bool(found == (function.name == "bytealike")))
     }
 );
 

@@ -58,6 +58,7 @@ mod text_search;
 pub(crate) mod trigram;
 mod type_limits;
 mod unaccent;
+mod unicode;
 mod uuid;
 mod window;
 

@@ -198,6 +198,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::type_limits::FUNCTIONS,
     super::unaccent::FUNCTIONS,
     super::uuid::FUNCTIONS,
+    super::unicode::FUNCTIONS,
     super::window::DECLARATIONS,
 ];
 

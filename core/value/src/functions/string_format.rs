@@ -1,14 +1,15 @@
 //! String functions that quote, concatenate and format values of any type.
 
-use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_base::error::{SqlError, SqlState};
 use shardforge_base::identifier::quote_ident;
 
-use super::registry::{Outcome, text};
+use super::registry::{Outcome, invalid, text};
 use crate::datum::Datum;
-use crate::expr::EvalContext;
+use crate::expr::{EvalContext, cast};
 
 use super::BindHook;
-use crate::types::bounds::check_size;
+use crate::types::DataType;
+use crate::types::bounds::{ArrayBuilder, check_size};
 
 functions!(
     #[sql(1282 quote_ident(TEXT) -> TEXT, Immutable)]
@@ -64,7 +65,6 @@ functions!(
     #[sql(3540 format(TEXT) -> TEXT, Stable, lax)]
     fn format_fn(template: Option<&str>, values: &[Datum], context: &EvalContext<'_>) -> Outcome {
         let Some(template) = template else { return Ok(Datum::Null) };
-        let fail = |message: &str| SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message);
         let mut out = String::new();
         let mut chars = template.chars().peekable();
         let mut next_arg = 1;
@@ -77,28 +77,30 @@ functions!(
                 out.push('%');
                 continue;
             }
-            let mut number = take_number(&mut chars);
+            let position = take_position(&mut chars)?;
             let mut left_align = false;
-            if let Some(position) = number
-                && chars.next_if_eq(&'$').is_some()
-            {
-                if position == 0 {
-                    return Err(fail(
-                        "format specifies argument 0, but arguments are numbered from 1",
-                    ));
-                }
-                next_arg = position;
-                number = None;
-            }
             while chars.next_if_eq(&'-').is_some() {
                 left_align = true;
             }
-            let width = number.or_else(|| take_number(&mut chars)).unwrap_or(0);
+            let mut argument = |position: Option<usize>| {
+                let at = position.unwrap_or(next_arg);
+                next_arg = at.saturating_add(1);
+                values.get(at - 1).ok_or_else(|| invalid("too few arguments for format()"))
+            };
+            let width = if chars.next_if_eq(&'*').is_some() {
+                let given = argument(take_position(&mut chars)?)?;
+                let width = cast(given, &given.natural_type(), &DataType::Int4, true, context)?
+                    .as_i64()
+                    .unwrap_or(0);
+                left_align |= width < 0;
+                width.unsigned_abs() as usize
+            } else {
+                take_number(&mut chars).unwrap_or(0)
+            };
             check_size(width)?;
+            let fail = |message: &str| invalid(message).hint("For a single \"%\" use \"%%\".");
             let kind = chars.next().ok_or_else(|| fail("unterminated format() type specifier"))?;
-            let datum =
-                values.get(next_arg - 1).ok_or_else(|| fail("too few arguments for format()"))?;
-            next_arg += 1;
+            let datum = argument(position)?;
             let shown = match kind {
                 's' => shown(datum, context),
                 'I' if datum.is_null() => {
@@ -112,7 +114,7 @@ functions!(
                 'L' => quote_literal_text(&shown(datum, context)),
                 other => {
                     let message = format!("unrecognized format() type specifier \"{other}\"");
-                    return Err(fail(&message).hint("For a single \"%\" use \"%%\"."));
+                    return Err(fail(&message));
                 }
             };
             let blanks = " ".repeat(width.saturating_sub(shown.chars().count()));
@@ -124,6 +126,42 @@ functions!(
             check_size(out.len())?;
         }
         text(out)
+    }
+
+    #[sql(1268 parse_ident(TEXT, BOOL) -> TEXT_ARRAY, Immutable, names(&["str", "strict"]), defaults(&["true"]))]
+    fn parse_ident(string: &str, is_strict: bool) -> Outcome {
+        let fail = || invalid(&format!("string is not a valid identifier: \"{string}\""));
+        let is_letter = |c: char| c.is_ascii_alphabetic() || c == '_' || !c.is_ascii();
+        let (mut parts, mut rest) = (ArrayBuilder::default(), string.trim_ascii());
+        loop {
+            let mut len = 0;
+            while let Some(quoted) = rest[len..].strip_prefix('"') {
+                len += 2 + quoted
+                    .find('"')
+                    .ok_or_else(|| fail().detail("String has unclosed double quotes."))?;
+            }
+            let part = match len {
+                0 if rest.starts_with(is_letter) => {
+                    len = rest
+                        .find(|c| !is_letter(c) && !matches!(c, '$' | '0'..='9'))
+                        .unwrap_or(rest.len());
+                    rest[..len].to_ascii_lowercase()
+                }
+                0 if rest.starts_with('.') => {
+                    return Err(fail().detail("No valid identifier before \".\"."));
+                }
+                0 if rest == string.trim_ascii() => return Err(fail()),
+                0 => return Err(fail().detail("No valid identifier after \".\".")),
+                2 => return Err(fail().detail("Quoted identifier must not be empty.")),
+                _ => rest[1..len - 1].replace("\"\"", "\""),
+            };
+            parts.push(Datum::text(&part))?;
+            match rest[len..].trim_ascii().strip_prefix('.') {
+                Some(next) => rest = next.trim_ascii(),
+                None if is_strict && len < rest.len() => return Err(fail()),
+                None => return Ok(parts.into_array(DataType::Text)),
+            }
+        }
     }
 );
 
@@ -154,4 +192,15 @@ fn take_number(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Option<u
         value = Some(value.unwrap_or(0).saturating_mul(10).saturating_add(digit as usize));
     }
     value
+}
+
+/// Reads the `n$` of `format` if it is next.
+fn take_position(
+    chars: &mut std::iter::Peekable<std::str::Chars<'_>>,
+) -> Result<Option<usize>, SqlError> {
+    let mut ahead = chars.clone();
+    match take_number(&mut ahead).filter(|_| ahead.next() == Some('$')) {
+        Some(0) => Err(invalid("format specifies argument 0, but arguments are numbered from 1")),
+        position => Ok(position.inspect(|_| *chars = ahead)),
+    }
 }

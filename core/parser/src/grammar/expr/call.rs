@@ -93,6 +93,7 @@ pub(super) fn special(cursor: &mut Cursor) -> Result<Option<Expr>, SqlError> {
         }
         ("extract", true) => extract,
         ("overlay", true) => overlay,
+        ("normalize", true) => normalize,
         ("position", true) => position_of,
         ("substring", true) => substring,
         ("trim", true) => {
@@ -138,6 +139,18 @@ fn overlay(cursor: &mut Cursor) -> Result<Vec<Expr>, SqlError> {
     Ok(args)
 }
 
+/// Parses `string [, form]`.
+fn normalize(cursor: &mut Cursor) -> Result<Vec<Expr>, SqlError> {
+    cursor.list(|cursor| normal_form(cursor).map_or_else(|| cursor.expr(), Ok))
+}
+
+/// Reads the name of a normal form of Unicode if it is next, as a string.
+pub(super) fn normal_form(cursor: &mut Cursor) -> Option<Expr> {
+    let position = cursor.position();
+    let form = ["NFC", "NFD", "NFKC", "NFKD"].into_iter().find(|form| cursor.eat(form))?;
+    Some(Expr { kind: ExprKind::Literal(Literal::String(form.into())), position })
+}
+
 /// Parses `part IN string`. The function takes the string first.
 fn position_of(cursor: &mut Cursor) -> Result<Vec<Expr>, SqlError> {
     let part = cursor.restricted_expr()?;
@@ -149,7 +162,11 @@ fn position_of(cursor: &mut Cursor) -> Result<Vec<Expr>, SqlError> {
 fn substring(cursor: &mut Cursor) -> Result<Vec<Expr>, SqlError> {
     let mut args = cursor.list(argument)?;
     if args.len() == 1 {
-        cursor.refuse(&["SIMILAR"])?;
+        if let Some(pattern) = cursor.expr_after("similar")? {
+            cursor.expect("escape")?;
+            args.extend([pattern, cursor.expr()?]);
+            return Ok(args);
+        }
         match (cursor.expr_after("from")?, cursor.expr_after("for")?) {
             (None, Some(count)) => {
                 let start = cursor.expr_after("from")?;

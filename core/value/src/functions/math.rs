@@ -190,7 +190,7 @@ functions!(
         if base == 0.0 && exponent < 0.0 {
             return Err(domain("2201F", "zero raised to a negative power is undefined"));
         }
-        if base < 0.0 && base.is_finite() && exponent.is_finite() && exponent.fract() != 0.0 {
+        if base < 0.0 && exponent.is_finite() && exponent.fract() != 0.0 {
             let message = "a negative number raised to a non-integer power yields a complex result";
             return Err(domain("2201F", message));
         }
@@ -216,6 +216,12 @@ functions!(
     fn tand(x: f64) -> Outcome {
         let x = trigonometric(x)? % 360.0;
         Ok(Datum::Float8(sine_of_degrees(x) / sine_of_degrees(90.0 - x) + 0.0))
+    }
+
+    #[sql(2738 cotd(FLOAT8) -> FLOAT8, Immutable)]
+    fn cotd(x: f64) -> Outcome {
+        let x = trigonometric(x)? % 360.0;
+        Ok(Datum::Float8(sine_of_degrees(90.0 - x) / sine_of_degrees(x) + 0.0))
     }
 
     #[sql(1607 cot(FLOAT8) -> FLOAT8, Immutable)]
@@ -346,6 +352,32 @@ functions!(
     fn sign_n(x: &Numeric) -> Outcome {
         Ok(Datum::Numeric(sign_of(x)))
     }
+
+    #[sql(5048 gcd(NUMERIC, NUMERIC) -> NUMERIC, Immutable)]
+    fn gcd(x: &Numeric, y: &Numeric) -> Outcome {
+        if !x.is_finite() || !y.is_finite() {
+            return Ok(Datum::Numeric(Numeric::nan()));
+        }
+        let (allowance, mut divisor, mut rest) = (Allowance::begin(), x.abs(), y.abs());
+        while !rest.is_zero() {
+            allowance.spend(1)?;
+            (rest, divisor) = (divisor.rem(&rest)?, rest);
+        }
+        divisor.round(x.dscale().max(y.dscale()).into()).map(Datum::Numeric)
+    }
+
+    #[sql(5049 lcm(NUMERIC, NUMERIC) -> NUMERIC, Immutable)]
+    fn lcm(x: &Numeric, y: &Numeric) -> Outcome {
+        match gcd(x, y)? {
+            Datum::Numeric(divisor) if !divisor.is_zero() => x
+                .div_trunc(&divisor)?
+                .mul(y)?
+                .abs()
+                .round(divisor.dscale().into())
+                .map(Datum::Numeric),
+            zero => Ok(zero),
+        }
+    }
 );
 
 fn domain(code: &str, message: &str) -> SqlError {
@@ -392,7 +424,7 @@ fn sign_of(x: &Numeric) -> Numeric {
 
 /// The result is exact if it is 0, 0.5 or 1.
 fn sine_of_degrees(x: f64) -> f64 {
-    let (turn, half) = (x.rem_euclid(360.0), x.rem_euclid(180.0));
+    let (turn, half) = (x.rem_euclid(360.0), x.rem_euclid(180.0).abs());
     let acute = half.min(180.0 - half);
     let value = if acute == 30.0 { 0.5 } else { acute.to_radians().sin() };
     if turn <= 180.0 { value } else { -value }
@@ -400,5 +432,5 @@ fn sine_of_degrees(x: f64) -> f64 {
 
 /// Returns the second argument of `round` within PostgreSQL's limits.
 fn limited(scale: Option<i64>) -> i32 {
-    scale.unwrap_or(0).clamp(-2_000, 2_000) as i32
+    scale.unwrap_or(0).clamp(-140_000, 140_000) as i32
 }

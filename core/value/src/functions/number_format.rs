@@ -2,11 +2,11 @@
 //!
 //! # Source
 //!
-//! PostgreSQL 15, "Data Type Formatting Functions"; `formatting.c` (`NUM_processor`). The patterns `EEEE`, `RN` and `V`
-//! are not supported. The locale is `C`.
+//! PostgreSQL 15, "Data Type Formatting Functions"; `formatting.c` (`NUM_processor`). The locale is `C`.
 
 use shardforge_base::error::{SqlError, sqlstate};
 
+use super::datetime_template::{literal, ordinal};
 use super::registry::{Outcome, text};
 use crate::datum::Datum;
 use crate::types::bounds::check_size;
@@ -25,14 +25,34 @@ functions!(
             Datum::Float8(value) => Numeric::from_f64(*value),
             _ => Numeric::from(value.get::<i64>()?),
         };
-        check_size(format.len())?;
-        let format = Format::parse(format)?;
+        check_size(8 * format.len())?;
+        let mut format = Format::parse(format)?;
+        if format.parts.contains(&Part::Exponent) {
+            return text(scientific(&number, &format)?);
+        }
+        let number = match format.shift {
+            Some(before) => {
+                number.mul(&Numeric::parse(&format!("1e{}", format.before - before))?)?
+            }
+            None => number,
+        };
+        // A float shows only its significant digits.
+        if let Datum::Float4(_) | Datum::Float8(_) = value {
+            let digits = if let Datum::Float4(_) = value { f32::DIGITS } else { f64::DIGITS };
+            let whole = number.abs().round(0)?.to_string().len();
+            format.after = format.after.min((digits as usize).saturating_sub(whole));
+        }
         text(Writer::new(&format, &number)?.write())
     }
 
     #[sql(1777 to_number(TEXT, TEXT) -> NUMERIC, Stable)]
     fn to_number(string: &str, format: &str) -> Outcome {
         let format = Format::parse(format)?;
+        if format.shift.is_some()
+            || format.parts.iter().any(|part| matches!(part, Part::Exponent | Part::Roman(_)))
+        {
+            return Err(SqlError::unsupported("EEEE, RN or V for input"));
+        }
         let (mut number, mut before, mut after) = (String::new(), 0, 0);
         let (mut negative, mut has_point) = (false, false);
         for c in string.chars() {
@@ -85,10 +105,14 @@ enum Part {
     Plus,
     /// `SG`
     PlusMinus,
-    /// `PR`, `FM` and `B`, which print nothing in their place.
+    /// `PR`, `FM`, `V` and `B`, which print nothing in their place.
     Mode,
     /// `TH` (true) or `th`
     Ordinal(bool),
+    /// `RN` (true) or `rn`
+    Roman(bool),
+    /// `EEEE`
+    Exponent,
     /// Any other text.
     Literal(char),
 }
@@ -112,6 +136,8 @@ struct Format {
     zero_start: Option<usize>,
     /// The number of places up to the last `0`.
     zero_end: usize,
+    /// The number of digits before `V`.
+    shift: Option<usize>,
     has_point: bool,
     fills: bool,
     brackets: bool,
@@ -120,6 +146,8 @@ struct Format {
 
 /// The patterns, longer ones first.
 const PATTERNS: &[(&str, Part)] = &[
+    ("EEEE", Part::Exponent),
+    ("V", Part::Mode),
     ("FM", Part::Mode),
     ("MI", Part::Minus),
     ("PL", Part::Plus),
@@ -144,35 +172,23 @@ impl Format {
             after: 0,
             zero_start: None,
             zero_end: 0,
+            shift: None,
             has_point: false,
             fills: false,
             brackets: false,
             sign: SignPlace::Default,
         };
         let mut sign_before = None;
-        let mut rest = format;
+        let (mut rest, mut is_quoted) = (format, false);
         while let Some(first) = rest.chars().next() {
-            if let Some(quoted) = rest.strip_prefix('"') {
-                let end = quoted.find('"').unwrap_or(quoted.len());
-                out.parts.extend(quoted[..end].chars().map(Part::Literal));
-                rest = quoted.get(end + 1..).unwrap_or("");
-                continue;
-            }
             let begins = |word: &str| {
-                rest.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word))
+                !is_quoted
+                    && rest.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word))
             };
-            if let Some(unsupported) = ["EEEE", "RN", "V"].into_iter().find(|word| begins(word)) {
-                let what = format!("the pattern {unsupported} of a number format");
-                return Err(SqlError::unsupported(what));
-            }
-            if begins("TH") {
-                out.parts.push(Part::Ordinal(rest.starts_with('T')));
-                rest = &rest[2..];
-                continue;
-            }
-            let Some((word, part)) = PATTERNS.iter().find(|(word, _)| begins(word)) else {
-                out.parts.push(Part::Literal(first));
-                rest = &rest[first.len_utf8()..];
+            let cased = [("TH", Part::Ordinal(first == 'T')), ("RN", Part::Roman(first == 'R'))];
+            let Some((word, part)) = PATTERNS.iter().chain(&cased).find(|(word, _)| begins(word))
+            else {
+                out.parts.extend(literal(&mut rest, &mut is_quoted).map(Part::Literal));
                 continue;
             };
             rest = &rest[word.len()..];
@@ -215,9 +231,16 @@ impl Format {
             }
             Part::Mode => {
                 self.fills |= word == "FM";
+                self.shift = self.shift.or((word == "V").then_some(self.before));
                 self.brackets |= word == "PR";
             }
             _ => {} // prints itself
+        }
+        if self.shift.is_some() && self.has_point {
+            return fail("cannot use \"V\" and decimal point together");
+        }
+        if self.parts.last() == Some(&Part::Exponent) {
+            return fail("\"EEEE\" must be the last pattern used");
         }
         self.parts.push(part.clone());
         Ok(())
@@ -251,6 +274,8 @@ struct Writer<'a> {
     places: usize,
     /// Whether the last place showed a digit.
     in_number: bool,
+    /// The number, if it has a Roman numeral.
+    roman: Option<usize>,
 }
 
 impl<'a> Writer<'a> {
@@ -259,7 +284,7 @@ impl<'a> Writer<'a> {
         let written = rounded.abs().to_string();
         let len = written.find('.').unwrap_or(written.len());
         let mut digits = written.into_bytes();
-        if format.before < len || !number.is_finite() {
+        if format.before < len {
             digits = vec![b'#'; format.before + format.after + 1];
             digits[format.before] = b'.';
         }
@@ -287,6 +312,7 @@ impl<'a> Writer<'a> {
             place,
             places: places.saturating_sub(1),
             in_number: false,
+            roman: rounded.to_integer("integer").ok().filter(|value| (1..4_000).contains(value)),
         })
     }
 
@@ -356,11 +382,7 @@ impl<'a> Writer<'a> {
             self.at += 1;
         }
         let extra = usize::from(self.blanks != 0) + usize::from(self.format.has_point);
-        let is_last = match self.last {
-            Some(last) if last == self.at => true,
-            _ => self.place + 1 == self.places + extra,
-        };
-        if is_last {
+        if self.place + 1 == self.places + extra {
             self.closing_sign();
         }
         self.place += 1;
@@ -384,13 +406,18 @@ impl<'a> Writer<'a> {
                 Part::Plus if !self.negative => self.out.push('+'),
                 Part::Minus | Part::Plus => self.blank(),
                 Part::PlusMinus => self.out.push(if self.negative { '-' } else { '+' }),
-                Part::Ordinal(upper) if !self.negative && !self.format.has_point => {
-                    let suffix = ordinal(&self.digits);
-                    let upper = *upper;
-                    self.out.push_str(&if upper { suffix.to_uppercase() } else { suffix.into() });
+                Part::Ordinal(upper)
+                    if !self.negative && !self.format.has_point && self.digits[0] != b'#' =>
+                {
+                    self.out.push_str(ordinal(&self.digits, *upper))
+                }
+                Part::Roman(upper) => {
+                    let numeral = self.roman.map_or_else(|| "#".repeat(15), roman);
+                    (numeral.len()..15).for_each(|_| self.blank());
+                    self.out.push_str(&if *upper { numeral } else { numeral.to_lowercase() });
                 }
                 Part::Literal(c) => self.out.push(*c),
-                Part::Sign | Part::Mode | Part::Ordinal(_) => {} // written with the digits
+                Part::Sign | Part::Mode | Part::Exponent | Part::Ordinal(_) => {} // written with the digits
             }
         }
         self.out
@@ -408,13 +435,29 @@ fn last_shown(format: &Format, digits: &[u8], blanks: usize) -> Option<usize> {
     Some(last.max(kept))
 }
 
-fn ordinal(digits: &[u8]) -> &'static str {
-    match digits {
-        [.., b'1', _] => "th",
-        [.., b'1'] => "st",
-        [.., b'2'] => "nd",
-        [.., b'3'] => "rd",
-        [b'#', ..] => "", // the number does not fit
-        _ => "th",
+fn roman(mut value: usize) -> String {
+    let (mut out, values) =
+        (String::new(), [1_000, 900, 500, 400, 100, 90, 50, 40, 10, 9, 5, 4, 1]);
+    for (letters, worth) in "M CM D CD C XC L XL X IX V IV I".split(' ').zip(values) {
+        out.extend(std::iter::repeat_n(letters, value / worth));
+        value %= worth;
     }
+    out
+}
+
+/// Returns a number in the form of `9.99EEEE`.
+fn scientific(number: &Numeric, format: &Format) -> Result<String, SqlError> {
+    if !number.is_finite() {
+        return Ok(format!(" {}.{}", "#".repeat(format.before), "#".repeat(format.after + 4)));
+    }
+    let exponent = number
+        .digits()
+        .first()
+        .map_or(0, |first| i32::from(number.weight()) * 4 + first.ilog10() as i32);
+    let rounded = number.round(format.after as i32 - exponent)?.abs().to_string().replace('.', "");
+    let digits = rounded.trim_matches('0');
+    let is_carried = digits == "1" && number.digits()[0].to_string().starts_with('9');
+    let mantissa = Numeric::parse(&format!("0.{digits}0e{}", 1 + u8::from(is_carried)))?
+        .round(format.after as i32)?;
+    Ok(format!("{}{mantissa}e{exponent:+03}", if number.is_negative() { '-' } else { ' ' }))
 }

@@ -337,7 +337,7 @@ fn power_real(base: &Var, exponent: &Var) -> Result<Var, SqlError> {
     // A rough product of the exponent and the logarithm determines the weight of the result, and thereby its
     // scale.
     let ln_weight = ln_weight(base);
-    let rough_scale = (GUARD - ln_weight).clamp(0, DISPLAY_SCALE_MAX);
+    let rough_scale = (GUARD - ln_weight).clamp(0, 2 * DISPLAY_SCALE_MAX);
     let rough = base.ln(rough_scale).mul_to(exponent, rough_scale).to_f64();
     if RESULT_DIGITS_MAX * 3.01 < rough.abs() {
         return if 0.0 < rough { Err(overflow()) } else { Ok(zero(DISPLAY_SCALE_MAX)) };

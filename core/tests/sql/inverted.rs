@@ -199,3 +199,26 @@ fn an_exclusion_constraint_refuses_exactly_the_overlapping_ranges() {
     );
     assert_eq!(world.query(&client, "select shardforge_check_table('b')"), "{}\nSELECT 1\n");
 }
+
+#[test]
+fn an_outdated_index_keeps_its_tokens_and_is_not_read() {
+    for (version_max, is_read) in [(ClusterVersion::JOBS, false), (ClusterVersion::NEWEST, true)] {
+        for key in ["to_tsvector('simple', s)", "words(s)"] {
+            let mut world = World::with(CoreConfig { version_max, ..CoreConfig::default() });
+            let client = world.client();
+            let mut ask = |sql: &str| world.query(&client, sql);
+            ask(
+                "create function words(s text) returns tsvector immutable language plpgsql as $$ begin return to_tsvector('simple', s); end $$",
+            );
+            ask(&format!(
+                "create table d (s text); create index on d using gin ({key}); create unique index on d ({key})"
+            ));
+            ask("insert into d values ('1e5x')");
+            let search = format!("select s from d where {key} @@ 'x'");
+            assert_eq!(ask(&search), "1e5x\nSELECT 1\n");
+            assert_eq!(ask(&format!("explain {search}")).contains("_idx"), is_read);
+            // Both texts have the same tokens only in the present revision.
+            assert_eq!(ask("insert into d values ('1e5 x')").contains("23505"), is_read);
+        }
+    }
+}

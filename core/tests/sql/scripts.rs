@@ -290,6 +290,11 @@ fn roles() {
 }
 
 #[test]
+fn search_tokens() {
+    run(include_str!("../slt/search_tokens.slt"));
+}
+
+#[test]
 fn routines() {
     run(include_str!("../slt/routines.slt"));
 }

@@ -34,6 +34,8 @@ pub mod codec;
 pub mod datum;
 pub mod expr;
 pub mod functions;
+pub mod revision;
+mod search;
 pub mod terms;
 pub mod types;
 pub mod vector;

@@ -14,6 +14,7 @@ use crate::catalog::stored::StoredSql;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::{ast, parse_expression};
 use shardforge_value::expr::Expr;
+use shardforge_value::revision;
 use shardforge_value::types::{CastContext, DataType};
 
 /// The purpose of a stored expression.
@@ -274,8 +275,10 @@ pub fn bind_index<'a>(
     if let Some(bound) = options.bound.0.get() {
         return Ok(bound);
     }
+    let is_outdated = names.scope().is_some_and(|scope| scope.catalog.is_outdated(table, index));
     let bind = |stored, is_predicate| {
-        bind_stored(stored, StoredKind::of_index(table, is_predicate), names).map(|(own, _)| own)
+        let kind = StoredKind::of_index(table, is_predicate);
+        revision::with_first(is_outdated, || bind_stored(stored, kind, names)).map(|(own, _)| own)
     };
     let expressions: Vec<_> =
         options.expressions.iter().map(|(text, _)| bind(text, false)).collect::<Result<_, _>>()?;
@@ -284,7 +287,12 @@ pub fn bind_index<'a>(
         expressions.iter().map(Expr::normalized).collect(),
         predicate.as_ref().map(Expr::normalized),
     );
-    Ok(options.bound.0.get_or_init(|| BoundIndex { expressions, predicate, normalized }))
+    Ok(options.bound.0.get_or_init(|| BoundIndex {
+        expressions,
+        predicate,
+        is_outdated,
+        normalized,
+    }))
 }
 
 impl Binder<'_> {

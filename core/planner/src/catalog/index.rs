@@ -40,6 +40,9 @@ pub struct IndexOptions {
     /// Whether the key of each entry ends with the values of [`IndexDescriptor::included`].
     #[serde(skip)]
     pub is_covering: bool,
+    /// Whether its expressions use the present revision of all functions. Those from before cluster version 10 use the first one.
+    #[serde(skip)]
+    pub is_revised: bool,
     /// Whether this secondary index is the primary key, because of USING INDEX or DEFERRABLE.
     #[serde(skip)]
     pub is_adopted_key: bool,
@@ -84,7 +87,9 @@ pub enum BuildPhase {
 pub struct BoundIndex {
     pub expressions: Vec<Expr>,
     pub predicate: Option<Expr>,
-    /// Both in the form of [`Expr::normalized`].
+    /// The result of `Catalog::is_outdated`. Queries do not read such an index.
+    pub is_outdated: bool,
+    /// The expressions and the predicate in the form of [`Expr::normalized`].
     pub(crate) normalized: (Vec<Expr>, Option<Expr>),
 }
 

@@ -14,6 +14,7 @@ pub mod inheritance;
 pub mod inline_partition;
 pub mod lookup;
 pub mod objects;
+mod outdated;
 pub mod partition;
 pub mod property;
 pub mod routine;

@@ -241,6 +241,10 @@ impl Described for TableDescriptor {
             "deferrable primary key",
             self.declared_key().is_some_and(|key| key.options.deferred.is_some()),
         );
+        let key = self.partitioning.iter_mut().map(|own| &mut own.key);
+        for (at, index) in self.indexes.iter_mut().chain(key).enumerate() {
+            all.field("revised", at, &mut index.options.is_revised);
+        }
     }
 
     fn decode_fields(row: &[u8]) -> Result<Self, CodecError> {

@@ -62,7 +62,12 @@ pub(super) struct IndexConditions<'a> {
 
 /// Returns an expression in which those of an index are columns, from [`FIRST_EXPRESSION`] on.
 pub(super) fn over_keys<'a>(index: &IndexDescriptor, expr: &'a Expr) -> Cow<'a, Expr> {
-    let Some(bound) = index.options.bound.0.get().filter(|bound| !bound.expressions.is_empty())
+    let Some(bound) = index
+        .options
+        .bound
+        .0
+        .get()
+        .filter(|bound| !bound.expressions.is_empty() && !bound.is_outdated)
     else {
         return Cow::Borrowed(expr);
     };
@@ -99,8 +104,13 @@ impl<'a> IndexConditions<'a> {
         if index.options.is_plain() {
             return Some(own);
         }
-        let (keys, predicate) =
-            &index.options.bound.0.get().filter(|_| index.options.build.is_none())?.normalized;
+        let (keys, predicate) = &index
+            .options
+            .bound
+            .0
+            .get()
+            .filter(|own| index.options.build.is_none() && !own.is_outdated)?
+            .normalized;
         if let Some(predicate) = predicate {
             let all: Vec<Expr> = conjuncts.iter().map(Expr::normalized).collect();
             own.implied = (0..all.len()).filter(|at| predicate.implies(&all[*at])).collect();

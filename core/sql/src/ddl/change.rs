@@ -211,7 +211,8 @@ impl<'a> TableChange<'a> {
 
     /// Adds a result of [`super::partition_rules::index_in`] under a new name, and returns its OID.
     pub(super) async fn copy_index(&mut self, index: &IndexDescriptor) -> Result<u32, SqlError> {
-        let options = index.options.clone();
+        let mut options = index.options.clone();
+        options.is_revised = super::index::is_revised(&options, self.context);
         if index.constraint && index.columns.iter().all(|key| !key.descending && !key.nulls_first) {
             return self
                 .add_key(

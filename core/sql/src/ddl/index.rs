@@ -40,6 +40,7 @@ pub(super) fn describe(
         check_expression(source, (&bound, true), table)?;
         options.uses.extend(stored.columns());
         options.predicate = Some(stored);
+        options.is_revised = is_revised(&options, context);
     }
     options.is_inverted = has_terms(table, &columns, &options, context);
     options.is_covering = is_covering(create.unique, &options, context);
@@ -82,7 +83,14 @@ pub(super) fn describe_keys(
             nulls_first: key.nulls_first,
         });
     }
+    options.is_revised = is_revised(options, context);
     Ok(columns)
+}
+
+/// Whether an index uses the present revision of all functions if it is built now.
+pub(super) fn is_revised(options: &IndexOptions, context: &ExecContext) -> bool {
+    options.stored().next().is_some()
+        && ClusterVersion::PROPERTIES <= context.services.config.node_services.cluster_version()
 }
 
 /// Whether the entries of an index get its included values if it is built now. Those of a unique index do not: they are

@@ -260,6 +260,7 @@ impl IndexJob {
                         std::mem::swap(&mut old.id, &mut new.id);
                         std::mem::swap(&mut old.options.is_covering, &mut new.options.is_covering);
                         std::mem::swap(&mut old.options.is_inverted, &mut new.options.is_inverted);
+                        std::mem::swap(&mut old.options.is_revised, &mut new.options.is_revised);
                     }
                     Some(BuildPhase::Replaced)
                 }

@@ -132,7 +132,8 @@ impl Draft<'_> {
     /// Adds the copied indexes to the table. `taken` are names that it uses already.
     pub(super) async fn copy_indexes(&mut self, taken: &[String]) -> Result<(), SqlError> {
         let mut taken = taken.to_vec();
-        for index in std::mem::take(&mut self.indexes) {
+        for mut index in std::mem::take(&mut self.indexes) {
+            index.options.is_revised = super::index::is_revised(&index.options, self.context);
             let table = &mut self.table;
             let name =
                 |at: u16| table.columns.get(usize::from(at)).map_or("expr", |column| &column.name);

@@ -89,6 +89,7 @@ async fn rebuild(
         let mut own = own.clone();
         own.options.is_inverted = index::has_terms(old, &own.columns, &own.options, context);
         own.options.is_covering = index::is_covering(own.unique, &own.options, context);
+        own.options.is_revised = index::is_revised(&own.options, context);
         if own.primary
             || only.is_some_and(|only| only != own.oid)
             || !(own.options.has_entries() || own.options.is_inverted)

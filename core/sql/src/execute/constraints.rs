@@ -15,6 +15,7 @@ use shardforge_planner::catalog::index::FIRST_EXPRESSION;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::FunctionId;
+use shardforge_value::revision;
 use shardforge_value::terms::Term;
 use std::collections::BTreeSet;
 
@@ -164,13 +165,19 @@ pub(super) async fn keys(
     }
 
     let bound = bind_index(&access.descriptor, index, &PlanFacts::held(context)?)?;
-    let evaluator = Evaluator::of(context);
-    if let Some(predicate) = &bound.predicate
-        && evaluator.value(predicate, row).await? != Datum::Bool(true)
-    {
-        return Ok(None);
-    }
-    let computed = evaluator.values(bound.expressions.iter(), row).await?;
+    let mut computing = std::pin::pin!(async {
+        let evaluator = Evaluator::of(context);
+        if let Some(predicate) = &bound.predicate
+            && evaluator.value(predicate, row).await? != Datum::Bool(true)
+        {
+            return Ok(None);
+        }
+        evaluator.values(bound.expressions.iter(), row).await.map(Some)
+    });
+    let revised = std::future::poll_fn(|task| {
+        revision::with_first(bound.is_outdated, || computing.as_mut().poll(task))
+    });
+    let Some(computed) = revised.await? else { return Ok(None) };
     let value = |key: &IndexColumn| match key.column.checked_sub(FIRST_EXPRESSION) {
         Some(at) => computed[usize::from(at)].clone(),
         None => row[usize::from(key.column)].clone(),

@@ -214,18 +214,20 @@ impl Instance {
         let busy = Rc::new(RefCell::new(BTreeSet::new()));
         loop {
             services.clock.sleep(CHECK_EVERY).await;
-            let upgrades =
-                ClusterVersion::PARTITIONS <= services.config.node_services.cluster_version();
+            let version = services.config.node_services.cluster_version();
             let Some(catalog) = services.catalog.newest().filter(|own| {
-                checked != Some((own.version(), upgrades)) && !services.source.is_oracle_remote()
+                checked != Some((own.version(), version)) && !services.source.is_oracle_remote()
             }) else {
                 continue;
             };
-            if upgrades {
+            if ClusterVersion::PARTITIONS <= version {
                 self.upgrade_partitions(&catalog, &mut tried).await;
             }
+            if ClusterVersion::PROPERTIES <= version {
+                self.rebuild_outdated(&catalog, &mut tried);
+            }
             let mut builds = unfinished(&catalog);
-            checked = builds.is_empty().then_some((catalog.version(), upgrades));
+            checked = builds.is_empty().then_some((catalog.version(), version));
             while let Some(owner) = builds.first().map(|build| build.owner) {
                 let own: Vec<_> = builds.extract_if(.., |build| build.owner == owner).collect();
                 if !busy.borrow_mut().insert(owner) {
@@ -277,6 +279,40 @@ impl Instance {
                     .await;
             }
         }
+    }
+
+    /// Starts to rebuild the outdated indexes, one after the other. A failure leaves an invalid index, and its table is then skipped.
+    fn rebuild_outdated(self: &Rc<Self>, catalog: &Catalog, tried: &mut BTreeSet<u32>) {
+        let mut all = Vec::new();
+        for database in catalog.databases() {
+            for table in catalog.tables(database.oid).filter(|own| {
+                own.partitioning.is_none()
+                    && !is_temporary(&own.schema)
+                    && own.indexes.iter().all(|index| index.options.build.is_none())
+            }) {
+                for index in table
+                    .indexes
+                    .iter()
+                    .filter(|own| catalog.is_outdated(table, own) && tried.insert(own.oid))
+                {
+                    let (schema, name) = (quote_ident(&table.schema), quote_ident(&index.name));
+                    all.push((
+                        database.name.clone(),
+                        format!("REINDEX INDEX CONCURRENTLY {schema}.{name}"),
+                    ));
+                }
+            }
+        }
+        if all.is_empty() {
+            return;
+        }
+        let instance = Rc::clone(self);
+        self.services.clock.spawn_detached(async move {
+            for (database, sql) in all {
+                // Ignore a failure. The same statement shows its reason to the owner.
+                let _ = instance.run_maintenance(database, sql).await;
+            }
+        });
     }
 
     async fn run_maintenance(

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::search::configuration::TextConfiguration;
 use shardforge_base::error::{SqlError, sqlstate};
 
 use super::arguments::{Arguments, FromArguments};
@@ -14,20 +15,14 @@ use crate::datum::{Array, Datum};
 use crate::expr::EvalContext;
 use crate::types::bounds::{Allowance, check_size};
 use crate::types::compound::tsquery::TextQuery;
-use crate::types::compound::tsvector::{Lexemes, POSITION, TextConfiguration};
+use crate::types::compound::tsvector::{Lexemes, POSITION};
 use crate::types::compound::{Compound, tsquery, tsvector};
 
 functions!(
     #[sql(3745 to_tsvector(REGCONFIG, TEXT) -> TSVECTOR, Immutable)]
     #[sql(3749 to_tsvector(TEXT) -> TSVECTOR, Stable)]
     fn to_tsvector(configuration: TextConfiguration, text: &str) -> Outcome {
-        let mut all = Lexemes::new();
-        for (at, word) in configuration.lexemes(text)?.into_iter().enumerate() {
-            if let Some(word) = word {
-                all.entry(word).or_default().push((at + 1).min(POSITION.into()) as u16);
-            }
-        }
-        tsvector::datum(all)
+        tsvector::of_texts(configuration, [text])
     }
 
     #[sql(3746 to_tsquery(REGCONFIG, TEXT) -> TSQUERY, Immutable)]

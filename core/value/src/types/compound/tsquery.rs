@@ -1,8 +1,9 @@
 //! The type `tsquery`. Its part is its normalized text.
 
 use super::Compound;
-use super::tsvector::{self, POSITION, TextConfiguration};
+use super::tsvector::{self, POSITION};
 use crate::datum::Datum;
+use crate::search::configuration::TextConfiguration;
 use crate::types::bounds::Allowance;
 use crate::types::record::take_quoted;
 use crate::types::type_table::oid;

@@ -1,115 +1,44 @@
-//! The type `tsvector`, and the conversion of a document to lexemes.
-//!
-//! # Source
-//!
-//! PostgreSQL 15, manual, "Full Text Search". The stop words are those of the Snowball project.
+//! The type `tsvector`.
 
-use rust_stemmers::{Algorithm, Stemmer};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::LazyLock;
+use std::collections::BTreeMap;
 
 use super::Compound;
 use crate::datum::Datum;
+use crate::revision;
+use crate::search::configuration::{TextConfiguration, check_length};
 use crate::types::DataType;
 use crate::types::record::take_quoted;
 use crate::types::type_table::oid;
 use shardforge_base::codec::Reader;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::work;
 
 /// Mask and maximum of a position. The two bits above it are the weight, 3 for A.
 pub(crate) const POSITION: u16 = 0x3fff;
 const POSITIONS_MAX: usize = 256;
-const WORD_BYTES_MAX: usize = 2_046;
-const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 
 /// Lexemes with their positions.
 pub(crate) type Lexemes = BTreeMap<String, Vec<u16>>;
 
-static ENGLISH_STOP_WORDS: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
-    "a about above after again against all am an and any are as at be because been before being below between both but by \
-     can did do does doing don down during each few for from further had has have having he her here hers herself him \
-     himself his how i if in into is it its itself just me more most my myself no nor not now of off on once only or other \
-     our ours ourselves out over own s same she should so some such t than that the their theirs them themselves then there \
-     these they this those through to too under until up very was we were what when where which while who whom why will \
-     with you your yours yourself yourselves".split(' ').collect()
-});
-
-#[rustfmt::skip]
-const LANGUAGES: &[(&str, Algorithm)] = &[
-    ("arabic", Algorithm::Arabic), ("danish", Algorithm::Danish), ("dutch", Algorithm::Dutch),
-    ("english", Algorithm::English), ("finnish", Algorithm::Finnish), ("french", Algorithm::French),
-    ("german", Algorithm::German), ("greek", Algorithm::Greek), ("hungarian", Algorithm::Hungarian),
-    ("italian", Algorithm::Italian), ("norwegian", Algorithm::Norwegian), ("portuguese", Algorithm::Portuguese),
-    ("romanian", Algorithm::Romanian), ("russian", Algorithm::Russian), ("spanish", Algorithm::Spanish),
-    ("swedish", Algorithm::Swedish), ("tamil", Algorithm::Tamil), ("turkish", Algorithm::Turkish),
-];
-
-/// A text search configuration.
-pub(crate) struct TextConfiguration {
-    pub name: &'static str,
-    stemmer: Option<Stemmer>,
-}
-
-impl TextConfiguration {
-    pub(crate) fn named(name: &str) -> Result<Self, SqlError> {
-        let plain = name.trim_start_matches("pg_catalog.").to_lowercase();
-        match LANGUAGES.iter().find(|(name, _)| *name == plain) {
-            Some((name, algorithm)) => {
-                Ok(Self { name, stemmer: Some(Stemmer::create(*algorithm)) })
+/// Converts the texts of a document. One position between two texts stays empty, so no phrase spans them.
+pub(crate) fn of_texts<'a>(
+    configuration: TextConfiguration,
+    texts: impl IntoIterator<Item = &'a str>,
+) -> Result<Datum, SqlError> {
+    let (mut all, mut position) = (Lexemes::new(), 0);
+    for text in texts {
+        let mut has_words = false;
+        for word in configuration.lexemes(text)? {
+            position = POSITION.min(position + 1);
+            let Some(word) = word else { continue };
+            let positions = all.entry(word).or_default();
+            if positions.len() + 1 < POSITIONS_MAX || revision::is_first() {
+                positions.push(position);
             }
-            None if plain == "simple" => Ok(Self { name: "simple", stemmer: None }),
-            None => {
-                let message = format!("text search configuration \"{name}\" does not exist");
-                Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message))
-            }
+            has_words = true;
         }
+        position += u16::from(has_words);
     }
-
-    /// Returns the lexeme of each token of a text, or `None` for a stop word.
-    pub(crate) fn lexemes(&self, text: &str) -> Result<Vec<Option<String>>, SqlError> {
-        check_length(text.len())?;
-        let lexeme = |word: &str| {
-            work::charge(work::ROW);
-            match &self.stemmer {
-                _ if self.name == "english" && ENGLISH_STOP_WORDS.contains(word) => None,
-                Some(stemmer) if word.chars().all(|c| c.is_alphabetic() || c == '-') => {
-                    Some(stemmer.stem(word).into_owned())
-                }
-                _ => Some(word.to_owned()),
-            }
-        };
-        Ok(tokens(&text.to_lowercase())
-            .into_iter()
-            .filter(|word| word.len() <= WORD_BYTES_MAX)
-            .map(lexeme)
-            .collect())
-    }
-}
-
-/// Splits a text. Numbers, addresses and paths are one token. A word with hyphens is followed by its parts.
-fn tokens(text: &str) -> Vec<&str> {
-    let mut tokens = Vec::new();
-    for (at, piece) in text.split('<').enumerate() {
-        let is_tag = 0 < at && piece.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/');
-        let piece = piece.split_once('>').filter(|_| is_tag).map_or(piece, |(_, rest)| rest);
-        let words = piece.split(|c: char| !c.is_alphanumeric() && !".@/-".contains(c));
-        for word in words.flat_map(|word| word.split("..")).flat_map(|word| word.split("--")) {
-            let word = word.trim_matches(|c: char| !c.is_alphanumeric());
-            tokens.extend((!word.is_empty()).then_some(word));
-            if word.contains('-') && !word.contains(['.', '@', '/']) {
-                tokens.extend(word.split('-'));
-            }
-        }
-    }
-    tokens
-}
-
-fn check_length(bytes: usize) -> Result<(), SqlError> {
-    if bytes <= DOCUMENT_BYTES_MAX {
-        return Ok(());
-    }
-    Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "string is too long for tsvector"))
+    datum(all)
 }
 
 /// Creates a value: the sorted lexemes, and their positions as big-endian numbers.

@@ -3,12 +3,12 @@
 use super::multirange;
 use super::network::InetAddress;
 use super::range::RangeValue;
-use super::tsvector::TextConfiguration;
 use super::{hstore, network, position, range, simple, tsquery, tsvector};
 use crate::codec::binary::{read_binary, read_text};
 use crate::codec::text::{ParseContext, RenderOptions};
 use crate::datum::Datum;
 use crate::expr::EvalContext;
+use crate::search::configuration::TextConfiguration;
 use crate::types::DataType;
 use crate::types::datetime::Zone;
 use crate::types::geometry::format::is_geometric;

@@ -103,6 +103,15 @@ impl ObjectStatement {
     }
 }
 
+impl super::Statement {
+    /// Whether it is CALL or DO, whose code can contain COMMIT.
+    #[inline]
+    pub fn may_end_transaction(&self) -> bool {
+        matches!(self, Self::Call(_))
+            || matches!(self, Self::Object(own) if matches!(**own, ObjectStatement::Do(_)))
+    }
+}
+
 /// The options of DROP.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DropOptions {

@@ -4,6 +4,7 @@
 //!
 //! PostgreSQL 15, manual, "PL/pgSQL".
 
+mod cursors;
 mod parser;
 pub mod program;
 mod step;

@@ -3,10 +3,11 @@
 use std::ops::Range;
 
 use super::program::{
-    AssignTarget, CodeBlock, CodeSite, CodeStep, CodeVariable, RoutineCode, SiteId,
+    AssignTarget, CodeBlock, CodeSite, CodeStep, CodeVariable, RoutineCode, SiteId, SiteSource,
 };
 use crate::ast::Statement;
 use crate::cursor::{Cursor, Origin, Visible, parse_text};
+use crate::error::{scan_error, syntax_error};
 use crate::grammar::{ddl, query};
 use crate::{NamePrecedence, script};
 use shardforge_base::budget;
@@ -20,6 +21,8 @@ pub(super) struct CodeParser<'a, 'p> {
     pub(super) scope: Option<usize>,
     /// The labels of the enclosing blocks and loops, and whether each is a loop.
     pub(super) labels: Vec<(String, bool)>,
+    /// The bytes at which the lines of the code end.
+    line_ends: Vec<usize>,
 }
 
 fn with_parameters(routine: &str, parameters: &[&str]) -> RoutineCode {
@@ -38,7 +41,11 @@ fn with_parameters(routine: &str, parameters: &[&str]) -> RoutineCode {
 /// Parses the body of a routine in SQL.
 pub fn parse_sql(text: &str, routine: &str, parameters: &[&str]) -> Result<RoutineCode, SqlError> {
     let statements = parse_text(text, Origin::Catalog, script::statements)?;
-    Ok(sql_code(statements.into_iter().map(|parsed| parsed.statement), routine, parameters))
+    let mut code =
+        sql_code(statements.into_iter().map(|parsed| parsed.statement), routine, parameters);
+    let source = SiteSource { text: text.into(), ..SiteSource::default() };
+    code.sites.iter_mut().for_each(|site| site.source = source.clone());
+    Ok(code)
 }
 
 /// Returns the code that runs statements, and has the result of the last one.
@@ -48,10 +55,14 @@ pub fn sql_code(
     parameters: &[&str],
 ) -> RoutineCode {
     let scope = parameters.len().checked_sub(1);
-    let sites: Vec<_> =
-        statements.into_iter().map(|statement| CodeSite { statement, scope }).collect();
+    let sites: Vec<_> = statements
+        .into_iter()
+        .map(|statement| CodeSite { statement, scope, source: SiteSource::default() })
+        .collect();
     let steps = (0..sites.len())
         .map(|at| if at + 1 < sites.len() { CodeStep::Perform(at) } else { CodeStep::Result(at) })
+        .zip(1..)
+        .flat_map(|(step, number)| [CodeStep::At(number, ""), step])
         .collect();
     RoutineCode {
         sites,
@@ -67,18 +78,25 @@ pub fn parse_plpgsql(
     routine: &str,
     parameters: &[&str],
 ) -> Result<RoutineCode, SqlError> {
-    parse_text(text, Origin::Catalog, |cursor| parse_body(cursor, routine, parameters))
+    parse_text(text, Origin::Catalog, |cursor| parse_body(cursor, text, routine, parameters))
 }
 
 fn parse_body(
     cursor: &mut Cursor,
+    text: &str,
     routine: &str,
     parameters: &[&str],
 ) -> Result<RoutineCode, SqlError> {
     let (cursor, code) =
         (Cursor::new(cursor.dialect, cursor.parser), with_parameters(routine, parameters));
-    let mut parser =
-        CodeParser { cursor, code, scope: parameters.len().checked_sub(1), labels: Vec::new() };
+    let line_ends = text.match_indices('\n').map(|(at, _)| at).collect();
+    let mut parser = CodeParser {
+        line_ends,
+        cursor,
+        code,
+        scope: parameters.len().checked_sub(1),
+        labels: Vec::new(),
+    };
     parser.declare("found", routine)?;
     if parser.eat("#") {
         parser.cursor.refuse(&["PRINT_STRICT_PARAMS", "OPTION"])?;
@@ -90,7 +108,14 @@ fn parse_body(
         };
     }
     let label = parser.label()?;
-    parser.code.steps = vec![parser.block(label)?];
+    let block = parser.block(label).map_err(|error| match error.position {
+        Some(_) => error,
+        None => error.context(&format!(
+            "compilation of PL/pgSQL function \"{routine}\" near line {}",
+            parser.line()
+        )),
+    })?;
+    parser.code.steps = vec![block];
     parser.eat(";");
 
     Ok(parser.code)
@@ -113,6 +138,31 @@ pub fn condition_state(name: &str) -> Result<SqlState, SqlError> {
 }
 
 impl CodeParser<'_, '_> {
+    /// Returns the line of the next token.
+    fn line(&self) -> u32 {
+        let byte = self
+            .cursor
+            .scan
+            .places
+            .get(self.cursor.index())
+            .map_or(usize::MAX, |own| own.bytes.start);
+        self.line_ends.partition_point(|end| *end < byte) as u32 + 1
+    }
+
+    /// Returns the text of some tokens. Spaces replace INTO and its targets.
+    pub(super) fn source(&self, start: usize, Visible { end, gap }: Visible) -> SiteSource {
+        let scan = self.cursor.scan;
+        let text = match gap.0 < gap.1 {
+            true => {
+                let (before, after) = (scan.text_of(start..gap.0), scan.text_of(gap.1..end));
+                let width = (scan.position(gap.1) - scan.position(start)) as usize;
+                [before, &" ".repeat(width.saturating_sub(before.chars().count())), after].concat()
+            }
+            false => scan.text_of(start..end).to_owned(),
+        };
+        SiteSource::statement(text.trim_end(), scan.position(start).saturating_sub(1))
+    }
+
     pub(super) fn is_at(&self, texts: &[&str]) -> bool {
         texts
             .iter()
@@ -170,7 +220,11 @@ impl CodeParser<'_, '_> {
     ) -> Result<SiteId, SqlError> {
         let tokens = self.skip_to(ends);
         if tokens.is_empty() {
-            return Err(self.cursor.unexpected());
+            return Err(scan_error(
+                "missing expression",
+                self.cursor.scan.raw(tokens.end),
+                self.cursor.position(),
+            ));
         }
         self.site(tokens.start, Visible::before(tokens.end), parse)
     }
@@ -184,14 +238,20 @@ impl CodeParser<'_, '_> {
     ) -> Result<SiteId, SqlError> {
         self.cursor.seek(start);
         let statement = self.cursor.within(part, parse)?;
-        self.code.sites.push(CodeSite { statement, scope: self.scope });
+        let source = self.source(start, part);
+        self.code.sites.push(CodeSite { statement, source, scope: self.scope });
         Ok(self.code.sites.len() - 1)
     }
 
     pub(super) fn expression(&mut self, ends: &[&str]) -> Result<SiteId, SqlError> {
-        self.site_to(ends, |cursor| {
+        let start = self.cursor.index();
+        let site = self.site_to(ends, |cursor| {
             query::without_select(cursor).map(Box::new).map(Statement::Query)
-        })
+        })?;
+        let is_query = (start..self.cursor.index())
+            .any(|at| self.cursor.scan.raw(at).eq_ignore_ascii_case("select"));
+        self.code.sites[site].source.kind = if is_query { "SQL expression" } else { "" };
+        Ok(site)
     }
 
     /// Parses a word and an expression, if the word follows.
@@ -235,16 +295,16 @@ impl CodeParser<'_, '_> {
             .filter(|(_, parts)| name.parts.len() <= parts + 1);
         let Some((variable, parts)) = found else {
             let message = format!("\"{name}\" is not a known variable");
-            return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
+            return Err(syntax_error(message, name.position()));
         };
         Ok((variable, name.parts.get(parts).map(|field| field.text.clone())))
     }
 
     pub(super) fn target(&mut self) -> Result<AssignTarget, SqlError> {
-        let (variable, field) = self.variable()?;
+        let (position, (variable, field)) = (self.cursor.position(), self.variable()?);
         if let CodeVariable { is_constant: true, name, .. } = &self.code.variables[variable] {
             let message = format!("variable \"{name}\" is declared CONSTANT");
-            return Err(SqlError::new(sqlstate::ERROR_IN_ASSIGNMENT, message));
+            return Err(SqlError::new(sqlstate::ERROR_IN_ASSIGNMENT, message).at(position));
         }
         let index = self.after("[", &["]", ":"])?;
         if self.is_at(&[":"]) {
@@ -274,7 +334,9 @@ impl CodeParser<'_, '_> {
         while !self.is_at(&["end", "else", "elsif", "elseif", "when", "exception"]) {
             let scope = self.scope;
             if !self.eat("null") {
-                steps.push(self.step()?);
+                let (label, line) = (self.label()?, self.line());
+                let (what, step) = self.step(label)?;
+                steps.extend([CodeStep::At(line, what), step]);
             }
             self.scope = scope;
             self.expect(";")?;
@@ -287,6 +349,10 @@ impl CodeParser<'_, '_> {
         if self.eat("declare") {
             while !self.is_at(&["begin"]) {
                 if !self.eat("declare") {
+                    block.declarations.push(CodeStep::At(
+                        self.line(),
+                        "during statement block local variable initialization",
+                    ));
                     block.declarations.extend(self.declaration(&block.label)?);
                     self.expect(";")?;
                 }
@@ -326,30 +392,16 @@ impl CodeParser<'_, '_> {
         if self.eat("sqlstate") { self.cursor.string() } else { Ok(self.cursor.name()?.text) }
     }
 
-    fn declaration(&mut self, label: &str) -> Result<Option<CodeStep>, SqlError> {
+    fn declaration(&mut self, label: &str) -> Result<Vec<CodeStep>, SqlError> {
         let name = self.cursor.name()?.text;
         if self.cursor.eat_all(&["alias", "for"]) {
             let (other, _) = self.variable()?;
             let at = self.declare(&name, label)?;
             self.code.variables[at].alias = Some(other);
-            return Ok(None);
+            return Ok(Vec::new());
         }
-        self.cursor.refuse(&["SCROLL CURSOR", "NO SCROLL"])?;
-        if self.eat("refcursor") {
-            if self.is_at(&[":=", "=", "default"]) {
-                return Err(self.cursor.unsupported("a name for the cursor of a variable"));
-            }
-            return self.declare(&name, label).map(|_| None);
-        }
-        if self.eat("cursor") {
-            if !self.eat("for") && !self.eat("is") {
-                return Err(self.cursor.unsupported("a cursor with parameters"));
-            }
-
-            let (query, at) =
-                (self.site_to(&[], crate::grammar::statement)?, self.declare(&name, label)?);
-            self.code.variables[at].query = Some(query);
-            return Ok(None);
+        if self.is_at(&["cursor", "scroll", "no"]) {
+            return self.declare_cursor(&name, label);
         }
         let (is_constant, ty) = (self.eat("constant"), ddl::type_reference(&mut self.cursor)?);
         self.cursor.refuse(&["COLLATE"])?;
@@ -360,6 +412,6 @@ impl CodeParser<'_, '_> {
         let at = self.declare(&name, label)?;
         (self.code.variables[at].is_constant, self.code.variables[at].not_null) =
             (is_constant, not_null);
-        Ok(Some(CodeStep::Declare(at, ty, value)))
+        Ok(vec![CodeStep::Declare(at, ty, value)])
     }
 }

@@ -1,7 +1,8 @@
 //! The parsed code of a routine. Variables and embedded statements are referred to by their numbers.
 
-use crate::ast::{Name, Statement, TypeReference};
+use crate::ast::{FetchDirection, Name, Scroll, Statement, TypeReference};
 use shardforge_base::error::SqlState;
+use std::sync::Arc;
 
 /// The number of an embedded statement. An expression is stored as a query with one column.
 pub type SiteId = usize;
@@ -14,6 +15,8 @@ pub struct RoutineCode {
     pub sites: Vec<CodeSite>,
     pub steps: Vec<CodeStep>,
     pub precedence: NamePrecedence,
+    /// For each RETURN and RETURN NEXT: whether it has NEXT, whether it has a value, and the position after the words.
+    pub returns: Vec<(bool, bool, u32)>,
 }
 
 /// What a name means that is both a column and a variable.
@@ -37,16 +40,52 @@ pub struct CodeVariable {
     pub outer: Option<usize>,
     /// The variable of `ALIAS FOR`.
     pub alias: Option<usize>,
-    /// The query of a bound cursor.
-    pub query: Option<SiteId>,
-    pub(crate) is_constant: bool,
+    pub cursor: Option<BoundCursor>,
+    pub is_constant: bool,
     pub not_null: bool,
+}
+
+/// The declaration of a cursor with a query.
+#[derive(Clone, Debug)]
+pub struct BoundCursor {
+    pub(crate) query: SiteId,
+    pub(crate) scroll: Scroll,
+    /// The variables for its arguments.
+    pub(crate) arguments: Vec<usize>,
+}
+
+/// The text of an embedded statement, for errors.
+#[derive(Clone, Debug, Default)]
+pub struct SiteSource {
+    pub text: Arc<str>,
+    /// The number of characters of the code before it.
+    pub offset: u32,
+    /// Its name in CONTEXT. It is empty if CONTEXT has no line for it.
+    pub kind: &'static str,
+}
+
+impl SiteSource {
+    /// Returns the source of a statement.
+    pub fn statement(text: &str, offset: u32) -> Self {
+        Self { text: text.into(), offset, kind: "SQL statement" }
+    }
+}
+
+/// FETCH, or MOVE if it has no targets.
+#[derive(Debug)]
+pub struct FetchStep {
+    pub cursor: usize,
+    pub direction: FetchDirection,
+    /// A factor for the number in `direction`.
+    pub count: Option<SiteId>,
+    pub targets: Vec<AssignTarget>,
 }
 
 /// An embedded statement, with the last variable that is in scope.
 #[derive(Debug)]
 pub struct CodeSite {
     pub statement: Statement,
+    pub source: SiteSource,
     pub scope: Option<usize>,
 }
 
@@ -68,6 +107,8 @@ pub enum CodeQuery {
 
 #[derive(Debug)]
 pub enum CodeStep {
+    /// The line and the description of the following steps, for CONTEXT. In SQL it has the number of the statement.
+    At(u32, &'static str),
     Block(CodeBlock),
     Declare(usize, TypeReference, Option<SiteId>),
     Assign(AssignTarget, SiteId),
@@ -95,9 +136,13 @@ pub enum CodeStep {
         strict: bool,
     },
     Diagnostics(Vec<(AssignTarget, String)>),
-    Open(usize, CodeQuery),
-    Fetch(usize, Vec<AssignTarget>),
+    Open(usize, CodeQuery, Scroll),
+    Fetch(FetchStep),
     Close(usize),
+    /// COMMIT or ROLLBACK.
+    EndTransaction {
+        commits: bool,
+    },
 }
 
 #[derive(Debug, Default)]
@@ -114,9 +159,16 @@ pub struct CodeBlock {
 #[derive(Debug)]
 pub enum LoopKind {
     While(Option<SiteId>),
-    Count { variable: usize, reverse: bool, from: SiteId, to: SiteId, by: Option<SiteId> },
+    Count {
+        variable: usize,
+        reverse: bool,
+        from: SiteId,
+        to: SiteId,
+        by: Option<SiteId>,
+    },
     Rows(Vec<AssignTarget>, CodeQuery),
-    Elements(AssignTarget, SiteId),
+    /// FOREACH, with the dimensions of SLICE.
+    Elements(Vec<AssignTarget>, usize, SiteId),
 }
 
 #[derive(Debug, Default)]

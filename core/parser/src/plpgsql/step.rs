@@ -1,9 +1,12 @@
 //! Parses the statements of PL/pgSQL.
 
 use super::parser::CodeParser;
-use super::program::{AssignTarget, CodeBlock, CodeQuery, CodeStep, LoopKind, RaiseStep, SiteId};
+use super::program::{
+    AssignTarget, CodeBlock, CodeQuery, CodeStep, LoopKind, RaiseStep, SiteId, SiteSource,
+};
 use crate::ast::{Expr, ExprKind, Name, Query, SelectItem, Statement};
 use crate::cursor::{Cursor, Visible};
+use crate::error::syntax_error;
 use crate::grammar;
 use shardforge_base::error::{SqlError, sqlstate};
 
@@ -11,16 +14,13 @@ use shardforge_base::error::{SqlError, sqlstate};
 const CASE_OPERAND: &str = "case operand";
 
 impl CodeParser<'_, '_> {
-    /// Parses a statement without its semicolon.
-    pub(super) fn step(&mut self) -> Result<CodeStep, SqlError> {
-        let label = self.label()?;
+    /// Parses a statement without its label and its semicolon. Returns it with its description in CONTEXT.
+    pub(super) fn step(&mut self, label: String) -> Result<(&'static str, CodeStep), SqlError> {
         if matches!(self.cursor.scan.raw(self.cursor.index() + 1), ":=" | "=" | "." | "[") {
-            let target = self.target()?;
-            self.expect_equals()?;
-            return Ok(CodeStep::Assign(target, self.expression(&[])?));
+            return Ok(("at assignment", self.assignment()?));
         }
         if self.is_at(&["declare", "begin"]) {
-            return self.block(label);
+            return Ok(("at statement block", self.block(label)?));
         }
         if self.is_at(&["loop", "while", "for", "foreach"]) {
             return self.repeat(label);
@@ -28,54 +28,81 @@ impl CodeParser<'_, '_> {
         let word = self.cursor.peek_word().unwrap_or_default();
         self.cursor.skip(1);
         Ok(match word.as_str() {
-            "if" => self.branch()?,
-            "case" => self.case()?,
-            "exit" | "continue" => self.leave(word == "continue")?,
-            "return" if self.eat("query") => CodeStep::ReturnQuery(self.query()?),
-            "return" if self.eat("next") => CodeStep::ReturnNext(self.optional_expression()?),
-            "return" => CodeStep::Return(self.optional_expression()?),
-            "raise" if self.is_at(&[";"]) => CodeStep::RaiseAgain,
-            "raise" => self.raise()?,
-            "assert" => CodeStep::Assert(self.expression(&[","])?, self.after(",", &[])?),
-            "perform" => CodeStep::Perform(self.expression(&[])?),
-            "execute" => self.execute()?,
-            "get" => {
-                let _ = self.eat("stacked") || self.eat("current");
-                self.expect("diagnostics")?;
-                CodeStep::Diagnostics(self.list(|this| {
-                    let target = this.target()?;
-                    this.expect_equals()?;
-                    Ok((target, this.cursor.name()?.text))
-                })?)
+            "if" => ("at IF", self.branch()?),
+            "case" => ("at CASE", self.case()?),
+            "exit" => ("at EXIT", self.leave(false)?),
+            "continue" => ("at CONTINUE", self.leave(true)?),
+            "return" if self.eat("query") => {
+                ("at RETURN QUERY", CodeStep::ReturnQuery(self.query()?))
             }
-            "open" => {
-                let (cursor, _) = self.variable()?;
-                self.cursor.refuse(&["SCROLL", "NO SCROLL"])?;
-                match self.code.variables[cursor].query {
-                    Some(query) => CodeStep::Open(cursor, CodeQuery::Static(query)),
-                    None => CodeStep::Open(cursor, self.expect("for").and_then(|()| self.query())?),
-                }
+            "return" if self.eat("next") => {
+                ("at RETURN NEXT", CodeStep::ReturnNext(self.returned(true)?))
             }
-            "fetch" => {
-                if self.cursor.keyword_at(1) != "into" {
-                    self.cursor.refuse(&[
-                        "PRIOR", "FIRST", "LAST", "ABSOLUTE", "RELATIVE", "FORWARD", "BACKWARD",
-                    ])?;
-                    self.eat("next");
-                    self.eat("from");
-                }
-                CodeStep::Fetch(self.variable()?.0, self.destination()?.0)
+            "return" => ("at RETURN", CodeStep::Return(self.returned(false)?)),
+            "raise" if self.is_at(&[";"]) => ("at RAISE", CodeStep::RaiseAgain),
+            "raise" => ("at RAISE", self.raise()?),
+            "assert" => {
+                ("at ASSERT", CodeStep::Assert(self.expression(&[","])?, self.after(",", &[])?))
             }
-            "close" => CodeStep::Close(self.variable()?.0),
+            "perform" => {
+                let site = self.expression(&[])?;
+                let source = &mut self.code.sites[site].source;
+                *source = SiteSource::statement(
+                    &format!("SELECT {}", source.text),
+                    source.offset.saturating_sub(7),
+                );
+                ("at PERFORM", CodeStep::Perform(site))
+            }
+            "execute" => ("at EXECUTE", self.execute()?),
+            "get" if self.eat("stacked") => ("at GET STACKED DIAGNOSTICS", self.diagnostics()?),
+            "get" => ("at GET DIAGNOSTICS", self.diagnostics()?),
+            "open" => ("at OPEN", self.open()?),
+            "fetch" => ("at FETCH", self.fetch(false)?),
+            "move" => ("at MOVE", self.fetch(true)?),
+            "close" => ("at CLOSE", CodeStep::Close(self.variable()?.0)),
+            "commit" | "rollback" if self.is_at(&[";", "and"]) => {
+                // Each transaction of a procedure has the default modes, also without AND CHAIN.
+                let _ = self.cursor.eat_all(&["and", "chain"])
+                    || self.cursor.eat_all(&["and", "no", "chain"]);
+                let commits = word == "commit";
+                (
+                    if commits { "at COMMIT" } else { "at ROLLBACK" },
+                    CodeStep::EndTransaction { commits },
+                )
+            }
             _ => {
                 self.cursor.seek(self.cursor.index() - 1);
-                self.sql()?
+                (if word == "call" { "at CALL" } else { "at SQL statement" }, self.sql()?)
             }
         })
     }
 
-    fn optional_expression(&mut self) -> Result<Option<SiteId>, SqlError> {
-        (!self.is_at(&[";"])).then(|| self.expression(&[])).transpose()
+    fn assignment(&mut self) -> Result<CodeStep, SqlError> {
+        let (start, target) = (self.cursor.index(), self.target()?);
+        self.expect_equals()?;
+        let site = self.expression(&[])?;
+        let kind =
+            if self.code.sites[site].source.kind.is_empty() { "" } else { "PL/pgSQL assignment" };
+        self.code.sites[site].source =
+            SiteSource { kind, ..self.source(start, Visible::before(self.cursor.index())) };
+        Ok(CodeStep::Assign(target, site))
+    }
+
+    fn diagnostics(&mut self) -> Result<CodeStep, SqlError> {
+        self.eat("current");
+        self.expect("diagnostics")?;
+        Ok(CodeStep::Diagnostics(self.list(|this| {
+            let target = this.target()?;
+            this.expect_equals()?;
+            Ok((target, this.cursor.name()?.text))
+        })?))
+    }
+
+    /// Parses the value of RETURN or RETURN NEXT, if there is one.
+    fn returned(&mut self, is_next: bool) -> Result<Option<SiteId>, SqlError> {
+        let has_value = !self.is_at(&[";"]);
+        self.code.returns.push((is_next, has_value, self.cursor.position()));
+        has_value.then(|| self.expression(&[])).transpose()
     }
 
     /// Parses `INTO [STRICT] targets`, if it follows.
@@ -121,7 +148,7 @@ impl CodeParser<'_, '_> {
         Ok(CodeStep::Run { query: CodeQuery::Dynamic(text, values), into, strict })
     }
 
-    fn query(&mut self) -> Result<CodeQuery, SqlError> {
+    pub(super) fn query(&mut self) -> Result<CodeQuery, SqlError> {
         if let Some(text) = self.after("execute", &["using", "loop"])? {
             return Ok(CodeQuery::Dynamic(text, self.using()?));
         }
@@ -177,31 +204,43 @@ impl CodeParser<'_, '_> {
         Ok(CodeStep::Leave { continues, label, condition: self.after("when", &[])? })
     }
 
-    fn repeat(&mut self, label: String) -> Result<CodeStep, SqlError> {
+    fn repeat(&mut self, label: String) -> Result<(&'static str, CodeStep), SqlError> {
+        let mut steps = Vec::new();
         let kind = if self.eat("for") {
-            self.iteration(&label)?
+            self.iteration(&label, &mut steps)?
         } else if self.eat("foreach") {
-            let target = self.target()?;
-            if self.is_at(&[",", "slice"]) {
-                return Err(self.cursor.unsupported("FOREACH with SLICE or several variables"));
-            }
+            let targets = self.list(Self::target)?;
+            let slice = if self.eat("slice") { self.cursor.integer()? } else { 0 };
+            let slice = usize::try_from(slice).map_err(|_| self.cursor.unexpected())?;
             self.expect("in")?;
             self.expect("array")?;
-            LoopKind::Elements(target, self.expression(&["loop"])?)
+            LoopKind::Elements(targets, slice, self.expression(&["loop"])?)
         } else {
             LoopKind::While(self.after("while", &["loop"])?)
         };
+        let what = match &kind {
+            LoopKind::While(_) => "at WHILE",
+            LoopKind::Count { .. } => "at FOR with integer loop variable",
+            LoopKind::Rows(_, CodeQuery::Static(_)) => "at FOR over SELECT rows",
+            LoopKind::Rows(..) => "at FOR over EXECUTE statement",
+            LoopKind::Elements(..) => "at FOREACH over array",
+        };
         self.expect("loop")?;
         self.labels.push((label.clone(), true));
-        let steps = self.steps()?;
+        let step = CodeStep::Loop(label, kind, self.steps()?);
         self.expect("end")?;
         self.expect("loop")?;
         self.end_label();
-        Ok(CodeStep::Loop(label, kind, steps))
+        if steps.is_empty() {
+            return Ok((what, step));
+        }
+        steps.push(step);
+        Ok(("at FOR over cursor", CodeStep::Block(CodeBlock { steps, ..CodeBlock::default() })))
     }
 
     /// Parses the rest of FOR, which runs over integers, a cursor or a query.
-    fn iteration(&mut self, label: &str) -> Result<LoopKind, SqlError> {
+    /// The assignments of the arguments of a cursor are added to `before`.
+    fn iteration(&mut self, label: &str, before: &mut Vec<CodeStep>) -> Result<LoopKind, SqlError> {
         let start = self.cursor.index();
         let name = self.cursor.name()?.text;
         self.skip_to(&["in"]);
@@ -222,11 +261,19 @@ impl CodeParser<'_, '_> {
                 by,
             });
         }
-        if tokens.len() == 1 {
-            self.cursor.seek(tokens.start);
-            let (cursor, _) = self.variable()?;
-            let query =
-                self.code.variables[cursor].query.ok_or_else(|| self.cursor.unexpected())?;
+        self.cursor.seek(tokens.start);
+        let bound = self
+            .variable()
+            .ok()
+            .and_then(|(at, _)| Some((at, self.code.variables[at].cursor.as_ref()?.query)));
+        if bound.is_none() && tokens.len() == 1 {
+            return Err(syntax_error(
+                "cursor FOR loop must use a bound cursor variable",
+                self.cursor.scan.position(tokens.start),
+            ));
+        }
+        if let Some((cursor, query)) = bound {
+            *before = self.cursor_arguments(cursor)?;
             return Ok(LoopKind::Rows(
                 vec![AssignTarget {
                     variable: self.declare(&name, label)?,

@@ -23,6 +23,7 @@ use shardforge_kv::txn::advisory::AdvisoryLocks;
 use shardforge_kv::txn::notify::Listener;
 use shardforge_kv::txn::types::LockWait;
 use shardforge_parser::ast::Setting;
+use shardforge_parser::ast::SettingScope;
 use shardforge_planner::catalog::authorize::Reach;
 use shardforge_planner::catalog::descriptor::DatabaseDescriptor;
 use shardforge_planner::catalog::security::SIGNAL_BACKEND;
@@ -136,6 +137,21 @@ impl ExecContext {
     /// Adds a notice. It is sent to the client at the end of the statement.
     pub(crate) fn notice(&self, severity: NoticeSeverity, notice: SqlError) {
         let mut notices = self.notices.borrow_mut();
+        let notice = match &self.nesting.call {
+            Some(call) if !notice.is_traced && notices.len() < NOTICES_MAX => {
+                // The session has not adopted the settings of a running routine.
+                let level = self.settings().show("client_min_messages").unwrap_or_default();
+                if matches!(
+                    (&severity, &*level),
+                    (NoticeSeverity::Notice, "warning" | "error")
+                        | (NoticeSeverity::Warning, "error")
+                ) {
+                    return;
+                }
+                call.traced(notice)
+            }
+            _ => notice, // has its context
+        };
         let bytes = notice.size_bytes();
         let is_small = bytes <= NOTICE_BYTES_MAX / NOTICES_MAX;
         if notices.len() < NOTICES_MAX
@@ -315,8 +331,10 @@ impl ExecContext {
             );
         }
         if self.has_changed_settings() {
-            let (zone, style) = facts.settings.formats();
-            (facts.zone, facts.style) = (Rc::new(zone), style);
+            let hot = facts.settings.hot();
+            (facts.zone, facts.style) = (hot.zone, hot.style);
+            (facts.disabled, facts.work_bytes) = (hot.disabled, hot.work_bytes);
+            facts.wait = LockWait::of_timeout(hot.lock_timeout);
         }
         if !facts.search_path.iter().any(|schema| is_temporary(schema)) {
             facts.search_path = facts.temporary.extend(&facts.search_path);
@@ -337,6 +355,22 @@ impl ExecContext {
     pub(crate) fn absorb(&self, child: &Self) -> Result<(), SqlError> {
         self.absorb_notices(child);
         child.take_setting_changes().into_iter().try_for_each(|change| self.adopt_setting(change))
+    }
+
+    /// Drops the changes by SET LOCAL of some settings, so that the caller does not adopt them.
+    pub(crate) fn end_local_settings(&self, is_ended: impl Fn(&str) -> bool) {
+        self.setting_changes
+            .borrow_mut()
+            .retain(|own| own.scope != SettingScope::Local || !is_ended(&own.name));
+    }
+
+    /// Continues with the transaction and the settings of another context. Returns the former state.
+    pub(crate) fn continue_in(&mut self, other: &Self) -> Self {
+        let mut new = other.child(Rc::from([]));
+        std::mem::swap(&mut new.nesting, &mut self.nesting);
+        new.memory_bytes.set(self.memory_bytes());
+        new.began = self.began;
+        std::mem::replace(self, new)
     }
 
     /// Takes over the notices of a child.

@@ -16,6 +16,8 @@ use shardforge_value::datum::Row;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
+use super::calls::CallPlace;
+use super::routines::TransactionControl;
 use std::rc::Rc;
 
 /// An AFTER trigger that fires at the end of the statement.
@@ -32,6 +34,10 @@ pub(crate) struct TriggerEvent {
 
 #[derive(Default)]
 pub(crate) struct Nesting {
+    /// The innermost call of a routine around the statement.
+    pub(crate) call: Option<Rc<CallPlace>>,
+    /// Set for a CALL or DO whose code may end the transaction.
+    pub(crate) control: Cell<Option<Rc<TransactionControl>>>,
     /// The number of triggers around the statement.
     pub(crate) triggers: usize,
     /// The statement must not change anything.
@@ -70,6 +76,7 @@ impl Nesting {
         Self {
             has_fixed_role: self.has_fixed_role,
             caller: self.caller,
+            call: self.call.clone(),
             plan_role: self.plan_role,
             triggers: self.triggers,
             is_read_only: self.is_read_only || !self.allows_writes.get(),

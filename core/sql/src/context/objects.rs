@@ -39,6 +39,10 @@ pub(crate) struct SessionObjects {
     pub(crate) index_jobs: RefCell<Vec<u32>>,
     /// Whether the running statement is recorded in the descriptor of its table.
     pub(crate) has_table_job: Cell<bool>,
+    /// Whether the statement that has failed had ended a transaction before. It must not be repeated.
+    pub(crate) has_ended_transaction: Cell<bool>,
+    /// The number of cursors for which OPEN has chosen a name.
+    pub(crate) unnamed_cursors: Cell<u64>,
     prepared: RefCell<Vec<Weak<PreparedLine>>>,
     cursors: RefCell<Vec<Weak<CursorLine>>>,
     /// Memory of all that the session keeps between statements, in bytes.

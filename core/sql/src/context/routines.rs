@@ -10,6 +10,8 @@ use shardforge_base::error::SqlError;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::plan::Field;
 use shardforge_value::datum::Datum;
+use std::cell::Cell;
+use std::rc::Rc;
 
 type Pending<'a, T> = LocalBoxFuture<'a, Result<T, SqlError>>;
 
@@ -69,4 +71,13 @@ pub(crate) trait Routines {
         routine: &'a RoutineDescriptor,
         context: &'a ExecContext,
     ) -> Pending<'a, ()>;
+}
+
+/// Connects a procedure or DO block with the session that polls it. See `docs/decisions/0900-procedures-that-commit.md`.
+#[derive(Default)]
+pub(crate) struct TransactionControl {
+    /// A context with the notices and changes of settings so far, and whether to commit. With `None` the transaction continues.
+    pub(crate) request: Cell<Option<(Box<ExecContext>, Option<bool>)>>,
+    /// A context with the transaction and the settings after the request.
+    pub(crate) reply: Cell<Option<Rc<ExecContext>>>,
 }

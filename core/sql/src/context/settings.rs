@@ -447,9 +447,9 @@ impl SettingsView {
         }
     }
 
-    /// Returns the time zone and the styles, with which values are converted to text and back.
-    pub(crate) fn formats(&self) -> (Zone, TextStyle) {
-        (Zone::of_setting(self.now.of("TimeZone")).unwrap_or_default(), self.now.style())
+    /// Returns the values that statements read often.
+    pub(crate) fn hot(&self) -> Hot {
+        Hot::of(&self.now, &self.now.roles.current.name)
     }
 
     /// Returns all parameters, for SHOW ALL and `pg_settings`.

@@ -72,6 +72,7 @@ pub struct OpenTransaction {
     notifications: RefCell<PendingNotifications>,
     constraint_modes: RefCell<ConstraintModes>,
     deferred: RefCell<PendingReferences>,
+    pub(crate) routines: RefCell<super::routine_state::RoutineState>,
     /// For the statistics: the OID of each changed table, and what has happened to its rows.
     pub(crate) changed_rows: RefCell<SmallVec<[(u32, RowCounts); 4]>>,
 }
@@ -133,6 +134,7 @@ impl OpenTransaction {
             notifications: RefCell::default(),
             constraint_modes: RefCell::default(),
             deferred: RefCell::default(),
+            routines: RefCell::default(),
         }
     }
 

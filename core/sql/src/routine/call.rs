@@ -7,7 +7,7 @@ use crate::execute::run::StackChecked;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Query, Statement};
-use shardforge_parser::plpgsql::program::RoutineCode;
+
 use shardforge_parser::plpgsql::{parse_plpgsql, parse_sql, sql_code};
 use shardforge_planner::bind::{Names, StoredKind, bind_stored, restricted};
 use shardforge_planner::catalog::authorize::Operation;
@@ -32,7 +32,7 @@ fn variables(routine: &RoutineDescriptor) -> impl Iterator<Item = &RoutineParame
 pub(super) async fn parsed(
     routine: &RoutineDescriptor,
     context: &ExecContext,
-) -> Result<RoutineCode, SqlError> {
+) -> Result<Rc<CompiledCode>, SqlError> {
     let names: Vec<String> = match routine.returns {
         DataType::Trigger => super::trigger::VARIABLES.map(str::to_owned).into(),
         _ => variables(routine).map(|own| own.name.clone()).collect(),
@@ -41,7 +41,17 @@ pub(super) async fn parsed(
     let name = routine.name.clone();
     let parse =
         move |text: &str| parse(text, &name, &names.iter().map(String::as_str).collect::<Vec<_>>());
-    context.services.parsed(&routine.options.body, parse).await.map_err(SqlError::without_position)
+    let code = context.services.parsed(&routine.options.body, parse).await;
+    let code = code.map_err(|error| in_text(error, &routine.options.body))?;
+    Ok(CompiledCode::of_routine(code, routine, context))
+}
+
+/// Moves the position of an error to QUERY.
+pub(super) fn in_text(mut error: SqlError, text: &str) -> SqlError {
+    if let Some(position) = error.position.take() {
+        error.query = Some((text.to_owned(), position));
+    }
+    error
 }
 
 pub(super) fn find(catalog: &Catalog, oid: u32) -> Result<&Rc<RoutineDescriptor>, SqlError> {
@@ -103,7 +113,15 @@ pub(super) async fn call(
     let compiled =
         CompiledCode::cached(&catalog, (oid, 0), async || parsed(routine, context).await).await?;
     let mut frame = CallFrame::new(compiled, values, actual(&routine.result()), context)?
-        .with_options(routine, &catalog);
+        .with_options(routine, &catalog)?;
+    let options = &routine.options;
+    if options.is_procedure
+        && options.is_plpgsql
+        && !options.security_definer
+        && !options.has_settings()
+    {
+        frame.control = context.nesting.control.take();
+    }
     for (slot, own) in frame.slots.iter_mut().zip(variables(routine)) {
         slot.rules.domain = own.domain;
     }
@@ -156,7 +174,7 @@ async fn policy_holds(
     let role = row.pop().and_then(|role| role.as_i64()?.try_into().ok());
     let code = async || {
         let query = Statement::Query(Box::new(Query::of_stored(oid)));
-        Ok(sql_code([query], "", &vec![""; row.len()]))
+        Ok(CompiledCode::new(sql_code([query], "", &vec![""; row.len()]), ""))
     };
     let compiled = CompiledCode::cached(&*context.catalog()?, (oid, 0), code).await?;
     let values = row.into_iter().map(|value| (value, DataType::Text)).collect();
@@ -166,15 +184,18 @@ async fn policy_holds(
 }
 
 /// Runs a DO block.
-pub(super) async fn anonymous(code: &str, context: &ExecContext) -> Result<(), SqlError> {
-    let code = context.services.parsed(code, |code| parse_plpgsql(code, "", &[])).await;
-    let code = code.map_err(SqlError::without_position)?;
+pub(super) async fn anonymous(text: &str, context: &ExecContext) -> Result<(), SqlError> {
+    let code =
+        context.services.parsed(text, |text| parse_plpgsql(text, "inline_code_block", &[])).await;
+    let code = CompiledCode::new(
+        code.map_err(|error| in_text(error, text))?,
+        "PL/pgSQL function inline_code_block",
+    );
     context.open.catalog().await?;
     context.allow_nested_writes();
-    CallFrame::new(CompiledCode::new(code), Vec::new(), DataType::Void, context)?
-        .run(context)
-        .await
-        .map(drop)
+    let mut frame = CallFrame::new(code, Vec::new(), DataType::Void, context)?;
+    frame.control = context.nesting.control.take();
+    frame.run(context).await.map(drop)
 }
 
 /// Evaluates the stored condition of a domain or trigger for a row. The catalog keeps its bound form under `key`.

@@ -22,6 +22,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::simple::SimpleExpr;
+use crate::context::calls::CallPlace;
+use crate::context::routines::TransactionControl;
+use crate::pg_catalog::routine_signature;
+use shardforge_parser::ast::{Setting, SettingScope};
 use std::rc::{Rc, Weak};
 
 /// The plan of an embedded statement, with the catalog and the types of the variables that it depends on.
@@ -35,6 +39,8 @@ pub(super) struct SitePlan {
 /// The code of a routine with the plans of its statements.
 pub(super) struct CompiledCode {
     pub(super) code: RoutineCode,
+    /// The name of the routine in CONTEXT.
+    pub(super) title: Rc<str>,
     pub(super) plans: RefCell<BTreeMap<SiteId, SitePlan>>,
 }
 
@@ -98,26 +104,44 @@ pub(super) struct CallFrame {
     pub(super) row_count: u64,
     /// The error that the innermost running handler has caught.
     pub(super) caught: Option<SqlError>,
-    pub(super) cursors: BTreeMap<usize, ResultRows>,
+    pub(super) place: Rc<CallPlace>,
+    /// Set if the code may end the transaction.
+    pub(super) control: Option<Rc<TransactionControl>>,
+    /// The number of blocks with handlers around the running statement.
+    pub(super) guards: usize,
+    /// The names in the SET clauses of the routine.
+    own_settings: Vec<String>,
 }
 
 impl CompiledCode {
-    pub(super) fn new(code: RoutineCode) -> Rc<Self> {
-        Rc::new(Self { code, plans: RefCell::default() })
+    pub(super) fn new(code: RoutineCode, title: &str) -> Rc<Self> {
+        Rc::new(Self { code, title: title.into(), plans: RefCell::default() })
+    }
+
+    pub(super) fn of_routine(
+        code: RoutineCode,
+        routine: &RoutineDescriptor,
+        context: &ExecContext,
+    ) -> Rc<Self> {
+        let title = match routine.options.is_plpgsql {
+            true => format!("PL/pgSQL function {}", routine_signature(context, routine)),
+            false => format!("SQL function \"{}\"", routine.name),
+        };
+        Self::new(code, &title)
     }
 
     /// Returns the code that the catalog keeps under a key. It is parsed at the first use.
     pub(super) async fn cached(
         catalog: &Catalog,
         key: (u32, u32),
-        parse: impl AsyncFnOnce() -> Result<RoutineCode, SqlError>,
+        parse: impl AsyncFnOnce() -> Result<Rc<Self>, SqlError>,
     ) -> Result<Rc<Self>, SqlError> {
         if let Some(known) =
             catalog.compiled.borrow().get(&key).and_then(|known| Rc::clone(known).downcast().ok())
         {
             return Ok(known);
         }
-        let compiled = Self::new(Box::pin(parse()).await?);
+        let compiled = Box::pin(parse()).await?;
         catalog.compiled.borrow_mut().insert(key, compiled.clone());
         Ok(compiled)
     }
@@ -144,7 +168,11 @@ impl CallFrame {
             compiled.code.variables.len().max(slots.len()),
             VariableSlot::new((Datum::Null, DataType::Record)),
         );
-        let (outputs, set, row_count, caught, cursors) = Default::default();
+        let (outputs, set, row_count, caught, step, statement) = Default::default();
+        let title = Rc::clone(&compiled.title);
+        let place =
+            Rc::new(CallPlace { caller: context.nesting.call.take(), title, step, statement });
+        context.nesting.call = Some(Rc::clone(&place));
         Ok(Self {
             context,
             compiled,
@@ -157,12 +185,19 @@ impl CallFrame {
             set,
             row_count,
             caught,
-            cursors,
+            place,
+            control: None,
+            guards: 0,
+            own_settings: Vec::new(),
         })
     }
 
     /// Applies the options of a routine.
-    pub(super) fn with_options(mut self, routine: &RoutineDescriptor, catalog: &Catalog) -> Self {
+    pub(super) fn with_options(
+        mut self,
+        routine: &RoutineDescriptor,
+        catalog: &Catalog,
+    ) -> Result<Self, SqlError> {
         let options = &routine.options;
         if options.security_definer {
             self.context.become_owner(catalog, routine.owner);
@@ -174,8 +209,21 @@ impl CallFrame {
         self.set = options.returns_set.then(Vec::new);
         if let Some(path) = &options.search_path {
             self.context.facts.search_path = search_path_of(path, &self.context.facts.user.name);
+            self.own_settings.push("search_path".to_owned());
         }
-        self
+        for (name, value) in &options.clauses.settings {
+            self.context.change_setting(Setting {
+                name: name.clone(),
+                value: Some(value.clone()),
+                scope: SettingScope::Local,
+            })?;
+            self.own_settings.push(name.clone());
+        }
+        if self.context.has_changed_settings() {
+            // A child has the values, and passes no change to the caller.
+            self.context.continue_in(&self.context.child(Rc::from([])));
+        }
+        Ok(self)
     }
 
     /// Runs the code and returns its result. A set is returned as an array.
@@ -194,11 +242,18 @@ impl CallFrame {
         if writes != caller.open.txn.write_count() {
             caller.nesting.has_nested_writes.set(true);
         }
+        if !self.own_settings.is_empty() {
+            self.context.end_local_settings(|name| {
+                self.own_settings.iter().any(|own| own.eq_ignore_ascii_case(name))
+            });
+            caller.open.txn.set_lock_wait(caller.facts.wait);
+        }
         caller.absorb(&self.context)?;
-        result.map_err(SqlError::without_position)
+        result.map_err(|error| self.place.traced(error))
     }
 
     fn outcome(&mut self, flow: CodeFlow) -> Result<Datum, SqlError> {
+        self.place.step.set((0, ""));
         match (flow, self.set.take()) {
             (_, Some(rows)) => Ok(Datum::array(self.returns.clone(), rows)),
             _ if self.returns == DataType::Void => Ok(Datum::text("")),
@@ -211,6 +266,10 @@ impl CallFrame {
     pub(super) fn output(&self) -> Result<Datum, SqlError> {
         let mut values: Row = self.outputs.iter().map(|at| self.slots[*at].value.clone()).collect();
         match (&self.returns, self.outputs.first()) {
+            (_, None) if self.is_trigger => Err(SqlError::new(
+                sqlstate::NO_RETURN_STATEMENT,
+                "control reached end of trigger procedure without RETURN",
+            )),
             (_, None) => Err(SqlError::new(
                 sqlstate::NO_RETURN_STATEMENT,
                 "control reached end of function without RETURN",

@@ -4,6 +4,7 @@
 //! plans are kept with the catalog snapshot. `docs/decisions/0220-routines.md` describes the design.
 
 mod call;
+mod cursors;
 mod frame;
 mod interface;
 mod query;
@@ -11,6 +12,7 @@ mod raise;
 mod simple;
 mod step;
 mod trigger;
+mod utility;
 
 pub(crate) use call::restrict_value;
 pub(crate) use interface::Interpreter;

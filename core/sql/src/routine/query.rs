@@ -9,7 +9,8 @@ use std::sync::Arc;
 use super::frame::{CallFrame, CompiledCode, ResultRows, SitePlan, TypedValue};
 use super::simple::SimpleExpr;
 use crate::context::execution::ExecContext;
-use crate::ddl;
+
+use super::utility::{check_writable, create_table_as};
 use crate::execute::cursor::{Cursor, Fetched};
 use crate::execute::planned;
 use crate::execute::planned::{PlanFacts, Planned};
@@ -17,8 +18,8 @@ use crate::execute::row_id::changed_too_often;
 use crate::execute::run::{Pending, bytes_of};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::types::Isolation;
-use shardforge_parser::ast::{Name, Query, Runner, Setting, SettingScope, Statement};
-use shardforge_parser::plpgsql::program::{AssignTarget, CodeQuery, CodeSite, SiteId};
+use shardforge_parser::ast::{Name, Query, Runner, Statement};
+use shardforge_parser::plpgsql::program::{AssignTarget, CodeQuery, CodeSite, SiteId, SiteSource};
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::RowType;
@@ -54,6 +55,21 @@ impl CallFrame {
     /// those of the result.
     pub(super) async fn value_to_return(&self, site: SiteId) -> Result<Datum, SqlError> {
         let value = self.value(site).await?;
+        if matches!(self.returns, DataType::Row(_) | DataType::Record)
+            && !matches!(value.0, Datum::Record(_) | Datum::Null)
+        {
+            let message =
+                "cannot return non-composite value from function returning composite type";
+            return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
+        }
+        if self.set.is_none() {
+            let what = if self.is_trigger {
+                "during function exit"
+            } else {
+                "while casting return value to function's return type"
+            };
+            self.place.step.set((0, what));
+        }
         if let (Datum::Record(record), DataType::Row(wanted)) = (&value.0, &self.returns)
             && value.1 != self.returns
         {
@@ -111,29 +127,63 @@ impl CallFrame {
             values.push(value);
             types.push(Some(ty));
         }
-        for parsed in self.context.services.parsed(&text, shardforge_parser::parse).await? {
-            let plan = |facts: &PlanFacts| {
-                planned::plan(&planned_part(&parsed.statement), &types, facts).map(Rc::new)
-            };
-            let run = self.statement(&parsed.statement, values.as_slice().into(), &plan, keep);
-            result = self.context.holding(bytes, Box::pin(run)).await?;
+        let (count, tables) = (values.len(), self.transition_tables());
+        for slot in &self.slots[tables.clone()] {
+            values.push(slot.value.clone());
+            types.push(Some(slot.ty.clone()));
         }
-        Ok(result)
+        let variables = |names: &[Name]| {
+            let at = self.compiled.code.variables[tables.clone()]
+                .iter()
+                .position(|own| own.name == names[0].text)?;
+            Some((count + at, 1, self.compiled.code.precedence))
+        };
+        let work = async {
+            for parsed in self.context.services.parsed(&text, shardforge_parser::parse).await? {
+                let plan = |facts: &PlanFacts| {
+                    planned::plan_with(
+                        &planned_part(&parsed.statement),
+                        &types,
+                        facts,
+                        (&variables, None),
+                    )
+                    .map(Rc::new)
+                };
+                let run = self.statement(&parsed.statement, values.as_slice().into(), &plan, keep);
+                result = self.context.holding(bytes, run).await?;
+            }
+            Ok(result)
+        };
+        self.with_source(SiteSource::statement(&text, 0), Box::pin(work)).await
+    }
+
+    /// Returns the variables with the transition tables of a trigger.
+    fn transition_tables(&self) -> std::ops::Range<usize> {
+        if self.is_trigger { super::trigger::VARIABLES.len()..self.parameters } else { 0..0 }
+    }
+
+    /// Runs an embedded statement, whose text then belongs to CONTEXT.
+    async fn with_source(
+        &self,
+        source: SiteSource,
+        work: Pending<'_, ResultRows>,
+    ) -> Result<ResultRows, SqlError> {
+        self.place.statement.replace(Some(source));
+        let result = work.await.map_err(|error| self.place.traced(error));
+        self.place.statement.take();
+        result
     }
 
     pub(super) async fn site(&self, site: SiteId, keep: usize) -> Result<ResultRows, SqlError> {
         let values = self.slots.iter().map(|slot| slot.value.clone()).collect();
-        self.statement(
-            &self.compiled.code.sites[site].statement,
-            values,
-            &|facts| self.plan(site, facts),
-            keep,
-        )
-        .await
+        let (own, plan) =
+            (&self.compiled.code.sites[site], |facts: &PlanFacts| self.plan(site, facts));
+        self.with_source(own.source.clone(), self.statement(&own.statement, values, &plan, keep))
+            .await
     }
 
     fn plan(&self, site: SiteId, facts: &PlanFacts) -> Result<Rc<Planned>, SqlError> {
-        let CompiledCode { code, plans } = &*self.compiled;
+        let CompiledCode { code, plans, resolved, .. } = &*self.compiled;
         if let Some(SitePlan { planned, catalog, used, .. }) = plans.borrow().get(&site)
             && catalog.as_ptr() == Rc::as_ptr(&facts.catalog)
             && facts.values.is_none()
@@ -144,7 +194,7 @@ impl CallFrame {
         {
             return Ok(Rc::clone(planned));
         }
-        let (CodeSite { statement, scope }, used) =
+        let (CodeSite { statement, scope, .. }, used) =
             (&code.sites[site], RefCell::new(Vec::from_iter(0..self.parameters)));
         let variables = |names: &[Name]| {
             let (at, parts) = code.variable(*scope, names)?;
@@ -152,8 +202,12 @@ impl CallFrame {
             Some((at, parts, code.precedence))
         };
         let types: Vec<_> = self.slots.iter().map(|slot| Some(slot.ty.clone())).collect();
-        let planned =
-            Rc::new(planned::plan_with(&planned_part(statement), &types, facts, &variables)?);
+        let planned = Rc::new(planned::plan_with(
+            &planned_part(statement),
+            &types,
+            facts,
+            (&variables, resolved.as_ref()),
+        )?);
         if facts.values.is_some() {
             return Ok(planned);
         }
@@ -169,7 +223,7 @@ impl CallFrame {
         Ok(planned)
     }
 
-    fn statement<'a>(
+    pub(super) fn statement<'a>(
         &'a self,
         statement: &'a Statement,
         values: Rc<[Datum]>,
@@ -177,7 +231,7 @@ impl CallFrame {
         keep: usize,
     ) -> Pending<'a, ResultRows> {
         Box::pin(async move {
-            let open = &self.context.open;
+            let (open, control) = (&self.context.open, self.context.nesting.control.take());
             // At READ COMMITTED each statement sees what was committed before it began.
             let mut is_stale =
                 open.isolation == Isolation::ReadCommitted && !self.context.nesting.is_read_only;
@@ -186,12 +240,12 @@ impl CallFrame {
                 open.renew_authority(&self.context.services).await?;
                 let (context, writes) =
                     (Rc::new(self.context.child(Rc::clone(&values))), open.txn.write_count());
+                context.nesting.control.set(control.clone());
                 if statement.properties().runner != Runner::Plan
                     && !matches!(statement, Statement::CreateTableAs(_))
                 {
-                    let result = Box::pin(utility(statement, &context)).await;
-                    self.context.absorb(&context)?;
-                    return result.map(|()| ResultRows::default());
+                    let result = Box::pin(self.utility(statement, plan, keep, &context)).await;
+                    return self.context.absorb(&context).and(result);
                 }
                 let facts = PlanFacts::of(&context).await?;
                 let planned = plan(&facts)?;
@@ -214,29 +268,25 @@ impl CallFrame {
                 };
                 if let Statement::CreateTableAs(create) = statement {
                     check_writable(statement, &context)?;
-                    open.volatile.forbid_repeat();
-                    let work = async {
-                        let count = ddl::create_from(create, &planned, &context).await?;
-                        ddl::apply_defaults(&context).await.map(|()| count)
-                    };
-                    let count = Box::pin(context.audited("CREATE TABLE AS", work)).await?;
-                    return self
-                        .context
-                        .absorb(&context)
-                        .map(|()| ResultRows { count, ..ResultRows::default() });
+                    let count = Box::pin(create_table_as(create, &planned, &context)).await?;
+                    self.context.absorb(&context)?;
+                    return Ok(ResultRows { count, ..ResultRows::default() });
                 }
                 if planned.plan.root.target().is_some() || !planned.plan.changes.is_empty() {
                     check_writable(statement, &context)?;
                     // A bulk load would need a round of consensus for each statement.
                     planned.tables.iter().for_each(|(table, _)| open.end_bulk_load(*table));
                 }
+                let mark = open.routines.borrow().mark();
                 let result = rows(&planned, &context, keep).await;
                 self.context.absorb(&context)?;
                 match result {
                     Err(error)
                         if error.state == sqlstate::STATEMENT_RETRY
-                            && writes == open.txn.write_count() =>
+                            && writes == open.txn.write_count()
+                            && control.is_none() =>
                     {
+                        open.routines.borrow_mut().rewind(mark);
                         is_stale = true
                     }
                     result => return result,
@@ -245,15 +295,6 @@ impl CallFrame {
             Err(changed_too_often())
         })
     }
-}
-
-fn check_writable(statement: &Statement, context: &ExecContext) -> Result<(), SqlError> {
-    if context.nesting.is_read_only {
-        let message =
-            format!("{} is not allowed in a non-volatile function", statement.properties().tag);
-        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
-    }
-    Ok(())
 }
 
 async fn rows(
@@ -281,46 +322,25 @@ async fn rows(
     Ok(ResultRows { ty, rows, count: Some(cursor.count()) })
 }
 
-async fn utility(statement: &Statement, context: &Rc<ExecContext>) -> Result<(), SqlError> {
-    let properties = statement.properties();
-    match statement {
-        Statement::Reset(Some(name)) => context.change_setting(Setting {
-            name: name.clone(),
-            value: None,
-            scope: SettingScope::Session,
-        }),
-        Statement::Set(setting) => context.change_setting(setting.clone()),
-        Statement::Notify { channel, payload } => {
-            context.open.notifications().borrow_mut().notify(&channel.text, payload)
-        }
-        _ if !properties.in_block => Err(SqlError::new(
-            sqlstate::ACTIVE_SQL_TRANSACTION,
-            format!("{} cannot be executed from a function", properties.tag),
-        )),
-        _ if properties.runner == Runner::Schema => {
-            check_writable(statement, context)?;
-            context.open.volatile.forbid_repeat();
-            ddl::run(statement, context).await?;
-            context.open.catalog().await.map(drop)
-        }
-        _ => Err(SqlError::unsupported(format!("{} in a routine", properties.tag))),
-    }
-}
-
-/// The statement itself, or the query of CREATE TABLE AS.
+/// The statement itself, or the part of CREATE TABLE AS or EXPLAIN that has a plan.
 fn planned_part(statement: &Statement) -> Cow<'_, Statement> {
     match statement {
         Statement::CreateTableAs(create) => {
             Cow::Owned(Statement::Query(Box::new(Query::clone(&create.query))))
         }
+        Statement::Explain(own) => Cow::<Statement>::Borrowed(&own.statement),
         other => Cow::Borrowed(other),
     }
 }
 
 impl CallFrame {
-    /// Runs CALL, and assigns the output parameters to the variables that were passed.
+    /// Runs CALL or DO, and assigns the output parameters to the variables that were passed.
     pub(super) async fn call_procedure(&mut self, site: SiteId) -> Result<(), SqlError> {
+        let control = self.control.clone().filter(|_| self.guards == 0);
+        self.exchange(control.as_deref(), None).await;
+        self.context.nesting.control.set(control.clone());
         let (compiled, result) = (Rc::clone(&self.compiled), self.site(site, 1).await?);
+        self.exchange(control.as_deref(), None).await;
         let (Some(ty), Some(row)) = (&result.ty, result.rows.front()) else { return Ok(()) };
         let planned = self.plan(site, &PlanFacts::held(&self.context)?)?;
         for ((names, (name, ty)), value) in planned.outputs.iter().zip(&ty.fields).zip(row) {

@@ -44,7 +44,9 @@ impl CallFrame {
         let open = Rc::clone(&self.context.open);
         let savepoint = (!self.context.nesting.is_read_only).then(|| open.set_inner_savepoint());
         let settings = self.context.mark_settings();
-        let result = self.steps(&block.steps).await;
+        self.guards += 1;
+        let result = self.steps(&block.steps).await.map_err(|error| self.place.traced(error));
+        self.guards -= 1;
         let handler = result.as_ref().err().and_then(|error| {
             block
                 .handlers
@@ -92,6 +94,9 @@ impl CallFrame {
         if name == "row_count" {
             return Ok((Datum::Int8(self.row_count as i64), DataType::Int8));
         }
+        if name == "pg_context" {
+            return Ok((Datum::text(&self.place.lines()), DataType::Text));
+        }
         let error = self.handled("GET STACKED DIAGNOSTICS")?;
         let text = match name {
             "returned_sqlstate" => Some(error.state.as_str()),
@@ -101,7 +106,9 @@ impl CallFrame {
             "table_name" => error.table.as_deref(),
             "column_name" => error.column.as_deref(),
             "constraint_name" => error.constraint.as_deref(),
-            "pg_exception_context" | "schema_name" | "pg_datatype_name" => None,
+            "pg_exception_context" => error.context.as_deref(),
+            "schema_name" => error.schema.as_deref(),
+            "pg_datatype_name" => error.data_type.as_deref(),
             _ => return Err(SqlError::unsupported(format!("diagnostics item {name}"))),
         };
         Ok((Datum::text(text.unwrap_or_default()), DataType::Text))
@@ -112,7 +119,10 @@ impl CallFrame {
         condition: SiteId,
         message: Option<SiteId>,
     ) -> Result<(), SqlError> {
-        if self.holds(Some(condition)).await? {
+        let setting = self.context.settings().show("plpgsql.check_asserts").unwrap_or_default();
+        if matches!(&*setting.to_ascii_lowercase(), "off" | "false" | "no" | "0")
+            || self.holds(Some(condition)).await?
+        {
             return Ok(());
         }
         let message = match message {
@@ -140,25 +150,41 @@ impl CallFrame {
                 check_size(error.message.len())?;
             }
         }
+        let mut message = (!raise.format.is_empty()).then(|| error.message.clone());
         for (name, site) in &raise.options {
-            let text = self.context.holding(error.size_bytes(), self.text(*site)).await?;
-            match name.as_str() {
-                "message" => error.message = text.unwrap_or_default(),
-                "errcode" => condition = text,
-                "detail" => error.detail = text,
-                "hint" => error.hint = text,
-                "table" => error.table = text,
-                "column" => error.column = text,
-                "constraint" => error.constraint = text,
-                _ => return Err(SqlError::unsupported(format!("option {name} of RAISE"))),
+            let held = error.size_bytes() + message.as_ref().map_or(0, String::len);
+            let Some(text) = self.context.holding(held, self.text(*site)).await? else {
+                return Err(SqlError::new(
+                    sqlstate::NULL_VALUE_NOT_ALLOWED,
+                    "RAISE statement option cannot be null",
+                ));
+            };
+            let field = match name.as_str() {
+                "message" => &mut message,
+                "errcode" => &mut condition,
+                "detail" => &mut error.detail,
+                "hint" => &mut error.hint,
+                "table" => &mut error.table,
+                "column" => &mut error.column,
+                "constraint" => &mut error.constraint,
+                "schema" => &mut error.schema,
+                "datatype" => &mut error.data_type,
+                _ => {
+                    return Err(SqlError::new(
+                        sqlstate::SYNTAX_ERROR,
+                        "unrecognized RAISE statement option",
+                    ));
+                }
+            };
+            if field.replace(text).is_some() {
+                let message = format!("RAISE option already specified: {}", name.to_uppercase());
+                return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
             }
         }
-        if let Some(condition) = condition {
-            error.state = condition_state(&condition)?;
-            if error.message.is_empty() {
-                error.message = condition;
-            }
+        if let Some(condition) = &condition {
+            error.state = condition_state(condition)?;
         }
+        error.message = message.or(condition).unwrap_or_else(|| state.to_string());
         let severity = match raise.level.as_str() {
             "exception" => return Err(error.with(|fields| fields.is_raised = true)),
             "warning" => NoticeSeverity::Warning,

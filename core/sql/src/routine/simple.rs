@@ -88,13 +88,15 @@ impl CallFrame {
         mut steps: &'a [CodeStep],
     ) -> Result<&'a [CodeStep], SqlError> {
         while let [
+            CodeStep::At(line, what),
             CodeStep::Assign(AssignTarget { variable, field: None, index: None }, site),
             rest @ ..,
         ] = steps
             && self.slots[*variable].is_plain()
             && !self.compiled.code.variables[*variable].not_null
-            && let Some(value) = self.simple_value(*site)?
         {
+            self.place.step.set((*line, *what));
+            let Some(value) = self.simple_value(*site)? else { break };
             let value = self.convert(value, &self.slots[*variable].ty)?;
             self.context.charge(value.size_bytes())?;
             self.context

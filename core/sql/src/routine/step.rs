@@ -9,6 +9,7 @@ use shardforge_parser::plpgsql::program::{AssignTarget, CodeQuery, CodeStep, Loo
 use shardforge_planner::bind::{resolve_reference, rules_of};
 use shardforge_value::datum::{Array, Datum, Row};
 use shardforge_value::types::DataType;
+use shardforge_value::types::dimensions::stacked;
 use shardforge_value::types::record::{Record, RowType};
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ enum Iteration<'a> {
     While(Option<SiteId>),
     Count { variable: usize, next: i64, last: i64, by: i64 },
     Rows(&'a [AssignTarget], ResultRows),
-    Elements(&'a AssignTarget, Arc<Array>, usize),
+    Elements(&'a [AssignTarget], Arc<Array>, usize),
 }
 
 impl CallFrame {
@@ -33,6 +34,10 @@ impl CallFrame {
         StackChecked(Box::pin(async move {
             self.context.tick(1).await;
             for step in steps {
+                if let CodeStep::At(line, what) = step {
+                    self.place.step.set((*line, *what));
+                    continue;
+                }
                 match self.step(step).await? {
                     CodeFlow::Next => {}
                     other => return Ok(other),
@@ -78,20 +83,15 @@ impl CallFrame {
                     self.assign(target, self.diagnostic(name)?).await?;
                 }
             }
-            CodeStep::Open(cursor, query) => {
-                let rows = self.kept(query).await?;
-                self.cursors.insert(*cursor, rows);
+            CodeStep::Open(cursor, query, scroll) => {
+                Box::pin(self.open(*cursor, query, *scroll)).await?
             }
-            CodeStep::Fetch(cursor, targets) => {
-                let mut rows = self.close(*cursor)?;
-                let found = self.fetch(&mut rows, targets).await;
-                self.cursors.insert(*cursor, rows);
-                self.set_found(found?);
+            CodeStep::Fetch(fetch) => Box::pin(self.move_cursor(fetch)).await?,
+            CodeStep::Close(cursor) => self.close(*cursor)?,
+            CodeStep::EndTransaction { commits } => {
+                Box::pin(self.end_transaction(*commits)).await?
             }
-            CodeStep::Close(cursor) => {
-                let rows = self.close(*cursor)?;
-                self.discard(&rows);
-            }
+            CodeStep::At(..) => {} // the caller has recorded it
         }
         Ok(CodeFlow::Next)
     }
@@ -138,6 +138,9 @@ impl CallFrame {
         }
         let value = match value {
             Some(site) => self.value_as(site, &ty).await?,
+            None if code.variables[variable].cursor.is_some() => {
+                self.convert((Datum::text(&code.variables[variable].name), DataType::Text), &ty)?
+            }
             None => Datum::Null,
         };
         let mut slot = VariableSlot::new((value, ty));
@@ -145,7 +148,7 @@ impl CallFrame {
         self.store(variable, slot).await
     }
 
-    fn count(&mut self, count: Option<u64>) {
+    pub(super) fn count(&mut self, count: Option<u64>) {
         self.row_count = count.unwrap_or(0);
         if let Some(count) = count {
             self.set_found(0 < count);
@@ -159,9 +162,9 @@ impl CallFrame {
         strict: bool,
     ) -> Result<(), SqlError> {
         if let CodeQuery::Static(site) = query
-            && matches!(self.compiled.code.sites[*site].statement, Statement::Call(_))
+            && self.compiled.code.sites[*site].statement.may_end_transaction()
         {
-            return self.call_procedure(*site).await;
+            return Box::pin(self.call_procedure(*site)).await;
         }
         let mut result = self.query(query, if into.is_empty() { 0 } else { 2 }).await?;
         let count =
@@ -185,6 +188,9 @@ impl CallFrame {
             (.., 0) if strict => {
                 Err(SqlError::new(sqlstate::NO_DATA_FOUND, "query returned no rows"))
             }
+            (.., 2) if strict && matches!(query, CodeQuery::Dynamic(..)) => {
+                Err(SqlError::new(sqlstate::TOO_MANY_ROWS, "query returned more than one row"))
+            }
             (.., 2) if strict || changes => {
                 Err(SqlError::new(sqlstate::TOO_MANY_ROWS, "query returned more than one row")
                     .hint("Make sure the query returns a single row, or use LIMIT 1."))
@@ -197,7 +203,11 @@ impl CallFrame {
     fn returned(&self, ty: Option<&Arc<RowType>>, mut row: Row) -> Result<Datum, SqlError> {
         let is_row = |ty: &DataType| matches!(ty, DataType::Row(_) | DataType::Record);
         match ty {
-            Some(ty) if row.len() == 1 && (!is_row(&self.returns) || is_row(&ty.fields[0].1)) => {
+            Some(ty)
+                if row.len() == 1
+                    && (!is_row(&self.returns)
+                        || is_row(&ty.fields[0].1) && !self.wraps(&ty.fields[0].1)) =>
+            {
                 self.convert((row.swap_remove(0), ty.fields[0].1.clone()), &self.returns)
             }
             Some(ty) if is_row(&self.returns) => {
@@ -208,6 +218,11 @@ impl CallFrame {
                 "structure of query does not match function result type",
             )),
         }
+    }
+
+    /// Whether the result is a row whose only field has this type.
+    fn wraps(&self, ty: &DataType) -> bool {
+        matches!(&self.returns, DataType::Row(row) if row.types().eq([ty]))
     }
 
     async fn result(&mut self, site: SiteId) -> Result<CodeFlow, SqlError> {
@@ -260,15 +275,6 @@ impl CallFrame {
         self.context.release(result.rows.iter().map(|row| row_bytes(row)).sum());
     }
 
-    fn close(&mut self, cursor: usize) -> Result<ResultRows, SqlError> {
-        self.cursors.remove(&cursor).ok_or_else(|| {
-            SqlError::new(
-                sqlstate::INVALID_CURSOR_NAME,
-                format!("cursor \"{}\" does not exist", self.compiled.code.variables[cursor].name),
-            )
-        })
-    }
-
     async fn fetch(
         &mut self,
         result: &mut ResultRows,
@@ -305,21 +311,55 @@ impl CallFrame {
                     by: if *reverse { -by } else { by },
                 }
             }
-            LoopKind::Elements(target, site) => match self.value(*site).await?.0 {
-                Datum::Array(array) => {
-                    self.context.charge(row_bytes(&array.items))?;
-                    Iteration::Elements(target, array, 0)
+            LoopKind::Elements(targets, slice, site) => {
+                match self.sliced(self.value(*site).await?.0, *slice, &targets[0])? {
+                    Datum::Array(array) => {
+                        self.context.charge(row_bytes(&array.items))?;
+                        Iteration::Elements(targets, array, 0)
+                    }
+                    Datum::Null => {
+                        let message = "FOREACH expression must not be null";
+                        return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message));
+                    }
+                    _ => {
+                        let message = "FOREACH expression must yield an array";
+                        return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
+                    }
                 }
-                Datum::Null => {
-                    let message = "FOREACH expression must not be null";
-                    return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message));
-                }
-                _ => {
-                    let message = "FOREACH expression must yield an array";
-                    return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
-                }
-            },
+            }
         })
+    }
+
+    /// Returns the list of the parts of an array that have `slice` dimensions. Other values do not change.
+    fn sliced(&self, value: Datum, slice: usize, target: &AssignTarget) -> Result<Datum, SqlError> {
+        let Datum::Array(array) = &value else { return Ok(value) };
+        let shape = array.shape();
+        if shape.len() < slice {
+            let message =
+                format!("slice dimension ({slice}) is out of the valid range 0..{}", shape.len());
+            return Err(SqlError::new(sqlstate::ARRAY_SUBSCRIPT_ERROR, message));
+        }
+        if target.field.is_none()
+            && self.slots[target.variable].ty.element().is_some() != (0 < slice)
+        {
+            let message = match slice {
+                0 => "FOREACH loop variable must not be of an array type",
+                _ => "FOREACH ... SLICE loop variable must be of an array type",
+            };
+            return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
+        }
+        if slice == 0 {
+            return Ok(value);
+        }
+        let (mut ty, mut parts) = (array.element.clone(), array.items.clone());
+        for len in shape.into_iter().rev().take(slice) {
+            parts = parts
+                .chunks(len.max(1))
+                .map(|own| stacked(&ty, own.to_vec()))
+                .collect::<Result<_, _>>()?;
+            ty = DataType::array_of(array.element.clone());
+        }
+        Ok(Datum::array(ty, parts))
     }
 
     /// Sets the variables for the next round of a loop. Returns false at its end.
@@ -335,10 +375,27 @@ impl CallFrame {
                     VariableSlot::new((Datum::Int4(value as i32), DataType::Int4));
                 Ok(if 0 < *by { value <= *last } else { *last <= value })
             }
-            Iteration::Elements(target, array, at) => {
+            Iteration::Elements(targets, array, at) => {
                 let Some(item) = array.items.get(*at) else { return Ok(false) };
                 *at += 1;
-                self.assign(target, (item.clone(), array.element.clone())).await.map(|()| true)
+                match (*targets, item) {
+                    ([target], _) => {
+                        self.assign(target, (item.clone(), array.element.clone())).await?
+                    }
+                    (_, Datum::Record(row)) => {
+                        self.assign_row(targets, &row.ty, Some(row.values.clone())).await?
+                    }
+                    (_, Datum::Null) => {
+                        self.assign_row(targets, &Arc::new(RowType::new(Vec::new())), None).await?
+                    }
+                    _ => {
+                        return Err(SqlError::new(
+                            sqlstate::DATATYPE_MISMATCH,
+                            "cannot assign non-composite value to a row variable",
+                        ));
+                    }
+                }
+                Ok(true)
             }
         }
     }
@@ -350,7 +407,9 @@ impl CallFrame {
         steps: &[CodeStep],
     ) -> Result<CodeFlow, SqlError> {
         let (mut iteration, mut found) = (self.begin(kind).await?, false);
+        let place = self.place.step.get();
         let flow = loop {
+            self.place.step.set(place);
             match self.advance(&mut iteration).await {
                 Ok(true) => found = true,
                 end => break end.map(|_| CodeFlow::Next),

@@ -82,7 +82,7 @@ pub(super) async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<Dat
     let compiled = CompiledCode::cached(&catalog, (routine.oid, table.oid), code).await?;
     let returns = values[0].1.clone();
     let mut frame =
-        CallFrame::new(compiled, values, returns, context)?.with_options(routine, &catalog);
+        CallFrame::new(compiled, values, returns, context)?.with_options(routine, &catalog)?;
     frame.is_trigger = true;
     frame.context.nesting.triggers += 1;
     frame.run(context).await

@@ -38,7 +38,7 @@ impl Session {
             let message = "DECLARE CURSOR can only be used in transaction blocks";
             return Err(SqlError::new(sqlstate::NO_ACTIVE_SQL_TRANSACTION, message));
         }
-        if self.portals.contains_key(name) {
+        if self.portals.contains_key(name) || self.routine_cursor_fields(name).is_some() {
             let message = format!("cursor \"{name}\" already exists");
             return Err(SqlError::new(sqlstate::DUPLICATE_CURSOR, message));
         }
@@ -140,6 +140,9 @@ impl Session {
         formats: Option<&Formats>,
     ) -> Result<String, SqlError> {
         let name = &fetch.name.text;
+        if let Some(tag) = Box::pin(self.fetch_of_routine(fetch, formats)).await? {
+            return Ok(tag);
+        }
         Box::pin(self.declare_portal(name)).await?;
         let (cursor, prepared, own_formats) = match self.portals.get_mut(name) {
             Some(portal) if matches!(portal.state, PortalState::Declared(_)) => {
@@ -263,6 +266,16 @@ impl Session {
 
     /// CLOSE.
     pub(super) fn close_cursor(&mut self, name: Option<&Name>) -> Result<String, SqlError> {
+        if let Some(open) = &self.transactions.open {
+            let mut state = open.routines.borrow_mut();
+            match name {
+                Some(name) if state.cursors().remove(&name.text).is_some() => {
+                    return Ok("CLOSE CURSOR".to_owned());
+                }
+                Some(_) => {}
+                None => state.cursors().clear(),
+            }
+        }
         let Some(name) = name else {
             // The portal that runs this statement has the state `Done`.
             self.portals.retain(|_, portal| matches!(portal.state, PortalState::Done));

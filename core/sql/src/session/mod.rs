@@ -21,6 +21,7 @@ mod notify;
 mod observe;
 pub mod ports;
 mod prepared;
+mod procedure;
 mod replay;
 mod replies;
 mod retry;

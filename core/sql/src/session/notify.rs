@@ -13,6 +13,7 @@ use super::inbox::Signal;
 use super::session::{End, Session};
 use super::transaction::Block;
 use crate::context::notify::{ListenChange, NotificationMark, PendingNotifications, too_many};
+use crate::context::routine_state::RoutineMark;
 use crate::context::transaction::OpenTransaction;
 use crate::protocol::ClientRequest;
 use shardforge_base::bug;
@@ -53,16 +54,18 @@ impl Session {
         Ok(statement.properties().tag.to_owned())
     }
 
-    /// Returns the state of the open transaction's notifications, for a statement that may be repeated.
-    pub(super) fn mark_notifications(&self) -> NotificationMark {
+    /// Returns the state of the notifications, cursors and deferred triggers before a statement.
+    pub(super) fn mark_notifications(&self) -> (NotificationMark, RoutineMark) {
         let open = self.transactions.open.as_ref();
-        open.map_or_else(NotificationMark::default, |open| open.notifications().borrow().mark())
+        open.map(|open| (open.notifications().borrow().mark(), open.routines.borrow().mark()))
+            .unwrap_or_default()
     }
 
     /// Removes the notifications of a statement that is repeated.
-    pub(super) fn rewind_notifications(&self, mark: NotificationMark) {
+    pub(super) fn rewind_notifications(&self, (mark, routines): (NotificationMark, RoutineMark)) {
         if let Some(open) = &self.transactions.open {
             open.notifications().borrow_mut().rewind(mark);
+            open.routines.borrow_mut().rewind(routines);
         }
     }
 

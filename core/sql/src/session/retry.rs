@@ -82,7 +82,8 @@ impl Session {
             let repeats = statement.map_or(Repeats::Never, |own| own.properties().repeats);
             is_undone |= repeats == Repeats::Statement && writes == self.write_count();
             // A repeated statement would change the session's advisory locks once more.
-            let has_effects = self.advisory.calls() != advisory_calls;
+            let has_effects = self.objects.has_ended_transaction.take()
+                || self.advisory.calls() != advisory_calls;
             // The notices before an error that is no conflict are sent.
             let is_final = !error.state.as_str().starts_with("40") && self.has_notices;
             let may_repeat =

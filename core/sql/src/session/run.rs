@@ -33,6 +33,18 @@ pub(super) struct Request {
     pub(super) autocommit: bool,
 }
 
+impl Request {
+    /// Fails with 42P02 if the plan has a parameter without a value.
+    #[inline]
+    pub(super) fn check_parameters(&self, planned: &Planned) -> Result<(), SqlError> {
+        if self.parameters.len() < planned.parameters.len() {
+            let message = format!("there is no parameter ${}", self.parameters.len() + 1);
+            return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, message));
+        }
+        Ok(())
+    }
+}
+
 /// The last reply to a statement.
 #[derive(Debug)]
 pub(super) enum Completion {
@@ -64,6 +76,12 @@ impl Session {
             Box::pin(self.read_ahead(request, &open)).await?;
         }
         let open = self.open_transaction(request.autocommit).await?;
+        if statement.may_end_transaction()
+            && request.autocommit
+            && self.transactions.block == Block::Idle
+        {
+            return Box::pin(self.run_procedure(request, &statement, &open)).await;
+        }
         let completion = match &request.prepared.work {
             Work::Planned(_) => {
                 let planned =
@@ -197,10 +215,7 @@ impl Session {
         planned: &Rc<Planned>,
         open: &Rc<OpenTransaction>,
     ) -> Result<Completion, SqlError> {
-        if request.parameters.len() < planned.parameters.len() {
-            let message = format!("there is no parameter ${}", request.parameters.len() + 1);
-            return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, message));
-        }
+        request.check_parameters(planned)?;
         let context = self.context(open, &request.parameters);
         if request.formats.is_none()
             && let Some(fields) = &planned.fields

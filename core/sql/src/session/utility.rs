@@ -344,7 +344,9 @@ impl Session {
             }
             Some(Statement::Fetch(fetch)) if !fetch.is_move => {
                 let cursor = self.portals.get(&fetch.name.text);
-                prepared.fields = cursor.and_then(|cursor| cursor.prepared.fields.clone());
+                prepared.fields = cursor
+                    .and_then(|cursor| cursor.prepared.fields.clone())
+                    .or_else(|| self.routine_cursor_fields(&fetch.name.text));
             }
             Some(Statement::Execute { name, .. }) => {
                 let inner = self.statements.get(&name.text);

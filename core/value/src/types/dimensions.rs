@@ -17,7 +17,7 @@ pub(crate) const DIMENSIONS_MAX: usize = 6;
 
 impl Array {
     /// The length of each dimension. An empty array has no dimension.
-    pub(crate) fn shape(&self) -> Vec<usize> {
+    pub fn shape(&self) -> Vec<usize> {
         match self.items.len() {
             len @ 1.. if self.lengths.is_empty() => vec![len],
             _ => self.lengths.to_vec(),

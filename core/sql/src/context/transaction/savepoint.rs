@@ -6,6 +6,7 @@ use std::rc::Rc;
 use super::OpenTransaction;
 use crate::context::notify::NotificationMark;
 use crate::context::references::ConstraintModes;
+use crate::context::routine_state::RoutineMark;
 use crate::context::services::Services;
 use crate::store::numbers::Restarted;
 use crate::store::publish;
@@ -33,6 +34,7 @@ pub(super) struct SavedState {
     restarted: BTreeMap<u32, Restarted>,
     notifications: NotificationMark,
     constraint_modes: ConstraintModes,
+    routines: RoutineMark,
 }
 
 impl OpenTransaction {
@@ -51,6 +53,7 @@ impl OpenTransaction {
             new_sequences: self.new_sequences.borrow().clone(),
             restarted: self.restarted.borrow().clone(),
             notifications: self.notifications.borrow().mark(),
+            routines: self.routines.borrow().mark(),
             constraint_modes: self.constraint_modes.borrow().clone(),
         }));
         self.txn.set_savepoint();
@@ -99,6 +102,7 @@ impl OpenTransaction {
         self.new_tables.borrow_mut().clone_from(&state.new_tables);
         self.new_sequences.borrow_mut().clone_from(&state.new_sequences);
         self.restore_restarted(&state.restarted);
+        self.routines.borrow_mut().roll_back(&state.routines);
         self.notifications.borrow_mut().rewind(state.notifications);
         self.constraint_modes.borrow_mut().clone_from(&state.constraint_modes);
         if self.fences() == state.fences {

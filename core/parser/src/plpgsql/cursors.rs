@@ -1,0 +1,146 @@
+//! Parses the declarations of cursors, OPEN, FETCH and MOVE.
+
+use super::parser::CodeParser;
+use super::program::{AssignTarget, BoundCursor, CodeBlock, CodeQuery, CodeStep, FetchStep};
+use crate::ast::{FetchDirection, Scroll, TypeReference};
+use crate::error::syntax_error;
+use crate::grammar::{self, ddl};
+use crate::script::parse_type_name;
+use shardforge_base::error::{SqlError, sqlstate};
+
+impl CodeParser<'_, '_> {
+    fn scroll(&mut self) -> Scroll {
+        match self.eat("scroll") {
+            true => Scroll::Yes,
+            false if self.cursor.eat_all(&["no", "scroll"]) => Scroll::No,
+            false => Scroll::Unspecified,
+        }
+    }
+
+    /// Parses the declaration of a bound cursor after its name. Only its query can name its arguments.
+    pub(super) fn declare_cursor(
+        &mut self,
+        name: &str,
+        label: &str,
+    ) -> Result<Vec<CodeStep>, SqlError> {
+        let (scroll, scope, mut steps, mut arguments) =
+            (self.scroll(), self.scope, Vec::new(), Vec::new());
+        self.expect("cursor")?;
+        if self.cursor.peek_is_open() {
+            for (own, ty) in self.cursor.parens(|it| Ok((it.name()?, ddl::type_reference(it)?)))? {
+                let at = self.declare(&own.text, name)?;
+                arguments.push(at);
+                steps.push(CodeStep::Declare(at, ty, None));
+            }
+        }
+        if !self.eat("is") {
+            self.expect("for")?;
+        }
+        let query = self.site_to(&[], grammar::statement)?;
+        self.scope = scope;
+        let at = self.declare(name, label)?;
+        self.code.variables[at].cursor = Some(BoundCursor { query, scroll, arguments });
+        steps.push(CodeStep::Declare(
+            at,
+            TypeReference::Named(parse_type_name("refcursor")?),
+            None,
+        ));
+        Ok(steps)
+    }
+
+    /// Parses the arguments of a bound cursor, and returns their assignments.
+    pub(super) fn cursor_arguments(&mut self, cursor: usize) -> Result<Vec<CodeStep>, SqlError> {
+        let own = &self.code.variables[cursor];
+        let wanted = own.cursor.as_ref().map(|own| own.arguments.clone()).unwrap_or_default();
+        let (shown, position) = (format!("cursor \"{}\"", own.name), self.cursor.position());
+        if self.eat("(") == wanted.is_empty() {
+            let count = if wanted.is_empty() { " no" } else { "" };
+            return Err(syntax_error(format!("{shown} has{count} arguments"), position));
+        }
+        let (mut given, mut steps) = (Vec::new(), Vec::new());
+        for mut variable in wanted.iter().copied() {
+            let position = self.cursor.position();
+            if self.cursor.scan.raw(self.cursor.index() + 1) == ":=" {
+                let name = self.cursor.name()?.text;
+                self.cursor.skip(1);
+                let found = wanted.iter().find(|at| self.code.variables[**at].name == name);
+                variable = *found.ok_or_else(|| {
+                    syntax_error(format!("{shown} has no argument named \"{name}\""), position)
+                })?;
+            }
+            if given.contains(&variable) {
+                let name = &self.code.variables[variable].name;
+                let message =
+                    format!("value for parameter \"{name}\" of {shown} specified more than once");
+                return Err(syntax_error(message, position));
+            }
+            given.push(variable);
+            let target = AssignTarget { variable, field: None, index: None };
+            steps.push(CodeStep::Assign(target, self.expression(&[",", ")"])?));
+            let (end, count) =
+                if given.len() < wanted.len() { (",", "not enough") } else { (")", "too many") };
+            if !self.eat(end) {
+                return Err(syntax_error(
+                    format!("{count} arguments for {shown}"),
+                    self.cursor.position(),
+                ));
+            }
+        }
+        Ok(steps)
+    }
+
+    pub(super) fn open(&mut self) -> Result<CodeStep, SqlError> {
+        let (cursor, _) = self.variable()?;
+        let Some(bound) = self.code.variables[cursor].cursor.clone() else {
+            let scroll = self.scroll();
+            self.expect("for")?;
+            return Ok(CodeStep::Open(cursor, self.query()?, scroll));
+        };
+        let mut steps = self.cursor_arguments(cursor)?;
+        steps.push(CodeStep::Open(cursor, CodeQuery::Static(bound.query), bound.scroll));
+        Ok(CodeStep::Block(CodeBlock { steps, ..CodeBlock::default() }))
+    }
+
+    pub(super) fn fetch(&mut self, is_move: bool) -> Result<CodeStep, SqlError> {
+        use FetchDirection::{Absolute, Forward, Relative};
+        // The last word before INTO or the semicolon is the cursor.
+        let at_name = |this: &Self| {
+            this.cursor.keyword_at(1) == "into"
+                || matches!(this.cursor.scan.raw(this.cursor.index() + 1), ";" | ".")
+        };
+        let words = [
+            ("next", Forward(1)),
+            ("prior", Forward(-1)),
+            ("first", Absolute(1)),
+            ("last", Absolute(-1)),
+            ("absolute", Absolute(1)),
+            ("relative", Relative(1)),
+            ("forward", Forward(1)),
+            ("backward", Forward(-1)),
+        ];
+        let (position, mut direction, mut count) = (self.cursor.position(), Forward(1), None);
+        let takes_count = !self.is_at(&["next", "prior", "first", "last"]);
+        if !at_name(self) {
+            direction = self.cursor.choose(&words).unwrap_or(direction);
+        }
+        if takes_count && !at_name(self) && !self.is_at(&["from", "in"]) {
+            match direction {
+                Forward(_) if !is_move => {
+                    let message = "FETCH statement cannot return multiple rows";
+                    return Err(
+                        SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(position)
+                    );
+                }
+                Forward(sign) if self.eat("all") => direction = Forward(sign * i64::MAX),
+                _ => count = Some(self.expression(&["from", "in"])?),
+            }
+        }
+        let _ = self.eat("from") || self.eat("in");
+        let (cursor, mut targets) = (self.variable()?.0, Vec::new());
+        if !is_move {
+            self.expect("into")?;
+            targets = self.list(Self::target)?;
+        }
+        Ok(CodeStep::Fetch(FetchStep { cursor, direction, count, targets }))
+    }
+}

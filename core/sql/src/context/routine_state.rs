@@ -1,0 +1,126 @@
+//! What routines leave in their transaction: open cursors and deferred triggers.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::nesting::TriggerEvent;
+use super::objects::{CursorLine, KeptMemory};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::FetchDirection;
+use shardforge_value::datum::Row;
+use shardforge_value::types::record::RowType;
+
+/// The result of OPEN.
+pub(crate) struct CursorRows {
+    pub(crate) ty: Arc<RowType>,
+    pub(crate) rows: Vec<Row>,
+    pub(crate) line: Rc<CursorLine>,
+    pub(crate) _memory: KeptMemory,
+}
+
+/// A cursor that a routine has opened.
+#[derive(Clone)]
+pub(crate) struct RoutineCursor {
+    pub(crate) result: Rc<CursorRows>,
+    /// The number of the current row, from 1.
+    pub(crate) position: i64,
+}
+
+impl RoutineCursor {
+    /// Moves the cursor. Returns the indexes of the rows that FETCH returns. Fails with 55000 if NO SCROLL forbids it.
+    pub(crate) fn advance(
+        &mut self,
+        direction: FetchDirection,
+    ) -> Result<impl ExactSizeIterator<Item = usize> + use<>, SqlError> {
+        let (from, end) = (self.position, self.result.rows.len() as i64 + 1);
+        let to = match direction {
+            FetchDirection::Forward(count) | FetchDirection::Relative(count) => {
+                from.saturating_add(count)
+            }
+            FetchDirection::Absolute(number @ ..0) => end + number,
+            FetchDirection::Absolute(number) => number,
+        }
+        .clamp(0, end);
+        if !self.result.line.is_scrollable
+            && (to < from || matches!(direction, FetchDirection::Absolute(..0)))
+        {
+            return Err(SqlError::new(
+                sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "cursor can only scan forward",
+            )
+            .hint("Declare it with SCROLL option to enable backward scan."));
+        }
+        self.position = to;
+        let (low, high) = match direction {
+            FetchDirection::Forward(1..) => (from + 1, to),
+            FetchDirection::Forward(..=-1) => (to, from - 1),
+            _ => (to, to), // one row
+        };
+        let (start, end) = (low.max(1) as usize - 1, high.clamp(0, end - 1) as usize);
+        Ok((start..end).map(move |at| if to < from { start + end - 1 - at } else { at }))
+    }
+}
+
+/// The open cursors, by name. Marks share the map until it changes.
+type Cursors = Option<Rc<BTreeMap<String, RoutineCursor>>>;
+
+/// The state of one transaction.
+#[derive(Default)]
+pub(crate) struct RoutineState {
+    cursors: Cursors,
+    /// The deferred triggers, and whether each has fired.
+    pub(crate) events: Vec<(Rc<TriggerEvent>, bool, KeptMemory)>,
+    /// The positions in `events` in the order of firing.
+    pub(crate) fired: Vec<usize>,
+}
+
+/// The state at a savepoint or before a statement.
+#[derive(Clone, Default)]
+pub(crate) struct RoutineMark {
+    cursors: Cursors,
+    events: usize,
+    fired: usize,
+}
+
+impl std::fmt::Debug for RoutineMark {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "RoutineMark({})", self.events)
+    }
+}
+
+impl RoutineState {
+    pub(crate) fn cursors(&mut self) -> &mut BTreeMap<String, RoutineCursor> {
+        Rc::make_mut(self.cursors.get_or_insert_default())
+    }
+
+    pub(crate) fn has_pending_triggers(&self) -> bool {
+        self.fired.len() < self.events.len()
+    }
+
+    pub(crate) fn mark(&self) -> RoutineMark {
+        RoutineMark {
+            cursors: self.cursors.clone(),
+            events: self.events.len(),
+            fired: self.fired.len(),
+        }
+    }
+
+    /// Returns to a savepoint. As in PostgreSQL, this undoes OPEN, but neither FETCH nor CLOSE.
+    pub(crate) fn roll_back(&mut self, mark: &RoutineMark) {
+        for at in self.fired.drain(mark.fired.min(self.fired.len())..) {
+            self.events[at].1 = false;
+        }
+        self.events.truncate(mark.events);
+        let before = mark.cursors.clone().unwrap_or_default();
+        self.cursors().retain(|name, own| {
+            before.get(name).is_some_and(|old| Rc::ptr_eq(&old.result, &own.result))
+        });
+    }
+
+    /// Undoes all that a statement has done, before it is repeated.
+    pub(crate) fn rewind(&mut self, mark: RoutineMark) {
+        self.roll_back(&mark);
+        self.cursors = mark.cursors;
+    }
+}

@@ -1,0 +1,138 @@
+//! OPEN, FETCH, MOVE and CLOSE in PL/pgSQL. OPEN reads all rows, with the role and the variables of that moment.
+
+use std::rc::Rc;
+
+use super::frame::CallFrame;
+use crate::context::objects::{CursorLine, KeptMemory};
+use crate::context::routine_state::{CursorRows, RoutineCursor};
+use crate::execute::run::bytes_of;
+use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_parser::ast::{FetchDirection, Scroll};
+use shardforge_parser::plpgsql::program::{AssignTarget, CodeQuery, FetchStep};
+use shardforge_value::datum::Datum;
+use shardforge_value::types::DataType;
+
+/// Maximum number of cursors of routines in one transaction.
+const CURSORS_MAX: usize = 1_000;
+
+impl CallFrame {
+    /// Returns the name in a cursor variable. Fails with 22004 if it is null.
+    fn cursor_name(&self, variable: usize) -> Result<String, SqlError> {
+        let slot = &self.slots[variable];
+        let name = self.convert((slot.value.clone(), slot.ty.clone()), &DataType::Text)?;
+        name.as_str().map(|name| name[..name.floor_char_boundary(63)].to_owned()).ok_or_else(|| {
+            let message = format!(
+                "cursor variable \"{}\" is null",
+                self.compiled.code.variables[variable].name
+            );
+            SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message)
+        })
+    }
+
+    /// Whether DECLARE has created a cursor with a name. The lines of other cursors have no statement.
+    fn is_declared(&self, name: &str) -> bool {
+        self.context
+            .facts
+            .objects
+            .cursors()
+            .iter()
+            .any(|own| own.name == name && !own.statement.is_empty())
+    }
+
+    fn no_cursor(&self, name: &str) -> SqlError {
+        match self.is_declared(name) {
+            true => SqlError::unsupported("a cursor of DECLARE in a routine"),
+            false => SqlError::new(
+                sqlstate::INVALID_CURSOR_NAME,
+                format!("cursor \"{name}\" does not exist"),
+            ),
+        }
+    }
+
+    pub(super) async fn open(
+        &mut self,
+        variable: usize,
+        query: &CodeQuery,
+        scroll: Scroll,
+    ) -> Result<(), SqlError> {
+        let (objects, own) =
+            (Rc::clone(&self.context.facts.objects), &self.compiled.code.variables[variable]);
+        if self.slots[variable].value.is_null() {
+            if own.is_constant {
+                return Err(SqlError::new(
+                    sqlstate::ERROR_IN_ASSIGNMENT,
+                    format!("variable \"{}\" is declared CONSTANT", own.name),
+                ));
+            }
+            objects.unnamed_cursors.update(|count| count + 1);
+            let name = Datum::text(&format!("<unnamed portal {}>", objects.unnamed_cursors.get()));
+            self.assign(
+                &AssignTarget { variable, field: None, index: None },
+                (name, DataType::Text),
+            )
+            .await?;
+        }
+        let (name, result) = (self.cursor_name(variable)?, self.query(query, usize::MAX).await?);
+        let Some(ty) = result.ty else {
+            return Err(SqlError::new(
+                SqlState::new("42P11"),
+                "cannot open non-SELECT query as cursor",
+            ));
+        };
+        let mut state = self.context.open.routines.borrow_mut();
+        if state.cursors().contains_key(&name) || self.is_declared(&name) {
+            return Err(SqlError::new(
+                sqlstate::DUPLICATE_CURSOR,
+                format!("cursor \"{name}\" already in use"),
+            ));
+        }
+        if CURSORS_MAX <= state.cursors().len() {
+            return Err(SqlError::new(
+                sqlstate::CONFIGURATION_LIMIT_EXCEEDED,
+                "too many open cursors",
+            ));
+        }
+        let (rows, mut memory) = (Vec::from(result.rows), KeptMemory::new(&objects));
+        memory.add(bytes_of(&rows))?;
+        let line = objects.add_cursor(CursorLine {
+            name: name.clone(),
+            statement: "".into(),
+            is_holdable: false,
+            is_binary: false,
+            is_scrollable: scroll != Scroll::No,
+            created: self.context.began,
+        });
+        let result = Rc::new(CursorRows { ty, rows, line, _memory: memory });
+        state.cursors().insert(name, RoutineCursor { result, position: 0 });
+        self.context.open.volatile.forbid_repeat();
+        Ok(())
+    }
+
+    pub(super) async fn move_cursor(&mut self, fetch: &FetchStep) -> Result<(), SqlError> {
+        use FetchDirection::{Absolute, Forward, Relative};
+        let (name, mut direction) = (self.cursor_name(fetch.cursor)?, fetch.direction);
+        if let Some(site) = fetch.count {
+            let (Absolute(count) | Forward(count) | Relative(count)) = &mut direction;
+            *count *= self.value_as(site, &DataType::Int4).await?.as_i64().ok_or_else(|| {
+                SqlError::new(
+                    sqlstate::NULL_VALUE_NOT_ALLOWED,
+                    "relative or absolute cursor position is null",
+                )
+            })?;
+        }
+        let (result, mut places) =
+            match self.context.open.routines.borrow_mut().cursors().get_mut(&name) {
+                Some(cursor) => (Rc::clone(&cursor.result), cursor.advance(direction)?),
+                None => return Err(self.no_cursor(&name)),
+            };
+        self.count(Some(places.len() as u64));
+        self.assign_row(&fetch.targets, &result.ty, places.next().map(|at| result.rows[at].clone()))
+            .await
+    }
+
+    pub(super) fn close(&self, variable: usize) -> Result<(), SqlError> {
+        let name = self.cursor_name(variable)?;
+        let closed = self.context.open.routines.borrow_mut().cursors().remove(&name);
+        closed.map(drop).ok_or_else(|| self.no_cursor(&name))
+    }
+}

@@ -1,0 +1,172 @@
+//! Runs the statements within a routine that have no plan of their own.
+
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+
+use super::call::restrict_value;
+use super::frame::{CallFrame, ResultRows};
+use crate::context::execution::ExecContext;
+use crate::context::routines::TransactionControl;
+use crate::ddl;
+use crate::execute::explain::explain;
+use crate::execute::planned::{self, PlanFacts, Planned};
+use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_parser::ast::{CreateTableAs, Expr, Name, Runner, Setting, SettingScope, Statement};
+use shardforge_planner::bind::rules_in;
+use shardforge_value::datum::Datum;
+use shardforge_value::types::DataType;
+use shardforge_value::types::record::RowType;
+
+impl CallFrame {
+    pub(super) async fn utility(
+        &self,
+        statement: &Statement,
+        plan: &dyn Fn(&PlanFacts) -> Result<Rc<Planned>, SqlError>,
+        keep: usize,
+        context: &Rc<ExecContext>,
+    ) -> Result<ResultRows, SqlError> {
+        let properties = statement.properties();
+        match statement {
+            Statement::Reset(Some(name)) => context.change_setting(Setting {
+                name: name.clone(),
+                value: None,
+                scope: SettingScope::Session,
+            })?,
+            Statement::Set(setting) => context.change_setting(setting.clone())?,
+            Statement::Notify { channel, payload } => {
+                context.open.notifications().borrow_mut().notify(&channel.text, payload)?
+            }
+            Statement::Show(name) if name != "all" => {
+                return Ok(column(name, vec![Datum::text(&context.settings().show(name)?)]));
+            }
+            Statement::Explain(wanted) if !wanted.analyze => {
+                let (began, planned) =
+                    (context.services.clock.now().mono, plan(&PlanFacts::of(context).await?)?);
+                return Ok(column("QUERY PLAN", explain(wanted, planned, began, context).await?));
+            }
+            Statement::Execute { name, args } => {
+                return self.execute_prepared(name, args, keep, context).await;
+            }
+            _ if !properties.in_block => {
+                let message = format!("{} cannot be executed from a function", properties.tag);
+                return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message));
+            }
+            _ if properties.runner == Runner::Schema => {
+                check_writable(statement, context)?;
+                context.open.volatile.forbid_repeat();
+                ddl::run(statement, context).await?;
+                if !statement.may_end_transaction() {
+                    context.open.catalog().await?;
+                }
+            }
+            _ => return Err(SqlError::unsupported(format!("{} in a routine", properties.tag))),
+        }
+        Ok(ResultRows::default())
+    }
+
+    /// Runs a statement that PREPARE has created. It gets a new plan, for the role of the routine.
+    async fn execute_prepared(
+        &self,
+        name: &Name,
+        args: &[Expr],
+        keep: usize,
+        context: &Rc<ExecContext>,
+    ) -> Result<ResultRows, SqlError> {
+        let Some(line) =
+            context.facts.objects.prepared().into_iter().find(|own| own.name == name.text)
+        else {
+            let message = format!("prepared statement \"{name}\" does not exist");
+            return Err(SqlError::new(sqlstate::INVALID_SQL_STATEMENT_NAME, message));
+        };
+        let parsed = context.services.parsed(&line.statement, shardforge_parser::parse_one).await?;
+        let Some(Statement::Prepare(prepare)) =
+            parsed.map(|own| own.statement).filter(|_| line.from_sql)
+        else {
+            return Err(SqlError::unsupported(
+                "EXECUTE of a statement of the protocol in a routine",
+            ));
+        };
+        if args.len() != line.parameters.len() {
+            let message = format!("wrong number of parameters for prepared statement \"{name}\"");
+            return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
+        }
+        let (facts, mut values) = (PlanFacts::of(context).await?, Vec::new());
+        let bare = Rc::new(context.child(Rc::from([])));
+        for (at, (arg, ty)) in args.iter().zip(&line.parameters).enumerate() {
+            let rules = prepare.types.get(at).map(|own| rules_in(own, &facts)).unwrap_or_default();
+            values.push(
+                restrict_value(ddl::constant(arg, ty, &bare).await?, ty, rules, context).await?,
+            );
+        }
+        let types: Vec<_> = line.parameters.iter().cloned().map(Some).collect();
+        let plan =
+            |facts: &PlanFacts| planned::plan(&prepare.statement, &types, facts).map(Rc::new);
+        self.statement(&prepare.statement, values.into(), &plan, keep)
+            .await
+            .map_err(SqlError::without_position)
+    }
+
+    /// Runs COMMIT or ROLLBACK. Fails with 2D000 in a transaction block, a function, or a block with handlers.
+    pub(super) async fn end_transaction(&mut self, commits: bool) -> Result<(), SqlError> {
+        let message = match self.control.clone() {
+            None => "invalid transaction termination",
+            Some(control) if self.guards == 0 => {
+                self.exchange(Some(&control), Some(commits)).await;
+                return Ok(());
+            }
+            Some(_) if commits => "cannot commit while a subtransaction is active",
+            Some(_) => "cannot roll back while a subtransaction is active",
+        };
+        Err(SqlError::new(SqlState::new("2D000"), message))
+    }
+
+    /// Passes the notices and changed settings to the session, and continues in the transaction that the session returns.
+    pub(super) async fn exchange(
+        &mut self,
+        control: Option<&TransactionControl>,
+        commits: Option<bool>,
+    ) {
+        let Some(control) = control else { return };
+        let former = self.context.continue_in(&self.context.child(Rc::from([])));
+        control.request.set(Some((Box::new(former), commits)));
+        // The session finds the request after this poll, and polls again without a wake-up.
+        let next = poll_fn(|_| control.reply.take().map_or(Poll::Pending, Poll::Ready)).await;
+        self.context.continue_in(&next);
+        self.context.allow_nested_writes();
+    }
+}
+
+/// Returns a result with one column.
+fn column(name: &str, values: Vec<Datum>) -> ResultRows {
+    let ty = values.first().map_or(DataType::Text, Datum::natural_type);
+    let (ty, count) = (Arc::new(RowType::new(vec![(name.to_owned(), ty)])), values.len() as u64);
+    ResultRows {
+        ty: Some(ty),
+        count: Some(count),
+        rows: values.into_iter().map(|own| vec![own]).collect(),
+    }
+}
+
+pub(super) async fn create_table_as(
+    create: &CreateTableAs,
+    planned: &Rc<Planned>,
+    context: &Rc<ExecContext>,
+) -> Result<Option<u64>, SqlError> {
+    context.open.volatile.forbid_repeat();
+    let work = async {
+        let count = ddl::create_from(create, planned, context).await?;
+        ddl::apply_defaults(context).await.map(|()| count)
+    };
+    context.audited("CREATE TABLE AS", work).await
+}
+
+pub(super) fn check_writable(statement: &Statement, context: &ExecContext) -> Result<(), SqlError> {
+    if context.nesting.is_read_only {
+        let message =
+            format!("{} is not allowed in a non-volatile function", statement.properties().tag);
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+    }
+    Ok(())
+}

@@ -81,7 +81,15 @@ pub(crate) fn statements(cursor: &mut Cursor) -> Result<Vec<Parsed>, SqlError> {
         }
         let (start, count) = (cursor.index(), cursor.scan.places.len());
         let is_end = |at: &usize| matches!(cursor.parser.token_at(*at).token, Token::SemiColon);
-        let end = (start..count).find(is_end).unwrap_or(count);
+        let mut end = (start..count).find(is_end).unwrap_or(count);
+        let is = |at: usize, word: &str| cursor.scan.raw(at).eq_ignore_ascii_case(word);
+        if is(start, "create")
+            && let Some(body) = (start..end).find(|at| is(*at, "begin") && is(at + 1, "atomic"))
+        {
+            let last =
+                (body + 2..count).find(|at| is(*at, "end") && (*at == body + 2 || is(at - 1, ";")));
+            end = last.map_or(end, |at| at + 1);
+        }
         let statement = cursor.within(Visible::before(end), grammar::statement)?;
         parsed.push(Parsed { statement, range: cursor.scan.bytes_of(start..end) });
     }

@@ -174,6 +174,7 @@ pub(crate) fn routine() -> RoutineDescriptor {
         returns: DataType::Int4,
         domain: None,
         options,
+        resolved: None,
     }
 }
 

@@ -59,6 +59,8 @@ pub enum GroupingKind {
 /// `name([DISTINCT] args [ORDER BY …]) [WITHIN GROUP (…)] [FILTER (WHERE …)] [OVER …]`
 #[derive(Clone, Debug, PartialEq)]
 pub struct FunctionCall {
+    /// The last argument has VARIADIC.
+    pub variadic: bool,
     /// The function's name. Expressions with a syntax of their own, such as `coalesce`, `nullif`, `greatest`,
     /// `least`, `extract`, `position`, `substring` and `btrim`, are also represented as function calls.
     pub name: ObjectName,

@@ -47,7 +47,8 @@ pub use query::{
 pub use reference::{ReferenceAction, References};
 pub use routine::{
     CreateRoutine, CreateTrigger, DropOptions, ObjectStatement, ParameterDefinition, ParameterMode,
-    RoutineName, RoutineOptions, TriggerKind, TypeReference,
+    RoutineClause, RoutineClauses, RoutineKind, RoutineName, RoutineOptions, TriggerKind,
+    TypeReference,
 };
 pub use security::{
     GrantTarget, MemberChange, PolicyChange, PolicyDefinition, PrivilegeChange, SecurityStatement,

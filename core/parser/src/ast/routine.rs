@@ -12,6 +12,8 @@ pub enum ObjectStatement {
     CreateRoutine(CreateRoutine),
     /// `ALTER FUNCTION` and `ALTER PROCEDURE`
     AlterRoutine(RoutineName, ObjectChange),
+    /// The same with clauses of CREATE FUNCTION.
+    ChangeRoutine(RoutineName, Vec<RoutineClause>),
     /// `DROP FUNCTION` and `DROP PROCEDURE`
     DropRoutines(Vec<RoutineName>, DropOptions),
     /// `CREATE TRIGGER`
@@ -78,12 +80,10 @@ impl ObjectStatement {
         match self {
             Self::CreateRoutine(create) if create.options.is_procedure => "CREATE PROCEDURE",
             Self::CreateRoutine(_) => "CREATE FUNCTION",
-            Self::AlterRoutine(name, _) if name.is_procedure => "ALTER PROCEDURE",
-            Self::AlterRoutine(..) => "ALTER FUNCTION",
-            Self::DropRoutines(names, _) if names.iter().any(|name| name.is_procedure) => {
-                "DROP PROCEDURE"
+            Self::AlterRoutine(name, _) | Self::ChangeRoutine(name, _) => name.kind.words()[1],
+            Self::DropRoutines(names, _) => {
+                names.first().map_or("DROP", |name| name.kind.words()[2])
             }
-            Self::DropRoutines(..) => "DROP FUNCTION",
             Self::CreateTrigger(_) => "CREATE TRIGGER",
             Self::DropTrigger(..) => "DROP TRIGGER",
             Self::CreateDomain(..) => "CREATE DOMAIN",
@@ -191,6 +191,74 @@ pub struct RoutineOptions {
     pub security_definer: bool,
     /// The value of `SET search_path`.
     pub search_path: Option<String>,
+    /// The clauses that are stored as properties.
+    #[serde(skip)]
+    pub clauses: RoutineClauses,
+}
+
+impl RoutineOptions {
+    /// Whether it has a SET clause.
+    pub fn has_settings(&self) -> bool {
+        self.search_path.is_some() || !self.clauses.settings.is_empty()
+    }
+}
+
+/// Further properties of a routine. The optimizer does not read them.
+#[derive(Clone, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct RoutineClauses {
+    /// The names and values of the SET clauses, without `search_path`.
+    pub settings: Vec<(String, String)>,
+    /// `COST`, unless it is 100.
+    pub cost: Option<String>,
+    /// `ROWS`, unless it is 1000.
+    pub rows: Option<String>,
+    /// `LEAKPROOF`
+    pub leakproof: bool,
+}
+
+/// A clause of CREATE FUNCTION or ALTER FUNCTION.
+#[derive(Clone, Debug, PartialEq)]
+pub enum RoutineClause {
+    /// `IMMUTABLE`, `STABLE` or `VOLATILE`, by the first letter.
+    Volatility(char),
+    /// `PARALLEL`, with the first letter of the next word.
+    Parallel(char),
+    /// `STRICT`, or `CALLED ON NULL INPUT`
+    Strict(bool),
+    /// `SECURITY DEFINER`, or `INVOKER`
+    Definer(bool),
+    /// `[NOT] LEAKPROOF`
+    Leakproof(bool),
+    /// `COST`
+    Cost(f32),
+    /// `ROWS`
+    Rows(f32),
+    /// `SET` and `RESET`. `None` for `RESET ALL`.
+    Set(Option<Setting>),
+    /// `SET name FROM CURRENT`
+    SetCurrent(String),
+}
+
+/// The word by which a statement names a routine.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum RoutineKind {
+    /// `FUNCTION`
+    Function,
+    /// `PROCEDURE`
+    Procedure,
+    /// `ROUTINE`: any kind that has a row in `pg_proc`.
+    Routine,
+}
+
+impl RoutineKind {
+    /// Returns the word, and the tags of ALTER and DROP.
+    pub fn words(self) -> [&'static str; 3] {
+        match self {
+            Self::Function => ["function", "ALTER FUNCTION", "DROP FUNCTION"],
+            Self::Procedure => ["procedure", "ALTER PROCEDURE", "DROP PROCEDURE"],
+            Self::Routine => ["routine", "ALTER ROUTINE", "DROP ROUTINE"],
+        }
+    }
 }
 
 /// `CREATE FUNCTION` and `CREATE PROCEDURE`
@@ -204,15 +272,21 @@ pub struct CreateRoutine {
     pub parameters: Vec<ParameterDefinition>,
     /// The type after `RETURNS`.
     pub returns: Option<TypeReference>,
-    /// All other clauses.
+    /// The kind, the language and the body.
     pub options: RoutineOptions,
+    /// All other clauses.
+    pub clauses: Vec<RoutineClause>,
+    /// The body is `RETURN …` or `BEGIN ATOMIC … END`, and no string.
+    pub is_standard: bool,
+    /// The number of characters before the body. `None` if its string has escapes.
+    pub body_offset: Option<u32>,
 }
 
 /// The name of an existing routine.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RoutineName {
-    /// The statement names a procedure.
-    pub is_procedure: bool,
+    /// The word before the name.
+    pub kind: RoutineKind,
     /// The name.
     pub name: ObjectName,
     /// The parameters, if they are given.

@@ -9,4 +9,4 @@ mod parser;
 pub mod program;
 mod step;
 
-pub use parser::{condition_state, parse_plpgsql, parse_sql, sql_code};
+pub use parser::{condition_state, parse_plpgsql, parse_sql, parse_standard, sql_code};

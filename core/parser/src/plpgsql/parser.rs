@@ -48,6 +48,15 @@ pub fn parse_sql(text: &str, routine: &str, parameters: &[&str]) -> Result<Routi
     Ok(code)
 }
 
+/// Parses a body of the form `RETURN value` or `BEGIN ATOMIC … END`.
+pub fn parse_standard(
+    text: &str,
+    routine: &str,
+    parameters: &[&str],
+) -> Result<RoutineCode, SqlError> {
+    Ok(sql_code(parse_text(text, Origin::Catalog, ddl::standard_body)?, routine, parameters))
+}
+
 /// Returns the code that runs statements, and has the result of the last one.
 pub fn sql_code(
     statements: impl IntoIterator<Item = Statement>,

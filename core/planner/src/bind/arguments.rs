@@ -16,11 +16,7 @@ pub(super) fn arranged<'a>(
     args: &'a [Expr],
     position: u32,
 ) -> Result<Cow<'a, [Expr]>, SqlError> {
-    let count = args.iter().take_while(|arg| !matches!(arg.kind, ExprKind::Named { .. })).count();
-    if let Some(late) = args[count..].iter().find(|a| !matches!(a.kind, ExprKind::Named { .. })) {
-        let message = "positional argument cannot follow named argument";
-        return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(late.position));
-    }
+    let count = positional_count(args)?;
     let Some(def) = overloads.iter().find(|def| count < def.names.len()) else {
         return Ok(Cow::Borrowed(args));
     };
@@ -41,4 +37,19 @@ pub(super) fn arranged<'a>(
     }
     // A name that is no parameter remains. The call then fails.
     Ok(if used == args.len() { Cow::Owned(all) } else { Cow::Borrowed(args) })
+}
+
+/// Returns the number of arguments without a name. Fails with 42601 if one follows a named one, or if a name repeats.
+pub(super) fn positional_count(args: &[Expr]) -> Result<usize, SqlError> {
+    let count = args.iter().take_while(|arg| !matches!(arg.kind, ExprKind::Named { .. })).count();
+    let mut names = std::collections::BTreeSet::new();
+    for arg in &args[count..] {
+        let message = match &arg.kind {
+            ExprKind::Named { name, .. } if names.insert(&name.text) => continue,
+            ExprKind::Named { name, .. } => format!("argument name \"{name}\" used more than once"),
+            _ => "positional argument cannot follow named argument".to_owned(),
+        };
+        return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(arg.position));
+    }
+    Ok(count)
 }

@@ -2,13 +2,13 @@
 
 use std::borrow::Cow;
 
-use super::arguments::arranged;
+use super::arguments::{arranged, positional_count};
 use super::binder::{Binder, Typed};
 use super::coerce::cast_to;
 use super::registry::{self, Candidate, Choice};
-use super::routine::{self, unnamed};
+use super::routine::unnamed;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{FunctionCall, ObjectName};
+use shardforge_parser::ast::{ExprKind, FunctionCall, ObjectName};
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::{self, BindHook, FunctionDef, Implementation};
 use shardforge_value::types::type_table::oid;
@@ -27,6 +27,7 @@ impl Binder<'_> {
         if is_built_in
             && is_plain(call)
             && call.name.schema().is_none()
+            && !call.variadic
             && let Some(value) = self.grammar_function(name, &call.args, position)?
         {
             return Ok(value);
@@ -36,7 +37,7 @@ impl Binder<'_> {
         let given = if is_built_in {
             arranged(built_in, &call.args, position)?
         } else {
-            Cow::Borrowed(&call.args[..])
+            positional_count(&call.args).map(|_| Cow::Borrowed(&call.args[..]))?
         };
         let is_aggregate =
             call.over.is_none() && built_in.iter().any(|def| def.aggregate().is_some());
@@ -61,28 +62,43 @@ impl Binder<'_> {
         {
             return cast_call(self, &call.name, args, &types, position);
         }
-        let own = routines.into_iter().filter_map(|own| routine::candidate(own, &call.args));
-        let candidates = built_in
-            .iter()
-            .filter_map(|def| registry::spelled_out(def, args.len()))
-            .chain(own.filter(|own| own.args.len() == args.len()));
-        let chosen = match registry::choose(candidates.collect(), &types, &types) {
+        
+        let candidates = built_in.iter().filter_map(|def| match call.variadic {
+            true => Candidate::new(def, def.args).filter(|own| own.args.len() == args.len()),
+            false => registry::spelled_out(def, args.len()),
+        });
+        let chosen = match self.choose_call(call, candidates.collect(), &routines, &types) {
             Choice::One(chosen) => *chosen,
             Choice::Ambiguous => return Err(ambiguous(&call.name.to_string(), &types, position)),
             Choice::Nothing if is_built_in && is_plain(call) => {
                 return cast_call(self, &call.name, args, &types, position);
             }
-            Choice::Nothing => return Err(no_function(&call.name.to_string(), &types, position)),
+            Choice::Nothing => return Err(no_routine(call, &types, is_procedure).at(position)),
         };
+        self.chosen_call(call, chosen, args, captures, is_procedure, position)
+    }
+
+    /// Binds a call whose overload is chosen. [`Self::aggregate`] describes `captures`.
+    fn chosen_call(
+        &mut self,
+        call: &FunctionCall,
+        chosen: Candidate,
+        args: Vec<Typed>,
+        captures: Vec<usize>,
+        is_procedure: bool,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
         check_clauses(call, chosen.function).map_err(|error| error.at(position))?;
         match (&call.over, chosen.function.aggregate(), chosen.routine.clone()) {
             (Some(over), ..) => self.window_call(call, over, chosen, args, position),
             (None, Some(kind), _) => self.aggregate(call, kind, chosen, args, captures, position),
             (None, None, Some(own)) if own.options.is_procedure != is_procedure => {
-                let message = format!("{} is a {}", call.name, own.kind());
-                Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position))
+                Err(wrong_kind(call, &types_of(&args), is_procedure).at(position))
             }
-            (None, None, Some(own)) => self.routine_call(call, &own, chosen, args, position),
+            (None, None, Some(own)) => self.routine_call(call, &own, args, position),
+            (None, None, None) if call.variadic && chosen.function.variadic => {
+                self.spread_call(chosen, args, position)
+            }
             (None, None, None) if chosen.function.returns_set() => {
                 self.set_call(&chosen, args, position)
             }
@@ -282,4 +298,28 @@ fn cast_call(
         return binder.converted(arg, &to, CastContext::Explicit);
     }
     Err(no_function(&name.to_string(), types, position))
+}
+
+/// Returns the error for a call that no routine matches. It shows the names of the arguments.
+fn no_routine(call: &FunctionCall, types: &[DataType], is_procedure: bool) -> SqlError {
+    let kind = if is_procedure { "procedure" } else { "function" };
+    let args =
+        types.iter().enumerate().map(|(at, ty)| match call.args.get(at).map(|arg| &arg.kind) {
+            Some(ExprKind::Named { name, .. }) => format!("{name} => {}", ty.base_name()),
+            _ => ty.base_name().into_owned(),
+        });
+    let message =
+        format!("{kind} {}({}) does not exist", call.name, Vec::from_iter(args).join(", "));
+    SqlError::new(sqlstate::UNDEFINED_FUNCTION, message).hint(format!("No {kind} matches the given name and argument types. You might need to add explicit type casts."))
+}
+
+/// Returns the error for CALL of a function, or for a procedure in an expression.
+fn wrong_kind(call: &FunctionCall, types: &[DataType], is_call: bool) -> SqlError {
+    let (verb, hint) = if is_call {
+        ("is not", "To call a function, use SELECT.")
+    } else {
+        ("is", "To call a procedure, use CALL.")
+    };
+    let message = format!("{} {verb} a procedure", shown(&call.name.to_string(), types));
+    SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).hint(hint)
 }

@@ -35,7 +35,14 @@ impl Spelling<'_> {
         for (key, literal) in &resolved.literals {
             literals.extend(literal.positions.iter().map(|at| (*at, (key, &literal.value))));
         }
+        let relation = |name: &ObjectName| {
+            let oid = resolved.routines.get(&(name.position(), String::new()))?;
+            Some(Datum::Oid(*oid).to_text(&DataType::Regclass, &self.options))
+        };
         respelled(&stored.text, tables, |part| match part {
+            TextPart::Function(name) | TextPart::Name(name) if relation(name).is_some() => {
+                relation(name)
+            }
             TextPart::Function(name) => match resolved.routines.get(&call_key(name)) {
                 Some(oid) => Some(self.routine_name(*oid)),
                 None => {

@@ -35,9 +35,15 @@ pub(super) struct InlinedCall {
     args: Vec<Expr>,
     /// Whether the query has grouping sets. They would take an argument and an equal constant for the same key.
     pub(super) has_sets: bool,
+    /// The position and the OID of each relation that the query names.
+    pub(super) relations: std::cell::RefCell<Vec<(u32, u32)>>,
 }
 
 impl InlinedCall {
+    pub(super) fn new(routine: &Rc<RoutineDescriptor>, args: Vec<Expr>) -> Self {
+        Self { routine: Rc::clone(routine), args, has_sets: false, relations: Default::default() }
+    }
+
     /// Returns the value of `$number`.
     pub(super) fn argument(&self, number: u32, position: u32) -> Option<Typed> {
         let at = number as usize - 1;
@@ -71,7 +77,8 @@ fn is_simple(routine: &RoutineDescriptor) -> bool {
     options.returns_set
         && options.volatility != 'v'
         && !(options.is_plpgsql || options.strict || options.security_definer)
-        && options.search_path.is_none()
+        && !options.has_settings()
+        && routine.resolved.is_none()
         && options.body.len() <= BODY_BYTES_MAX
         && routine.parameters.iter().all(|own| own.domain.is_none() && !own.ty.is_transient())
 }
@@ -128,8 +135,7 @@ impl Binder<'_> {
         };
         let (levels, ctes, changes) =
             (take(&mut self.levels), take(&mut self.visible_ctes), self.changes.len());
-        self.inlined =
-            Some(InlinedCall { routine: Rc::clone(routine), args: args.to_vec(), has_sets: false });
+        self.inlined = Some(InlinedCall::new(routine, args.to_vec()));
         let bound = self.nested(|binder| binder.query(&query, None));
         (self.levels, self.visible_ctes) = (levels, ctes);
         let has_sets = self.inlined.take().is_some_and(|call| call.has_sets);

@@ -34,6 +34,7 @@ mod names;
 mod naming;
 mod operator;
 mod output;
+mod polymorphic;
 mod predicate;
 pub mod print;
 mod query;
@@ -41,6 +42,7 @@ mod registry;
 mod repeats;
 mod resolution;
 mod routine;
+mod routine_body;
 mod row;
 mod scope;
 mod security;
@@ -63,8 +65,9 @@ mod with;
 
 pub(crate) use binder::SLOT_BASE;
 pub use names::{Names, Relation, ViewColumn};
-pub use registry::is_polymorphic;
+pub use polymorphic::{check_determined, is_generic};
 pub use resolution::{Definer, LiteralReader};
+pub use routine_body::define_statement;
 pub use statement::{
     BoundChange, BoundConflict, BoundConflictUpdate, BoundJoin, BoundModify, BoundRoot,
     BoundStatement, bind,

@@ -77,6 +77,10 @@ pub trait Names {
         None
     }
 
+    /// Returns the resolutions of the routine's body that contains the statement, if it has any.
+    fn resolutions(&self) -> Option<&crate::catalog::stored::Resolutions> {
+        None
+    }
     /// Records that the statement calls a routine.
     fn note_routine(&self, _routine: &RoutineDescriptor) {}
 

@@ -204,6 +204,14 @@ impl Printer<'_> {
                 return cast(value, spelling.defined_type(*oid));
             }
             (_, [Expr::Const(Datum::Oid(oid), _), args @ ..]) if function.is_routine() => {
+                if !spelling
+                    .scope
+                    .catalog
+                    .routine(*oid)
+                    .is_some_and(|own| super::polymorphic::has_plain_calls(own))
+                {
+                    return Err(SqlError::unsupported("this kind of call in the catalog"));
+                }
                 return self.listed(&spelling.routine_name(*oid), args);
             }
             _ => {} // a built-in function

@@ -113,7 +113,7 @@ pub(super) fn spelled_out(def: &'static FunctionDef, count: usize) -> Option<Can
     }
 }
 
-pub fn is_polymorphic(ty: &DataType) -> bool {
+pub(super) fn is_polymorphic(ty: &DataType) -> bool {
     matches!(
         ty,
         DataType::Any
@@ -222,7 +222,7 @@ fn by_known_type(candidates: &mut Vec<Candidate>, types: &[DataType]) {
 }
 
 impl Candidate {
-    fn new(function: &'static FunctionDef, oids: &[u32]) -> Option<Self> {
+    pub(super) fn new(function: &'static FunctionDef, oids: &[u32]) -> Option<Self> {
         let mut args = Vec::with_capacity(oids.len());
         for oid in oids {
             args.push(DataType::from_oid(*oid, -1)?);

@@ -73,6 +73,10 @@ impl NameResolver<'_> {
         Ok(Self::Stored(stored.resolved.clone()))
     }
 
+    pub(super) fn of_statement(names: &dyn Names) -> Self {
+        names.resolutions().map_or(Self::Session, |own| Self::Stored(Box::new(own.clone())))
+    }
+
     pub(super) fn is_stored(&self) -> bool {
         matches!(self, Self::Stored(_))
     }

@@ -1,13 +1,15 @@
 //! Binds calls of user-defined routines, and the variables of a routine's statements.
 //!
 //! A call becomes a call of one of [`FunctionId::ROUTINES`]. A routine that returns a set returns an array, which is then
-//! unnested. A polymorphic routine gets an empty array as its last argument, whose elements have the actual type.
+//! unnested. A polymorphic routine gets an empty array as its last argument, whose element type is a row with
+//! the actual types of all parameters and of the result. With the OID of a built-in function, the last argument is a VARIADIC array.
 
 use super::binder::{Binder, Typed};
 use super::call::types_of;
+use super::polymorphic::{ActualTypes, is_generic};
 use super::registry::{self, Candidate, Choice};
 use super::row::field_named;
-use super::stored::bind_default;
+use super::stored::{StoredKind, bind_default, bind_stored};
 use super::types::restricted;
 use crate::catalog::objects::TypeRules;
 use crate::catalog::routine::RoutineDescriptor;
@@ -19,20 +21,24 @@ use shardforge_value::expr::Expr;
 use shardforge_value::functions;
 use shardforge_value::functions::FunctionId;
 use shardforge_value::types::DataType;
+use shardforge_value::types::record::RowType;
 use std::rc::Rc;
 
 /// Returns the parameter of each argument, or `None` if a routine cannot take the arguments.
-fn places(routine: &RoutineDescriptor, args: &[ast::Expr]) -> Option<Vec<usize>> {
+fn places(routine: &RoutineDescriptor, call: &FunctionCall) -> Option<Vec<usize>> {
+    let args = &call.args;
     let taken: Vec<_> =
         routine.parameters.iter().enumerate().filter(|(_, own)| routine.takes(own)).collect();
-    let variadic = taken.last().filter(|(_, own)| own.mode == ParameterMode::Variadic);
+    let variadic =
+        taken.last().filter(|(_, own)| own.mode == ParameterMode::Variadic && !call.variadic);
     let mut places = Vec::with_capacity(args.len());
     for (at, arg) in args.iter().enumerate() {
         let (place, own) = match &arg.kind {
+            ExprKind::Named { .. } if variadic.is_some() => return None,
             ExprKind::Named { name, .. } => taken.iter().find(|(_, own)| own.name == name.text)?,
             _ => taken.get(at).or(variadic)?,
         };
-        if own.mode != ParameterMode::Variadic && places.contains(place) {
+        if (own.mode != ParameterMode::Variadic || call.variadic) && places.contains(place) {
             return None;
         }
         places.push(*place);
@@ -40,26 +46,98 @@ fn places(routine: &RoutineDescriptor, args: &[ast::Expr]) -> Option<Vec<usize>>
     taken.iter().all(|(at, own)| own.default.is_some() || places.contains(at)).then_some(places)
 }
 
-pub(super) fn candidate(routine: &Rc<RoutineDescriptor>, args: &[ast::Expr]) -> Option<Candidate> {
-    let ty = |at: usize| {
-        let own = &routine.parameters[at];
-        own.ty
-            .element()
-            .filter(|_| own.mode == ParameterMode::Variadic)
-            .unwrap_or_else(|| own.ty.clone())
-    };
-    let function = functions::by_id(FunctionId::ROUTINES["isv".find(routine.options.volatility)?])?;
-    Some(Candidate {
-        function,
-        args: places(routine, args)?.into_iter().map(ty).collect(),
-        returns: routine.result(),
-        routine: Some(Rc::clone(routine)),
-    })
+/// Returns the declared type of each argument. With `is_spread` those for a VARIADIC parameter are its elements.
+pub(super) fn declared(
+    routine: &RoutineDescriptor,
+    places: &[usize],
+    is_spread: bool,
+) -> Vec<DataType> {
+    let all = places.iter().map(|at| &routine.parameters[*at]);
+    all.map(|own| own.variadic_element().filter(|_| is_spread).unwrap_or_else(|| own.ty.clone()))
+        .collect()
+}
+
+/// Returns the function by which a plan calls a routine of a volatility.
+pub(super) fn caller_for(volatility: char) -> FunctionId {
+    FunctionId::ROUTINES["is".find(volatility).unwrap_or(2)]
 }
 
 impl Binder<'_> {
-    fn note_outputs(&self, routine: &RoutineDescriptor, args: &[ast::Expr]) {
-        let places = places(routine, args).unwrap_or_default();
+    /// Returns a routine as a candidate, unless the arguments for its polymorphic parameters do not fit.
+    pub(super) fn routine_candidate(
+        &self,
+        routine: &Rc<RoutineDescriptor>,
+        declared: Vec<DataType>,
+        types: &[DataType],
+    ) -> Option<Candidate> {
+        ActualTypes::of(&declared, types, self.resolver.is_stored())
+            .filter(|_| declared.len() == types.len())?;
+        Some(Candidate {
+            function: functions::by_id(caller_for(routine.options.volatility))?,
+            args: declared
+                .into_iter()
+                .map(|ty| if is_generic(&ty) { DataType::Any } else { ty })
+                .collect(),
+            returns: routine.result(),
+            routine: Some(Rc::clone(routine)),
+        })
+    }
+
+    /// Chooses among built-in functions and routines. Of routines with the same argument types, that in an earlier schema
+    /// wins, and then one that is not VARIADIC.
+    pub(super) fn choose_call(
+        &self,
+        call: &FunctionCall,
+        mut all: Vec<Candidate>,
+        routines: &[&Rc<RoutineDescriptor>],
+        types: &[DataType],
+    ) -> Choice {
+        let (mut ranked, mut tied) = (Vec::new(), Vec::new());
+        for own in routines {
+            let Some(places) = places(own, call) else { continue };
+            let is_spread = !call.variadic
+                && own.parameters.iter().any(|own| own.mode == ParameterMode::Variadic);
+            let rank = (routines.iter().position(|first| first.schema == own.schema), is_spread);
+            ranked.push((declared(own, &places, is_spread), rank, *own));
+        }
+        ranked.sort_by(|one, other| (&one.0, one.1).cmp(&(&other.0, other.1)));
+        for same in ranked.chunk_by(|one, other| one.0 == other.0) {
+            let (declared, rank, own) = &same[0];
+            tied.extend(same.get(1).filter(|next| next.1 == *rank).map(|_| own.oid));
+            all.extend(self.routine_candidate(own, declared.clone(), types));
+        }
+        match registry::choose(all, types, types) {
+            Choice::One(own) if own.routine.as_ref().is_some_and(|own| tied.contains(&own.oid)) => {
+                Choice::Ambiguous
+            }
+            choice => choice,
+        }
+    }
+
+    /// Binds a call of a built-in function whose last argument has VARIADIC.
+    pub(super) fn spread_call(
+        &mut self,
+        mut chosen: Candidate,
+        args: Vec<Typed>,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        chosen.settle(&types_of(&args))?;
+        if chosen.args.last().and_then(DataType::element).is_none() {
+            let position = args.last().map_or(position, |arg| arg.position);
+            return Err(SqlError::new(
+                sqlstate::DATATYPE_MISMATCH,
+                "VARIADIC argument must be an array",
+            )
+            .at(position));
+        }
+        let mut args = self.cast_arguments(&chosen, args)?;
+        args.insert(0, Expr::constant(Datum::Oid(chosen.function.oid)));
+        let (function, ty) =
+            (FunctionId::ROUTINES[chosen.function.volatility as usize], chosen.returns);
+        Ok(Typed::new(Expr::Call { function, args, ty: ty.clone() }, ty, position))
+    }
+
+    fn note_outputs(&self, routine: &RoutineDescriptor, places: &[usize], args: &[ast::Expr]) {
         for (at, _) in routine.parameters.iter().enumerate().filter(|(_, own)| own.mode.is_output())
         {
             let given =
@@ -85,72 +163,68 @@ impl Binder<'_> {
         &mut self,
         call: &FunctionCall,
         routine: &Rc<RoutineDescriptor>,
-        mut chosen: Candidate,
         args: Vec<Typed>,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        self.names.note_routine(routine);
         self.require_schema(&call.name, &routine.schema)?;
+        let places = places(routine, call).unwrap_or_default();
         if routine.options.is_procedure {
-            self.note_outputs(routine, &call.args);
+            self.note_outputs(routine, &places, &call.args);
         }
         self.record_routine(&call.name, routine.oid);
-        chosen.settle(&types_of(&args))?;
-        let args = args
-            .into_iter()
-            .zip(&chosen.args)
-            .map(|(arg, ty)| self.coerce(arg, ty))
-            .collect::<Result<_, _>>()?;
-        let exprs = self.routine_arguments(
-            routine,
-            &places(routine, &call.args).unwrap_or_default(),
-            args,
-        )?;
-        self.routine_result(routine, chosen, exprs, position)
+        let (args, types) = self.routine_arguments(routine, places, !call.variadic, args)?;
+        self.routine_result(routine, args, &types, position)
     }
 
-    /// Returns the OID of a routine and a value for each input parameter.
-    fn routine_arguments(
-        &self,
+    /// Returns a value for each input parameter. `places` has the parameter of each argument.
+    pub(super) fn routine_arguments(
+        &mut self,
         routine: &RoutineDescriptor,
-        places: &[usize],
-        args: Vec<Typed>,
-    ) -> Result<Vec<Expr>, SqlError> {
-        let (mut exprs, mut actual) = (vec![Expr::constant(Datum::Oid(routine.oid))], None);
-        for (at, own) in
-            routine.parameters.iter().enumerate().filter(|(_, own)| own.mode.is_input())
-        {
-            let given: Vec<_> = args
-                .iter()
-                .zip(places)
-                .filter(|(_, place)| **place == at)
-                .map(|(arg, _)| arg)
-                .collect();
-            let Some(first) = given.first() else {
-                let null = "NULL".into();
-                let default = own.default.as_ref().unwrap_or(&null);
-                exprs.push(bind_default(default, &own.ty, &own.name, self.names)?);
+        mut places: Vec<usize>,
+        is_spread: bool,
+        mut args: Vec<Typed>,
+    ) -> Result<(Vec<Expr>, ActualTypes), SqlError> {
+        let inputs =
+            || routine.parameters.iter().enumerate().filter(|(_, own)| own.mode.is_input());
+        let mut declared = declared(routine, &places, is_spread);
+        for (at, own) in inputs() {
+            let Some(default) = own.default.as_ref().filter(|_| !places.contains(&at)) else {
                 continue;
             };
-            match own.ty {
-                DataType::AnyElement => actual = Some(first.ty.clone()),
-                DataType::AnyArray => actual = first.ty.element(),
-                _ => {}
-            }
-            exprs.push(match own.mode {
-                ParameterMode::Variadic => Expr::Array {
-                    element: first.ty.clone(),
-                    items: given.iter().map(|arg| arg.expr.clone()).collect(),
-                },
-                _ => restricted(
-                    first.expr.clone(),
-                    &own.ty,
-                    TypeRules { precision: None, domain: own.domain },
-                ),
-            });
+            let (expr, ty) = match is_generic(&own.ty) {
+                true => bind_stored(default, StoredKind::Value(&DataType::Unknown), self.names)?,
+                false => (bind_default(default, &own.ty, &own.name, self.names)?, own.ty.clone()),
+            };
+            args.push(Typed::new(expr, ty, 0));
+            declared.push(own.ty.clone());
+            places.push(at);
         }
-        exprs.extend(actual.map(|ty| Expr::constant(Datum::array(ty, Vec::new()))));
-        Ok(exprs)
+        let types = ActualTypes::of(&declared, &types_of(&args), self.resolver.is_stored())
+            .ok_or_else(|| {
+                SqlError::new(
+                    sqlstate::DATATYPE_MISMATCH,
+                    "the polymorphic arguments are not all alike",
+                )
+            })?;
+        let mut values = vec![None; routine.parameters.len()];
+        for ((arg, declared), at) in args.into_iter().zip(&declared).zip(places) {
+            let (own, element) = (&routine.parameters[at], types.actual(declared)?);
+            let value = self.coerce(arg, &element)?.expr;
+            match &mut values[at] {
+                Some(Expr::Array { items, .. }) => items.push(value),
+                first if own.ty != *declared => {
+                    *first = Some(Expr::Array { element, items: vec![value] })
+                }
+                only => {
+                    *only = Some(restricted(
+                        value,
+                        &own.ty,
+                        TypeRules { precision: None, domain: own.domain },
+                    ))
+                }
+            }
+        }
+        Ok((inputs().filter_map(|(at, _)| values[at].take()).collect(), types))
     }
 
     /// Returns the name of the only output parameter of the routines that a call may refer to.
@@ -159,7 +233,7 @@ impl Binder<'_> {
             .routines_named(&call.name)
             .ok()?
             .into_iter()
-            .find(|routine| places(routine, &call.args).is_some())?;
+            .find(|routine| places(routine, call).is_some())?;
         routine
             .parameters
             .iter()
@@ -226,23 +300,39 @@ pub(super) fn unnamed(arg: &ast::Expr) -> &ast::Expr {
 }
 
 impl Binder<'_> {
-    fn routine_result(
+    /// Returns the call of a routine with a value for each input parameter.
+    pub(super) fn routine_result(
         &mut self,
         routine: &RoutineDescriptor,
-        chosen: Candidate,
-        exprs: Vec<Expr>,
+        mut args: Vec<Expr>,
+        types: &ActualTypes,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        let ty = if routine.options.returns_set {
-            DataType::array_of(chosen.returns)
-        } else {
-            chosen.returns
-        };
-        let value =
-            Typed::new(Expr::call(chosen.function, exprs, ty.clone()), ty.clone(), position);
+        self.names.note_routine(routine);
+        let returns = types.actual(&routine.result())?;
+        args.insert(0, Expr::constant(Datum::Oid(routine.oid)));
+        if routine.signature().any(is_generic) {
+            let all = routine.parameters.iter().map(|own| &own.ty).chain([&returns]);
+            let fields = all
+                .map(|ty| Ok((String::new(), types.actual(ty)?)))
+                .collect::<Result<_, SqlError>>()?;
+            args.push(Expr::constant(Datum::array(
+                DataType::Row(RowType::new(fields).into()),
+                Vec::new(),
+            )));
+        }
+        let ty = if routine.options.returns_set { DataType::array_of(returns) } else { returns };
+        let function = caller_for(routine.options.volatility);
+        let value = Typed::new(Expr::Call { function, args, ty: ty.clone() }, ty.clone(), position);
         match registry::choose_function("unnest", &[ty]) {
             Choice::One(unnest) if routine.options.returns_set => {
-                self.set_call(&unnest, vec![value], position)
+                // The rows may be arrays themselves, which `anyarray` does not allow.
+                let returns = value.ty.element().unwrap_or(DataType::Unknown);
+                self.set_call(
+                    &Candidate { args: vec![value.ty.clone()], returns, ..*unnest },
+                    vec![value],
+                    position,
+                )
             }
             _ => Ok(value),
         }

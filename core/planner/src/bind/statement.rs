@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use super::binder::Binder;
 use super::names::Names;
+use super::resolution::NameResolver;
 use crate::catalog::descriptor::TableDescriptor;
 use crate::plan::{Field, LogicalPlan, MergeAction, RowOutput, Subquery};
 use shardforge_base::error::SqlError;
@@ -132,10 +133,12 @@ pub fn bind(
 ) -> Result<BoundStatement, SqlError> {
     let mut binder = Binder::new(names, hints);
     binder.is_statement = true;
+    binder.resolver = NameResolver::of_statement(names);
     let mut bound = binder.nested(|binder| binder.statement(statement))?;
     if !binder.marked.is_empty() {
         let marked = std::mem::replace(&mut binder, Binder::new(names, hints)).marked;
         (binder.marked, binder.is_statement) = (marked, true);
+        binder.resolver = NameResolver::of_statement(names);
         bound = binder.nested(|binder| binder.statement(statement))?;
     }
     let ((root, fields), _) = bound;

@@ -16,6 +16,7 @@ use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::FunctionId;
 use shardforge_value::types::DataType;
+use super::resolution::NameResolver;
 
 impl Binder<'_> {
     /// Binds a table, a view or a common table expression. Its columns become the scope of the level.
@@ -85,6 +86,7 @@ impl Binder<'_> {
             }
             Relation::Table(table) => {
                 if self.is_statement
+                    && !matches!(self.resolver, NameResolver::New { .. })
                     && table.materialized.as_ref().is_some_and(|view| !view.is_populated)
                 {
                     let message = format!("materialized view \"{name}\" has not been populated");
@@ -124,6 +126,13 @@ impl Binder<'_> {
     /// Resolves the name of a relation.
     pub(super) fn relation(&self, name: &ObjectName) -> Result<Relation, SqlError> {
         if self.resolver.is_stored() {
+            let oid = self
+                .resolver
+                .resolved()
+                .and_then(|own| own.routines.get(&(name.position(), String::new())));
+            if let Some(found) = oid.and_then(|oid| self.names.relation_by_oid(*oid)) {
+                return Ok(found);
+            }
             let message = format!("relation \"{name}\" of a stored query was not resolved");
             return Err(SqlError::new(sqlstate::INTERNAL_ERROR, message));
         }
@@ -141,6 +150,9 @@ impl Binder<'_> {
             .and_then(|found| self.names.scope()?.catalog.relation_by_oid(found.oid()))
         {
             self.require_schema(name, own.schema())?;
+        }
+        if let Some((call, found)) = self.inlined.as_ref().zip(found.as_ref()) {
+            call.relations.borrow_mut().push((name.position(), found.oid()));
         }
         found.ok_or_else(|| {
             let message = format!("relation \"{}\" does not exist", schema_and_name(name));

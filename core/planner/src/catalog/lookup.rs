@@ -109,6 +109,11 @@ impl<'a> CatalogScope<'a> {
         }
         let body = routine.options.body.to_lowercase();
         body.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| WRITING.contains(&word))
+            || routine
+                .resolved
+                .iter()
+                .flat_map(|own| own.routines.keys())
+                .any(|(_, name)| !name.is_empty())
             || self
                 .catalog
                 .present()

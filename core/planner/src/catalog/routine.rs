@@ -1,7 +1,8 @@
 //! Descriptors of functions, procedures and triggers.
 
+use super::property::Properties;
 use super::snapshot::Catalog;
-use super::stored::{StoredSql, decode_resolved, resolutions};
+use super::stored::{Resolutions, StoredSql, decode_resolved, resolutions};
 use super::system_table::{Described, SystemTable};
 use bytes::Bytes;
 use shardforge_base::codec::{CodecError, split_version, to_versioned};
@@ -11,6 +12,7 @@ use shardforge_base::key::Key;
 use shardforge_parser::ast::{ParameterMode, RoutineOptions, TriggerKind};
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::RowType;
+use shardforge_value::types::type_table::oid;
 use std::sync::Arc;
 
 /// A parameter of a routine.
@@ -26,6 +28,18 @@ pub struct RoutineParameter {
     pub default: Option<StoredSql>,
     /// The OID of the domain, if `ty` is its base type.
     pub domain: Option<u32>,
+}
+
+impl RoutineParameter {
+    /// Returns the type of each argument for a VARIADIC parameter. `None` for other parameters, and if it is no array.
+    pub fn variadic_element(&self) -> Option<DataType> {
+        match self.ty.oid() {
+            _ if self.mode != ParameterMode::Variadic => None,
+            oid::ANYARRAY => Some(DataType::AnyElement),
+            oid::ANYCOMPATIBLEARRAY => DataType::from_oid(oid::ANYCOMPATIBLE, -1),
+            _ => self.ty.element(),
+        }
+    }
 }
 
 /// A function or procedure.
@@ -50,6 +64,9 @@ pub struct RoutineDescriptor {
     pub domain: Option<u32>,
     /// Its code and other properties.
     pub options: RoutineOptions,
+    /// The meaning of the names in a body that is no string.
+    #[serde(skip)]
+    pub resolved: Option<Box<Resolutions>>,
 }
 
 impl RoutineDescriptor {
@@ -87,6 +104,13 @@ impl RoutineDescriptor {
         }
     }
 
+    /// Returns the body if it is `RETURN …` or `BEGIN ATOMIC … END`.
+    pub fn standard_body(&self) -> Option<StoredSql> {
+        self.resolved
+            .clone()
+            .map(|resolved| StoredSql { text: self.options.body.clone(), resolved })
+    }
+
     /// Returns `function` or `procedure`.
     pub fn kind(&self) -> &'static str {
         if self.options.is_procedure { "procedure" } else { "function" }
@@ -104,6 +128,24 @@ impl Described for RoutineDescriptor {
     fn key(&self) -> Key {
         let types: Vec<_> = self.signature().map(|ty| ty.oid().to_string()).collect();
         Self::TABLE.key_in(self.database, &[&self.schema, &self.name, &types.join(",")])
+    }
+
+    fn properties(&mut self, all: &mut Properties) {
+        all.field("clauses", 0, &mut self.options.clauses);
+        all.field("resolved", 0, &mut self.resolved);
+        let is_new = |ty: &DataType| {
+            matches!(
+                ty.element().as_ref().unwrap_or(ty).oid(),
+                oid::REFCURSOR | oid::ANYENUM | oid::ANYNONARRAY | oid::ANYCOMPATIBLE
+                    ..=oid::ANYCOMPATIBLERANGE
+            )
+        };
+        let has_new = self.parameters.iter().any(|own| {
+            is_new(&own.ty)
+                || own.mode != ParameterMode::In
+                    && matches!(own.ty, DataType::AnyElement | DataType::AnyArray)
+        });
+        all.feature("parameter types", has_new || is_new(&self.returns));
     }
 
     fn encode_fields(&self) -> Bytes {

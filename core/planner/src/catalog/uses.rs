@@ -41,7 +41,7 @@ impl TableDescriptor {
 }
 
 impl RoutineDescriptor {
-    /// Returns the OIDs of the objects in the parameters and the result. The code does not count.
+    /// Returns the OIDs of the objects in the parameters and the result. A body in a string does not count.
     pub fn uses(&self) -> Vec<u32> {
         let types = self
             .parameters
@@ -52,6 +52,7 @@ impl RoutineDescriptor {
         types
             .chain(self.parameters.iter().filter_map(|own| own.domain))
             .chain(self.domain)
+            .chain(self.standard_body().iter().flat_map(StoredSql::uses))
             .chain(self.parameters.iter().flat_map(|own| &own.default).flat_map(StoredSql::uses))
             .collect()
     }

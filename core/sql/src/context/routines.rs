@@ -7,6 +7,7 @@ use futures_util::future::LocalBoxFuture;
 use super::execution::ExecContext;
 use super::nesting::TriggerEvent;
 use shardforge_base::error::SqlError;
+use shardforge_parser::plpgsql::program::RoutineCode;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::plan::Field;
 use shardforge_value::datum::Datum;
@@ -66,11 +67,11 @@ pub(crate) trait Routines {
     fn run_block<'a>(&self, code: &'a str, context: &'a ExecContext) -> Pending<'a, ()>;
 
     /// Parses the body of a routine. Fails with the errors of the parser.
-    fn check_body<'a>(
+    fn parse_body<'a>(
         &self,
         routine: &'a RoutineDescriptor,
         context: &'a ExecContext,
-    ) -> Pending<'a, ()>;
+    ) -> Pending<'a, RoutineCode>;
 }
 
 /// Connects a procedure or DO block with the session that polls it. See `docs/decisions/0900-procedures-that-commit.md`.

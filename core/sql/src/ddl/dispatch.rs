@@ -176,6 +176,7 @@ async fn object(
         ObjectStatement::AlterRoutine(name, change) => {
             routine::alter(name, change, context).await?
         }
+        ObjectStatement::ChangeRoutine(name, all) => routine::change(name, all, context).await?,
         ObjectStatement::DropRoutines(names, options) => {
             routine::drop(names, options, context).await?
         }

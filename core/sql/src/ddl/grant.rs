@@ -386,9 +386,7 @@ fn relation(
     }
 }
 
-/// ON ROUTINE names functions and procedures.
+/// Returns the OID of a routine.
 fn routine(name: &RoutineName, context: &ExecContext, catalog: &Catalog) -> Result<u32, SqlError> {
-    let find = |name| super::routine::find(name, context, catalog);
-    let procedure = RoutineName { is_procedure: true, ..name.clone() };
-    Ok(find(&procedure).or_else(|_| find(name))?.oid)
+    Ok(super::routine::find(name, context, catalog)?.oid)
 }

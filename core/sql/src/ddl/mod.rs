@@ -45,6 +45,7 @@ mod reindex;
 mod rename;
 mod role;
 mod routine;
+mod routine_rules;
 mod sample;
 mod schema;
 mod sequence;

@@ -141,6 +141,7 @@ impl Permit<'_> {
                 self.need(routine(name), Operation::Own)?;
                 self.change(change, routine(name))
             }
+            ObjectStatement::ChangeRoutine(name, _) => self.need(routine(name), Operation::Own),
             ObjectStatement::DropRoutines(names, _) => names.iter().try_for_each(|name| {
                 self.need(
                     routine(name).filter(|oid| !self.owns_schema_of(Some(*oid))),

@@ -1,7 +1,8 @@
 //! CREATE, ALTER and DROP of functions and procedures.
 
 use super::depend::Object;
-use super::{default, lock, names, temporary};
+use super::routine_rules::{self, invalid};
+use super::{default, definition, lock, names, temporary};
 use crate::context::execution::ExecContext;
 use crate::execute::planned::PlanFacts;
 use crate::pg_catalog;
@@ -11,9 +12,10 @@ use crate::store::rows::Locked;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{
-    CreateRoutine, DropOptions, ObjectChange, ParameterDefinition, ParameterMode, RoutineName,
+    CreateRoutine, DropOptions, ObjectChange, ParameterDefinition, ParameterMode, RoutineClause,
+    RoutineKind, RoutineName,
 };
-use shardforge_planner::bind::{is_polymorphic, resolve_reference, rules_of};
+use shardforge_planner::bind::{StoredKind, is_generic, resolve_reference, rules_of};
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::ColumnDescriptor;
 use shardforge_planner::catalog::routine::{RoutineDescriptor, RoutineParameter};
@@ -25,6 +27,23 @@ use std::rc::Rc;
 const PARAMETERS_MAX: usize = 100;
 
 pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Result<(), SqlError> {
+    let mut new = described(create, context).await?;
+    if create.is_standard {
+        routine_rules::check_body(&mut new, create.body_offset, context).await?;
+    }
+    store(new.clone(), create.or_replace, context).await?;
+    // A body in a string can call its own routine.
+    if !create.is_standard && context.settings().show("check_function_bodies")? == "on" {
+        routine_rules::check_body(&mut new, create.body_offset, context).await?;
+    }
+    Ok(())
+}
+
+/// Returns the descriptor of a new routine, and locks its schema and its types.
+pub(super) async fn described(
+    create: &CreateRoutine,
+    context: &ExecContext,
+) -> Result<RoutineDescriptor, SqlError> {
     let schema = match temporary::action(&create.name, None) {
         Some(_) => temporary::schema_for(context, &create.name).await?,
         None => names::schema_for_new(context, &*context.open.catalog().await?, &create.name)?,
@@ -51,7 +70,7 @@ pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Res
     }
     let (oid, database, owner) =
         (context.new_number().await?, context.facts.database.oid, context.facts.user.oid);
-    let new = RoutineDescriptor {
+    let mut new = RoutineDescriptor {
         oid,
         database,
         schema,
@@ -61,27 +80,44 @@ pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Res
         returns,
         domain,
         options: create.options.clone(),
+        resolved: create.is_standard.then(Box::default),
     };
-    if context.settings().show("check_function_bodies")? == "on" {
-        context.services.routines.check_body(&new, context).await?;
-    }
+    context.open.catalog().await?;
+    create
+        .clauses
+        .iter()
+        .try_for_each(|own| routine_rules::apply(own, &mut new.options, context))?;
+    routine_rules::check_signature(&new).map(|()| new)
+}
+
+/// Stores a new routine, or replaces the one with its name and parameters.
+pub(super) async fn store(
+    new: RoutineDescriptor,
+    or_replace: bool,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
     let find = |catalog: &Catalog| {
         Ok(catalog
-            .routines(database)
-            .find(|old| create.or_replace && old.name == new.name && old.key() == new.key())
+            .routines(new.database)
+            .find(|old| or_replace && old.name == new.name && old.key() == new.key())
             .cloned())
     };
     let Some(locked) = lock::bind(context, find).await? else { return insert(&new, context).await };
     context.authorize(&*context.open.catalog().await?, Operation::Own, locked.value.oid)?;
     let old = &locked.value;
-    if (old.result(), old.domain, old.options.returns_set, old.kind())
-        != (new.result(), new.domain, new.options.returns_set, new.kind())
-    {
-        let hint = format!("Use DROP FUNCTION {} first.", routine_signature(context, old));
-        let message = "cannot change return type of existing function";
-        return Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message).hint(hint));
+    if old.kind() != new.kind() {
+        let detail = format!("\"{}\" is a {}.", old.name, old.kind());
+        return Err(
+            SqlError::new(sqlstate::WRONG_OBJECT_TYPE, "cannot change routine kind").detail(detail)
+        );
     }
-    check_parameters(old, &new)?;
+    check_parameters(old, &new).map_err(|error| {
+        error.hint(format!(
+            "Use DROP {} {} first.",
+            old.kind().to_uppercase(),
+            routine_signature(context, old)
+        ))
+    })?;
     rows::replace(
         &context.open.txn,
         &locked,
@@ -117,16 +153,13 @@ async fn parameters(
     for ParameterDefinition { mode, name, ty, default } in definitions {
         let column =
             ColumnDescriptor::new(0, name, resolve_reference(ty, &facts)?.without_modifier());
-        if *mode == ParameterMode::Variadic && !matches!(column.ty, DataType::Array(_)) {
-            let message = "VARIADIC parameter must be an array";
-            return Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message));
-        }
-        if mode.is_output() && is_polymorphic(&column.ty)
-            || column.ty.element() == Some(DataType::Record)
-        {
+        if column.ty.element() == Some(DataType::Record) {
             return Err(SqlError::unsupported(format!("this parameter of type {}", column.ty)));
         }
         let default = match default {
+            Some(source) if is_generic(&column.ty) => {
+                Some(definition::resolve(source, StoredKind::Value(&DataType::Unknown), context)?.0)
+            }
             Some(source) => Some(default::stored(source, &column, context).await?),
             None => None,
         };
@@ -187,15 +220,25 @@ pub(super) fn find(
 ) -> Result<Rc<RoutineDescriptor>, SqlError> {
     let (scope, kind) = (
         pg_catalog::scope(context, catalog),
-        if name.is_procedure { "procedure" } else { "function" },
+        if name.kind == RoutineKind::Routine { "function" } else { name.kind.words()[0] },
     );
     let inputs = name.parameters.iter().flatten().filter(|own| own.mode.is_input());
     let types =
         inputs.map(|own| resolve_reference(&own.ty, &scope)).collect::<Result<Vec<_>, _>>()?;
     let mut found = scope.routines(&name.name);
-    found.retain(|routine| {
-        name.parameters.is_none()
-            || routine.signature().map(DataType::oid).eq(types.iter().map(DataType::oid))
+    let is_kind = |own: &RoutineDescriptor| name.kind == RoutineKind::Routine || own.kind() == kind;
+    // A list without modes may also contain the output parameters of a procedure.
+    let has_no_modes = name.kind != RoutineKind::Function
+        && name.parameters.iter().flatten().all(|own| own.mode == ParameterMode::In);
+    let oids = || types.iter().map(DataType::oid);
+    found.retain(|own| match name.parameters {
+        None => is_kind(own),
+        Some(_) => {
+            own.signature().map(DataType::oid).eq(oids())
+                || has_no_modes
+                    && own.options.is_procedure
+                    && own.parameters.iter().map(|own| own.ty.oid()).eq(oids())
+        }
     });
     let shown = format!(
         "{}({})",
@@ -203,7 +246,7 @@ pub(super) fn find(
         types.iter().map(DataType::base_name).collect::<Vec<_>>().join(", ")
     );
     match found.as_slice() {
-        [one] if one.kind() == kind => Ok(Rc::clone(one)),
+        [one] if is_kind(one) => Ok(Rc::clone(one)),
         [_] => Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("{shown} is not a {kind}"))),
         [] => Err(SqlError::new(
             sqlstate::UNDEFINED_FUNCTION,
@@ -237,6 +280,20 @@ pub(super) async fn alter(
         }
         _ => return Err(SqlError::unsupported("this change of a function")), // not parsed
     }
+    replace(&locked, &new, context).await
+}
+
+/// Applies the clauses of ALTER FUNCTION.
+pub(super) async fn change(
+    name: &RoutineName,
+    clauses: &[RoutineClause],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| find(name, context, catalog).map(Some);
+    let Some(locked) = lock::bind(context, find).await? else { return Ok(()) };
+    let mut new = (*locked.value).clone();
+    context.authorize(&*context.open.catalog().await?, Operation::Own, new.oid)?;
+    clauses.iter().try_for_each(|own| routine_rules::apply(own, &mut new.options, context))?;
     replace(&locked, &new, context).await
 }
 
@@ -284,6 +341,15 @@ pub(super) async fn drop(
 
 /// Stored calls rely on the names, domains and defaults of the parameters.
 fn check_parameters(old: &RoutineDescriptor, new: &RoutineDescriptor) -> Result<(), SqlError> {
+    let error = invalid("cannot change return type of existing function");
+    if (&old.returns, old.domain, old.options.returns_set)
+        != (&new.returns, new.domain, new.options.returns_set)
+    {
+        return Err(error);
+    }
+    if old.result() != new.result() {
+        return Err(error.detail("Row type defined by OUT parameters is different."));
+    }
     let [old, new] =
         [old, new].map(|routine| routine.parameters.iter().filter(|own| own.mode.is_input()));
     for (old, new) in old.zip(new) {

@@ -33,6 +33,7 @@ use shardforge_planner::catalog::lookup::CatalogScope;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
 use shardforge_planner::catalog::statistics::{ColumnStatistics, TableStatistics};
+use shardforge_planner::catalog::stored::Resolutions;
 use shardforge_planner::optimize;
 use shardforge_planner::optimize::{DisabledMethods, Planning};
 use shardforge_planner::plan::{Field, PhysicalPlan, Plan, PlanRoot, RowCheck};
@@ -293,7 +294,7 @@ pub(crate) fn plan(
     hints: &[Option<DataType>],
     facts: &PlanFacts,
 ) -> Result<Planned, SqlError> {
-    plan_with(statement, hints, facts, &|_| None)
+    plan_with(statement, hints, facts, (&|_| None, None))
 }
 
 /// Finds the variable of a routine; see [`Names::variable`].
@@ -305,7 +306,7 @@ pub(crate) fn plan_with(
     statement: &Statement,
     hints: &[Option<DataType>],
     facts: &PlanFacts,
-    variables: VariableLookup<'_>,
+    variables: (VariableLookup<'_>, Option<&Resolutions>),
 ) -> Result<Planned, SqlError> {
     budget::bounded(|| bind_and_optimize(statement, hints, facts, variables))
 }
@@ -314,12 +315,13 @@ fn bind_and_optimize(
     statement: &Statement,
     hints: &[Option<DataType>],
     facts: &PlanFacts,
-    variables: VariableLookup<'_>,
+    (variables, resolved): (VariableLookup<'_>, Option<&Resolutions>),
 ) -> Result<Planned, SqlError> {
     let (tables, calls_writers, volatility, outputs) = Default::default();
     let names = Recorder {
         facts,
         variables,
+        resolved,
         needs: RefCell::default(),
         tables,
         calls_writers,
@@ -382,6 +384,7 @@ struct Recorder<'a> {
     facts: &'a PlanFacts,
     tables: RefCell<Vec<TableId>>,
     variables: VariableLookup<'a>,
+    resolved: Option<&'a Resolutions>,
     calls_writers: Cell<bool>,
     /// That of the most volatile routine: `i`, `s` or `v`.
     volatility: Cell<Option<char>>,
@@ -428,6 +431,10 @@ impl Names for Recorder<'_> {
 
     fn scope(&self) -> Option<CatalogScope<'_>> {
         self.facts.scope()
+    }
+
+    fn resolutions(&self) -> Option<&Resolutions> {
+        self.resolved
     }
 
     fn note_output(&self, argument: &[ast::Name]) {

@@ -139,7 +139,7 @@ implementations! {
     pg_get_statisticsobjdef(3415) => null();
     pg_get_statisticsobjdef_columns(6174) => null();
     pg_get_statisticsobjdef_expressions(6173) => null();
-    pg_get_function_sqlbody(6197) => null();
+    pg_get_function_sqlbody(6197) => routines::body_text(_);
     // Old versions are not counted by table.
     pg_stat_get_dead_tuples(2879) => null();
 

@@ -5,7 +5,7 @@ use super::line::Line;
 use super::names::{self, scope};
 use super::rows::Source;
 use crate::context::execution::ExecContext;
-use crate::context::settings::search_path_of;
+use crate::context::settings::{Settings, search_path_of};
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::{Name, ObjectName, ParameterMode};
 use shardforge_planner::bind::deparse::{identifier, quoted, split_name};
@@ -24,6 +24,9 @@ pub(super) const SQL: u32 = 14;
 pub(super) const PLPGSQL: u32 = 13_546;
 
 fn type_name(context: &ExecContext, ty: &DataType) -> String {
+    if let DataType::Char(_) = ty {
+        return ty.base_name().into_owned();
+    }
     names::name_of(context, &DataType::Regtype, ty.oid()).unwrap_or_else(|| ty.name())
 }
 
@@ -81,17 +84,19 @@ pub(super) fn routines(source: &Source<'_>) -> Vec<Row> {
             if is_needed { Datum::array(ty, all.iter().map(item).collect()) } else { Datum::Null }
         };
         let has_modes = all.iter().any(|own| own.mode != ParameterMode::In);
-        let path =
-            options.search_path.as_ref().map(|path| Datum::text(&format!("search_path={path}")));
-        source
-            .line()
+        let path = options.search_path.iter().map(|path| format!("search_path={path}"));
+        let settings = options
+            .clauses
+            .settings
+            .iter()
+            .map(|(name, value)| format!("{}={value}", Settings::spelling(name)));
+        let settings = path.chain(settings).map(|text| Datum::text(&text)).collect();
+        with_code(source, own)
             .oid("oid", own.oid)
             .text("proname", &own.name)
             .oid("pronamespace", source.namespace(&own.schema))
             .oid("proowner", own.owner)
             .oid("prolang", if options.is_plpgsql { PLPGSQL } else { SQL })
-            .set("procost", Datum::Float4(100.0))
-            .set("prorows", Datum::Float4(if options.returns_set { 1_000.0 } else { 0.0 }))
             .text("prokind", &own.kind()[..1])
             .bool("prosecdef", options.security_definer)
             .bool("proisstrict", options.strict)
@@ -119,14 +124,45 @@ pub(super) fn routines(source: &Source<'_>) -> Vec<Row> {
                     Datum::text(&own.name)
                 }),
             )
-            .text("prosrc", &options.body)
             .set(
                 "proconfig",
-                path.map_or(Datum::Null, |path| Datum::array(DataType::Text, vec![path])),
+                if options.has_settings() {
+                    Datum::array(DataType::Text, settings)
+                } else {
+                    Datum::Null
+                },
             )
             .done()
     };
     source.catalog.routines(source.database).map(line).collect()
+}
+
+/// Returns a row of `pg_proc` with the body, the defaults and the hints for the optimizer. `pg_get_expr` shows texts as they are.
+fn with_code(source: &Source<'_>, own: &RoutineDescriptor) -> Line {
+    let (options, all) = (&own.options, &own.parameters);
+    let number = |text: &Option<String>, usual: f32| {
+        Datum::Float4(text.as_ref().and_then(|text| text.parse().ok()).unwrap_or(usual))
+    };
+    let defaults: Vec<_> = all
+        .iter()
+        .flat_map(|own| &own.default)
+        .map(|own| names::expression(source.context, own))
+        .collect();
+    source
+        .line()
+        .set("procost", number(&options.clauses.cost, 100.0))
+        .set("prorows", number(&options.clauses.rows, if options.returns_set { 1e3 } else { 0.0 }))
+        .bool("proleakproof", options.clauses.leakproof)
+        .oid(
+            "provariadic",
+            all.iter().find_map(RoutineParameter::variadic_element).map_or(0, |ty| ty.oid()),
+        )
+        .set(
+            "proargdefaults",
+            if defaults.is_empty() { Datum::Null } else { Datum::text(&defaults.join(", ")) },
+        )
+        .text("prosrc", "")
+        .text(if own.resolved.is_some() { "prosqlbody" } else { "prosrc" }, &options.body)
 }
 
 /// `information_schema.routines`
@@ -306,6 +342,8 @@ fn routine_definition(context: &ExecContext, own: &RoutineDescriptor) -> String 
         vec![format!("CREATE OR REPLACE {name}({})", listed(context, own, false, true))];
     lines.extend(result(context, own).map(|result| format!(" RETURNS {result}")));
     lines.push(format!(" LANGUAGE {}", if options.is_plpgsql { "plpgsql" } else { "sql" }));
+    let cost = options.clauses.cost.as_ref().map(|own| format!(" COST {own}"));
+    let rows = options.clauses.rows.as_ref().map(|own| format!(" ROWS {own}"));
     let flags = [
         (options.volatility == 'i', " IMMUTABLE"),
         (options.volatility == 's', " STABLE"),
@@ -313,6 +351,9 @@ fn routine_definition(context: &ExecContext, own: &RoutineDescriptor) -> String 
         (options.parallel == 'r', " PARALLEL RESTRICTED"),
         (options.strict, " STRICT"),
         (options.security_definer, " SECURITY DEFINER"),
+        (options.clauses.leakproof, " LEAKPROOF"),
+        (cost.is_some(), cost.as_deref().unwrap_or_default()),
+        (rows.is_some(), rows.as_deref().unwrap_or_default()),
     ];
     lines.push(flags.iter().filter(|(is_set, _)| *is_set).map(|(_, words)| *words).collect());
     if let Some(path) = &options.search_path {
@@ -320,7 +361,13 @@ fn routine_definition(context: &ExecContext, own: &RoutineDescriptor) -> String 
         let schemas = if schemas.is_empty() { quoted("") } else { schemas.join(", ") };
         lines.push(format!(" SET search_path TO {schemas}"));
     }
+    for (name, value) in &options.clauses.settings {
+        lines.push(format!(" SET {} TO {}", identifier(&Settings::spelling(name)), quoted(value)));
+    }
     lines.retain(|line| !line.is_empty());
+    if let Some(body) = own.standard_body() {
+        return format!("{}\n{}\n", lines.join("\n"), names::expression(context, &body));
+    }
     let mut quote = format!("${}", own.kind());
     while options.body.contains(&quote) {
         quote.push_str(&"x".repeat(quote.len()));
@@ -339,6 +386,10 @@ pub(super) fn trigger_text(context: &ExecContext, oid: u32, pretty: Option<bool>
 
 pub(super) fn routine_text(context: &ExecContext, oid: u32) -> Outcome {
     of_routine(context, oid, |own| Some(routine_definition(context, own)))
+}
+
+pub(super) fn body_text(context: &ExecContext, oid: u32) -> Outcome {
+    of_routine(context, oid, |own| Some(names::expression(context, &own.standard_body()?)))
 }
 
 pub(super) fn result_text(context: &ExecContext, oid: u32) -> Outcome {

@@ -8,7 +8,8 @@ use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Query, Statement};
 
-use shardforge_parser::plpgsql::{parse_plpgsql, parse_sql, sql_code};
+use shardforge_parser::plpgsql::program::RoutineCode;
+use shardforge_parser::plpgsql::{parse_plpgsql, parse_sql, parse_standard, sql_code};
 use shardforge_planner::bind::{Names, StoredKind, bind_stored, restricted};
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::lookup::CatalogScope;
@@ -19,6 +20,7 @@ use shardforge_planner::catalog::routine::{RoutineDescriptor, RoutineParameter};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{Expr, cast};
+use shardforge_value::functions::{self, FunctionDef, FunctionId};
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::Record;
 use std::rc::Rc;
@@ -28,22 +30,56 @@ fn variables(routine: &RoutineDescriptor) -> impl Iterator<Item = &RoutineParame
     routine.parameters.iter().filter(|own| routine.options.is_plpgsql || own.mode.is_input())
 }
 
-/// Parses the code of a routine.
-pub(super) async fn parsed(
+/// Parses the code of a routine. `tables` are the variables for the transition tables of a trigger.
+pub(super) async fn parse(
     routine: &RoutineDescriptor,
+    tables: Vec<String>,
     context: &ExecContext,
-) -> Result<Rc<CompiledCode>, SqlError> {
+) -> Result<RoutineCode, SqlError> {
     let names: Vec<String> = match routine.returns {
-        DataType::Trigger => super::trigger::VARIABLES.map(str::to_owned).into(),
+        DataType::Trigger => {
+            super::trigger::VARIABLES.map(str::to_owned).into_iter().chain(tables).collect()
+        }
         _ => variables(routine).map(|own| own.name.clone()).collect(),
     };
-    let parse = if routine.options.is_plpgsql { parse_plpgsql } else { parse_sql };
+    let parse = match routine.options.is_plpgsql {
+        true => parse_plpgsql,
+        false if routine.resolved.is_some() => parse_standard,
+        false => parse_sql,
+    };
     let name = routine.name.clone();
     let parse =
         move |text: &str| parse(text, &name, &names.iter().map(String::as_str).collect::<Vec<_>>());
-    let code = context.services.parsed(&routine.options.body, parse).await;
-    let code = code.map_err(|error| in_text(error, &routine.options.body))?;
+    context.services.parsed(&routine.options.body, parse).await
+}
+
+/// As [`parse`], for a call.
+pub(super) async fn parsed(
+    routine: &RoutineDescriptor,
+    tables: Vec<String>,
+    context: &ExecContext,
+) -> Result<Rc<CompiledCode>, SqlError> {
+    let code = parse(routine, tables, context)
+        .await
+        .map_err(|error| in_text(error, &routine.options.body))?;
     Ok(CompiledCode::of_routine(code, routine, context))
+}
+
+/// Calls a built-in function with the elements of its last argument.
+fn spread(
+    function: &FunctionDef,
+    mut args: Vec<Datum>,
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    match args.pop() {
+        Some(Datum::Array(array)) => args.extend(array.items.iter().cloned()),
+        _ if function.name == "format" => {} // takes a null array for an empty one
+        _ => return Ok(Datum::Null),
+    }
+    if function.strict && args.iter().any(Datum::is_null) {
+        return Ok(Datum::Null);
+    }
+    Evaluator::of(context).with(|context| functions::call(function, &args, context))
 }
 
 /// Moves the position of an error to QUERY.
@@ -83,6 +119,11 @@ pub(super) async fn call(
     if catalog.routine(oid).is_none() && catalog.present().security.condition(oid).is_some() {
         return Box::pin(policy_holds(oid, args, context)).await.map(Datum::Bool);
     }
+    if catalog.routine(oid).is_none()
+        && let Some(function) = functions::by_id(FunctionId(oid))
+    {
+        return spread(function, args, context);
+    }
     let routine = find(&catalog, oid)?;
     context.authorize(&catalog, Operation::Whole(privilege::EXECUTE), oid)?;
     if routine.returns == DataType::Trigger {
@@ -92,28 +133,26 @@ pub(super) async fn call(
     if routine.options.strict && args.iter().any(Datum::is_null) {
         return Ok(Datum::Null);
     }
-    let element = args
-        .get(routine.signature().count())
-        .and_then(|last| last.natural_type().element())
-        .unwrap_or(DataType::Text);
-    let actual = |ty: &DataType| match ty {
-        DataType::AnyElement => element.clone(),
-        DataType::AnyArray => DataType::array_of(element.clone()),
-        ty => ty.clone(),
+    let types =
+        args.get(routine.signature().count()).and_then(|last| last.natural_type().element());
+    let actual = |at: usize| match &types {
+        Some(DataType::Row(all)) => all.fields.get(at).map(|(_, ty)| ty.clone()),
+        _ => None,
     };
-    let mut args = args.into_iter();
-    let values = variables(routine)
-        .map(|own| {
-            (
-                own.mode.is_input().then(|| args.next()).flatten().unwrap_or(Datum::Null),
-                actual(&own.ty),
-            )
-        })
-        .collect();
-    let compiled =
-        CompiledCode::cached(&catalog, (oid, 0), async || parsed(routine, context).await).await?;
-    let mut frame = CallFrame::new(compiled, values, actual(&routine.result()), context)?
-        .with_options(routine, &catalog)?;
+    let (mut args, mut values) = (args.into_iter(), Vec::new());
+    for (at, own) in routine.parameters.iter().enumerate() {
+        if routine.options.is_plpgsql || own.mode.is_input() {
+            let value = own.mode.is_input().then(|| args.next()).flatten().unwrap_or(Datum::Null);
+            values.push((value, actual(at).unwrap_or_else(|| own.ty.clone())));
+        }
+    }
+    let returns = actual(routine.parameters.len()).unwrap_or_else(|| routine.result());
+    let compiled = CompiledCode::cached(&catalog, (oid, 0), async || {
+        parsed(routine, Vec::new(), context).await
+    })
+    .await?;
+    let mut frame =
+        CallFrame::new(compiled, values, returns, context)?.with_options(routine, &catalog)?;
     let options = &routine.options;
     if options.is_procedure
         && options.is_plpgsql

@@ -26,6 +26,7 @@ use crate::context::calls::CallPlace;
 use crate::context::routines::TransactionControl;
 use crate::pg_catalog::routine_signature;
 use shardforge_parser::ast::{Setting, SettingScope};
+use shardforge_planner::catalog::stored::Resolutions;
 use std::rc::{Rc, Weak};
 
 /// The plan of an embedded statement, with the catalog and the types of the variables that it depends on.
@@ -41,6 +42,7 @@ pub(super) struct CompiledCode {
     pub(super) code: RoutineCode,
     /// The name of the routine in CONTEXT.
     pub(super) title: Rc<str>,
+    pub(super) resolved: Option<Resolutions>,
     pub(super) plans: RefCell<BTreeMap<SiteId, SitePlan>>,
 }
 
@@ -115,7 +117,7 @@ pub(super) struct CallFrame {
 
 impl CompiledCode {
     pub(super) fn new(code: RoutineCode, title: &str) -> Rc<Self> {
-        Rc::new(Self { code, title: title.into(), plans: RefCell::default() })
+        Rc::new(Self { code, title: title.into(), resolved: None, plans: RefCell::default() })
     }
 
     pub(super) fn of_routine(
@@ -127,7 +129,8 @@ impl CompiledCode {
             true => format!("PL/pgSQL function {}", routine_signature(context, routine)),
             false => format!("SQL function \"{}\"", routine.name),
         };
-        Self::new(code, &title)
+        let resolved = routine.resolved.as_deref().cloned();
+        Rc::new(Self { code, title: title.into(), resolved, plans: RefCell::default() })
     }
 
     /// Returns the code that the catalog keeps under a key. It is parsed at the first use.

@@ -11,6 +11,7 @@ use crate::execute::cursor::all_rows;
 use crate::execute::planned::{PlanFacts, plan};
 use crate::execute::run::Pending;
 use shardforge_parser::ast::Statement;
+use shardforge_parser::plpgsql::program::RoutineCode;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::plan::Field;
 use shardforge_value::datum::Datum;
@@ -67,11 +68,11 @@ impl Routines for Interpreter {
         Box::pin(call::anonymous(code, context))
     }
 
-    fn check_body<'a>(
+    fn parse_body<'a>(
         &self,
         routine: &'a RoutineDescriptor,
         context: &'a ExecContext,
-    ) -> Pending<'a, ()> {
-        Box::pin(async { call::parsed(routine, context).await.map(drop) })
+    ) -> Pending<'a, RoutineCode> {
+        Box::pin(call::parse(routine, Vec::new(), context))
     }
 }

@@ -58,8 +58,10 @@ impl DataType {
             "void" => Self::Void,
             "record" => Self::Record,
             "trigger" => Self::Trigger,
-            "anyelement" | "anycompatible" => Self::AnyElement,
-            "anyarray" | "anycompatiblearray" => Self::AnyArray,
+            "anynonarray" => Self::AnyNonArray,
+            "anyenum" => Self::AnyEnum,
+            "anyelement" => Self::AnyElement,
+            "anyarray" => Self::AnyArray,
             "timetz" => return time_of(Self::compound(oid::TIMETZ), name, modifiers),
             name @ ("bit" | "varbit") => {
                 let oid = if name == "bit" { oid::BIT } else { oid::VARBIT };

@@ -76,6 +76,11 @@ pub mod oid {
     pub const TSQUERY: u32 = 3615;
     pub const REGCONFIG: u32 = 3734;
     pub const ANYRANGE: u32 = 3831;
+    pub const REFCURSOR: u32 = 1790;
+    pub const ANYCOMPATIBLE: u32 = 5077;
+    pub const ANYCOMPATIBLEARRAY: u32 = 5078;
+    pub const ANYCOMPATIBLENONARRAY: u32 = 5079;
+    pub const ANYCOMPATIBLERANGE: u32 = 5080;
     pub const JSONPATH: u32 = 4072;
     pub const CITEXT: u32 = 14001;
     pub const HSTORE: u32 = 14201;
@@ -175,6 +180,7 @@ pub const TYPES: &[TypeRow] = &[
     row(1560, 1561, "bit", "bit", -1, b'V', false),
     row(1562, 1563, "varbit", "bit varying", -1, b'V', true),
     row(1700, 1231, "numeric", "numeric", -1, b'N', false),
+    row(1790, 2201, "refcursor", "refcursor", -1, b'U', false),
     row(2205, 2210, "regclass", "regclass", 4, b'N', false),
     row(2206, 2211, "regtype", "regtype", 4, b'N', false),
     row(2249, 2287, "record", "record", -1, b'P', false),
@@ -209,6 +215,10 @@ pub const TYPES: &[TypeRow] = &[
     row(4536, 6157, "int8multirange", "int8multirange", -1, b'R', false),
     row(4537, 0, "anymultirange", "anymultirange", -1, b'P', false),
     row(5069, 271, "xid8", "xid8", 8, b'U', false),
+    row(5077, 0, "anycompatible", "anycompatible", 4, b'P', false),
+    row(5078, 0, "anycompatiblearray", "anycompatiblearray", -1, b'P', false),
+    row(5079, 0, "anycompatiblenonarray", "anycompatiblenonarray", 4, b'P', false),
+    row(5080, 0, "anycompatiblerange", "anycompatiblerange", -1, b'P', false),
     row(14001, 14002, "citext", "citext", -1, b'S', false),
     row(14201, 14202, "hstore", "hstore", -1, b'U', false),
 ];

@@ -19,7 +19,6 @@ const OTHERS: &[&str] = &[
     "operator",
     "policy",
     "publication",
-    "routine",
     "rule",
     "server",
     "statistics",
@@ -56,9 +55,9 @@ fn target(cursor: &mut Cursor) -> Result<CommentTarget, SqlError> {
             cursor.skip(1);
             ObjectKind::MaterializedView
         }
-        "function" | "procedure" => {
+        "function" | "procedure" | "routine" => {
             cursor.skip(1);
-            return super::routine::name(cursor, word == "procedure").map(CommentTarget::Routine);
+            return super::routine::name(cursor, &word).map(CommentTarget::Routine);
         }
         "trigger" => {
             cursor.skip(1);

@@ -17,5 +17,5 @@ mod table_as;
 
 pub(super) use create_table::temporary;
 pub(super) use index::element as index_element;
-pub(crate) use routine::type_reference;
+pub(crate) use routine::{standard_body, type_reference};
 pub(super) use statement::statement;

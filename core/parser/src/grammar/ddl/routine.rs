@@ -3,13 +3,16 @@
 use super::{create_table, object};
 use crate::ast::{
     CreateRoutine, CreateTrigger, CreateView, DropOptions, FunctionTable, Name, ObjectKind,
-    ObjectStatement, ParameterDefinition, ParameterMode, Query, RoutineName, RoutineOptions,
-    SelectItem, Setting, SettingScope, Statement, TableRef, TriggerKind, TypeReference,
+    ObjectStatement, ParameterDefinition, ParameterMode, Query, RoutineClause, RoutineKind,
+    RoutineName, RoutineOptions, SelectItem, Setting, SettingScope, Statement, TableRef,
+    TriggerKind, TypeReference,
 };
-use crate::cursor::Cursor;
+use crate::cursor::{Cursor, Visible};
+use crate::error::syntax_error;
 use crate::grammar::{expr, utility};
-use shardforge_base::error::SqlError;
+use shardforge_base::error::{SqlError, sqlstate};
 use sqlparser::tokenizer::Token;
+use std::mem::discriminant;
 
 /// Parses a statement. For other statements it returns `None` and does not move the cursor.
 pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<ObjectStatement>, SqlError> {
@@ -24,13 +27,10 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<ObjectStatement>, 
     cursor.skip(1);
     Ok(Some(match (verb.as_str(), kind.as_str()) {
         ("create", "function" | "procedure") => create(cursor, or_replace, is_procedure)?,
-        ("alter", "function" | "procedure") => ObjectStatement::AlterRoutine(
-            name(cursor, is_procedure)?,
-            object::change(cursor, ObjectKind::View)?,
-        ),
-        ("drop", "function" | "procedure") => {
+        ("alter", "function" | "procedure" | "routine") => alter(cursor, &kind)?,
+        ("drop", "function" | "procedure" | "routine") => {
             let if_exists = cursor.if_exists();
-            let names = cursor.list(|cursor| name(cursor, is_procedure))?;
+            let names = cursor.list(|cursor| name(cursor, &kind))?;
             ObjectStatement::DropRoutines(
                 names,
                 DropOptions { if_exists, cascade: cursor.cascade() },
@@ -155,11 +155,16 @@ pub(super) fn call(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     ))))
 }
 
-pub(super) fn name(cursor: &mut Cursor, is_procedure: bool) -> Result<RoutineName, SqlError> {
+pub(super) fn name(cursor: &mut Cursor, word: &str) -> Result<RoutineName, SqlError> {
+    let kind = match word {
+        "function" => RoutineKind::Function,
+        "procedure" => RoutineKind::Procedure,
+        _ => RoutineKind::Routine,
+    };
     let name = cursor.function_name()?;
     let parameters =
         cursor.peek_is_open().then(|| cursor.parens_or_empty(parameter)).transpose()?;
-    Ok(RoutineName { is_procedure, name, parameters })
+    Ok(RoutineName { kind, name, parameters })
 }
 
 /// Parses the type of a parameter or variable.
@@ -230,60 +235,161 @@ fn create(
         options.returns_set = cursor.eat("setof");
         returns = Some(type_reference(cursor)?);
     }
-    while !cursor.at_end() {
-        option(cursor, &mut options)?;
-    }
-    Ok(ObjectStatement::CreateRoutine(CreateRoutine {
+    let (clauses, is_standard, body_offset) = Default::default();
+    let mut create = CreateRoutine {
         name,
         or_replace,
         parameters,
         returns,
         options,
+        clauses,
+        is_standard,
+        body_offset,
+    };
+    body_and_clauses(cursor, &mut create).map(|()| ObjectStatement::CreateRoutine(create))
+}
+
+fn invalid(message: &str) -> SqlError {
+    SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message)
+}
+
+fn body_and_clauses(cursor: &mut Cursor, create: &mut CreateRoutine) -> Result<(), SqlError> {
+    let (options, mut bodies, mut has_language) = (&mut create.options, 0, false);
+    while !cursor.at_end() {
+        if cursor.eat("language") {
+            (options.is_plpgsql, has_language) = (is_plpgsql(cursor)?, true);
+        } else if cursor.eat("as") {
+            let (raw, position) = (cursor.scan.raw(cursor.index()), cursor.position());
+            options.body = cursor.string()?;
+            create.body_offset = raw.find(&options.body).map(|at| position + at as u32 - 1);
+            if cursor.peek() == Some(&Token::Comma) {
+                return Err(cursor.unsupported("a routine in a library"));
+            }
+            bodies += 1;
+        } else if cursor.at_word("return") || cursor.at_word("begin") {
+            let (start, position) = (cursor.index(), cursor.position());
+            standard_body(cursor)?;
+            options.body = cursor.scan.text_of(start..cursor.index()).to_owned();
+            (create.is_standard, create.body_offset) = (true, Some(position - 1));
+            bodies += 1;
+        } else {
+            clause(cursor, options.is_procedure, &mut create.clauses)?;
+        }
+    }
+    Err(invalid(match bodies {
+        _ if !has_language && !create.is_standard => "no language specified",
+        0 => "no function body specified",
+        1 if create.is_standard && options.is_plpgsql => {
+            "inline SQL function body only valid for language SQL"
+        }
+        1 => return Ok(()),
+        _ => "duplicate function body specified",
     }))
 }
 
-fn option(cursor: &mut Cursor, options: &mut RoutineOptions) -> Result<(), SqlError> {
-    if cursor.at_word("set") {
-        return match utility::statement(cursor, "set")? {
-            Statement::Set(setting) if setting.name == "search_path" => {
-                options.search_path = setting.value;
-                Ok(())
-            }
-            _ => Err(cursor.unsupported("a routine's setting other than search_path")),
-        };
+/// Parses `RETURN value` or `BEGIN ATOMIC … END`.
+pub(crate) fn standard_body(cursor: &mut Cursor) -> Result<Vec<Statement>, SqlError> {
+    let one = |cursor: &mut Cursor| match cursor.expr_after("return")? {
+        Some(expr) => Ok(Statement::Query(Box::new(Query::selecting(
+            SelectItem::Expr { expr, alias: None },
+            Vec::new(),
+        )))),
+        None if cursor.peek_is_open()
+            || matches!(
+                cursor.keyword(),
+                "select" | "with" | "values" | "table" | "insert" | "update" | "delete" | "merge"
+            ) =>
+        {
+            crate::grammar::statement(cursor)
+        }
+        None => Err(cursor.unsupported("this statement in an unquoted SQL function body")),
+    };
+    if !cursor.eat("begin") {
+        return Ok(vec![one(cursor)?]);
     }
-    cursor.refuse(&["WINDOW", "SUPPORT", "TRANSFORM", "EXTERNAL", "RESET"])?;
-    let (word, unexpected) = (cursor.peek_word().unwrap_or_default(), cursor.unexpected());
+    cursor.expect("atomic")?;
+    let mut all = Vec::new();
+    while !cursor.eat("end") {
+        let count = (0..)
+            .take_while(|at| cursor.peek_at(*at).is_some_and(|own| *own != Token::SemiColon))
+            .count();
+        if 0 < count {
+            all.push(cursor.within(Visible::before(cursor.index() + count), one)?);
+        }
+        cursor.expect_token(&Token::SemiColon)?;
+    }
+    Ok(all)
+}
+
+fn alter(cursor: &mut Cursor, word: &str) -> Result<ObjectStatement, SqlError> {
+    let (name, mut clauses) = (name(cursor, word)?, Vec::new());
+    if matches!(
+        (cursor.keyword(), cursor.keyword_at(1)),
+        ("rename" | "owner" | "depends" | "no", _) | ("set", "schema")
+    ) {
+        return Ok(ObjectStatement::AlterRoutine(name, object::change(cursor, ObjectKind::View)?));
+    }
+    while clauses.is_empty() || !cursor.eat("restrict") && !cursor.at_end() {
+        clause(cursor, word == "procedure", &mut clauses)?;
+    }
+    Ok(ObjectStatement::ChangeRoutine(name, clauses))
+}
+
+fn set_clause(cursor: &mut Cursor) -> Result<RoutineClause, SqlError> {
+    let start = cursor.index();
+    if cursor.eat("set")
+        && let Ok(name) = cursor.object_name()
+        && cursor.eat_all(&["from", "current"])
+    {
+        return Ok(RoutineClause::SetCurrent(name.to_string().to_ascii_lowercase()));
+    }
+    cursor.seek(start);
+    setting(cursor).map(RoutineClause::Set)
+}
+
+/// Parses a clause, and adds it to `all`.
+fn clause(
+    cursor: &mut Cursor,
+    is_procedure: bool,
+    all: &mut Vec<RoutineClause>,
+) -> Result<(), SqlError> {
+    if cursor.at_word("set") || cursor.at_word("reset") {
+        return set_clause(cursor).map(|own| all.push(own));
+    }
+    cursor.refuse(&["WINDOW", "SUPPORT", "TRANSFORM"])?;
+    cursor.eat("external");
+    let (word, position, unexpected) = (cursor.keyword(), cursor.position(), cursor.unexpected());
     cursor.skip(1);
-    match word.as_str() {
-        "language" => options.is_plpgsql = is_plpgsql(cursor)?,
-        "as" if cursor.peek_at(1) == Some(&Token::Comma) => {
-            return Err(cursor.unsupported("a routine in a library"));
+    let new = match word {
+        "immutable" => RoutineClause::Volatility('i'),
+        "stable" => RoutineClause::Volatility('s'),
+        "volatile" => RoutineClause::Volatility('v'),
+        "strict" => RoutineClause::Strict(true),
+        "returns" if cursor.eat_all(&["null", "on", "null", "input"]) => {
+            RoutineClause::Strict(true)
         }
-        "as" => options.body = cursor.string()?,
-        "return" => options.body = format!("SELECT {}", cursor.source_expr()?.text),
-        "immutable" => options.volatility = 'i',
-        "stable" => options.volatility = 's',
-        "volatile" => options.volatility = 'v',
-        "strict" => options.strict = true,
-        "returns" if cursor.eat_all(&["null", "on", "null", "input"]) => options.strict = true,
-        "called" if cursor.eat_all(&["on", "null", "input"]) => options.strict = false,
-        "security" if cursor.eat("definer") => options.security_definer = true,
-        "security" => cursor.expect("invoker")?,
-        "parallel" if cursor.eat("safe") => options.parallel = 's',
-        "parallel" if cursor.eat("restricted") => options.parallel = 'r',
-        "parallel" => cursor.expect("unsafe")?,
-        // Hints for PostgreSQL's optimizer.
-        "cost" | "rows" => drop(cursor.option_value()?),
-        "not" => cursor.expect("leakproof")?,
-        "leakproof" => {}
-        "begin" => {
-            return Err(cursor
-                .unsupported("BEGIN ATOMIC")
-                .hint("Write the body as a string after AS."));
+        "called" if cursor.eat_all(&["on", "null", "input"]) => RoutineClause::Strict(false),
+        "security" => {
+            RoutineClause::Definer(cursor.choose(&[("definer", true), ("invoker", false)])?)
         }
+        "parallel" => RoutineClause::Parallel(cursor.choose(&[
+            ("safe", 's'),
+            ("restricted", 'r'),
+            ("unsafe", 'u'),
+        ])?),
+        "cost" => RoutineClause::Cost(cursor.option_value()?.parse().map_err(|_| unexpected)?),
+        "rows" => RoutineClause::Rows(cursor.option_value()?.parse().map_err(|_| unexpected)?),
+        "not" if cursor.eat("leakproof") => RoutineClause::Leakproof(false),
+        "leakproof" => RoutineClause::Leakproof(true),
         _ => return Err(unexpected),
+    };
+    if is_procedure && word != "security" {
+        return Err(invalid("invalid attribute in procedure definition").at(position));
     }
+    if all.iter().any(|old| discriminant(old) == discriminant(&new)) {
+        return Err(syntax_error("conflicting or redundant options", position));
+    }
+    all.push(new);
     Ok(())
 }
 

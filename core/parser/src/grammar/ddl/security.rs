@@ -163,9 +163,9 @@ fn privileges(
             cursor.expect("schema")?;
             GrantTarget::InSchemas(cursor.list(Cursor::name)?, word.to_owned())
         }
-        None if kind == SecuredKind::Routine => GrantTarget::Routines(
-            cursor.list(|cursor| super::routine::name(cursor, word == "procedure"))?,
-        ),
+        None if kind == SecuredKind::Routine => {
+            GrantTarget::Routines(cursor.list(|cursor| super::routine::name(cursor, word))?)
+        }
         None => GrantTarget::Named(cursor.list(Cursor::object_name)?),
     };
     let grantees = grantees(cursor, is_grant)?;

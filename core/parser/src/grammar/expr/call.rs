@@ -48,7 +48,13 @@ fn with_arguments(cursor: &mut Cursor, name: ObjectName) -> Result<FunctionCall,
         call.star = cursor.eat_token(&Token::Mul);
         if !call.star && cursor.peek() != Some(&Token::RParen) {
             call.distinct = !cursor.eat("all") && cursor.eat("distinct");
-            call.args = cursor.list(argument)?;
+            loop {
+                call.variadic = cursor.eat("variadic");
+                call.args.push(argument(cursor)?);
+                if call.variadic || !cursor.eat_token(&Token::Comma) {
+                    break;
+                }
+            }
             call.order_by = order_by(cursor)?;
         }
         // Clauses of SQL/JSON, which later versions of PostgreSQL have.
@@ -65,7 +71,6 @@ fn at_named_argument(cursor: &Cursor) -> bool {
 }
 
 fn argument(cursor: &mut Cursor) -> Result<Expr, SqlError> {
-    cursor.refuse(&["VARIADIC"])?;
     if !at_named_argument(cursor) {
         return cursor.expr();
     }
@@ -196,7 +201,18 @@ pub(crate) fn named_call(name: &str, position: u32, args: Vec<Expr>) -> Expr {
 
 fn plain_call(name: ObjectName, args: Vec<Expr>) -> FunctionCall {
     let (star, distinct, order_by, within_group, filter, over, bare) = Default::default();
-    FunctionCall { name, args, star, distinct, order_by, within_group, filter, over, bare }
+    FunctionCall {
+        name,
+        args,
+        variadic: false,
+        star,
+        distinct,
+        order_by,
+        within_group,
+        filter,
+        over,
+        bare,
+    }
 }
 
 fn expression(call: FunctionCall) -> Expr {

@@ -39,7 +39,9 @@ impl CompoundType {
     /// Returns the type with an OID, or `None` if it is no compound type.
     pub fn of(oid: u32) -> Option<Self> {
         let ty = Self { oid, length: None };
-        (matches!(oid, oid::ANYRANGE | oid::ANYMULTIRANGE) || !ty.parts().is_empty()).then_some(ty)
+        (matches!(oid, oid::ANYRANGE | oid::ANYMULTIRANGE | oid::ANYCOMPATIBLE..=oid::ANYCOMPATIBLERANGE)
+            || !ty.parts().is_empty())
+        .then_some(ty)
     }
 
     /// Returns the types of the parts. They are part of the format of stored rows.
@@ -49,6 +51,7 @@ impl CompoundType {
             oid::XML | oid::BIT | oid::VARBIT | oid::TSQUERY | oid::REGCONFIG | oid::JSONPATH => {
                 vec![Text]
             }
+            oid::REFCURSOR => vec![Text],
             oid::CITEXT => vec![Text, Text],
             oid::MONEY => vec![Int8],
             oid::XID8 | oid::PG_LSN => vec![Int8, Int8],
@@ -74,7 +77,9 @@ impl CompoundType {
         context: &ParseContext<'_>,
     ) -> Result<Datum, SqlError> {
         match self.oid {
-            oid::XML | oid::JSONPATH => Ok(Compound::datum(self.oid, vec![Datum::text(text)])),
+            oid::REFCURSOR | oid::XML | oid::JSONPATH => {
+                Ok(Compound::datum(self.oid, vec![Datum::text(text)]))
+            }
             oid::CITEXT => Ok(simple::citext(text)),
             oid::BIT | oid::VARBIT => simple::parse_bits(self, text, explicit),
             oid::MONEY => simple::parse_money(text),
@@ -101,7 +106,7 @@ impl CompoundType {
         let zone = Zone::utc();
         let parse = |text: &str| self.parse(text, false, &EvalContext::new(&zone).moment());
         let value = match (self.oid, bytes) {
-            (oid::XML | oid::CITEXT, text) | (oid::JSONPATH, [1, text @ ..]) => {
+            (oid::XML | oid::CITEXT | oid::REFCURSOR, text) | (oid::JSONPATH, [1, text @ ..]) => {
                 Some(parse(read_text(text)?)?)
             }
             (oid::BIT | oid::VARBIT, _) => {

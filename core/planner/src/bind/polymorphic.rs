@@ -1,0 +1,160 @@
+//! Finds the types for which the polymorphic parameters of a user-defined routine stand in a call.
+//!
+//! # Source
+//!
+//! PostgreSQL 15, manual, "Polymorphic Types".
+
+use std::sync::Arc;
+
+use super::types::common;
+use crate::catalog::routine::RoutineDescriptor;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::ParameterMode;
+use shardforge_value::types::DataType;
+use shardforge_value::types::compound::range;
+use shardforge_value::types::record::RowType;
+use shardforge_value::types::type_table::oid;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Shape {
+    Element,
+    NonArray,
+    Enum,
+    Array,
+    Range,
+}
+
+/// Returns the family of a polymorphic type, which is 0 for `anyelement` and 1 for `anycompatible`, and its shape.
+fn family(ty: &DataType) -> Option<(usize, Shape)> {
+    Some(match ty.oid() {
+        oid::ANYELEMENT => (0, Shape::Element),
+        oid::ANYNONARRAY => (0, Shape::NonArray),
+        oid::ANYENUM => (0, Shape::Enum),
+        oid::ANYARRAY => (0, Shape::Array),
+        oid::ANYRANGE => (0, Shape::Range),
+        oid::ANYCOMPATIBLE => (1, Shape::Element),
+        oid::ANYCOMPATIBLENONARRAY => (1, Shape::NonArray),
+        oid::ANYCOMPATIBLEARRAY => (1, Shape::Array),
+        oid::ANYCOMPATIBLERANGE => (1, Shape::Range),
+        _ => return None,
+    })
+}
+
+/// Whether a type is polymorphic.
+pub fn is_generic(ty: &DataType) -> bool {
+    family(ty).is_some()
+}
+
+/// Whether the arguments of a bound call are those of its text.
+pub(super) fn has_plain_calls(routine: &RoutineDescriptor) -> bool {
+    routine.parameters.iter().all(|own| own.mode != ParameterMode::Variadic && !is_generic(&own.ty))
+}
+
+/// Checks that the inputs of a routine determine a type. `what` is its purpose.
+///
+/// # Errors
+///
+/// 42P13 if they do not.
+pub fn check_determined(
+    ty: &DataType,
+    routine: &RoutineDescriptor,
+    what: &str,
+) -> Result<(), SqlError> {
+    let Some((group, shape)) = family(ty) else { return Ok(()) };
+    if routine
+        .signature()
+        .filter_map(family)
+        .any(|own| own.0 == group && (shape != Shape::Range || own.1 == shape))
+    {
+        return Ok(());
+    }
+    let needed = match (group, shape) {
+        (0, Shape::Range) => "anyrange or anymultirange",
+        (_, Shape::Range) => "anycompatiblerange or anycompatiblemultirange",
+        (0, _) => "anyelement, anyarray, anynonarray, anyenum, anyrange, or anymultirange",
+        _ => {
+            "anycompatible, anycompatiblearray, anycompatiblenonarray, anycompatiblerange, or anycompatiblemultirange"
+        }
+    };
+    Err(SqlError::new(
+        sqlstate::INVALID_FUNCTION_DEFINITION,
+        format!("cannot determine {what} data type"),
+    )
+    .detail(format!("A result of type {ty} requires at least one input of type {needed}.")))
+}
+
+/// The element type and the range type of both families.
+#[derive(Default)]
+pub(super) struct ActualTypes {
+    elements: [Option<DataType>; 2],
+    ranges: [Option<DataType>; 2],
+}
+
+impl ActualTypes {
+    /// Returns `None` if the arguments do not fit together. With `is_lenient` the first argument decides, as it did when
+    /// earlier programs stored their definitions.
+    pub(super) fn of(declared: &[DataType], given: &[DataType], is_lenient: bool) -> Option<Self> {
+        let (mut found, mut elements) = (Self::default(), [Vec::new(), Vec::new()]);
+        for (declared, ty) in declared.iter().zip(given).filter(|(_, ty)| **ty != DataType::Unknown)
+        {
+            let Some((group, shape)) = family(declared) else { continue };
+            let element = match shape {
+                Shape::Array => ty.element()?,
+                Shape::Range if found.ranges[group].get_or_insert(ty.clone()).oid() != ty.oid() => {
+                    return None;
+                }
+                Shape::Range => range::subtype(ty.oid())?,
+                Shape::Element | Shape::NonArray | Shape::Enum => ty.clone(),
+            };
+            elements[group].push(element.without_modifier());
+        }
+        if !is_lenient && elements[0].iter().any(|ty| ty.oid() != elements[0][0].oid()) {
+            return None;
+        }
+        found.elements = [
+            elements[0].first().cloned().or(is_lenient.then_some(DataType::Text)),
+            Some(common(elements[1].iter()).ok()?),
+        ];
+        let fits = |(group, shape): (usize, Shape)| match (shape, &found.elements[group]) {
+            (Shape::Enum, ty) => matches!(ty, Some(DataType::Enum(_))),
+            (Shape::NonArray, ty) => !matches!(ty, Some(DataType::Array(_))),
+            (Shape::Range, ty) => {
+                found.ranges[group].as_ref().is_none_or(|own| range::subtype(own.oid()) == *ty)
+            }
+            (Shape::Element | Shape::Array, _) => true,
+        };
+        declared.iter().filter_map(family).all(fits).then_some(found)
+    }
+
+    /// Returns the type for which a declared one stands. Fails with 42804 if no argument has a type.
+    pub(super) fn actual(&self, ty: &DataType) -> Result<DataType, SqlError> {
+        if let DataType::Row(row) = ty
+            && row.types().any(is_generic)
+        {
+            let fields = row.fields.iter().map(|(name, ty)| Ok((name.clone(), self.actual(ty)?)));
+            return Ok(DataType::Row(Arc::new(RowType::new(
+                fields.collect::<Result<_, SqlError>>()?,
+            ))));
+        }
+        let Some((group, shape)) = family(ty) else { return Ok(ty.clone()) };
+        let unknown = |name: &str| {
+            SqlError::new(
+                sqlstate::DATATYPE_MISMATCH,
+                format!(
+                    "could not determine polymorphic type{name} because input has type unknown"
+                ),
+            )
+        };
+        match (shape, self.elements[group].clone().ok_or_else(|| unknown(""))?) {
+            (Shape::Range, _) => {
+                self.ranges[group].clone().ok_or_else(|| unknown(&format!(" {ty}")))
+            }
+            (Shape::Array, own @ DataType::Array(_)) => Err(SqlError::new(
+                sqlstate::UNDEFINED_OBJECT,
+                format!("could not find array type for data type {own}"),
+            )),
+            (Shape::Array, own) => Ok(DataType::array_of(own)),
+            (Shape::Element | Shape::NonArray | Shape::Enum, own) => Ok(own),
+        }
+    }
+}

@@ -107,6 +107,7 @@ pub(crate) fn table(mut table: TableDescriptor, version: u8) -> TableDescriptor 
         function: 16_442,
         arguments: vec!["a".into()],
         enabled: true,
+        clauses: Default::default(),
     });
     table.jobs.extend((6 < version).then_some(TableJob { object: 16_446, session: (8, Wall(10)) }));
     partitioned(table, version)

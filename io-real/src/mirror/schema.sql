@@ -69,7 +69,7 @@ WHERE 16384 <= c.oid AND c.relpersistence <> 't'
 SELECT CASE k.contype WHEN 'p' THEN 'object' ELSE 'last' END, c.oid,
     format('ALTER TABLE %s ADD CONSTRAINT %I %s', c.oid::regclass, k.conname, pg_get_constraintdef(k.oid))
 FROM pg_constraint k JOIN pg_class c ON c.oid = k.conrelid
-WHERE 16384 <= c.oid AND c.relpersistence <> 't' ORDER BY k.contype = 'f', k.oid;
+WHERE 16384 <= c.oid AND c.relpersistence <> 't' AND k.contype <> 't' ORDER BY k.contype = 'f', k.oid;
 
 SELECT 'last', t.oid, concat(pg_get_triggerdef(t.oid),
     CASE t.tgenabled WHEN 'D' THEN format(E';\nALTER TABLE %s DISABLE TRIGGER %I', c.oid::regclass, t.tgname) END)

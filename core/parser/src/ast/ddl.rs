@@ -227,8 +227,8 @@ pub enum AlterTableAction {
     },
     /// `VALIDATE CONSTRAINT name`
     ValidateConstraint(Name),
-    /// `ENABLE TRIGGER` (true) or `DISABLE TRIGGER`, for one or for all of them.
-    EnableTrigger(Option<Name>, bool),
+    /// ENABLE or DISABLE TRIGGER, with the new letter for `pg_trigger.tgenabled`.
+    EnableTrigger(super::TriggerChoice, char),
     /// `ALTER [COLUMN] name …`
     AlterColumn {
         /// The column.

@@ -18,6 +18,8 @@ pub enum ObjectStatement {
     DropRoutines(Vec<RoutineName>, DropOptions),
     /// `CREATE TRIGGER`
     CreateTrigger(CreateTrigger),
+    /// `ALTER TRIGGER name ON table RENAME TO name`
+    RenameTrigger(Name, ObjectName, Name),
     /// `DROP TRIGGER name ON table`
     DropTrigger(Name, ObjectName, DropOptions),
     /// `CREATE DOMAIN`, with its type and constraints as those of a column.
@@ -85,6 +87,7 @@ impl ObjectStatement {
                 names.first().map_or("DROP", |name| name.kind.words()[2])
             }
             Self::CreateTrigger(_) => "CREATE TRIGGER",
+            Self::RenameTrigger(..) => "ALTER TRIGGER",
             Self::DropTrigger(..) => "DROP TRIGGER",
             Self::CreateDomain(..) => "CREATE DOMAIN",
             Self::CreateComposite(..) => "CREATE TYPE",
@@ -354,4 +357,30 @@ pub struct CreateTrigger {
     pub function: ObjectName,
     /// The values of `TG_ARGV`.
     pub arguments: Vec<String>,
+    /// REFERENCING, and the timing of a constraint trigger.
+    pub clauses: TriggerClauses,
+}
+
+/// The clauses of a trigger that are stored as a property.
+#[derive(Clone, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct TriggerClauses {
+    /// The names of OLD TABLE and NEW TABLE.
+    pub tables: [Option<String>; 2],
+    /// It is a constraint trigger.
+    pub is_constraint: bool,
+    /// Whether it is INITIALLY DEFERRED. `None` if it is not deferrable.
+    pub deferred: Option<bool>,
+    /// `R` after ENABLE REPLICA, and `A` after ENABLE ALWAYS.
+    pub mode: Option<char>,
+}
+
+/// The triggers that ENABLE or DISABLE names.
+#[derive(Clone, Debug, PartialEq)]
+pub enum TriggerChoice {
+    /// One trigger.
+    Named(Name),
+    /// `USER`
+    User,
+    /// `ALL`, which includes the foreign keys.
+    All,
 }

@@ -57,6 +57,7 @@ mod table;
 mod table_function;
 mod target;
 mod traversal;
+mod transition;
 mod types;
 mod updatable;
 mod view;

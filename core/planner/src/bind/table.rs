@@ -48,6 +48,9 @@ impl Binder<'_> {
             self.level().scope = scope;
             return Ok(plan);
         }
+        if let Some(plan) = self.transition_table(name, &alias_name, renamed)? {
+            return Ok(plan);
+        }
         let relation = self.relation(name)?;
         let mut scope = relation_scope(&relation, &alias_name, alias.is_none());
         if scope.columns.len() < renamed.len() {
@@ -135,6 +138,11 @@ impl Binder<'_> {
             }
             let message = format!("relation \"{name}\" of a stored query was not resolved");
             return Err(SqlError::new(sqlstate::INTERNAL_ERROR, message));
+        }
+        if self.transition_parameter(name).is_some() {
+            let message =
+                format!("relation \"{name}\" cannot be the target of a modifying statement");
+            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
         }
         if let Some(database) = name.database()
             && database.text != self.names.database()

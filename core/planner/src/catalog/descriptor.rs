@@ -218,6 +218,9 @@ pub struct TableDescriptor {
     /// Its triggers, in the order of their names.
     #[serde(skip)]
     pub triggers: Vec<TriggerDescriptor>,
+    /// After DISABLE TRIGGER ALL: changes of its rows cause no checks and no actions of foreign keys.
+    #[serde(skip)]
+    pub skips_references: bool,
     /// The definition, if the table holds the rows of a materialized view.
     #[serde(skip)]
     pub materialized: Option<MaterializedView>,
@@ -267,6 +270,7 @@ impl TableDescriptor {
             dropped: Vec::new(),
             foreign_keys: Vec::new(),
             triggers: Vec::new(),
+            skips_references: false,
             materialized: None,
             partitioning: None,
             parent: None,

@@ -9,7 +9,7 @@ use shardforge_base::codec::{CodecError, split_version, to_versioned};
 use shardforge_base::format;
 use shardforge_base::format::Format;
 use shardforge_base::key::Key;
-use shardforge_parser::ast::{ParameterMode, RoutineOptions, TriggerKind};
+use shardforge_parser::ast::{ParameterMode, RoutineOptions, TriggerClauses, TriggerKind};
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::RowType;
 use shardforge_value::types::type_table::oid;
@@ -182,6 +182,33 @@ pub struct TriggerDescriptor {
     pub arguments: Vec<String>,
     /// Whether it fires.
     pub enabled: bool,
+    /// Its further clauses.
+    #[serde(skip)]
+    pub clauses: TriggerClauses,
+}
+
+impl TriggerDescriptor {
+    /// Returns its letter in `pg_trigger.tgenabled`.
+    pub fn mode(&self) -> char {
+        if self.enabled { self.clauses.mode.unwrap_or('O') } else { 'D' }
+    }
+
+    pub(super) fn properties(&mut self, at: usize, all: &mut Properties) {
+        all.field("trigger clauses", at, &mut self.clauses);
+        all.field("built-in trigger", at, &mut (self.function < super::descriptor::FIRST_USER_OID));
+    }
+}
+
+/// The OIDs and names of the built-in trigger functions.
+pub const TRIGGER_FUNCTIONS: [(u32, &str); 3] = [
+    (1291, "suppress_redundant_updates_trigger"),
+    (3752, "tsvector_update_trigger"),
+    (3753, "tsvector_update_trigger_column"),
+];
+
+/// Returns the name of the variable that contains the rows of a transition table. No text can contain this name.
+pub fn transition_variable(table: &str) -> String {
+    format!("\0{table}")
 }
 
 impl Catalog {

@@ -12,7 +12,7 @@ use shardforge_base::id::TableId;
 use shardforge_base::key::Key;
 use shardforge_kv::txn::types::{CommandNumber, RowWrite};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
-use shardforge_value::datum::Row;
+use shardforge_value::datum::{Datum, Row};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
@@ -30,7 +30,12 @@ pub(crate) struct TriggerEvent {
     pub(crate) role: u32,
     pub(crate) old: Option<Row>,
     pub(crate) new: Option<Row>,
+    /// The old and the new transition table, as arrays of rows. They are set when the trigger fires.
+    pub(crate) tables: Option<Rc<[Datum; 2]>>,
 }
+
+/// The OID of a table and an event, with the old and the new rows.
+type TransitionRows = ((u32, u8), [Vec<Datum>; 2]);
 
 #[derive(Default)]
 pub(crate) struct Nesting {
@@ -53,7 +58,9 @@ pub(crate) struct Nesting {
     /// The tables of this statement and those around it. Their definitions must not change.
     pub(crate) tables: RefCell<Vec<TableId>>,
     pub(crate) events: RefCell<Vec<TriggerEvent>>,
-    /// With a change in WITH: the tables and events whose BEFORE STATEMENT triggers have fired.
+    /// The old and new rows for transition tables, by the OID of the table and the event.
+    pub(crate) transitions: RefCell<Vec<TransitionRows>>,
+    /// The tables and events whose BEFORE STATEMENT triggers have fired.
     pub(crate) begun_events: RefCell<Vec<(u32, u8)>>,
     /// With a change in WITH: the rows that a part of the statement has replaced.
     pub(crate) replaced: RefCell<Option<BTreeSet<Key>>>,

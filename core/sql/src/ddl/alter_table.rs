@@ -142,8 +142,8 @@ async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Resul
                 format!("\"{}\" is not a table", change.new.name),
             ))
         }
-        AlterTableAction::EnableTrigger(name, enabled) => {
-            super::trigger::enable(&mut change.new, name.as_ref(), *enabled)
+        AlterTableAction::EnableTrigger(choice, mode) => {
+            super::trigger::enable(change, choice, *mode).await
         }
         AlterTableAction::AddConstraint(constraint) => add_constraint(change, constraint).await,
         AlterTableAction::AddColumn { column, if_not_exists } => {

@@ -181,6 +181,9 @@ async fn object(
             routine::drop(names, options, context).await?
         }
         ObjectStatement::CreateTrigger(create) => trigger::create(create, context).await?,
+        ObjectStatement::RenameTrigger(name, on, to) => {
+            trigger::rename(name, on, to, context).await?
+        }
         ObjectStatement::DropTrigger(name, table, options) => {
             trigger::drop(name, table, options.if_exists, context).await?
         }

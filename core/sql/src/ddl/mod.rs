@@ -54,6 +54,7 @@ mod table_as;
 pub(crate) mod table_job;
 mod temporary;
 mod trigger;
+mod trigger_rules;
 mod truncate;
 mod upgrade;
 mod validate;

@@ -159,6 +159,7 @@ impl Permit<'_> {
                 })
             }
             ObjectStatement::DropTrigger(_, table, _)
+            | ObjectStatement::RenameTrigger(_, table, _)
             | ObjectStatement::Refresh { name: table, .. }
             | ObjectStatement::Detach(table, _) => self.own(table),
             ObjectStatement::Attach(table, part, _) | ObjectStatement::AttachIndex(table, part) => {

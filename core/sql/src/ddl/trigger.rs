@@ -4,10 +4,12 @@ use super::change::TableChange;
 use super::{definition, lock, names, routine};
 use crate::context::execution::ExecContext;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{CreateTrigger, Name, ObjectName, RoutineName, TriggerKind};
+use shardforge_parser::ast::{
+    CreateTrigger, Name, ObjectName, RoutineKind, RoutineName, TriggerChoice, TriggerKind,
+};
 use shardforge_planner::bind::StoredKind;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
-use shardforge_planner::catalog::routine::TriggerDescriptor;
+use shardforge_planner::catalog::routine::{TRIGGER_FUNCTIONS, TriggerDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::types::DataType;
 
@@ -17,21 +19,8 @@ pub(super) async fn create(create: &CreateTrigger, context: &ExecContext) -> Res
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
     }
     let mut change = TableChange::new(context, lock::named_table(context, &create.table).await?);
-    let name = RoutineName {
-        is_procedure: false,
-        name: create.function.clone(),
-        parameters: Some(Vec::new()),
-    };
-    let Some(function) =
-        lock::bind(context, |catalog: &Catalog| routine::find(&name, context, catalog).map(Some))
-            .await?
-    else {
-        return Ok(());
-    };
-    if function.value.returns != DataType::Trigger {
-        let message = format!("function {} must return type trigger", create.function);
-        return Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message));
-    }
+    super::trigger_rules::check(create, &change.new)?;
+    let Some(function) = function(&create.function, context).await? else { return Ok(()) };
     let id = |name: &Name| change.ordinal(&name.text).map(|at| change.new.columns[at].id);
     let columns = create.columns.iter().map(id).collect::<Result<Vec<_>, _>>()?;
     let (mut uses, mut condition) = (columns.clone(), None);
@@ -51,11 +40,58 @@ pub(super) async fn create(create: &CreateTrigger, context: &ExecContext) -> Res
         columns,
         condition,
         uses,
-        function: function.value.oid,
+        function,
+        clauses: create.clauses.clone(),
         arguments,
         enabled: true,
     };
     add(&mut change.new, new, create.or_replace)?;
+    change.finish().await
+}
+
+/// Returns the OID of a trigger function, and locks it.
+pub(super) async fn function(
+    name: &ObjectName,
+    context: &ExecContext,
+) -> Result<Option<u32>, SqlError> {
+    if name.schema().is_none_or(|schema| schema.text == "pg_catalog")
+        && let Some((oid, _)) = TRIGGER_FUNCTIONS.into_iter().find(|own| own.1 == name.name().text)
+    {
+        return Ok(Some(oid));
+    }
+    let wanted = RoutineName {
+        kind: RoutineKind::Function,
+        name: name.clone(),
+        parameters: Some(Vec::new()),
+    };
+    let found =
+        lock::bind(context, |catalog: &Catalog| routine::find(&wanted, context, catalog).map(Some))
+            .await?;
+    if found.as_ref().is_some_and(|own| own.value.returns != DataType::Trigger) {
+        return Err(SqlError::new(
+            sqlstate::INVALID_OBJECT_DEFINITION,
+            format!("function {name} must return type trigger"),
+        ));
+    }
+    Ok(found.map(|own| own.value.oid))
+}
+
+/// ALTER TRIGGER … RENAME.
+pub(super) async fn rename(
+    name: &Name,
+    table: &ObjectName,
+    to: &Name,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let mut change = TableChange::new(context, lock::named_table(context, table).await?);
+    let at = find(&change.new, name)?;
+    let own = change.new.triggers.remove(at);
+    if change.new.original_of(own.oid).is_some() {
+        let message = format!("cannot rename trigger \"{name}\" on table \"{}\"", change.new.name);
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+            .hint("Rename the trigger on the partitioned table instead."));
+    }
+    add(&mut change.new, TriggerDescriptor { name: to.text.clone(), ..own }, false)?;
     change.finish().await
 }
 
@@ -66,7 +102,9 @@ pub(super) fn add(
 ) -> Result<(), SqlError> {
     match table.triggers.binary_search_by(|old| old.name.cmp(&new.name)) {
         Err(at) => table.triggers.insert(at, new),
-        Ok(at) if may_replace => table.triggers[at] = new,
+        Ok(at) if may_replace && !table.triggers[at].clauses.is_constraint => {
+            table.triggers[at] = new
+        }
         Ok(_) => {
             return Err(SqlError::new(
                 sqlstate::DUPLICATE_OBJECT,
@@ -117,16 +155,31 @@ pub(super) async fn drop(
     }
 }
 
-/// Enables or disables one or all triggers.
-pub(super) fn enable(
-    table: &mut TableDescriptor,
-    name: Option<&Name>,
-    enabled: bool,
+/// Gives triggers a letter of `pg_trigger.tgenabled`. ALL also applies to foreign keys, which only a superuser may turn off.
+pub(super) async fn enable(
+    change: &mut TableChange<'_>,
+    choice: &TriggerChoice,
+    mode: char,
 ) -> Result<(), SqlError> {
-    let chosen = match name {
-        Some(name) => find(table, name).map(|at| at..at + 1)?,
-        None => 0..table.triggers.len(),
+    let (context, table) = (change.context, &mut change.new);
+    if *choice == TriggerChoice::All {
+        let catalog = context.open.catalog().await?;
+        let mut related =
+            catalog.partition_tree(&change.old.value).map(|own| &**own).chain(catalog.ancestors(&change.old.value));
+        let has_keys = related
+            .any(|own| !own.foreign_keys.is_empty() || !catalog.references_to(own.oid).is_empty());
+        if has_keys && !context.authority(&catalog).is_superuser() {
+            return Err(context
+                .denied("permission denied: the triggers of foreign keys are system triggers"));
+        }
+        table.skips_references = has_keys && mode == 'D';
+    }
+    let chosen = match choice {
+        TriggerChoice::Named(name) => find(table, name).map(|at| at..at + 1)?,
+        TriggerChoice::User | TriggerChoice::All => 0..table.triggers.len(),
     };
-    table.triggers[chosen].iter_mut().for_each(|own| own.enabled = enabled);
+    for own in &mut table.triggers[chosen] {
+        (own.enabled, own.clauses.mode) = (mode != 'D', matches!(mode, 'R' | 'A').then_some(mode));
+    }
     Ok(())
 }

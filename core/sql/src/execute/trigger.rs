@@ -6,13 +6,17 @@ use super::constraints::updated_columns;
 use super::run::{Pending, row_bytes};
 use crate::context::execution::ExecContext;
 use crate::context::nesting::TriggerEvent;
+use crate::context::objects::KeptMemory;
+use crate::context::references::ConstraintModes;
 use crate::store::table_access::TableAccess;
 use shardforge_base::bug;
-use shardforge_base::error::SqlError;
+use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
+use shardforge_value::types::DataType;
+use shardforge_value::types::record::{Record, RowType};
 
 /// Whether a table or one of its partitions has triggers.
 #[inline]
@@ -70,13 +74,11 @@ pub(crate) async fn fire_statement(
     Ok(())
 }
 
-/// Whether the statement triggers of an event and timing must fire. For several changes in WITH they fire once: before the
+/// Whether the statement triggers of an event and timing must fire. For changes in WITH and actions of foreign keys they fire once: before the
 /// first change, and after the last one.
 fn is_due(table: &TableDescriptor, kind: u8, context: &ExecContext) -> bool {
     let nesting = &context.nesting;
-    if !nesting.has_parts() {
-        return true;
-    }
+
     if kind & TriggerKind::BEFORE == 0 {
         nesting.events.borrow_mut().retain(|due| {
             (due.table.oid, due.event) != (table.oid, kind)
@@ -109,7 +111,7 @@ pub(crate) fn fire<'a>(
             if !trigger.enabled
                 || trigger.kind.0 & (TriggerKind::BEFORE | TriggerKind::ROW | event) != kind
                 || !has_column
-                || context.is_replica()
+                || trigger.mode() != 'A' && context.is_replica() != (trigger.mode() == 'R')
             {
                 continue;
             }
@@ -120,6 +122,7 @@ pub(crate) fn fire<'a>(
                 role: context.facts.user.oid,
                 old: old.map(Vec::from),
                 new: new.as_deref().map(Vec::from),
+                tables: None,
             };
             if trigger.condition.is_some()
                 && !context.services.routines.trigger_applies(&due, context).await?
@@ -141,23 +144,134 @@ pub(crate) fn fire<'a>(
     })
 }
 
-/// Runs the AFTER triggers of a statement.
+/// Keeps the old and the new form of a row, if a trigger of the table that the statement names has a transition table for it.
+pub(crate) fn capture(
+    table: &TableDescriptor,
+    event: u8,
+    rows: [Option<&[Datum]>; 2],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    for (side, row) in rows.into_iter().enumerate() {
+        let is_needed = table
+            .triggers
+            .iter()
+            .any(|own| own.enabled && own.kind.has(event) && own.clauses.tables[side].is_some());
+        let Some(row) = row.filter(|_| is_needed) else { continue };
+        context.charge(row_bytes(row))?;
+        let mut all = context.nesting.transitions.borrow_mut();
+        let at = all.iter().position(|own| own.0 == (table.oid, event)).unwrap_or_else(|| {
+            all.push(((table.oid, event), Default::default()));
+            all.len() - 1
+        });
+        let kept = &mut all[at].1[side];
+        let ty = if let Some(Datum::Record(first)) = kept.first() {
+            first.ty.clone()
+        } else {
+            row_type(table, context)
+        };
+        kept.push(Record::datum(&ty, row[..ty.fields.len().min(row.len())].to_vec()));
+    }
+    Ok(())
+}
+
+/// Runs the AFTER triggers of a statement, and passes the deferred ones to its transaction.
 pub(crate) async fn fire_queued(context: &ExecContext) -> Result<(), SqlError> {
-    for due in context.nesting.events.take() {
+    let (mut rows, mut arrays) =
+        (context.nesting.transitions.take(), std::collections::BTreeMap::new());
+    context.nesting.begun_events.take();
+    for mut due in context.nesting.events.take() {
         // B78: the triggers of deleted rows do not fire.
         if bug!(context.services.config.faults, 78, due.new.is_none(), false) {
             continue;
         }
-        if due.role == context.facts.user.oid {
-            context.services.routines.run_trigger(&due, context).await?;
+        if is_deferred(&due, &context.open.constraint_modes().borrow()) {
+            let mut memory = KeptMemory::new(&context.facts.objects);
+            memory.add(
+                size_of::<TriggerEvent>()
+                    + due.old.iter().chain(&due.new).map(|row| row_bytes(row)).sum::<usize>(),
+            )?;
+            context.open.routines.borrow_mut().events.push((Rc::new(due), false, memory));
             continue;
         }
-        // The action of a foreign key has changed the row, as the owner of its table.
-        let owners = Box::new(context.as_owner(&*context.open.catalog().await?, due.role));
-        owners.nesting.allows_writes.set(true);
-        let result = context.services.routines.run_trigger(&due, &owners).await;
-        context.absorb_notices(&owners);
-        result?;
+        if due.table.triggers[due.trigger].clauses.tables != [None, None] {
+            let key = (due.table.oid, due.event);
+            let tables = arrays.entry(key).or_insert_with(|| {
+                let own =
+                    rows.iter_mut().find(|own| own.0 == key).map(|own| std::mem::take(&mut own.1));
+                Rc::new(
+                    own.unwrap_or_default().map(|rows| {
+                        Datum::array(DataType::Row(row_type(&due.table, context)), rows)
+                    }),
+                )
+            });
+            due.tables = Some(Rc::clone(tables));
+        }
+        run(&due, context).await?;
+    }
+    Ok(())
+}
+
+/// Returns the type of the rows of a table. The descriptor for a table with its children has a further column.
+fn row_type(table: &TableDescriptor, context: &ExecContext) -> std::sync::Arc<RowType> {
+    let stored =
+        context.catalog().ok().and_then(|catalog| catalog.table_by_oid(table.oid).cloned());
+    stored.as_deref().unwrap_or(table).row_type()
+}
+
+fn is_deferred(due: &TriggerEvent, modes: &ConstraintModes) -> bool {
+    let trigger = &due.table.triggers[due.trigger];
+    modes.defers(trigger.oid, trigger.clauses.deferred)
+}
+
+/// Runs an AFTER trigger as the role that has changed the row. That is the table's owner for the action of a foreign key.
+async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<(), SqlError> {
+    if due.role == context.facts.user.oid {
+        return context.services.routines.run_trigger(due, context).await.map(drop);
+    }
+    let owners = Box::new(context.as_owner(&*context.open.catalog().await?, due.role));
+    owners.nesting.allows_writes.set(true);
+    let result = context.services.routines.run_trigger(due, &owners).await;
+    context.absorb_notices(&owners);
+    result.map(drop)
+}
+
+/// Runs the deferred triggers that `modes` no longer defer, also those that they cause. The memory of the session limits their number.
+pub(crate) async fn fire_deferred(
+    modes: &ConstraintModes,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let state = &context.open.routines;
+    context.allow_nested_writes();
+    for at in 0_usize.. {
+        let next = state.borrow().events.get(at).map(|own| (Rc::clone(&own.0), own.1));
+        let Some((due, has_fired)) = next else { break };
+        context.tick(1).await;
+        if has_fired || is_deferred(&due, modes) {
+            continue;
+        }
+        state.borrow_mut().events[at].1 = true;
+        state.borrow_mut().fired.push(at);
+        run(&due, context).await?;
+    }
+    Ok(())
+}
+
+/// Fails with 55006 if deferred triggers wait for rows of a table. They need its present definition.
+pub(crate) fn check_no_events(
+    table: &TableDescriptor,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    if context
+        .open
+        .routines
+        .borrow()
+        .events
+        .iter()
+        .any(|own| !own.1 && own.0.table.oid == table.oid)
+    {
+        let message =
+            format!("cannot change table \"{}\" because it has pending trigger events", table.name);
+        return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
     }
     Ok(())
 }

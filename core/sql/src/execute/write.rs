@@ -81,8 +81,12 @@ impl<'a> TableWriter<'a> {
         let is_bulk = routing.is_none() && context.open.is_bulk(access.descriptor.id);
         let tags = tags_of(&access, context);
         let (unsent, bulk) = Default::default();
-        let (refers, locked) =
-            (!access.descriptor.foreign_keys.is_empty() && !context.is_replica(), Vec::new());
+        let (refers, locked) = (
+            !access.descriptor.foreign_keys.is_empty()
+                && !context.is_replica()
+                && !access.descriptor.skips_references,
+            Vec::new(),
+        );
         Self {
             context,
             access,
@@ -207,6 +211,16 @@ impl<'a> TableWriter<'a> {
         .await
     }
 
+    #[inline]
+    fn capture(&self, event: u8, rows: [Option<&[Datum]>; 2]) -> Result<(), SqlError> {
+        let named = &self.named().descriptor;
+        if named.triggers.is_empty() {
+            Ok(())
+        } else {
+            trigger::capture(named, event, rows, self.context)
+        }
+    }
+
     async fn fire_after(
         &self,
         event: u8,
@@ -273,6 +287,7 @@ impl<'a> TableWriter<'a> {
     /// Inserts a row.
     pub(crate) async fn insert(&mut self, row: &[Datum]) -> Result<(), SqlError> {
         self.check(privilege::INSERT, row).await?;
+        self.capture(TriggerKind::INSERT, [None, Some(row)])?;
         if self.converts() {
             return self.insert_converted(row).await;
         }
@@ -337,6 +352,8 @@ impl<'a> TableWriter<'a> {
             return self.update_converted(old, new).await;
         }
         self.check(privilege::UPDATE, new).await?;
+        self.capture(TriggerKind::UPDATE, [Some(&old.values), Some(new)])?;
+
         if self.routing.is_some() && !partition::stores(&self.access.descriptor, &old.key) {
             return Box::pin(self.move_row(old, new)).await;
         }
@@ -394,6 +411,7 @@ impl<'a> TableWriter<'a> {
             return Ok(false);
         }
         self.note_replaced(old, None)?;
+        self.capture(TriggerKind::DELETE, [Some(&old.values), None])?;
         self.remove(old, WriteKind::Delete).await
     }
 
@@ -425,7 +443,9 @@ impl<'a> TableWriter<'a> {
         };
         self.context.open.count_rows(own.oid, event, 1);
         for table in catalog.ancestors(own).filter(|table| {
-            !catalog.references_to(table.oid).is_empty() && !self.context.is_replica()
+            !catalog.references_to(table.oid).is_empty()
+                && !self.context.is_replica()
+                && !own.skips_references
         }) {
             let new =
                 new.filter(|(part, _)| catalog.ancestors(part).any(|above| above.oid == table.oid));

@@ -96,7 +96,16 @@ pub(crate) fn name_of(context: &ExecContext, ty: &DataType, oid: u32) -> Option<
                 return Some(scope(context, &catalog).qualified(&own.schema, &own.name));
             }
             let registered = functions::by_id(functions::FunctionId(oid)).map(|def| def.name);
-            registered.or_else(|| fixed::type_function_name(oid)).map(str::to_owned)
+            let built_in = || {
+                shardforge_planner::catalog::routine::TRIGGER_FUNCTIONS
+                    .iter()
+                    .find(|own| own.0 == oid)
+                    .map(|own| own.1)
+            };
+            registered
+                .or_else(built_in)
+                .or_else(|| fixed::type_function_name(oid))
+                .map(str::to_owned)
         }
         DataType::Regnamespace => {
             let mut schemas = catalog.schemas(context.facts.database.oid);

@@ -205,13 +205,45 @@ pub(super) fn triggers(source: &Source<'_>) -> Vec<Row> {
             .text("tgname", &own.name)
             .oid("tgfoid", own.function)
             .int2("tgtype", own.kind.0.into())
-            .text("tgenabled", if own.enabled { "O" } else { "D" })
+            .text("tgenabled", &own.mode().to_string())
+            .oid("tgconstraint", if own.clauses.is_constraint { own.oid } else { 0 })
+            .bool("tgdeferrable", own.clauses.deferred.is_some())
+            .bool("tginitdeferred", own.clauses.deferred == Some(true))
+            .set("tgoldtable", transition(own, 0))
+            .set("tgnewtable", transition(own, 1))
             .int2("tgnargs", own.arguments.len())
             .set("tgattr", super::references::numbers(&own.columns))
             .set("tgargs", Datum::Bytea(arguments.into()))
             .done()
     };
     each_trigger(&source.catalog, source.database).map(line).collect()
+}
+
+fn transition(trigger: &TriggerDescriptor, side: usize) -> Datum {
+    trigger.clauses.tables[side].as_deref().map_or(Datum::Null, Datum::text)
+}
+
+/// The rows of `pg_constraint` for constraint triggers.
+pub(super) fn trigger_constraints(source: &Source<'_>) -> Vec<Row> {
+    let line = |(table, own): (&Rc<TableDescriptor>, &TriggerDescriptor)| {
+        source
+            .line()
+            .oid("oid", own.oid)
+            .text("conname", &own.name)
+            .oid("connamespace", source.namespace(&table.schema))
+            .text("contype", "t")
+            .bool("condeferrable", own.clauses.deferred.is_some())
+            .bool("condeferred", own.clauses.deferred == Some(true))
+            .bool("convalidated", true)
+            .bool("conislocal", true)
+            .bool("connoinherit", true)
+            .oid("conrelid", table.oid)
+            .done()
+    };
+    each_trigger(&source.catalog, source.database)
+        .filter(|(_, own)| own.clauses.is_constraint)
+        .map(line)
+        .collect()
 }
 
 /// `information_schema.triggers`
@@ -232,6 +264,8 @@ pub(super) fn standard_triggers(source: &Source<'_>) -> Vec<Row> {
                     .text("action_statement", &action(source.context, own))
                     .text("action_orientation", own.kind.level())
                     .text("action_timing", own.kind.timing())
+                    .set("action_reference_old_table", transition(own, 0))
+                    .set("action_reference_new_table", transition(own, 1))
                     .done(),
             );
         }
@@ -277,8 +311,20 @@ fn trigger_definition(
         })
         .unwrap_or_default();
     let (name, on) = (identifier(&own.name), scope.qualified(&table.schema, &table.name));
+    let mut clauses = match own.clauses.deferred {
+        Some(true) => " DEFERRABLE INITIALLY DEFERRED",
+        Some(false) => " DEFERRABLE INITIALLY IMMEDIATE",
+        None if own.clauses.is_constraint => " NOT DEFERRABLE INITIALLY IMMEDIATE",
+        None if own.clauses.tables != [None, None] => " REFERENCING",
+        None => "",
+    }
+    .to_owned();
+    for (word, name) in ["OLD", "NEW"].into_iter().zip(&own.clauses.tables) {
+        clauses.extend(name.iter().map(|name| format!(" {word} TABLE AS {}", identifier(name))));
+    }
+    let kind = if own.clauses.is_constraint { "CONSTRAINT TRIGGER" } else { "TRIGGER" };
     format!(
-        "CREATE TRIGGER {name} {} {events} ON {on} FOR EACH {}{condition} {}",
+        "CREATE {kind} {name} {} {events} ON {on}{clauses} FOR EACH {}{condition} {}",
         own.kind.timing(),
         own.kind.level(),
         action(context, own)

@@ -74,6 +74,7 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "pg_constraint") => [
             relations::constraints(source),
             references::constraints(source),
+            super::routines::trigger_constraints(source),
             types::constraints(source),
         ]
         .concat(),

@@ -9,6 +9,8 @@ use crate::context::nesting::TriggerEvent;
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::bind::{Names, StoredKind, bind_stored};
+use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
+use shardforge_planner::catalog::routine::transition_variable;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::Record;
@@ -56,6 +58,9 @@ fn rows(due: &TriggerEvent) -> Vec<TypedValue> {
 pub(super) async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<Datum, SqlError> {
     let (table, trigger, catalog) =
         (&due.table, &due.table.triggers[due.trigger], context.open.catalog().await?);
+    if trigger.function < FIRST_USER_OID {
+        return super::built_in_trigger::run(due, context);
+    }
     let routine = find(&catalog, trigger.function)?;
     let operation = TriggerKind(due.event).events().next().unwrap_or_default();
     let texts = [
@@ -78,8 +83,17 @@ pub(super) async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<Dat
     ]);
     let mut values = rows(due);
     values.extend(others.map(|value| (value.clone(), value.natural_type())));
-    let code = async || parsed(routine, context).await;
-    let compiled = CompiledCode::cached(&catalog, (routine.oid, table.oid), code).await?;
+    let mut names = Vec::new();
+    for (name, rows) in
+        trigger.clauses.tables.iter().zip(due.tables.iter().flat_map(|own| own.iter()))
+    {
+        let Some(name) = name else { continue };
+        context.tick(rows.listed().len()).await;
+        names.push(transition_variable(name));
+        values.push((rows.clone(), rows.natural_type()));
+    }
+    let code = async || parsed(routine, names, context).await;
+    let compiled = CompiledCode::cached(&catalog, (routine.oid, trigger.oid), code).await?;
     let returns = values[0].1.clone();
     let mut frame =
         CallFrame::new(compiled, values, returns, context)?.with_options(routine, &catalog)?;

@@ -122,11 +122,27 @@ impl Session {
         for name in names {
             let schema = name.schema().map(|schema| schema.text.as_str());
             let text = &name.name().text;
+            let tables = catalog
+                .tables(self.database.oid)
+                .filter(|own| schema.map_or(path.contains(&own.schema), |name| own.schema == name));
+            let triggers =
+                tables.flat_map(|own| catalog.partition_tree(own)).flat_map(|own| &own.triggers);
+            let mut is_trigger = false;
+            for own in triggers.filter(|own| own.clauses.is_constraint && own.name == *text) {
+                if deferred && own.clauses.deferred.is_none() {
+                    return Err(not_deferrable(text));
+                }
+                open.constraint_modes().borrow_mut().set(own.oid, deferred);
+                is_trigger = true;
+            }
             if let Some(key) = foreign_key(&catalog, self.database.oid, (&path, schema), text) {
                 if !key.deferrable {
                     return Err(not_deferrable(text));
                 }
                 open.constraint_modes().borrow_mut().set(key.oid, deferred);
+                continue;
+            }
+            if is_trigger {
                 continue;
             }
             let found = catalog.relation(self.database.oid, &path, schema, text);
@@ -148,14 +164,17 @@ impl Session {
         if !deferred {
             let context = self.context(open, &Rc::from([]));
             let modes = open.constraint_modes().borrow().clone();
-            foreign_key::settle_deferred(&context, &modes).await?;
+            let result = foreign_key::settle_deferred(&context, &modes).await;
+            self.conclude(&context).and(result)?;
         }
         Ok("SET CONSTRAINTS".to_owned())
     }
 
     /// Performs the checks of deferred constraints before a commit.
     pub(super) async fn check_deferred(&mut self) -> Result<(), SqlError> {
-        let is_pending = |open: &Rc<OpenTransaction>| !open.deferred().borrow().is_empty();
+        let is_pending = |open: &Rc<OpenTransaction>| {
+            !open.deferred().borrow().is_empty() || open.routines.borrow().has_pending_triggers()
+        };
         let Some(open) = self.transactions.open.clone().filter(is_pending) else { return Ok(()) };
         let context = self.context(&open, &Rc::from([]));
         let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());
@@ -165,7 +184,8 @@ impl Session {
             modes.set_all(false);
             foreign_key::settle_deferred(&context, &modes).await
         };
-        Self::guarded(&inbox, expiry, work).await
+        let result = Self::guarded(&inbox, expiry, work).await;
+        self.conclude(&context).and(result)
     }
 }
 

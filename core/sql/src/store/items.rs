@@ -245,6 +245,7 @@ fn table_items(table: &TableDescriptor, names: &ItemNames<'_>, with_parts: bool)
     let whole = names
         .item(word, table.database, &[&table.schema, &table.name], Some(table.owner))
         .value("storage", &table.id)
+        .value("checks of foreign keys", &table.skips_references)
         .value("query", &table.materialized.as_ref().map(|own| &own.view.query));
     let of = whole.object.clone();
     let mut items = Items::from([(("", 0, 0), whole)]);
@@ -272,7 +273,7 @@ fn table_items(table: &TableDescriptor, names: &ItemNames<'_>, with_parts: bool)
         let item = Item::part("trigger", &own.name, &of)
             .flag(own.enabled, "ENABLED", "DISABLED")
             .value("function", &(own.function, &own.arguments))
-            .value("definition", &(&own.kind, &own.columns, &own.condition));
+            .value("definition", &(&own.kind, &own.columns, &own.condition, &own.clauses));
         items.insert(("trigger", own.oid, 0), item);
     }
     for own in table.partitions() {

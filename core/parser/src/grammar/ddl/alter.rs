@@ -112,11 +112,8 @@ fn action(cursor: &mut Cursor) -> Result<AlterTableAction, SqlError> {
             false => AlterTableAction::DropColumn { name, if_exists, cascade },
         });
     }
-    let enables = cursor.eat_all(&["enable", "trigger"]);
-    if enables || cursor.eat_all(&["disable", "trigger"]) {
-        let name =
-            if cursor.eat("all") || cursor.eat("user") { None } else { Some(cursor.name()?) };
-        return Ok(AlterTableAction::EnableTrigger(name, enables));
+    if let Some(action) = super::trigger::enable(cursor)? {
+        return Ok(action);
     }
     let inherits = cursor.eat("inherit");
     if inherits || cursor.eat_all(&["no", "inherit"]) {

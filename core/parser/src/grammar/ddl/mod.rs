@@ -14,6 +14,7 @@ mod security;
 mod sequence;
 mod statement;
 mod table_as;
+mod trigger;
 
 pub(super) use create_table::temporary;
 pub(super) use index::element as index_element;

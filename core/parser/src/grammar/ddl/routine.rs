@@ -36,10 +36,9 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<ObjectStatement>, 
                 DropOptions { if_exists, cascade: cursor.cascade() },
             )
         }
-        ("create", "trigger") => trigger(cursor, or_replace)?,
-        ("create", "constraint") => {
-            return Err(cursor.unsupported("a constraint trigger").hint("Use an AFTER trigger."));
-        }
+        ("create", "trigger") => trigger(cursor, or_replace, false)?,
+        ("create", "constraint") if cursor.eat("trigger") => trigger(cursor, or_replace, true)?,
+        ("alter", "trigger") => super::trigger::rename(cursor)?,
         ("drop", "trigger") => {
             let (if_exists, name) = (cursor.if_exists(), cursor.name()?);
             cursor.expect("on")?;
@@ -393,7 +392,11 @@ fn clause(
     Ok(())
 }
 
-fn trigger(cursor: &mut Cursor, or_replace: bool) -> Result<ObjectStatement, SqlError> {
+fn trigger(
+    cursor: &mut Cursor,
+    or_replace: bool,
+    is_constraint: bool,
+) -> Result<ObjectStatement, SqlError> {
     let name = cursor.name()?;
     if cursor.at_word("instead") {
         return Err(cursor.unsupported("INSTEAD OF"));
@@ -409,6 +412,9 @@ fn trigger(cursor: &mut Cursor, or_replace: bool) -> Result<ObjectStatement, Sql
             .into_iter()
             .find(|(_, word)| cursor.eat(word))
             .ok_or_else(|| cursor.unexpected())?;
+        if kind & event != 0 {
+            return Err(syntax_error("duplicate trigger events specified", cursor.position()));
+        }
         kind |= event;
         if event == TriggerKind::UPDATE && cursor.eat("of") {
             columns = cursor.list(Cursor::name)?;
@@ -419,9 +425,7 @@ fn trigger(cursor: &mut Cursor, or_replace: bool) -> Result<ObjectStatement, Sql
     }
     cursor.expect("on")?;
     let table = cursor.object_name()?;
-    if cursor.at_word("referencing") {
-        return Err(cursor.unsupported("a transition table").hint("Use FOR EACH ROW."));
-    }
+    let clauses = super::trigger::clauses(cursor, is_constraint)?;
     if cursor.eat("for") {
         cursor.eat("each");
         if !cursor.eat("statement") {
@@ -446,5 +450,6 @@ fn trigger(cursor: &mut Cursor, or_replace: bool) -> Result<ObjectStatement, Sql
         condition,
         function,
         arguments,
+        clauses,
     }))
 }

@@ -11,10 +11,11 @@ use crate::execute::trigger;
 use crate::execute::write::TableWriter;
 use shardforge_base::error::SqlError;
 use shardforge_kv::replica::request::LockMode;
+use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::catalog::foreign_key::ReferentialAction;
 use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_value::datum::{Datum, Row};
-use shardforge_value::expr::are_identical;
+use shardforge_value::expr::{Expr, are_identical};
 
 /// Keys that were removed from a table, with their new values if the rows were updated.
 #[derive(Default)]
@@ -59,10 +60,15 @@ pub(super) async fn perform(
         trigger::prepare(&link.child.descriptor, context);
         let owners = Rc::new(context.as_owner(&catalog, owner));
         owners.nesting.allows_writes.set(true);
-        owners.references.swap(&context.references);
+        let swap = || {
+            owners.references.swap(&context.references);
+            owners.nesting.events.swap(&context.nesting.events);
+            owners.nesting.begun_events.swap(&context.nesting.begun_events);
+            owners.nesting.transitions.swap(&context.nesting.transitions);
+        };
+        swap();
         run(&link, action, removed, &owners).await?;
-        context.references.swap(&owners.references);
-        context.nesting.events.borrow_mut().extend(owners.nesting.events.take());
+        swap();
         context.absorb_notices(&owners);
     }
     Ok(())
@@ -99,7 +105,35 @@ async fn lock_removed(
     Ok(())
 }
 
+/// Performs an action, with the statement triggers of the referring table.
 async fn run(
+    link: &ForeignLink,
+    action: ReferentialAction,
+    removed: Removed,
+    context: &Rc<ExecContext>,
+) -> Result<(), SqlError> {
+    let table = &link.child.descriptor;
+    if table.triggers.is_empty()
+        || matches!(action, ReferentialAction::NoAction | ReferentialAction::Restrict)
+    {
+        return apply(link, action, removed, context).await;
+    }
+    let assigned: Vec<_> = link.child_columns.iter().map(|at| (*at, Expr::Column(*at))).collect();
+    let event = |new: &Option<Row>| {
+        if new.is_none() && action == ReferentialAction::Cascade {
+            TriggerKind::DELETE
+        } else {
+            TriggerKind::UPDATE
+        }
+    };
+    let mut events: Vec<_> = removed.new.iter().map(|new| (event(new), &assigned[..])).collect();
+    events.dedup_by_key(|own| own.0);
+    trigger::fire_statement(table, TriggerKind::BEFORE, &events, context).await?;
+    apply(link, action, removed, context).await?;
+    trigger::fire_statement(table, 0, &events, context).await
+}
+
+async fn apply(
     link: &ForeignLink,
     action: ReferentialAction,
     removed: Removed,

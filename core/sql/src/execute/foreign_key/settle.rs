@@ -46,6 +46,10 @@ pub(crate) async fn settle_deferred(
     context: &Rc<ExecContext>,
     modes: &ConstraintModes,
 ) -> Result<(), SqlError> {
+    if context.open.routines.borrow().has_pending_triggers() {
+        Box::pin(trigger::fire_deferred(modes, context)).await?;
+        context.open.catalog().await?;
+    }
     // ROLLBACK TO can undo the changes or release the locks on which a check relies. So it is repeated at the commit.
     let deferred = context.open.deferred();
     let pending = if context.open.txn.savepoint_count() == 0 {

@@ -16,6 +16,7 @@ use shardforge_base::error::SqlError;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::Found;
+use shardforge_parser::ast::TriggerKind;
 use shardforge_value::datum::Datum;
 
 impl TableWriter<'_> {
@@ -164,6 +165,7 @@ impl TableWriter<'_> {
                 "a family is updated row by row"
             );
             self.enter_holder(old)?;
+            let rows = [Some(&old.values[..]), Some(row)];
             let (old, new) = match changed {
                 Some(both) => both,
                 None => {
@@ -174,10 +176,14 @@ impl TableWriter<'_> {
             };
             if !partition::stores(&self.access.descriptor, &old.key) {
                 self.check_converted(privilege::UPDATE, row).await?;
+                self.capture(TriggerKind::UPDATE, rows)?;
                 return self.move_row(&old, &new).await;
             }
             constraints::check_policies(self.named(), self.context, (privilege::UPDATE, true), row)
                 .await?;
+            if self.access.descriptor.oid != self.named().descriptor.oid {
+                self.capture(TriggerKind::UPDATE, rows)?;
+            }
             let updated = self.in_part(async |part| part.update(&old, &new).await).await;
             updated.map_err(|error| self.with_named_row(error, privilege::UPDATE, row))
         })
@@ -185,8 +191,13 @@ impl TableWriter<'_> {
 
     pub(super) fn delete_converted<'r>(&'r mut self, old: &'r OldRow) -> Pending<'r, bool> {
         Box::pin(async move {
-            let old = self.stored_old(old).await?;
-            self.in_part(async |part| part.delete(&old).await).await
+            let own = self.stored_old(old).await?;
+            let is_deleted = self.in_part(async |part| part.delete(&own).await).await?;
+            // The named table has kept its own rows.
+            if is_deleted && self.access.descriptor.oid != self.named().descriptor.oid {
+                self.capture(TriggerKind::DELETE, [Some(&old.values), None])?;
+            }
+            Ok(is_deleted)
         })
     }
 }

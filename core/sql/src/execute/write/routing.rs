@@ -69,7 +69,9 @@ impl TableWriter<'_> {
         self.tags.clone_from(
             routing.tags.entry(part.descriptor.oid).or_insert_with(|| tags_of(&part, self.context)),
         );
-        self.refers = !part.descriptor.foreign_keys.is_empty() && !self.context.is_replica();
+        self.refers = !part.descriptor.foreign_keys.is_empty()
+            && !self.context.is_replica()
+            && !part.descriptor.skips_references;
         self.access = part;
     }
 

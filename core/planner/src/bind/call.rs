@@ -62,7 +62,7 @@ impl Binder<'_> {
         {
             return cast_call(self, &call.name, args, &types, position);
         }
-        
+
         let candidates = built_in.iter().filter_map(|def| match call.variadic {
             true => Candidate::new(def, def.args).filter(|own| own.args.len() == args.len()),
             false => registry::spelled_out(def, args.len()),

@@ -11,7 +11,7 @@ use crate::catalog::routine::RoutineDescriptor;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::ParameterMode;
 use shardforge_value::types::DataType;
-use shardforge_value::types::compound::range;
+use shardforge_value::types::compound::range::RangeFamily;
 use shardforge_value::types::record::RowType;
 use shardforge_value::types::type_table::oid;
 
@@ -22,6 +22,7 @@ enum Shape {
     Enum,
     Array,
     Range,
+    Multirange,
 }
 
 /// Returns the family of a polymorphic type, which is 0 for `anyelement` and 1 for `anycompatible`, and its shape.
@@ -32,6 +33,7 @@ fn family(ty: &DataType) -> Option<(usize, Shape)> {
         oid::ANYENUM => (0, Shape::Enum),
         oid::ANYARRAY => (0, Shape::Array),
         oid::ANYRANGE => (0, Shape::Range),
+        oid::ANYMULTIRANGE => (0, Shape::Multirange),
         oid::ANYCOMPATIBLE => (1, Shape::Element),
         oid::ANYCOMPATIBLENONARRAY => (1, Shape::NonArray),
         oid::ANYCOMPATIBLEARRAY => (1, Shape::Array),
@@ -61,15 +63,16 @@ pub fn check_determined(
     what: &str,
 ) -> Result<(), SqlError> {
     let Some((group, shape)) = family(ty) else { return Ok(()) };
+    let is_range = |shape| matches!(shape, Shape::Range | Shape::Multirange);
     if routine
         .signature()
         .filter_map(family)
-        .any(|own| own.0 == group && (shape != Shape::Range || own.1 == shape))
+        .any(|own| own.0 == group && (!is_range(shape) || is_range(own.1)))
     {
         return Ok(());
     }
     let needed = match (group, shape) {
-        (0, Shape::Range) => "anyrange or anymultirange",
+        (0, Shape::Range | Shape::Multirange) => "anyrange or anymultirange",
         (_, Shape::Range) => "anycompatiblerange or anycompatiblemultirange",
         (0, _) => "anyelement, anyarray, anynonarray, anyenum, anyrange, or anymultirange",
         _ => {
@@ -87,7 +90,7 @@ pub fn check_determined(
 #[derive(Default)]
 pub(super) struct ActualTypes {
     elements: [Option<DataType>; 2],
-    ranges: [Option<DataType>; 2],
+    ranges: [Option<RangeFamily>; 2],
 }
 
 impl ActualTypes {
@@ -100,10 +103,11 @@ impl ActualTypes {
             let Some((group, shape)) = family(declared) else { continue };
             let element = match shape {
                 Shape::Array => ty.element()?,
-                Shape::Range if found.ranges[group].get_or_insert(ty.clone()).oid() != ty.oid() => {
-                    return None;
+                Shape::Range | Shape::Multirange => {
+                    let own = found.ranges[group].get_or_insert(ty.range_family()?);
+                    (ty == if shape == Shape::Range { &own.range } else { &own.multirange })
+                        .then(|| own.bound.clone())?
                 }
-                Shape::Range => range::subtype(ty.oid())?,
                 Shape::Element | Shape::NonArray | Shape::Enum => ty.clone(),
             };
             elements[group].push(element.without_modifier());
@@ -118,8 +122,8 @@ impl ActualTypes {
         let fits = |(group, shape): (usize, Shape)| match (shape, &found.elements[group]) {
             (Shape::Enum, ty) => matches!(ty, Some(DataType::Enum(_))),
             (Shape::NonArray, ty) => !matches!(ty, Some(DataType::Array(_))),
-            (Shape::Range, ty) => {
-                found.ranges[group].as_ref().is_none_or(|own| range::subtype(own.oid()) == *ty)
+            (Shape::Range | Shape::Multirange, ty) => {
+                found.ranges[group].as_ref().is_none_or(|own| Some(&own.bound) == ty.as_ref())
             }
             (Shape::Element | Shape::Array, _) => true,
         };
@@ -146,9 +150,10 @@ impl ActualTypes {
             )
         };
         match (shape, self.elements[group].clone().ok_or_else(|| unknown(""))?) {
-            (Shape::Range, _) => {
-                self.ranges[group].clone().ok_or_else(|| unknown(&format!(" {ty}")))
-            }
+            (Shape::Range | Shape::Multirange, _) => self.ranges[group]
+                .clone()
+                .map(|own| if shape == Shape::Range { own.range } else { own.multirange })
+                .ok_or_else(|| unknown(&format!(" {ty}"))),
             (Shape::Array, own @ DataType::Array(_)) => Err(SqlError::new(
                 sqlstate::UNDEFINED_OBJECT,
                 format!("could not find array type for data type {own}"),

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use super::binder::{Binder, rename};
 use super::from::derived;
 use super::names::Relation;
+use super::resolution::NameResolver;
 use super::scope::{ColumnOrigin, Presence};
 use super::scope::{Scope, ScopeColumn};
 use super::target::{both, filtered};
@@ -16,7 +17,6 @@ use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::FunctionId;
 use shardforge_value::types::DataType;
-use super::resolution::NameResolver;
 
 impl Binder<'_> {
     /// Binds a table, a view or a common table expression. Its columns become the scope of the level.

@@ -133,19 +133,13 @@ impl Described for RoutineDescriptor {
     fn properties(&mut self, all: &mut Properties) {
         all.field("clauses", 0, &mut self.options.clauses);
         all.field("resolved", 0, &mut self.resolved);
-        let is_new = |ty: &DataType| {
-            matches!(
-                ty.element().as_ref().unwrap_or(ty).oid(),
-                oid::REFCURSOR | oid::ANYENUM | oid::ANYNONARRAY | oid::ANYCOMPATIBLE
-                    ..=oid::ANYCOMPATIBLERANGE
-            )
+        let is_new = |own: &RoutineParameter| match own.ty {
+            DataType::AnyElement | DataType::AnyArray => {
+                own.mode != ParameterMode::In || own.default.is_some()
+            }
+            _ => matches!(own.ty, DataType::AnyEnum | DataType::AnyNonArray),
         };
-        let has_new = self.parameters.iter().any(|own| {
-            is_new(&own.ty)
-                || own.mode != ParameterMode::In
-                    && matches!(own.ty, DataType::AnyElement | DataType::AnyArray)
-        });
-        all.feature("parameter types", has_new || is_new(&self.returns));
+        all.feature("polymorphic", self.parameters.iter().any(is_new));
     }
 
     fn encode_fields(&self) -> Bytes {

@@ -235,8 +235,8 @@ impl Described for TableDescriptor {
     }
 
     fn properties(&mut self, all: &mut Properties) {
-all.field("skips references", 0, &mut self.skips_references);
-self.triggers.iter_mut().enumerate().for_each(|(at, own)| own.properties(at, all));
+        all.field("skips references", 0, &mut self.skips_references);
+        self.triggers.iter_mut().enumerate().for_each(|(at, own)| own.properties(at, all));
         all.field("inheritance", 0, &mut self.inheritance);
         self.parent.iter_mut().for_each(|link| all.field("reordered", 0, &mut link.is_reordered));
         all.feature(

@@ -135,7 +135,8 @@ pub(super) async fn replaced(
     partition_rules::check_table(new)?;
     let keeps_rest = (&old.columns, &old.checks, &old.triggers, &old.foreign_keys)
         == (&new.columns, &new.checks, &new.triggers, &new.foreign_keys)
-        && how.altered.is_empty() && old.skips_references == new.skips_references;
+        && how.altered.is_empty()
+        && old.skips_references == new.skips_references;
     let children = context.open.catalog().await?.children(new);
     if children.is_empty() || keeps_rest && (old.indexes == new.indexes || new.routing().is_none())
     {
@@ -195,15 +196,19 @@ async fn follow_table(
     .await?;
     for wanted in new.triggers.iter().filter(|own| !how.only && !old.triggers.contains(own)) {
         let copy = copy_of(&change.new, wanted.oid);
-let Some(at) = change.new.triggers.iter().position(|own| Some(own.oid) == copy) else { continue };
-let mut own = change.new.triggers.remove(at);
-match old.triggers.iter().any(|own| own.oid == wanted.oid && own.name != wanted.name) {
-true => own.name.clone_from(&wanted.name),
-false => (own.enabled, own.clauses.mode) = (wanted.enabled, wanted.clauses.mode),
-}
-super::trigger::add(&mut change.new, own, false)?;
-}
-if !how.only && old.skips_references != new.skips_references { change.new.skips_references = new.skips_references; }
+        let Some(at) = change.new.triggers.iter().position(|own| Some(own.oid) == copy) else {
+            continue;
+        };
+        let mut own = change.new.triggers.remove(at);
+        match old.triggers.iter().any(|own| own.oid == wanted.oid && own.name != wanted.name) {
+            true => own.name.clone_from(&wanted.name),
+            false => (own.enabled, own.clauses.mode) = (wanted.enabled, wanted.clauses.mode),
+        }
+        super::trigger::add(&mut change.new, own, false)?;
+    }
+    if !how.only && old.skips_references != new.skips_references {
+        change.new.skips_references = new.skips_references;
+    }
     Ok(())
 }
 
@@ -457,7 +462,8 @@ pub(super) async fn add_copies(
         copies.insert(wanted.oid, own.oid);
         super::trigger::add(&mut change.new, own, false)?;
     }
-    super::trigger_rules::check_partition(&change.new)?; let is_reordered =
+    super::trigger_rules::check_partition(&change.new)?;
+    let is_reordered =
         parent.columns.iter().zip(&part.columns).any(|(one, other)| one.name != other.name);
     change.new.parent =
         Some(ParentTable { oid: parent.oid, copies, is_inline: false, is_reordered });

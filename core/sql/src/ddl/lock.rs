@@ -93,7 +93,10 @@ pub(super) async fn bind_against<D: Lockable>(
                 "cannot change a table that is being used by active queries in this session";
             return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
         }
-        drop(catalog); found.table().map_or(Ok(()), |table| crate::execute::trigger::check_no_events(table, context))?;
+        drop(catalog);
+        found
+            .table()
+            .map_or(Ok(()), |table| crate::execute::trigger::check_no_events(table, context))?;
         open.change_catalog()?;
         if let Some((table, from)) = found.table().filter(|table| !open.is_new(table.id)).zip(from)
         {

@@ -164,8 +164,10 @@ pub(super) async fn enable(
     let (context, table) = (change.context, &mut change.new);
     if *choice == TriggerChoice::All {
         let catalog = context.open.catalog().await?;
-        let mut related =
-            catalog.partition_tree(&change.old.value).map(|own| &**own).chain(catalog.ancestors(&change.old.value));
+        let mut related = catalog
+            .partition_tree(&change.old.value)
+            .map(|own| &**own)
+            .chain(catalog.ancestors(&change.old.value));
         let has_keys = related
             .any(|own| !own.foreign_keys.is_empty() || !catalog.references_to(own.oid).is_empty());
         if has_keys && !context.authority(&catalog).is_superuser() {

@@ -39,8 +39,10 @@ impl CompoundType {
     /// Returns the type with an OID, or `None` if it is no compound type.
     pub fn of(oid: u32) -> Option<Self> {
         let ty = Self { oid, length: None };
-        (matches!(oid, oid::ANYRANGE | oid::ANYMULTIRANGE | oid::ANYCOMPATIBLE..=oid::ANYCOMPATIBLERANGE)
-            || !ty.parts().is_empty())
+        (matches!(
+            oid,
+            oid::ANYRANGE | oid::ANYMULTIRANGE | oid::ANYCOMPATIBLE..=oid::ANYCOMPATIBLERANGE
+        ) || !ty.parts().is_empty())
         .then_some(ty)
     }
 

@@ -246,6 +246,18 @@ fn a_validation_and_a_refresh_end_with_a_cancel_and_continue_without_their_sessi
 }
 
 #[test]
+fn a_job_without_its_session_has_the_owner_as_its_user() {
+    let (mut world, [client, operator, _]) = start();
+    world.query(&client, "create role ann connection limit 0; grant select on t to ann;
+        create materialized view m as select session_user::text as who, pg_sleep(1)::text from t where id = 0;
+        alter materialized view m owner to ann; insert into t values (0)");
+    send_waiting(&mut world, &client, "refresh materialized view concurrently m");
+    client.disconnect();
+    later(&mut world, &client);
+    assert_eq!(world.query(&operator, "select who from m"), "ann\nSELECT 1\n");
+}
+
+#[test]
 fn a_primary_key_from_an_index_writes_no_row() {
     let (mut world, [client, ..]) = start();
     world.query(&client, "create table h as table t; create unique index i on h (id)");

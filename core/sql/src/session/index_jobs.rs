@@ -17,6 +17,7 @@ use crate::context::temporary::is_temporary;
 use crate::ddl::index_job::{IndexJob, give_up};
 use crate::ddl::table_job;
 use crate::protocol::ClientRequest;
+use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_base::error::SqlError;
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::identifier::quote_ident;
@@ -257,7 +258,7 @@ impl Instance {
         {
             return Ok(());
         }
-        self.run_maintenance(build.database, build.sql).await
+        self.run_maintenance(build.owner, build.database, build.sql).await
     }
 
     /// Upgrades the tables with inline partitions. A table whose upgrade fails is not tried again before a restart.
@@ -269,6 +270,7 @@ impl Instance {
                 // Ignore a failure. The same statement shows its reason to the owner.
                 let _ = self
                     .run_maintenance(
+                        SUPERUSER_OID,
                         database.name.clone(),
                         format!(
                             "REINDEX TABLE {}.{}",
@@ -297,6 +299,7 @@ impl Instance {
                 {
                     let (schema, name) = (quote_ident(&table.schema), quote_ident(&index.name));
                     all.push((
+                        table.owner,
                         database.name.clone(),
                         format!("REINDEX INDEX CONCURRENTLY {schema}.{name}"),
                     ));
@@ -308,20 +311,29 @@ impl Instance {
         }
         let instance = Rc::clone(self);
         self.services.clock.spawn_detached(async move {
-            for (database, sql) in all {
+            for (owner, database, sql) in all {
                 // Ignore a failure. The same statement shows its reason to the owner.
-                let _ = instance.run_maintenance(database, sql).await;
+                let _ = instance.run_maintenance(owner, database, sql).await;
             }
         });
     }
 
+    /// Runs a statement with `role` as the user of the session. Routines and policies may trust that name.
     async fn run_maintenance(
         self: &Rc<Self>,
+        role: u32,
         database: String,
         sql: String,
     ) -> Result<(), SqlError> {
         let mut caller = self.identify_node()?;
         caller.is_node = false; // so that operators see the session, and can cancel it
+        caller.is_job = true;
+        let Some(principal) =
+            caller.state.catalog.principals().find(|own| own.oid == role).cloned()
+        else {
+            return Ok(());
+        };
+        caller.principal = principal;
         let user = caller.principal.name.clone();
         let settings = [
             ("statement_timeout", "0"),

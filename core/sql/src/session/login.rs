@@ -68,6 +68,8 @@ pub struct Identified {
     pub address: String,
     /// Whether the caller is the node itself.
     pub(super) is_node: bool,
+    /// Whether the node continues a job for the role. The role then needs no right to connect.
+    pub(super) is_job: bool,
     /// Set after a password.
     key: Option<ClientKey>,
 }
@@ -308,6 +310,7 @@ impl Instance {
             principal: attempt.principal()?,
             address: origin.address.clone(),
             is_node: false,
+            is_job: false,
             state,
             key,
         })
@@ -322,6 +325,7 @@ impl Instance {
             principal: superuser.ok_or_else(missing)?,
             address: String::new(),
             is_node: true,
+            is_job: false,
             state: LoginCatalog { catalog, is_stale: false },
             key: None,
         })

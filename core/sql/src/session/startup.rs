@@ -87,7 +87,7 @@ impl Session {
         };
         self.database = Rc::clone(found);
         let is_client = !self.observed.is_hidden;
-        if is_client {
+        if is_client && !matches!(entrance, Entrance::Call(caller) if caller.is_job) {
             self.check_admission(catalog).map_err(End::Fatal)?;
         }
         for (name, locale) in ["lc_collate", "lc_ctype"].into_iter().zip(&found.locales) {

@@ -60,7 +60,7 @@ functions!(
     }
 
     #[sql(9102 gen_random_bytes(INT4) -> BYTEA, Volatile)]
-    fn random_bytes(count: i64, context: &EvalContext<'_>) -> Outcome {
+    pub(super) fn random_bytes(count: i64, context: &EvalContext<'_>) -> Outcome {
         if !(1..=RANDOM_BYTES_MAX).contains(&count) {
             return Err(SqlError::new(SqlState::new("39000"), "Length not in range"));
         }
@@ -85,7 +85,7 @@ functions!(
 );
 
 /// Charges the work of a digest of `len` bytes.
-fn charge_digest(len: usize) {
+pub(super) fn charge_digest(len: usize) {
     work::charge((len / DIGEST_BYTES_PER_UNIT) as u64);
 }
 

@@ -1,0 +1,160 @@
+//! The encryption functions of the extension `pgcrypto`.
+
+use aes::cipher::generic_array::GenericArray;
+use aes::cipher::{BlockDecrypt, BlockEncrypt, KeyInit};
+use aes::{Aes128, Aes192, Aes256};
+use blowfish::Blowfish;
+use shardforge_base::error::{SqlError, SqlState};
+
+use super::registry::{FunctionDef, Outcome, SetOutcome, invalid};
+use crate::datum::Datum;
+use crate::types::bounds::{Allowance, check_size};
+
+/// Units of work for the preparation of a key, and bytes that are converted for one unit.
+const KEY_UNITS: u64 = 300;
+const BYTES_PER_UNIT: u64 = 16;
+
+functions!(
+    #[sql(15003 encrypt(BYTEA, BYTEA, TEXT) -> BYTEA, Immutable)]
+    #[sql(15004 decrypt(BYTEA, BYTEA, TEXT) -> BYTEA, Immutable)]
+    fn convert(function: &FunctionDef, data: &[u8], key: &[u8], method: &str) -> Outcome {
+        convert_with(function, data, key, &[], method)
+    }
+
+    /// The method has the form `algorithm[-mode][/pad:padding]`.
+    #[sql(15005 encrypt_iv(BYTEA, BYTEA, BYTEA, TEXT) -> BYTEA, Immutable)]
+    #[sql(15006 decrypt_iv(BYTEA, BYTEA, BYTEA, TEXT) -> BYTEA, Immutable)]
+    fn convert_with(
+        function: &FunctionDef,
+        data: &[u8],
+        key: &[u8],
+        initial: &[u8],
+        method: &str,
+    ) -> Outcome {
+        let method = method.to_ascii_lowercase();
+        let wrong = |reason: &str| Err(invalid(&format!("Cannot use \"{method}\": {reason}")));
+        let (name, options) = method.split_once('/').unwrap_or((&method, ""));
+        let (algorithm, mode) = name.split_once('-').unwrap_or((name, "cbc"));
+        let encrypts = function.name.starts_with("en");
+        let mut job =
+            Conversion { data, initial, encrypts, is_chained: mode == "cbc", is_padded: true };
+        for option in options.split('/').filter(|option| !option.is_empty()) {
+            match option.split_once(':') {
+                Some(("pad", kind @ ("pkcs" | "none"))) => job.is_padded = kind == "pkcs",
+                Some(("pad", _)) => return wrong("No such cipher algorithm"),
+                Some(_) => return wrong("Unknown option"),
+                None => return wrong("Badly formatted type"),
+            }
+        }
+        check_size(data.len())?;
+        Allowance::begin().spend(KEY_UNITS + data.len() as u64 / BYTES_PER_UNIT)?;
+        let result = match (algorithm, mode, key.len()) {
+            ("aes" | "rijndael", "cbc" | "ecb", ..=16) => job.run::<Aes128>(&resized(key, 16)),
+            ("aes" | "rijndael", "cbc" | "ecb", 17..=24) => job.run::<Aes192>(&resized(key, 24)),
+            ("aes" | "rijndael", "cbc" | "ecb", _) => job.run::<Aes256>(&resized(key, 32)),
+            // Blowfish repeats its key, and the crate needs four bytes.
+            ("bf" | "blowfish", "cbc" | "ecb", len) => {
+                job.run::<Blowfish>(&resized(key, len.clamp(1, 56)).repeat(if len < 4 {
+                    4
+                } else {
+                    1
+                }))
+            }
+            ("des" | "3des" | "des3" | "cast5", ..) | ("bf" | "blowfish", "cfb", _) => {
+                return Err(SqlError::unsupported(format!("the cipher {name}")));
+            }
+            _ => return wrong("No such cipher algorithm"),
+        };
+        result.map(|bytes| Datum::Bytea(bytes.into())).ok_or_else(|| {
+            let step = if encrypts { "Encryption" } else { "Decryption" };
+            SqlError::new(SqlState::new("39000"), format!("{} error: {step} failed", function.name))
+        })
+    }
+
+    #[sql(15010 pgp_sym_encrypt(TEXT, TEXT) -> BYTEA, Volatile)]
+    #[sql(15011 pgp_sym_encrypt(TEXT, TEXT, TEXT) -> BYTEA, Volatile)]
+    #[sql(15012 pgp_sym_encrypt_bytea(BYTEA, TEXT) -> BYTEA, Volatile)]
+    #[sql(15013 pgp_sym_encrypt_bytea(BYTEA, TEXT, TEXT) -> BYTEA, Volatile)]
+    #[sql(15014 pgp_sym_decrypt(BYTEA, TEXT) -> TEXT, Immutable)]
+    #[sql(15015 pgp_sym_decrypt(BYTEA, TEXT, TEXT) -> TEXT, Immutable)]
+    #[sql(15016 pgp_sym_decrypt_bytea(BYTEA, TEXT) -> BYTEA, Immutable)]
+    #[sql(15017 pgp_sym_decrypt_bytea(BYTEA, TEXT, TEXT) -> BYTEA, Immutable)]
+    #[sql(15018 pgp_pub_encrypt(TEXT, BYTEA) -> BYTEA, Volatile)]
+    #[sql(15019 pgp_pub_encrypt(TEXT, BYTEA, TEXT) -> BYTEA, Volatile)]
+    #[sql(15020 pgp_pub_encrypt_bytea(BYTEA, BYTEA) -> BYTEA, Volatile)]
+    #[sql(15021 pgp_pub_encrypt_bytea(BYTEA, BYTEA, TEXT) -> BYTEA, Volatile)]
+    #[sql(15022 pgp_pub_decrypt(BYTEA, BYTEA) -> TEXT, Immutable)]
+    #[sql(15023 pgp_pub_decrypt(BYTEA, BYTEA, TEXT) -> TEXT, Immutable)]
+    #[sql(15024 pgp_pub_decrypt(BYTEA, BYTEA, TEXT, TEXT) -> TEXT, Immutable)]
+    #[sql(15025 pgp_pub_decrypt_bytea(BYTEA, BYTEA) -> BYTEA, Immutable)]
+    #[sql(15026 pgp_pub_decrypt_bytea(BYTEA, BYTEA, TEXT) -> BYTEA, Immutable)]
+    #[sql(15027 pgp_pub_decrypt_bytea(BYTEA, BYTEA, TEXT, TEXT) -> BYTEA, Immutable)]
+    #[sql(15028 pgp_key_id(BYTEA) -> TEXT, Immutable)]
+    #[sql(15029 armor(BYTEA) -> TEXT, Immutable)]
+    #[sql(15030 armor(BYTEA, TEXT_ARRAY, TEXT_ARRAY) -> TEXT, Immutable)]
+    #[sql(15031 dearmor(TEXT) -> BYTEA, Immutable)]
+    fn refuse_pgp(function: &FunctionDef) -> Outcome {
+        Err(SqlError::unsupported(format!("the OpenPGP function {}", function.name)))
+    }
+
+    #[sql(15009 pgp_armor_headers(TEXT) -> RECORD {key: TEXT, value: TEXT}, Immutable)]
+    fn refuse_pgp_headers() -> SetOutcome {
+        Err(SqlError::unsupported("the OpenPGP function pgp_armor_headers"))
+    }
+);
+
+/// Cuts bytes to a length, or fills them with zeros.
+fn resized(bytes: &[u8], len: usize) -> Vec<u8> {
+    bytes.iter().copied().chain(std::iter::repeat(0)).take(len).collect()
+}
+
+struct Conversion<'a> {
+    data: &'a [u8],
+    /// The initialization vector.
+    initial: &'a [u8],
+    encrypts: bool,
+    /// The mode is CBC, not ECB.
+    is_chained: bool,
+    is_padded: bool,
+}
+
+impl Conversion<'_> {
+    /// Returns the converted data, or `None` if its length or padding is wrong.
+    fn run<C: BlockEncrypt + BlockDecrypt + KeyInit>(&self, key: &[u8]) -> Option<Vec<u8>> {
+        let (cipher, size, mut data) =
+            (C::new_from_slice(key).ok()?, C::block_size(), self.data.to_vec());
+        if self.encrypts && self.is_padded {
+            let count = size - data.len() % size;
+            data.resize(data.len() + count, count as u8);
+        }
+        if !data.len().is_multiple_of(size) {
+            return None;
+        }
+        let mut previous = resized(if self.is_chained { self.initial } else { &[] }, size);
+        for (at, block) in data.chunks_mut(size).enumerate() {
+            if !self.encrypts {
+                cipher.decrypt_block(GenericArray::from_mut_slice(block));
+            }
+            block.iter_mut().zip(&previous).for_each(|(byte, mask)| *byte ^= mask);
+            if self.encrypts {
+                cipher.encrypt_block(GenericArray::from_mut_slice(block));
+            }
+            if self.is_chained {
+                previous.copy_from_slice(if self.encrypts {
+                    &*block
+                } else {
+                    &self.data[at * size..][..size]
+                });
+            }
+        }
+        if !self.encrypts && self.is_padded {
+            let count = data
+                .last()
+                .map(|count| usize::from(*count))
+                .filter(|count| (1..=size).contains(count))?;
+            let padding = data.split_off(data.len() - count);
+            return padding.iter().all(|byte| usize::from(*byte) == count).then_some(data);
+        }
+        Some(data)
+    }
+}

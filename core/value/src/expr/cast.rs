@@ -8,6 +8,7 @@
 use super::context::EvalContext;
 use crate::codec::text::{fit_string, internal_char, parse_bool, parse_text};
 use crate::datum::{DAY_MICROS, Datum, date_to_timestamp};
+use crate::functions::call_id;
 use crate::types::DataType;
 use crate::types::compound::simple::{cast_into, cast_through};
 use crate::types::datetime::{date_in_range, timestamp_in_range};
@@ -22,6 +23,15 @@ use std::sync::Arc;
 fn out_of_range(type_name: &str) -> SqlError {
     let message = format!("{type_name} out of range");
     SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message)
+}
+
+/// Returns the OID of the function of an extension that computes a cast.
+fn cast_function(from: &DataType, to: &DataType) -> Option<u32> {
+    match (from.oid(), to.oid()) {
+        (oid::TEXT_ARRAY, oid::HSTORE) => Some(14212),
+        (oid::HSTORE, oid::JSON | oid::JSONB) => Some(14231),
+        _ => None, // a cast without a function
+    }
 }
 
 fn datetime_out_of_range(type_name: &str) -> SqlError {
@@ -56,6 +66,11 @@ pub fn cast(
         (Datum::Record(_), DataType::Record) => return Ok(datum.clone()),
         (Datum::Record(record), DataType::Row(ty)) => {
             return cast_record(record, ty, explicit, context);
+        }
+        (Datum::Array(_) | Datum::Compound(_), _)
+            if let Some(function) = cast_function(from, to) =>
+        {
+            return call_id(function, std::slice::from_ref(datum), context);
         }
         (_, DataType::Compound(ty)) => cast_into(datum, *ty, explicit, context)?,
         (Datum::Compound(value), _) => {

@@ -72,7 +72,7 @@ fn fold(expr: &mut Expr, context: &EvalContext<'_>) {
 fn has_outdated_result(expr: &Expr) -> bool {
     let Expr::Call { function, .. } = expr else { return false };
     revision::is_first()
-        && functions::by_id(*function).is_some_and(|def| revision::has_changed(def.name))
+        && functions::by_id(*function).is_some_and(|def| revision::has_changed(def.name, true))
 }
 
 fn is_machine_number(expr: &Expr) -> bool {

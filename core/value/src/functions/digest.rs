@@ -118,3 +118,10 @@ fn sha2<D: Digest>(bytes: &[u8]) -> Outcome {
     work::charge((bytes.len() / SHA2_BYTES_PER_UNIT) as u64);
     Ok(Datum::Bytea(D::digest(bytes).to_vec().into()))
 }
+
+/// Returns the checksum by which PostgreSQL orders the words of a `tsquery` and shows trigrams. It has the reflected table
+/// of CRC-32, but shifts to the left.
+pub(super) fn word_checksum(word: &str) -> u32 {
+    let entry = |byte: u32| (0..8).fold(byte, |bits, _| bits >> 1 ^ ((bits & 1) * 0xedb8_8320));
+    !word.bytes().fold(u32::MAX, |sum, byte| entry(sum >> 24 ^ u32::from(byte)) ^ sum << 8)
+}

@@ -4,20 +4,26 @@
 
 use std::collections::BTreeSet;
 
-use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use super::hook::BindHook;
+use crate::codec::text::parse_text;
+use crate::types::dimensions::shaped_array;
+use crate::types::json;
+use crate::types::record::Record;
+use shardforge_base::error::{SqlError, sqlstate};
 
 use super::array::unnest;
 use super::json_creation::build_object_b;
 use super::registry::{Outcome, SetOutcome};
-use crate::datum::Datum;
+use crate::datum::{Array, Datum};
 use crate::expr::EvalContext;
 use crate::types::DataType;
-use crate::types::bounds::{ArrayBuilder, check_array};
+use crate::types::bounds::{ArrayBuilder, InputSize, check_array, check_size};
 use crate::types::compound::Compound;
 use crate::types::compound::hstore::{datum, get, pairs};
 
 functions!(
     #[sql(14210 hstore(TEXT, TEXT) -> HSTORE, Immutable, lax)]
+    #[sql(14234 tconvert(TEXT, TEXT) -> HSTORE, Immutable, lax)]
     #[sql(14211 hstore(TEXT_ARRAY, TEXT_ARRAY) -> HSTORE, Immutable, lax)]
     #[sql(14212 hstore(TEXT_ARRAY) -> HSTORE, Immutable)]
     #[sql(14213 hstore(RECORD) -> HSTORE, Immutable, lax)]
@@ -26,6 +32,7 @@ functions!(
             return Ok(Datum::Null);
         };
         let (keys, values) = (first.listed(), given.get(1).unwrap_or(&Datum::Null).listed());
+        let wrong = |message: &str| Err(SqlError::new(sqlstate::ARRAY_SUBSCRIPT_ERROR, message));
         let pairs: Vec<_> = match given {
             [Datum::Record(record)] => {
                 let pair = |((name, ty), value): (&(String, DataType), &Datum)| {
@@ -40,13 +47,18 @@ functions!(
                 };
                 record.ty.fields.iter().zip(&record.values).map(pair).collect()
             }
-            [_] if keys.len().is_multiple_of(2) => {
-                keys.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect()
+            _ if given.iter().any(|own| 3 < own.shape().len() + given.len()) => {
+                return wrong("wrong number of array subscripts");
             }
+            [_] if first.shape().get(1).is_some_and(|len| *len != 2) => {
+                return wrong("array must have two columns");
+            }
+            [_] if keys.len() % 2 == 1 => return wrong("array must have even number of elements"),
+            [_] => keys.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect(),
             [_, second] if second.is_null() || keys.len() == values.len() => {
                 keys.iter().cloned().zip(values.iter().cloned().cycle()).collect()
             }
-            _ => return Err(SqlError::new(SqlState::new("2202E"), "arrays must have same bounds")),
+            _ => return wrong("arrays must have same bounds"),
         };
         if pairs.iter().any(|(key, _)| key.is_null()) {
             return Err(SqlError::new(
@@ -63,6 +75,7 @@ functions!(
     }
 
     #[sql(14215 exist(HSTORE, TEXT) -> BOOL as "?", Immutable)]
+    #[sql(14235 isexists(HSTORE, TEXT) -> BOOL, Immutable)]
     #[sql(14216 exists_any(HSTORE, TEXT_ARRAY) -> BOOL as "?|", Immutable)]
     fn exists_any(map: &Compound, keys: &Datum) -> Outcome {
         Ok(Datum::Bool(keys.listed().iter().any(|key| get(map, key).is_some())))
@@ -74,6 +87,7 @@ functions!(
     }
 
     #[sql(14218 defined(HSTORE, TEXT) -> BOOL, Immutable)]
+    #[sql(14236 isdefined(HSTORE, TEXT) -> BOOL, Immutable)]
     fn defined(map: &Compound, key: &Datum) -> Outcome {
         Ok(Datum::Bool(!fetchval(map, key)?.is_null()))
     }
@@ -103,13 +117,86 @@ functions!(
         build_object_b(&all, context)
     }
 
+    /// Converts the values `t` and `f` to booleans, and those that look like numbers to numbers.
+    #[sql(14237 hstore_to_json_loose(HSTORE) -> JSON, Immutable)]
+    fn to_json_loose(map: &Compound) -> Outcome {
+        let mut out = String::from("{");
+        for (key, value) in pairs(map) {
+            out.push_str(if 1 < out.len() { ", " } else { "" });
+            json::quote(&mut out, key.get()?);
+            out.push_str(": ");
+            match value.as_str() {
+                None => out.push_str("null"),
+                Some("t") => out.push_str("true"),
+                Some("f") => out.push_str("false"),
+                Some(own)
+                    if own.bytes().all(|byte| b"0123456789+-.eE".contains(&byte))
+                        && json::check(own).is_ok() =>
+                {
+                    out.push_str(own)
+                }
+                Some(own) => json::quote(&mut out, own),
+            }
+            check_size(out.len())?;
+        }
+        Ok(Datum::Json((out + "}").into()))
+    }
+
+    #[sql(14238 hstore_to_jsonb_loose(HSTORE) -> JSONB, Immutable)]
+    fn to_jsonb_loose(map: &Compound) -> Outcome {
+        Ok(Datum::Json(json::canonical(to_json_loose(map)?.get()?)?.into()))
+    }
+
+    #[sql(14239 hstore_to_array(HSTORE) -> TEXT_ARRAY as "%%", Immutable)]
+    fn to_array(map: &Compound) -> Outcome {
+        Ok(Datum::array(DataType::Text, pairs(map).flat_map(<[Datum; 2]>::from).collect()))
+    }
+
+    #[sql(14240 hstore_to_matrix(HSTORE) -> TEXT_ARRAY as "%#", Immutable)]
+    fn to_matrix(map: &Compound) -> Outcome {
+        shaped_array(
+            DataType::Text,
+            pairs(map).flat_map(<[Datum; 2]>::from).collect(),
+            &[map.items(0).len(), 2],
+        )
+    }
+
+    #[sql(14241 populate_record(ANYELEMENT, HSTORE) -> ANYELEMENT as "#=", Stable, lax, bind(BindHook::PopulateRecord))]
+    fn populate_record(
+        base: &Datum,
+        map: Option<&Compound>,
+        sample: Option<&Array>,
+        context: &EvalContext<'_>,
+    ) -> Outcome {
+        let (ty, mut values) = match (base, sample.map(|own| &own.element)) {
+            (Datum::Record(record), _) => (&record.ty, record.values.clone()),
+            (_, Some(DataType::Row(ty))) => (ty, vec![Datum::Null; ty.fields.len()]),
+            _ => {
+                return Err(SqlError::new(
+                    sqlstate::DATATYPE_MISMATCH,
+                    "first argument must be a rowtype",
+                ));
+            }
+        };
+        let (Some(map), mut size) = (map, InputSize::default()) else { return Ok(base.clone()) };
+        for ((name, ty), value) in ty.fields.iter().zip(&mut values) {
+            if let Some(given) = get(map, &Datum::text(name)) {
+                *value =
+                    size.counted(given.as_str().map_or(Ok(Datum::Null), |text| {
+                        parse_text(ty, text, &context.moment())
+                    })?)?;
+            }
+        }
+        Ok(Record::datum(ty, values))
+    }
+
     #[sql(14233 slice_array(HSTORE, TEXT_ARRAY) -> TEXT_ARRAY as "->", Immutable)]
-    fn slice_array(map: &Compound, keys: &Datum) -> Outcome {
+    fn slice_array(map: &Compound, keys: &Array) -> Outcome {
         let mut values = ArrayBuilder::default();
-        for key in keys.listed() {
+        for key in &keys.items {
             values.push(get(map, key).cloned().unwrap_or(Datum::Null))?;
         }
-        Ok(values.into_array(DataType::Text))
+        Ok(keys.with_items(DataType::Text, values.into_items()))
     }
 
     #[sql(14220 hs_contained(HSTORE, HSTORE) -> BOOL as "<@", Immutable)]

@@ -17,6 +17,7 @@ mod array;
 mod binary_string;
 mod bit_string;
 mod cipher;
+mod citext;
 mod collation;
 mod comparison;
 mod datetime;
@@ -26,6 +27,7 @@ mod datetime_operators;
 mod datetime_parse;
 mod datetime_template;
 mod digest;
+mod distance;
 mod enumeration;
 mod geometry;
 mod geometry_predicates;
@@ -72,6 +74,7 @@ pub(crate) use digest::md5_hex;
 
 pub use arguments::{Arguments, FromArguments, FromDatum};
 pub use hook::BindHook;
+pub(crate) use registry::call_id;
 pub use registry::{
     FunctionDef, FunctionId, Implementation, NativeFn, OperatorDef, SetFn, SetRows, Volatility,
     all, by_id, call, call_set, candidates, operator_of, operators,

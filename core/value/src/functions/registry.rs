@@ -158,6 +158,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::binary_string::FUNCTIONS,
     super::bit_string::FUNCTIONS,
     super::cipher::FUNCTIONS,
+    super::citext::FUNCTIONS,
     super::collation::FUNCTIONS,
     super::comparison::FUNCTIONS,
     super::comparison::DECLARATIONS,
@@ -167,6 +168,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::datetime_operators::FUNCTIONS,
     super::datetime_parse::FUNCTIONS,
     super::digest::FUNCTIONS,
+    super::distance::FUNCTIONS,
     super::enumeration::FUNCTIONS,
     super::geometry::FUNCTIONS,
     super::geometry_predicates::FUNCTIONS,
@@ -367,4 +369,9 @@ pub(super) fn beyond(message: impl Into<String>) -> SqlError {
 /// Returns the error 22023 with a message.
 pub(super) fn invalid(message: &str) -> SqlError {
     SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
+}
+
+/// Calls the scalar function with an OID, for a function that is defined in its terms.
+pub(crate) fn call_id(oid: u32, args: &[Datum], context: &EvalContext<'_>) -> Outcome {
+    call(by_id(FunctionId(oid)).expect("the function is declared"), args, context)
 }

@@ -2,12 +2,12 @@
 //!
 //! PostgreSQL numbers the functions of an extension when it installs them. Here their OIDs are fixed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::digest::word_checksum;
 use shardforge_base::error::SqlError;
 
-use super::registry::Outcome;
-use super::registry::{FunctionId, by_id, call};
+use super::registry::{FunctionDef, FunctionId, Outcome, by_id, call, call_id, invalid};
 use crate::datum::Datum;
 use crate::expr::EvalContext;
 use crate::types::DataType;
@@ -19,6 +19,7 @@ pub(crate) struct Threshold(&'static str, f64);
 
 pub(crate) const SIMILAR: Threshold = Threshold("pg_trgm.similarity_threshold", 0.3);
 pub(crate) const SIMILAR_WORD: Threshold = Threshold("pg_trgm.word_similarity_threshold", 0.6);
+const SIMILAR_WHOLE_WORD: Threshold = Threshold("pg_trgm.strict_word_similarity_threshold", 0.5);
 
 impl Threshold {
     /// Returns the value in the session, or 22023 if it is not between 0 and 1.
@@ -60,25 +61,73 @@ functions!(
 
     #[sql(14403 show_trgm(TEXT) -> TEXT_ARRAY, Immutable)]
     fn show_trgm(string: &str) -> Outcome {
-        Ok(Datum::array(
-            DataType::Text,
-            trigrams(string)?.iter().map(|chars| Datum::text(&String::from_iter(chars))).collect(),
-        ))
+        let code = |chars: &[char; 3]| {
+            let [a, b, c, _] = word_checksum(&String::from_iter(chars)).to_le_bytes();
+            if chars.iter().all(char::is_ascii) {
+                chars.map(|c| c as i8)
+            } else {
+                [a, b, c].map(u8::cast_signed)
+            }
+        };
+        let shown = |code: [i8; 3]| match code.map(i8::cast_unsigned) {
+            own if own.iter().all(|byte| *byte == b' ' || byte.is_ascii_alphanumeric()) => {
+                Datum::text(&String::from_utf8_lossy(&own))
+            }
+            [a, b, c] => Datum::text(&format!("0x{a:02x}{b:02x}{c:02x}")),
+        };
+        let codes = BTreeSet::from_iter(trigrams(string)?.iter().map(code));
+        Ok(Datum::array(DataType::Text, codes.into_iter().map(shown).collect()))
+    }
+
+    #[sql(14404 show_limit() -> FLOAT4, Stable)]
+    fn show_limit(context: &EvalContext<'_>) -> Outcome {
+        Ok(Datum::Float4(SIMILAR.value(context)? as f32))
+    }
+
+    #[sql(14405 set_limit(FLOAT4) -> FLOAT4, Volatile)]
+    fn set_limit(limit: f64, context: &EvalContext<'_>) -> Outcome {
+        const SET_CONFIG: u32 = 2078;
+        let (name, limit) = (SIMILAR.0, limit as f32);
+        if !(0.0..=1.0).contains(&limit) {
+            return Err(invalid(&format!(
+                "{limit} is outside the valid range for parameter \"{name}\" (0 .. 1)"
+            )));
+        }
+        call_id(
+            SET_CONFIG,
+            &[Datum::text(name), Datum::text(&limit.to_string()), Datum::Bool(false)],
+            context,
+        )?;
+        Ok(Datum::Float4(limit))
     }
 
     #[sql(14410 word_similarity(TEXT, TEXT) -> FLOAT4, Immutable)]
-    fn word_similarity(word: &str, within: &str) -> Outcome {
-        best_share(word, within).map(Datum::Float4)
+    #[sql(14415 strict_word_similarity(TEXT, TEXT) -> FLOAT4, Immutable)]
+    fn word_similarity(function: &FunctionDef, left: &str, right: &str) -> Outcome {
+        best_share(function, left, right).map(Datum::Float4)
     }
 
     #[sql(14411 word_similarity_op(TEXT, TEXT) -> BOOL as "<%", Stable)]
-    fn word_similarity_op(word: &str, within: &str, context: &EvalContext<'_>) -> Outcome {
-        Ok(Datum::Bool(SIMILAR_WORD.value(context)? <= best_share(word, within)?.into()))
+    #[sql(14412 word_similarity_commutator_op(TEXT, TEXT) -> BOOL as "%>", Stable)]
+    #[sql(14416 strict_word_similarity_op(TEXT, TEXT) -> BOOL as "<<%", Stable)]
+    #[sql(14417 strict_word_similarity_commutator_op(TEXT, TEXT) -> BOOL as "%>>", Stable)]
+    fn word_similarity_op(
+        function: &FunctionDef,
+        left: &str,
+        right: &str,
+        context: &EvalContext<'_>,
+    ) -> Outcome {
+        let least =
+            if function.name.starts_with("strict") { SIMILAR_WHOLE_WORD } else { SIMILAR_WORD };
+        Ok(Datum::Bool(least.value(context)? <= best_share(function, left, right)?.into()))
     }
 
-    #[sql(14412 word_similarity_commutator_op(TEXT, TEXT) -> BOOL as "%>", Stable)]
-    fn word_similarity_commutator(within: &str, word: &str, context: &EvalContext<'_>) -> Outcome {
-        word_similarity_op(word, within, context)
+    #[sql(14413 word_similarity_dist_op(TEXT, TEXT) -> FLOAT4 as "<<->", Immutable)]
+    #[sql(14414 word_similarity_dist_commutator_op(TEXT, TEXT) -> FLOAT4 as "<->>", Immutable)]
+    #[sql(14418 strict_word_similarity_dist_op(TEXT, TEXT) -> FLOAT4 as "<<<->", Immutable)]
+    #[sql(14419 strict_word_similarity_dist_commutator_op(TEXT, TEXT) -> FLOAT4 as "<->>>", Immutable)]
+    fn word_distance(function: &FunctionDef, left: &str, right: &str) -> Outcome {
+        Ok(Datum::Float4(1.0 - best_share(function, left, right)?))
     }
 );
 
@@ -111,21 +160,33 @@ fn share(left: &str, right: &str) -> Result<f32, SqlError> {
     Ok(a.intersection(&b).count() as f32 / a.union(&b).count().max(1) as f32)
 }
 
-/// The greatest similarity between the first string and a continuous part of the trigrams of the second one.
-fn best_share(word: &str, within: &str) -> Result<f32, SqlError> {
-    let (wanted, all, allowance, mut best) =
-        (trigrams(word)?, trigram_list(within)?, Allowance::begin(), 0.0f32);
-    for first in (0..all.len()).filter(|at| wanted.contains(&all[*at])) {
-        let (mut seen, mut common) = (BTreeSet::new(), 0);
-        for trigram in &all[first..] {
-            allowance.spend(1)?;
-            common += usize::from(seen.insert(trigram) && wanted.contains(trigram));
-            let union = (wanted.len() + seen.len() - common) as f32;
-            best = best.max(common as f32 / union);
-            if wanted.len() as f32 / union <= best {
-                break;
+/// The greatest similarity between one string and a continuous part of the trigrams of the other one. A strict function
+/// takes only whole words. As in PostgreSQL, the start of the part never moves back.
+fn best_share(function: &FunctionDef, left: &str, right: &str) -> Result<f32, SqlError> {
+    let (word, within) =
+        if function.name.contains("commutator") { (right, left) } else { (left, right) };
+    let (wanted, all, allowance) = (trigrams(word)?, trigram_list(within)?, Allowance::begin());
+    let (is_strict, mut start, mut best) = (function.name.starts_with("strict"), 0, 0.0f32);
+    let is_wanted = Vec::from_iter(all.iter().map(|own| wanted.contains(own)));
+    let (mut places, mut is_repeated) = (BTreeMap::new(), vec![false; all.len()]);
+    for (end, trigram) in all.iter().enumerate() {
+        if let Some(earlier) = places.insert(trigram, end) {
+            is_repeated[earlier] = true;
+        }
+        if is_strict && trigram[2] != ' ' || !is_strict && !is_wanted[end] {
+            continue;
+        }
+        allowance.spend((end - start) as u64 / 32)?;
+        let (mut common, mut union, mut most) = (0, wanted.len(), (0.0, start));
+        for first in (start..=end).rev() {
+            common += usize::from(!is_repeated[first] && is_wanted[first]);
+            union += usize::from(!is_repeated[first] && !is_wanted[first]);
+            let share = common as f32 / union as f32;
+            if most.0 <= share && (!is_strict || all[first][1] == ' ') {
+                most = (share, first);
             }
         }
+        (best, start) = (best.max(most.0), most.1);
     }
     Ok(best)
 }

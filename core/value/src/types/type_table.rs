@@ -252,7 +252,7 @@ pub const CASTS: &[(u32, u32, CastContext)] = &[
     (700, 1700, Assignment), (701, 20, Assignment), (701, 21, Assignment), (701, 23, Assignment),
     (701, 700, Assignment), (701, 1700, Assignment), (718, 600, Explicit), (718, 603, Explicit),
     (718, 604, Explicit), (774, 829, Implicit), (790, 1700, Assignment), (829, 774, Implicit), (869, 25, Assignment),
-    (869, 650, Assignment), (869, 1042, Assignment), (869, 1043, Assignment), (869, 14001, Assignment),
+    (869, 650, Assignment), (869, 1042, Assignment), (869, 1043, Assignment), (869, 14001, Assignment), (1009, 14201, Explicit),
     (1042, 18, Assignment), (1042, 19, Implicit), (1042, 25, Implicit), (1042, 142, Explicit),
     (1042, 1043, Implicit), (1042, 14001, Assignment), (1043, 18, Assignment), (1043, 19, Implicit),
     (1043, 25, Implicit), (1043, 142, Explicit), (1043, 1042, Implicit), (1043, 2205, Implicit),
@@ -269,5 +269,6 @@ pub const CASTS: &[(u32, u32, CastContext)] = &[
     (3908, 4533, Explicit), (3910, 4534, Explicit), (3912, 4535, Explicit), (3926, 4536, Explicit),
     (4072, 25, Implicit), (4089, 20, Assignment),
     (4089, 23, Assignment), (4089, 26, Implicit), (4096, 20, Assignment), (4096, 23, Assignment),
-    (4096, 26, Implicit), (5069, 28, Explicit), (14001, 25, Implicit), (14001, 1042, Assignment), (14001, 1043, Implicit),
+    (4096, 26, Implicit), (5069, 28, Explicit), (14001, 25, Implicit), (14001, 1042, Assignment),
+    (14001, 1043, Implicit), (14201, 114, Explicit), (14201, 3802, Explicit),
 ];

@@ -1,0 +1,125 @@
+//! Functions of the extension `citext`. They ignore case, and are defined by the functions for `text`.
+
+use shardforge_base::error::SqlError;
+
+use super::registry::{FunctionDef, Outcome, SetOutcome, call, call_id, call_set, candidates};
+use crate::datum::Datum;
+use crate::expr::EvalContext;
+use crate::revision;
+use crate::types::compound::Compound;
+use crate::types::type_table::oid;
+
+const REGEXP_REPLACE: u32 = 2285;
+const REGEXP_SPLIT: u32 = 2768;
+
+functions!(
+    #[sql(14010 regexp_match(CITEXT, CITEXT) -> TEXT_ARRAY, Immutable)]
+    #[sql(14011 regexp_match(CITEXT, CITEXT, TEXT) -> TEXT_ARRAY, Immutable)]
+    #[sql(14012 regexp_replace(CITEXT, CITEXT, TEXT) -> TEXT, Immutable)]
+    #[sql(14013 regexp_replace(CITEXT, CITEXT, TEXT, TEXT) -> TEXT, Immutable)]
+    #[sql(14014 regexp_split_to_array(CITEXT, CITEXT) -> TEXT_ARRAY, Immutable)]
+    #[sql(14015 regexp_split_to_array(CITEXT, CITEXT, TEXT) -> TEXT_ARRAY, Immutable)]
+    fn with_pattern(function: &FunctionDef, given: &[Datum], context: &EvalContext<'_>) -> Outcome {
+        let args = with_flags(function, given)?;
+        call(for_text(function, &args), &args, context)
+    }
+
+    #[sql(14016 regexp_matches(CITEXT, CITEXT) -> TEXT_ARRAY, Immutable)]
+    #[sql(14017 regexp_matches(CITEXT, CITEXT, TEXT) -> TEXT_ARRAY, Immutable)]
+    #[sql(14018 regexp_split_to_table(CITEXT, CITEXT) -> TEXT, Immutable)]
+    #[sql(14019 regexp_split_to_table(CITEXT, CITEXT, TEXT) -> TEXT, Immutable)]
+    fn rows_with_pattern(
+        function: &FunctionDef,
+        given: &[Datum],
+        context: &EvalContext<'_>,
+    ) -> SetOutcome {
+        let args = with_flags(function, given)?;
+        call_set(for_text(function, &args), &args, context)
+    }
+
+    #[sql(14020 strpos(CITEXT, CITEXT) -> INT4, Immutable)]
+    #[sql(14021 replace(CITEXT, CITEXT, CITEXT) -> TEXT, Immutable)]
+    #[sql(14022 split_part(CITEXT, CITEXT, INT4) -> TEXT, Immutable)]
+    #[sql(14023 translate(CITEXT, CITEXT, TEXT) -> TEXT, Immutable)]
+    fn with_string(function: &FunctionDef, given: &[Datum], context: &EvalContext<'_>) -> Outcome {
+        let args = as_texts(given);
+        let (string, part) = (args[0].clone(), args[1].get::<&str>()?);
+        let (lower, upper) = (Datum::text(&part.to_lowercase()), Datum::text(&part.to_uppercase()));
+        let plain = |args: &[Datum]| call(for_text(function, args), args, context);
+        let escaped = part
+            .chars()
+            .flat_map(|c| c.is_ascii_punctuation().then_some('\\').into_iter().chain([c]));
+        let pattern = Datum::text(&String::from_iter(escaped));
+        match function.name {
+            _ if revision::is_first() => plain(&args),
+            "strpos" => plain(&[Datum::text(&string.get::<&str>()?.to_lowercase()), lower]),
+            "replace" => call_id(
+                REGEXP_REPLACE,
+                &[string, pattern, args[2].clone(), Datum::text("gi")],
+                context,
+            ),
+            "translate" => {
+                plain(&[plain(&[string, lower, args[2].clone()])?, upper, args[2].clone()])
+            }
+            _ => {
+                let parts = call_id(REGEXP_SPLIT, &[string, pattern, Datum::text("i")], context)?;
+                let at = usize::try_from(args[2].get::<i64>()? - 1).ok();
+                Ok(at.and_then(|at| parts.listed().get(at).cloned()).unwrap_or_default())
+            }
+        }
+    }
+
+    #[sql(14024 citext_cmp(CITEXT, CITEXT) -> INT4, Immutable)]
+    #[sql(14025 citext_pattern_cmp(CITEXT, CITEXT) -> INT4, Immutable)]
+    fn compare(left: &Datum, right: &Datum) -> Outcome {
+        Ok(Datum::Int4(left.compare(right) as i32))
+    }
+
+    #[sql(14026 citext_smaller(CITEXT, CITEXT) -> CITEXT, Immutable)]
+    fn smaller(left: &Datum, right: &Datum) -> Outcome {
+        Ok(if left.compare(right).is_lt() { left } else { right }.clone())
+    }
+
+    #[sql(14027 citext_larger(CITEXT, CITEXT) -> CITEXT, Immutable)]
+    fn larger(left: &Datum, right: &Datum) -> Outcome {
+        Ok(if left.compare(right).is_gt() { left } else { right }.clone())
+    }
+
+    #[sql(14028 citext_pattern_lt(CITEXT, CITEXT) -> BOOL as "~<~", Immutable)]
+    #[sql(14029 citext_pattern_le(CITEXT, CITEXT) -> BOOL as "~<=~", Immutable)]
+    #[sql(14030 citext_pattern_gt(CITEXT, CITEXT) -> BOOL as "~>~", Immutable)]
+    #[sql(14031 citext_pattern_ge(CITEXT, CITEXT) -> BOOL as "~>=~", Immutable)]
+    fn compare_bytes(function: &FunctionDef, left: &Datum, right: &Datum) -> Outcome {
+        let sign = ['<', '=', '>'][(left.compare(right) as i32 + 1) as usize];
+        Ok(Datum::Bool(function.operators[0].contains(sign)))
+    }
+);
+
+fn as_texts(given: &[Datum]) -> Vec<Datum> {
+    given
+        .iter()
+        .map(|value| {
+            value.get::<&Compound>().map_or_else(|_| value.clone(), |own| Datum::text(own.text()))
+        })
+        .collect()
+}
+
+/// Returns the function with the same name for arguments that are no `citext`.
+fn for_text(function: &FunctionDef, args: &[Datum]) -> &'static FunctionDef {
+    let types =
+        || args.iter().map(|value| if value.as_str().is_some() { oid::TEXT } else { oid::INT4 });
+    candidates(function.name)
+        .iter()
+        .find(|own| own.args.iter().copied().eq(types()))
+        .expect("the function for text is declared")
+}
+
+/// Returns the arguments with the flag `i` before the given flags, which can override it.
+fn with_flags(function: &FunctionDef, given: &[Datum]) -> Result<Vec<Datum>, SqlError> {
+    let (mut args, at) = (as_texts(given), if function.name == "regexp_replace" { 3 } else { 2 });
+    args.resize(at + 1, Datum::text(""));
+    if !revision::is_first() {
+        args[at] = Datum::text(&format!("i{}", args[at].get::<&str>()?));
+    }
+    Ok(args)
+}

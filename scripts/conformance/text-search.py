@@ -22,9 +22,32 @@ def document():
     return text(random.choice([PIECES, PIECES, PIECES + MARKUP * 2]), 16)
 
 
+def prose():
+    return text(["cat", "dog", "the", "houses", "a", "17", "garden,", "<i>", "cat-door", "windows", "of"], 40, " ")
+
+
+def query(depth=2):
+    if depth == 0 or random.random() < 0.25:
+        return random.choice(["cat", "dog", "house", "garden", "the", "do:*", "!window"])
+    return f"({query(depth - 1)} {random.choice(['&', '&', '|', '|', '<->', '<2>'])} {query(depth - 1)})"
+
+
+def parsed(depth=2):
+    return f"to_tsquery('english', '{query(depth)}')"
+
+
+def options():
+    return f"'MinWords={random.randint(1, 4)}, MaxWords={random.randint(5, 9)}, MaxFragments={random.choice([0, 0, 1, 3])}'"
+
+
 # An expression, the share of the cases that it gets, and its arguments.
 CHECKS = [
     ("to_tsvector('english', a)", 1, lambda: [document()]),
+    ("array(select tokid || ' ' || token from ts_parse('default', a))", 0.3, lambda: [document()]),
+    ("websearch_to_tsquery('english', a)", 0.1, lambda: [text([*"  --\"':(!<\\", " or ", "or", "cat", "dog", " the "], 10)]),
+    ("ts_headline('english', a, b, c)", 0.1, lambda: [prose(), parsed(), options()]),
+    ("a @@ b, ts_rank(a, b, c), ts_rank_cd(a, b, c)", 0.05, lambda: [f"to_tsvector('english', {prose()})", parsed(), str(random.randrange(64))]),
+    ("querytree(a), ts_rewrite(a, b, c)", 0.05, lambda: [parsed(3), parsed(1), parsed(1)]),
 ]
 
 

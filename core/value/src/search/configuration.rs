@@ -59,6 +59,25 @@ impl TextConfiguration {
         }
     }
 
+    /// Returns the dictionary with a name, `None` for that of the extension `unaccent`, or 42704.
+    pub(crate) fn of_dictionary(name: &str) -> Result<Option<Self>, SqlError> {
+        let plain = name.trim_start_matches("pg_catalog.").to_lowercase();
+        let found = Self::named(plain.trim_end_matches("_stem"))
+            .ok()
+            .filter(|own| own.dictionary_name() == plain);
+        if found.is_some() || plain.rsplit('.').next() == Some("unaccent") {
+            return Ok(found);
+        }
+        Err(SqlError::new(
+            sqlstate::UNDEFINED_OBJECT,
+            format!("text search dictionary \"{name}\" does not exist"),
+        ))
+    }
+
+    pub(crate) fn dictionary_name(self) -> String {
+        [self.name, if self.algorithm.is_some() { "_stem" } else { "" }].concat()
+    }
+
     /// Returns the dictionary for a class of tokens, or `None` if they have no position in a document.
     pub(crate) fn dictionary(self, class: TokenClass) -> Option<Self> {
         use TokenClass::*;

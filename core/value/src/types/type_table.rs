@@ -84,6 +84,8 @@ pub mod oid {
     pub const JSONPATH: u32 = 4072;
     pub const CITEXT: u32 = 14001;
     pub const HSTORE: u32 = 14201;
+    pub const REGDICTIONARY: u32 = 3769;
+    pub const REGDICTIONARY_ARRAY: u32 = 3770;
     pub const INT4RANGE: u32 = 3904;
     pub const NUMRANGE: u32 = 3906;
     pub const TSRANGE: u32 = 3908;
@@ -98,6 +100,8 @@ pub mod oid {
     pub const INT8RANGE_ARRAY: u32 = 3927;
     pub const NAME_ARRAY: u32 = 1003;
     pub const INT4_ARRAY: u32 = 1007;
+    pub const INT2_ARRAY: u32 = 1005;
+    pub const INTERNAL_CHAR_ARRAY: u32 = 1002;
     pub const TEXT_ARRAY: u32 = 1009;
     pub const INT8_ARRAY: u32 = 1016;
     pub const FLOAT4_ARRAY: u32 = 1021;
@@ -196,6 +200,7 @@ pub const TYPES: &[TypeRow] = &[
     row(3614, 3643, "tsvector", "tsvector", -1, b'U', false),
     row(3615, 3645, "tsquery", "tsquery", -1, b'U', false),
     row(3734, 3735, "regconfig", "regconfig", 4, b'N', false),
+    row(3769, 3770, "regdictionary", "regdictionary", 4, b'N', false),
     row(3802, 3807, "jsonb", "jsonb", -1, b'U', false),
     row(3831, 0, "anyrange", "anyrange", -1, b'P', false),
     row(3904, 3905, "int4range", "int4range", -1, b'R', false),

@@ -13,7 +13,20 @@ use std::collections::BTreeSet;
 /// Maximum number of operands, negations and parentheses. It bounds all recursion over a query.
 const ITEMS_MAX: usize = 500;
 
+/// Returns the positions of each lexeme that an operand matches. The list of a lexeme without positions is empty.
+pub(crate) type OperandPositions<'a> = &'a dyn Fn(&TextQuery) -> Result<Vec<Vec<u16>>, SqlError>;
+
+/// Checks the distance of a phrase. Fails with 22023.
+pub(crate) fn distance(number: i64) -> Result<u16, SqlError> {
+    u16::try_from(number).ok().filter(|number| *number <= POSITION + 1).ok_or_else(|| {
+        let message =
+            "distance in phrase operator must be an integer value between zero and 16384 inclusive";
+        SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
+    })
+}
+
 /// A text search query.
+#[derive(Clone)]
 pub(crate) enum TextQuery {
     /// A lexeme, a bit for each accepted weight, and whether it is a prefix.
     Word(String, u8, bool),
@@ -38,7 +51,7 @@ impl Piece {
     }
 
     fn followed_by(self, next: Self, distance: u16) -> Self {
-        let gap = (self.after + distance + next.before).min(POSITION);
+        let gap = (self.after + distance + next.before).min(POSITION + 1);
         match (self.query, next.query) {
             (Some(left), Some(right)) => Self {
                 query: Some(TextQuery::Phrase([left, right].into(), gap)),
@@ -87,6 +100,7 @@ impl QueryParser<'_> {
                     Piece::of(Some(TextQuery::Or([left, right].into())))
                 }
                 (Some(left), Some(right)) => Piece::of(Some(TextQuery::And([left, right].into()))),
+                (None, None) if next.before < all.before => Piece { query: None, ..all },
                 (None, query) => Piece { query, ..next },
                 (query, None) => Piece { query, ..all },
             };
@@ -100,9 +114,8 @@ impl QueryParser<'_> {
         let mut all = self.operand()?;
         while self.eat('<') {
             let (distance, rest) = self.rest.split_once('>').ok_or_else(|| self.wrong())?;
-            let distance = if distance == "-" { Some(1) } else { distance.parse().ok() };
-            let distance =
-                distance.filter(|distance| *distance <= POSITION).ok_or_else(|| self.wrong())?;
+            let number = if distance == "-" { Ok(1) } else { distance.parse::<u32>() };
+            let distance = self::distance(number.map_err(|_| self.wrong())?.into())?;
             self.rest = rest;
             all = all.followed_by(self.operand()?, distance);
         }
@@ -112,12 +125,22 @@ impl QueryParser<'_> {
     fn operand(&mut self) -> Result<Piece, SqlError> {
         if self.eat('!') {
             self.count()?;
-            return Ok(Piece::of(self.operand()?.query.map(|query| TextQuery::Not(query.into()))));
+            let inner = self.operand()?;
+            return Ok(Piece {
+                query: inner.query.map(|query| TextQuery::Not(query.into())),
+                ..inner
+            });
         }
         if self.eat('(') {
             self.count()?;
             let inner = stacker::maybe_grow(128 << 10, 1 << 20, || self.list('|'))?;
             return if self.eat(')') { Ok(inner) } else { Err(self.wrong()) };
+        }
+        if self.rest.is_empty() {
+            return Err(SqlError::new(
+                sqlstate::SYNTAX_ERROR,
+                format!("no operand in tsquery: \"{}\"", self.text),
+            ));
         }
         let word =
             take_quoted(&mut self.rest, '\'', |c| ":&|!()<".contains(c) || c.is_whitespace());
@@ -213,7 +236,7 @@ impl TextQuery {
     }
 
     /// Returns the text, in parentheses if the operator's precedence is below `least`.
-    fn text(&self, least: u8) -> String {
+    pub(crate) fn text(&self, least: u8) -> String {
         let (pair, sign, own) = match self {
             Self::Word(word, weights, prefix) => {
                 let letters = "ABCD"
@@ -239,60 +262,90 @@ impl TextQuery {
         if own < least { format!("( {text} )") } else { text }
     }
 
+    /// Returns the word of an operand.
+    pub(crate) fn word(&self) -> Option<&str> {
+        if let Self::Word(word, ..) = self { Some(word) } else { None }
+    }
+
+    /// Whether this is an operand that matches a lexeme.
+    pub(crate) fn names(&self, lexeme: &str) -> bool {
+        matches!(self, Self::Word(word, _, prefix) if word == lexeme || *prefix && lexeme.starts_with(word.as_str()))
+    }
+
+    /// Returns the lexemes that an operand matches, with their positions.
+    pub(crate) fn entries<'a>(
+        &self,
+        vector: &'a Compound,
+    ) -> impl Iterator<Item = (&'a str, Vec<u16>)> {
+        tsvector::entries(vector, self.word().unwrap_or_default())
+            .take_while(move |(held, _)| self.names(held))
+    }
+
     /// Returns the positions of each lexeme that an operand matches, whatever their weights are.
     pub(crate) fn occurrences(
         &self,
         vector: &Compound,
         allowance: &Allowance,
     ) -> Result<Vec<Vec<u16>>, SqlError> {
-        let Self::Word(word, _, prefix) = self else { return Ok(Vec::new()) };
-        let found = tsvector::entries(vector, word)
-            .take_while(|(held, _)| held == word || *prefix && held.starts_with(word.as_str()));
-        found
+        self.entries(vector)
             .map(|(_, positions)| {
                 allowance.spend(1 + positions.len() as u64 / 8).map(|()| positions)
             })
             .collect()
     }
 
-    fn accepts(&self, position: u16) -> bool {
+    /// Whether an operand accepts the weight of a position.
+    pub(crate) fn accepts(&self, position: u16) -> bool {
         matches!(self, Self::Word(_, weights, _) if *weights == 0 || weights >> (position >> 14) & 1 == 1)
     }
 
+    /// Whether a document satisfies the query.
     pub(crate) fn matches(
         &self,
         vector: &Compound,
         allowance: &Allowance,
     ) -> Result<bool, SqlError> {
+        let lookup = |word: &Self| {
+            let mut all = word.occurrences(vector, allowance)?;
+            all.retain(|own| own.is_empty() || own.iter().any(|at| word.accepts(*at)));
+            all.iter_mut().for_each(|own| own.retain(|at| word.accepts(*at)));
+            Ok(all)
+        };
+        self.holds(&lookup, allowance)
+    }
+
+    /// Whether the query is true if its operands have these positions.
+    pub(crate) fn holds(
+        &self,
+        lookup: OperandPositions<'_>,
+        allowance: &Allowance,
+    ) -> Result<bool, SqlError> {
         Ok(match self {
-            Self::Word(..) => self
-                .occurrences(vector, allowance)?
-                .iter()
-                .any(|all| all.is_empty() || all.iter().any(|at| self.accepts(*at))),
-            Self::Not(inner) => !inner.matches(vector, allowance)?,
+            Self::Word(..) => !lookup(self)?.is_empty(),
+            Self::Not(inner) => !inner.holds(lookup, allowance)?,
             Self::And(pair) => {
-                pair[0].matches(vector, allowance)? && pair[1].matches(vector, allowance)?
+                pair[0].holds(lookup, allowance)? && pair[1].holds(lookup, allowance)?
             }
             Self::Or(pair) => {
-                pair[0].matches(vector, allowance)? || pair[1].matches(vector, allowance)?
+                pair[0].holds(lookup, allowance)? || pair[1].holds(lookup, allowance)?
             }
-            Self::Phrase(..) => self.places(vector, allowance)?.is_some_and(|found| found.is_any()),
+            Self::Phrase(..) => self.places(lookup, allowance)?.is_some_and(|found| found.is_any()),
         })
     }
 
     /// Returns `None` if the result depends on a lexeme without positions.
     fn places(
         &self,
-        vector: &Compound,
+        lookup: OperandPositions<'_>,
         allowance: &Allowance,
     ) -> Result<Option<Matches>, SqlError> {
         let (left, right) = match self {
             Self::Word(..) => {
-                let all = self.occurrences(vector, allowance)?;
+                let all = lookup(self)?;
                 if all.iter().any(Vec::is_empty) {
                     return Ok(None);
                 }
-                let all = all.into_iter().flatten().filter(|at| self.accepts(*at));
+                let all = all.into_iter().flatten();
                 return Ok(Some(Matches {
                     ends: all.map(|at| u32::from(at & POSITION)).collect(),
                     is_negated: false,
@@ -300,11 +353,11 @@ impl TextQuery {
                 }));
             }
             Self::Not(inner) => {
-                let found = inner.places(vector, allowance)?;
+                let found = inner.places(lookup, allowance)?;
                 return Ok(found.map(|found| Matches { is_negated: !found.is_negated, ..found }));
             }
             Self::And(pair) | Self::Or(pair) | Self::Phrase(pair, _) => {
-                (pair[0].places(vector, allowance)?, pair[1].places(vector, allowance)?)
+                (pair[0].places(lookup, allowance)?, pair[1].places(lookup, allowance)?)
             }
         };
         let (Some(left), Some(right)) = (&left, &right) else {

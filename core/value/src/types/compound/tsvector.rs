@@ -7,6 +7,7 @@ use crate::datum::Datum;
 use crate::revision;
 use crate::search::configuration::{TextConfiguration, check_length};
 use crate::types::DataType;
+use crate::types::bounds::Allowance;
 use crate::types::record::take_quoted;
 use crate::types::type_table::oid;
 use shardforge_base::codec::Reader;
@@ -25,7 +26,9 @@ pub(crate) fn of_texts<'a>(
     texts: impl IntoIterator<Item = &'a str>,
 ) -> Result<Datum, SqlError> {
     let (mut all, mut position) = (Lexemes::new(), 0);
+    let allowance = Allowance::begin();
     for text in texts {
+        allowance.spend(1)?;
         let mut has_words = false;
         for word in configuration.lexemes(text)? {
             position = POSITION.min(position + 1);
@@ -99,18 +102,18 @@ pub(super) fn parse(text: &str) -> Result<Lexemes, SqlError> {
         let (list, after) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
         for item in list.strip_prefix(':').into_iter().flat_map(|list| list.split(',')) {
             let letters = item.trim_start_matches(|c: char| c.is_ascii_digit());
-            if letters == "*" || 1 < letters.len() && letters.starts_with(['d', 'D']) {
-                return Err(SqlError::unsupported(format!(
-                    "the weight \"{letters}\" in a tsvector"
-                )));
-            }
-            let weight = item.chars().last().and_then(weight);
-            let number = item[..item.len() - usize::from(weight.is_some())]
+            let weight = match letters.trim_start_matches(['d', 'D']).as_bytes() {
+                [] => 0,
+                [b'*'] => 3,
+                [letter] => weight(char::from(*letter)).ok_or_else(wrong)?,
+                _ => return Err(wrong()),
+            };
+            let number = item[..item.len() - letters.len()]
                 .parse::<u32>()
                 .ok()
                 .filter(|number| 0 < *number)
                 .ok_or_else(wrong)?;
-            positions.push(number.min(POSITION.into()) as u16 | weight.unwrap_or(0) << 14);
+            positions.push(number.min(POSITION.into()) as u16 | weight << 14);
         }
         rest = after.trim_start();
     }

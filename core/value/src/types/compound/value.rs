@@ -54,6 +54,7 @@ impl CompoundType {
                 vec![Text]
             }
             oid::REFCURSOR => vec![Text],
+            oid::REGDICTIONARY => vec![Text],
             oid::CITEXT => vec![Text, Text],
             oid::MONEY => vec![Int8],
             oid::XID8 | oid::PG_LSN => vec![Int8, Int8],
@@ -97,6 +98,11 @@ impl CompoundType {
                 let name = TextConfiguration::named(text)?.name;
                 Ok(Compound::datum(self.oid, vec![Datum::text(name)]))
             }
+            oid::REGDICTIONARY => {
+                let name = TextConfiguration::of_dictionary(text)?
+                    .map_or("unaccent".into(), TextConfiguration::dictionary_name);
+                Ok(Compound::datum(self.oid, vec![Datum::text(&name)]))
+            }
             oid::TSVECTOR => tsvector::datum(tsvector::parse(text)?),
             oid::TSQUERY => Ok(tsquery::datum(tsquery::parse(text, None)?)),
             _ => multirange::parse(&DataType::Compound(self), text, context),
@@ -129,7 +135,7 @@ impl CompoundType {
             }
             (oid::HSTORE, _) => hstore::receive(bytes),
             (oid::TSVECTOR, _) => tsvector::receive(bytes).map(tsvector::datum).transpose()?,
-            (oid::TSQUERY | oid::REGCONFIG, _) => {
+            (oid::TSQUERY | oid::REGCONFIG | oid::REGDICTIONARY, _) => {
                 return Err(SqlError::unsupported(format!(
                     "binary input of type {}",
                     DataType::Compound(self)

@@ -1,0 +1,170 @@
+//! Functions that compare and replace parts of a `tsquery`.
+
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+
+use shardforge_base::error::SqlError;
+
+use super::digest::word_checksum;
+use super::registry::{Outcome, text};
+use super::text_search::parsed;
+use crate::datum::Datum;
+use crate::types::bounds::Allowance;
+use crate::types::compound::Compound;
+use crate::types::compound::tsquery::{self, TextQuery};
+
+functions!(
+    #[sql(3691 tsq_mcontains(TSQUERY, TSQUERY) -> BOOL as "@>", Immutable)]
+    fn contains(outer: &Compound, inner: &Compound) -> Outcome {
+        let both = [parsed(outer)?, parsed(inner)?];
+        let [outer, inner] = both.each_ref().map(|own| {
+            BTreeSet::from_iter(own.iter().flat_map(TextQuery::nodes).filter_map(TextQuery::word))
+        });
+        Ok(Datum::Bool(inner.is_subset(&outer)))
+    }
+
+    #[sql(3692 tsq_mcontained(TSQUERY, TSQUERY) -> BOOL as "<@", Immutable)]
+    fn contained(inner: &Compound, outer: &Compound) -> Outcome {
+        contains(outer, inner)
+    }
+
+    #[sql(3673 querytree(TSQUERY) -> TEXT, Immutable)]
+    fn querytree(query: &Compound) -> Outcome {
+        let Some(query) = parsed(query)? else { return text("") };
+        text(without_negations(&query).map_or("T".to_owned(), |own| own.text(0)))
+    }
+
+    #[sql(3684 ts_rewrite(TSQUERY, TSQUERY, TSQUERY) -> TSQUERY, Immutable)]
+    fn ts_rewrite(query: &Compound, target: &Compound, substitute: &Compound) -> Outcome {
+        let (Some(own), Some(target), new) = (parsed(query)?, parsed(target)?, parsed(substitute)?)
+        else {
+            return parsed(query).map(tsquery::datum);
+        };
+        // Each node can become a copy of the substitute.
+        Allowance::begin()
+            .spend((own.nodes().len() * (16 + substitute.text().len()) / 4) as u64)?;
+        let new = new.as_ref().map(|new| Node::of(new, true));
+        let tree = Node::of(&own, false)
+            .sorted()
+            .rewritten(&Node::of(&target, false).sorted(), new.as_ref())?;
+        tsquery::parse(&tree.map(|tree| tree.query().text(0)).unwrap_or_default(), None)
+            .map(tsquery::datum)
+    }
+);
+
+/// Joins two queries with the binary operator of a third one.
+fn joined(like: &TextQuery, left: TextQuery, right: TextQuery) -> TextQuery {
+    match like {
+        TextQuery::Or(_) => TextQuery::Or([left, right].into()),
+        TextQuery::Phrase(_, distance) => TextQuery::Phrase([left, right].into(), *distance),
+        _ => TextQuery::And([left, right].into()), // the remaining binary operator
+    }
+}
+
+fn without_negations(query: &TextQuery) -> Option<TextQuery> {
+    match query {
+        TextQuery::Word(..) => Some(query.clone()),
+        TextQuery::Not(_) => None,
+        TextQuery::And(pair) | TextQuery::Or(pair) | TextQuery::Phrase(pair, _) => {
+            match pair.each_ref().map(without_negations) {
+                [Some(left), Some(right)] => Some(joined(query, left, right)),
+                [left, right] => left.or(right).filter(|_| !matches!(query, TextQuery::Or(_))),
+            }
+        }
+    }
+}
+
+/// A query in which AND and OR have any number of operands, from right to left.
+#[derive(Clone)]
+struct Node<'a> {
+    source: &'a TextQuery,
+    /// The number of the operator in the binary format, or 0 for a word.
+    operator: u8,
+    operands: Vec<Self>,
+    /// The checksum of a word, or the distance of a phrase.
+    number: i32,
+    is_substitute: bool,
+}
+
+impl<'a> Node<'a> {
+    fn of(source: &'a TextQuery, is_substitute: bool) -> Self {
+        let (operator, parts, number): (u8, &[TextQuery], i32) = match source {
+            TextQuery::Word(word, ..) => (0, &[], word_checksum(word).cast_signed()),
+            TextQuery::Not(inner) => (1, std::slice::from_ref(&**inner), 0),
+            TextQuery::And(pair) => (2, &pair[..], 0),
+            TextQuery::Or(pair) => (3, &pair[..], 0),
+            TextQuery::Phrase(pair, distance) => (4, &pair[..], i32::from(*distance)),
+        };
+        let mut operands = Vec::new();
+        for part in parts.iter().rev() {
+            match Self::of(part, is_substitute) {
+                own if !is_substitute && own.operator == operator && own.commutes() => {
+                    operands.extend(own.operands)
+                }
+                own => operands.push(own),
+            }
+        }
+        Self { source, operator, operands, number, is_substitute }
+    }
+
+    fn commutes(&self) -> bool {
+        matches!(self.source, TextQuery::And(_) | TextQuery::Or(_))
+    }
+
+    /// The order that PostgreSQL gives the operands in a result. It ignores weights.
+    fn order(&self, other: &Self) -> Ordering {
+        let mut pairs =
+            self.operands.iter().zip(&other.operands).map(|(own, other)| own.order(other));
+        (other.operator, other.operands.len())
+            .cmp(&(self.operator, self.operands.len()))
+            .then_with(|| pairs.find(|order| order.is_ne()).unwrap_or(Ordering::Equal))
+            .then_with(|| {
+                (other.number, self.source.word()).cmp(&(self.number, other.source.word()))
+            })
+    }
+
+    fn sorted(mut self) -> Self {
+        self.operands = self.operands.into_iter().map(Self::sorted).collect();
+        if self.commutes() {
+            self.operands.sort_by(Self::order);
+        }
+        self
+    }
+
+    /// Replaces or removes each occurrence of a target. Returns `None` if nothing remains.
+    fn rewritten(mut self, target: &Self, new: Option<&Self>) -> Result<Option<Self>, SqlError> {
+        shardforge_base::stack::check()?;
+        if !self.is_substitute && self.order(target).is_eq() {
+            return Ok(new.cloned());
+        } else if self.is_substitute || self.operands.is_empty() {
+            return Ok(Some(self));
+        } else if self.commutes() && self.operator == target.operator {
+            let mut wanted = target.operands.iter().peekable();
+            let kept = Vec::from_iter(
+                self.operands
+                    .iter()
+                    .filter(|own| wanted.next_if(|next| own.order(next).is_eq()).is_none()),
+            );
+            if wanted.next().is_none() {
+                self.operands = kept.into_iter().chain(new).cloned().collect();
+                self = self.sorted();
+            }
+        }
+        for operand in std::mem::take(&mut self.operands) {
+            self.operands.extend(operand.rewritten(target, new)?);
+        }
+        let needed = if let TextQuery::Not(_) = self.source { 1 } else { 2 };
+        Ok(if self.operands.len() < needed { self.operands.pop() } else { Some(self) })
+    }
+
+    fn query(&self) -> TextQuery {
+        match &self.operands[..] {
+            [] => self.source.clone(),
+            [only] => TextQuery::Not(only.query().into()),
+            [first, second, rest @ ..] => rest
+                .iter()
+                .chain([second])
+                .rfold(first.query(), |right, left| joined(self.source, left.query(), right)),
+        }
+    }
+}

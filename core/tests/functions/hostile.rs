@@ -88,6 +88,7 @@ fn values(oid: u32, size: usize) -> Vec<Datum> {
         1022 => vec![Datum::array(DataType::Float8, vec![Datum::Float8(f64::MAX); 3])],
         1021 => vec![Datum::array(DataType::Float4, vec![Datum::Float4(0.0); 4])],
         22 | 30 => vec![Datum::array(DataType::Oid, vec![Datum::Oid(23)])],
+        15201 | 15203 => vec![Datum::array(DataType::compound(oid - 1), compounds(oid - 1, size))],
         3831 => compounds(3926, size),
         4537 => compounds(4536, size),
         // A variadic function gets the elements of these arrays.
@@ -150,6 +151,8 @@ fn compounds(oid: u32, size: usize) -> Vec<Datum> {
         list(":1,2A", " "),
         list("=>b", ","),
         repeated("10", size),
+        list("", "."),
+        repeated("*.", size) + "b",
         repeated("1,2,3,5,", size / 4) + "0,0",
         "1e308,NaN".to_owned(),
         "{(,)}".to_owned(),

@@ -48,7 +48,7 @@ pub(super) fn choose_operator(op: &str, types: &[DataType]) -> Choice {
         }
         _ => types.to_vec(),
     };
-    // A literal beside an array or a range is assumed to be one too.
+    // A literal beside an array or a range is assumed to be one too. Only `ltree[]` has such operators of its own.
     let general = if assumed[0].element().is_some() {
         Some(DataType::AnyArray)
     } else {
@@ -56,7 +56,13 @@ pub(super) fn choose_operator(op: &str, types: &[DataType]) -> Choice {
     };
     let is_general =
         |candidate: &Candidate| candidate.args.iter().all(|arg| Some(arg) == general.as_ref());
-    if types.contains(&DataType::Unknown) && candidates.iter().any(is_general) {
+    let is_exact = |candidate: &Candidate| {
+        candidate.args.iter().zip(types).any(|(arg, ty)| arg == ty && ty.oid() == oid::LTREE_ARRAY)
+    };
+    if types.contains(&DataType::Unknown)
+        && candidates.iter().any(is_general)
+        && !candidates.iter().any(is_exact)
+    {
         candidates.retain(is_general);
     }
     choose(candidates, types, &assumed)

@@ -15,6 +15,7 @@ pub(crate) const EXTENSIONS: &[(&str, &str, &str)] = &[
     ("btree_gist", "1.7", "GiST indexes on simple types"),
     ("citext", "1.6", "strings that ignore case"),
     ("hstore", "1.8", "maps of strings"),
+    ("ltree", "1.2", "paths of labels in a tree"),
     ("pg_stat_statements", "1.10", "statistics of the statements that a node has run"),
     ("pg_trgm", "1.6", "similarity of strings by trigrams"),
     ("pgcrypto", "1.3", "cryptographic functions"),

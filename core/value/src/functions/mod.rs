@@ -40,6 +40,7 @@ pub(crate) mod json_path_parse;
 mod json_path_run;
 mod json_rows;
 mod log_position;
+mod ltree;
 mod math;
 mod money;
 mod multirange;

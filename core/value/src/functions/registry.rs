@@ -178,6 +178,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::json_path::FUNCTIONS,
     super::json_rows::FUNCTIONS,
     super::log_position::FUNCTIONS,
+    super::ltree::FUNCTIONS,
     super::math::FUNCTIONS,
     super::money::FUNCTIONS,
     super::multirange::FUNCTIONS,

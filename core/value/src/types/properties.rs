@@ -32,7 +32,8 @@ impl DataType {
         match self {
             Self::Json => false,
             Self::Compound(ty) => {
-                !is_geometric(ty.oid) && !matches!(ty.oid, oid::XML | oid::JSONPATH)
+                !is_geometric(ty.oid)
+                    && !matches!(ty.oid, oid::XML | oid::JSONPATH | oid::LQUERY | oid::LTXTQUERY)
             }
             Self::Array(element) => element.is_sortable(),
             Self::Row(row) => row.types().all(Self::is_sortable),

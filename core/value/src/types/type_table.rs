@@ -86,6 +86,11 @@ pub mod oid {
     pub const HSTORE: u32 = 14201;
     pub const REGDICTIONARY: u32 = 3769;
     pub const REGDICTIONARY_ARRAY: u32 = 3770;
+    pub const LTREE: u32 = 15200;
+    pub const LTREE_ARRAY: u32 = 15201;
+    pub const LQUERY: u32 = 15202;
+    pub const LQUERY_ARRAY: u32 = 15203;
+    pub const LTXTQUERY: u32 = 15204;
     pub const INT4RANGE: u32 = 3904;
     pub const NUMRANGE: u32 = 3906;
     pub const TSRANGE: u32 = 3908;
@@ -226,6 +231,9 @@ pub const TYPES: &[TypeRow] = &[
     row(5080, 0, "anycompatiblerange", "anycompatiblerange", -1, b'P', false),
     row(14001, 14002, "citext", "citext", -1, b'S', false),
     row(14201, 14202, "hstore", "hstore", -1, b'U', false),
+    row(15200, 15201, "ltree", "ltree", -1, b'U', false),
+    row(15202, 15203, "lquery", "lquery", -1, b'U', false),
+    row(15204, 15205, "ltxtquery", "ltxtquery", -1, b'U', false),
 ];
 
 /// `pg_cast`: (source, target, context), ordered by source and target.

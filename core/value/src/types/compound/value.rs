@@ -3,7 +3,7 @@
 use super::multirange;
 use super::network::InetAddress;
 use super::range::RangeValue;
-use super::{hstore, network, position, range, simple, tsquery, tsvector};
+use super::{hstore, ltree, network, position, range, simple, tsquery, tsvector};
 use crate::codec::binary::{read_binary, read_text};
 use crate::codec::text::{ParseContext, RenderOptions};
 use crate::datum::Datum;
@@ -54,7 +54,7 @@ impl CompoundType {
                 vec![Text]
             }
             oid::REFCURSOR => vec![Text],
-            oid::REGDICTIONARY => vec![Text],
+            oid::REGDICTIONARY | oid::LTREE | oid::LQUERY | oid::LTXTQUERY => vec![Text],
             oid::CITEXT => vec![Text, Text],
             oid::MONEY => vec![Int8],
             oid::XID8 | oid::PG_LSN => vec![Int8, Int8],
@@ -94,6 +94,7 @@ impl CompoundType {
             ty if is_geometric(ty) => Shape::parse(ty, text),
             oid::INET | oid::CIDR => network::parse(self.oid, text),
             oid::HSTORE => hstore::parse(text),
+            oid::LTREE | oid::LQUERY | oid::LTXTQUERY => ltree::parse(self.oid, text),
             oid::REGCONFIG => {
                 let name = TextConfiguration::named(text)?.name;
                 Ok(Compound::datum(self.oid, vec![Datum::text(name)]))
@@ -114,7 +115,8 @@ impl CompoundType {
         let zone = Zone::utc();
         let parse = |text: &str| self.parse(text, false, &EvalContext::new(&zone).moment());
         let value = match (self.oid, bytes) {
-            (oid::XML | oid::CITEXT | oid::REFCURSOR, text) | (oid::JSONPATH, [1, text @ ..]) => {
+            (oid::XML | oid::CITEXT | oid::REFCURSOR, text)
+            | (oid::JSONPATH | oid::LTREE | oid::LQUERY | oid::LTXTQUERY, [1, text @ ..]) => {
                 Some(parse(read_text(text)?)?)
             }
             (oid::BIT | oid::VARBIT, _) => {
@@ -133,6 +135,7 @@ impl CompoundType {
             (oid::INET | oid::CIDR, _) => {
                 network::receive(bytes).as_deref().map(parse).transpose()?
             }
+            (oid::LTREE | oid::LQUERY | oid::LTXTQUERY, _) => None,
             (oid::HSTORE, _) => hstore::receive(bytes),
             (oid::TSVECTOR, _) => tsvector::receive(bytes).map(tsvector::datum).transpose()?,
             (oid::TSQUERY | oid::REGCONFIG | oid::REGDICTIONARY, _) => {
@@ -217,7 +220,9 @@ impl Compound {
             (oid::HSTORE, _) => hstore::send(self, out),
             (oid::TSVECTOR, _) => tsvector::send(self, out),
             (oid::TSQUERY, _) => tsquery::send(self, out),
-            (oid::JSONPATH, _) => out.extend([1].into_iter().chain(self.text().bytes())),
+            (oid::JSONPATH | oid::LTREE | oid::LQUERY | oid::LTXTQUERY, _) => {
+                out.extend([1].into_iter().chain(self.text().bytes()))
+            }
             (_, [last] | [_, last]) => last.write_binary(&last.natural_type(), out),
             _ => RangeValue::of(self).send(out),
         }

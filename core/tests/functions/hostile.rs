@@ -152,6 +152,7 @@ fn compounds(oid: u32, size: usize) -> Vec<Datum> {
         list("=>b", ","),
         repeated("10", size),
         list("", "."),
+        format!("[{}1]", repeated("3e38,", size)),
         repeated("*.", size) + "b",
         repeated("1,2,3,5,", size / 4) + "0,0",
         "1e308,NaN".to_owned(),
@@ -164,7 +165,7 @@ fn compounds(oid: u32, size: usize) -> Vec<Datum> {
         "0,0,1e308,-1".to_owned(),
         repeated("a:* & ", 300) + "!b",
     ];
-    let short = "::/0|255.255.255.255|ffffffffffff|-92233720368547758|23:59+15|english|english_stem|FFFFFFFF/FFFFFFFF|empty|(,)|[0,9223372036854775807)|a|$.**";
+    let short = "::/0|255.255.255.255|ffffffffffff|-92233720368547758|23:59+15|[0]|english|english_stem|FFFFFFFF/FFFFFFFF|empty|(,)|[0,9223372036854775807)|a|$.**";
     let (ty, zone) = (DataType::from_oid(oid, -1).unwrap(), Zone::utc());
     long.iter()
         .map(String::as_str)

@@ -295,6 +295,21 @@ fn search_tokens() {
 }
 
 #[test]
+fn extensions() {
+    run(include_str!("../slt/extensions.slt"));
+}
+
+#[test]
+fn search_functions() {
+    run(include_str!("../slt/search_functions.slt"));
+}
+
+#[test]
+fn embeddings() {
+    run(include_str!("../slt/embeddings.slt"));
+}
+
+#[test]
 fn routines() {
     run(include_str!("../slt/routines.slt"));
 }

@@ -83,6 +83,9 @@ impl Spelling<'_> {
         match ty {
             DataType::Array(element) => format!("{}[]", self.type_name(element)),
             DataType::Char(None) => "bpchar".to_owned(), // `character` means `character(1)`
+            _ if extension_of(ty.oid()).is_some() && 0 <= ty.typmod() => {
+                format!("{}({})", self.defined_type(ty.oid()), ty.typmod())
+            }
             _ if ty.user_oid().is_some() || extension_of(ty.oid()).is_some() => {
                 self.defined_type(ty.oid())
             }

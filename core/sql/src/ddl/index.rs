@@ -25,6 +25,10 @@ pub(super) fn describe(
     options.method =
         create.method.as_ref().map(|name| name.text.clone()).filter(|name| name != "btree");
     if let Some(method) = &options.method {
+        if method == "hnsw" || method == "ivfflat" {
+            return Err(SqlError::unsupported("an approximate index")
+                .hint("Without it, a search is exact and reads all rows."));
+        }
         if !ACCESS_METHODS.iter().any(|(_, name)| name == method) {
             let message = format!("access method \"{method}\" does not exist");
             return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));

@@ -179,7 +179,10 @@ pub(super) fn format_type(context: &ExecContext, oid: Option<u32>, typmod: Optio
     };
     let typmod = typmod.and_then(|n| i32::try_from(n).ok());
     let catalog = context.catalog()?;
-    if let Some(name) = defined_name(context, &catalog, oid) {
+    if let Some(mut name) = defined_name(context, &catalog, oid) {
+        if let (Some("vector"), Some(dimensions @ 0..)) = (extension_of(oid), typmod) {
+            name.insert_str(name.trim_end_matches("[]").len(), &format!("({dimensions})"));
+        }
         return Ok(Datum::text(&name));
     }
     Ok(match catalog.data_type(oid, typmod.unwrap_or(-1)) {

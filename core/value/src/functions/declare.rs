@@ -152,7 +152,10 @@ const fn is_sized(mut args: &[u32]) -> bool {
     while let [first, rest @ ..] = args {
         if matches!(*first, TEXT | BPCHAR | VARCHAR | BYTEA | BIT | VARBIT | NUMERIC)
             || matches!(*first, JSON | JSONB | TEXT_ARRAY | RECORD | TSVECTOR | TSQUERY | HSTORE)
-            || matches!(*first, CITEXT | LTREE | LTREE_ARRAY | LQUERY | LQUERY_ARRAY | LTXTQUERY)
+            || matches!(
+                *first,
+                CITEXT | LTREE | LTREE_ARRAY | LQUERY | LQUERY_ARRAY | LTXTQUERY | VECTOR
+            )
             || matches!(*first, ANY | ANYARRAY | ANYELEMENT | ANYNONARRAY | ANYENUM)
         {
             return true;

@@ -28,6 +28,7 @@ mod datetime_parse;
 mod datetime_template;
 mod digest;
 mod distance;
+mod embedding;
 mod enumeration;
 mod geometry;
 mod geometry_predicates;

@@ -169,6 +169,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::datetime_parse::FUNCTIONS,
     super::digest::FUNCTIONS,
     super::distance::FUNCTIONS,
+    super::embedding::FUNCTIONS,
     super::enumeration::FUNCTIONS,
     super::geometry::FUNCTIONS,
     super::geometry_predicates::FUNCTIONS,

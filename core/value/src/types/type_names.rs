@@ -1,6 +1,7 @@
 //! Resolves the names and modifiers of built-in types.
 
 use super::compound::CompoundType;
+use super::compound::embedding::DIMENSIONS_MAX;
 use super::type_table::{TYPES, oid};
 use super::{CHARACTERS_MAX, DataType, NUMERIC_PRECISION_MAX};
 use shardforge_base::error::{SqlError, sqlstate};
@@ -63,12 +64,21 @@ impl DataType {
             "anyelement" => Self::AnyElement,
             "anyarray" => Self::AnyArray,
             "timetz" => return time_of(Self::compound(oid::TIMETZ), name, modifiers),
-            name @ ("bit" | "varbit") => {
-                let oid = if name == "bit" { oid::BIT } else { oid::VARBIT };
+            "vector" if modifiers.iter().any(|own| !(1..=DIMENSIONS_MAX as i64).contains(own)) => {
+                return Err(invalid(format!(
+                    "dimensions for type vector must be between 1 and {DIMENSIONS_MAX}"
+                )));
+            }
+            "vector" => {
                 return Ok(Self::Compound(CompoundType {
-                    oid,
+                    oid: oid::VECTOR,
                     length: length_of(name, modifiers)?,
                 }));
+            }
+            name @ ("bit" | "varbit") => {
+                let oid = if name == "bit" { oid::BIT } else { oid::VARBIT };
+                let length = length_of(name, modifiers)?;
+                return Ok(Self::Compound(CompoundType { oid, length }));
             }
             other => compound_named(other).ok_or_else(|| no_such_type(name))?,
         };

@@ -2,6 +2,7 @@
 //!
 //! A type defines its parts and its text and binary formats. Comparison, hashing, keys and storage use the parts.
 
+pub(crate) mod embedding;
 pub(crate) mod hstore;
 pub(crate) mod ltree;
 pub(crate) mod multirange;

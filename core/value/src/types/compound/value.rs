@@ -3,7 +3,7 @@
 use super::multirange;
 use super::network::InetAddress;
 use super::range::RangeValue;
-use super::{hstore, ltree, network, position, range, simple, tsquery, tsvector};
+use super::{embedding, hstore, ltree, network, position, range, simple, tsquery, tsvector};
 use crate::codec::binary::{read_binary, read_text};
 use crate::codec::text::{ParseContext, RenderOptions};
 use crate::datum::Datum;
@@ -56,6 +56,7 @@ impl CompoundType {
             oid::REFCURSOR => vec![Text],
             oid::REGDICTIONARY | oid::LTREE | oid::LQUERY | oid::LTXTQUERY => vec![Text],
             oid::CITEXT => vec![Text, Text],
+            oid::VECTOR => vec![Bytea],
             oid::MONEY => vec![Int8],
             oid::XID8 | oid::PG_LSN => vec![Int8, Int8],
             oid::MACADDR8 | oid::MACADDR => vec![Bytea],
@@ -93,6 +94,7 @@ impl CompoundType {
             oid::MACADDR8 => network::parse_long_mac(text),
             ty if is_geometric(ty) => Shape::parse(ty, text),
             oid::INET | oid::CIDR => network::parse(self.oid, text),
+            oid::VECTOR => embedding::parse(text, self.length),
             oid::HSTORE => hstore::parse(text),
             oid::LTREE | oid::LQUERY | oid::LTXTQUERY => ltree::parse(self.oid, text),
             oid::REGCONFIG => {
@@ -136,6 +138,9 @@ impl CompoundType {
                 network::receive(bytes).as_deref().map(parse).transpose()?
             }
             (oid::LTREE | oid::LQUERY | oid::LTXTQUERY, _) => None,
+            (oid::VECTOR, _) => embedding::receive(bytes)
+                .map(|all| embedding::datum(&all, self.length))
+                .transpose()?,
             (oid::HSTORE, _) => hstore::receive(bytes),
             (oid::TSVECTOR, _) => tsvector::receive(bytes).map(tsvector::datum).transpose()?,
             (oid::TSQUERY | oid::REGCONFIG | oid::REGDICTIONARY, _) => {
@@ -198,6 +203,7 @@ impl Compound {
             (oid::INET | oid::CIDR, _) => {
                 out.push_str(&InetAddress::of(self).text(self.oid == oid::CIDR))
             }
+            (oid::VECTOR, _) => embedding::write(self, out),
             (oid::HSTORE, _) => hstore::write(self, out),
             (oid::TSVECTOR, _) => tsvector::write(self, out),
             (_, [.., Datum::Text(text)]) => out.push_str(text),
@@ -217,6 +223,7 @@ impl Compound {
             (oid::INET | oid::CIDR, _) => network::send(self, out),
             (ty, _) if range::member_oid(ty).is_some() => multirange::send(self, out),
             (oid::PG_LSN | oid::XID8, _) => out.extend(position::of(self).to_be_bytes()),
+            (oid::VECTOR, _) => embedding::send(self, out),
             (oid::HSTORE, _) => hstore::send(self, out),
             (oid::TSVECTOR, _) => tsvector::send(self, out),
             (oid::TSQUERY, _) => tsquery::send(self, out),

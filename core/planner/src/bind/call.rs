@@ -63,7 +63,9 @@ impl Binder<'_> {
             return cast_call(self, &call.name, args, &types, position);
         }
 
-        let candidates = built_in.iter().filter_map(|def| match call.variadic {
+        let schema = call.name.schema().map(|schema| schema.text.as_str());
+        let visible = built_in.iter().filter(|def| self.sees(def.oid, schema));
+        let candidates = visible.filter_map(|def| match call.variadic {
             true => Candidate::new(def, def.args).filter(|own| own.args.len() == args.len()),
             false => registry::spelled_out(def, args.len()),
         });

@@ -85,7 +85,7 @@ impl Binder<'_> {
         }
         let types = [left.ty.clone(), right.ty.clone()];
 
-        match registry::choose_operator(op, &types) {
+        match registry::choose_operator(op, &types, |oid| self.sees(oid, None)) {
             Choice::One(candidate) => self.call_candidate(&candidate, vec![left, right], position),
             choice => Err(no_operator(op, &types, position, &choice)),
         }
@@ -116,7 +116,7 @@ impl Binder<'_> {
         }
         let operand = self.expr(operand)?;
         let types = [operand.ty.clone()];
-        match registry::choose_operator(op, &types) {
+        match registry::choose_operator(op, &types, |oid| self.sees(oid, None)) {
             Choice::One(candidate) => self.call_candidate(&candidate, vec![operand], position),
             choice => Err(no_operator(op, &types, position, &choice)),
         }

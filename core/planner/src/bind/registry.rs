@@ -31,10 +31,14 @@ pub(super) enum Choice {
 }
 
 /// Chooses the overload of operator `op` for these operand types. A prefix operator has one operand.
-pub(super) fn choose_operator(op: &str, types: &[DataType]) -> Choice {
+pub(super) fn choose_operator(
+    op: &str,
+    types: &[DataType],
+    exists: impl Fn(u32) -> bool,
+) -> Choice {
     let mut candidates: Vec<_> = functions::operators(op)
         .iter()
-        .filter(|def| def.function.args.len() == types.len())
+        .filter(|def| def.function.args.len() == types.len() && exists(def.function.oid))
         .filter_map(|def| Candidate::new(def.function, def.function.args))
         .filter(|candidate| polymorphs_agree(&candidate.args, types))
         .collect();

@@ -10,6 +10,7 @@ use super::binder::{Binder, Typed};
 use super::coerce::cast_to;
 use super::names::Names;
 use super::types::{self, built_in, built_in_rules, rules_in};
+use crate::catalog::lookup::extension_of;
 use crate::catalog::objects::{TypeRules, TypeShape};
 use crate::catalog::routine::RoutineDescriptor;
 use crate::catalog::stored::{Resolutions, StoredSql, call_key, type_key};
@@ -170,6 +171,13 @@ impl<'a> Binder<'a> {
         let is_domain =
             known.is_some_and(|own| matches!(own.descriptor.shape, TypeShape::Domain(_)));
         TypeRules { precision: None, domain: is_domain.then_some(oid) }
+    }
+
+    /// Whether the text can use a built-in function. Earlier programs have stored calls without their extension.
+    pub(super) fn sees(&self, oid: u32, schema: Option<&str>) -> bool {
+        extension_of(oid).is_none()
+            || self.resolver.is_stored()
+            || self.names.scope().is_none_or(|scope| scope.has_built_in(oid, schema))
     }
 
     /// Returns the OID of the routine to which a call was resolved.

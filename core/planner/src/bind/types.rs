@@ -19,8 +19,16 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
     let schema = name.name.schema().map(|schema| schema.text.as_str());
     let text = &name.name.name().text;
 
+    let existing = || match built_in(name)? {
+        ty if names.scope().is_none_or(|scope| scope.has_built_in(ty.oid(), schema)) => Ok(ty),
+        _ => Err(SqlError::new(
+            sqlstate::UNDEFINED_OBJECT,
+            format!("type \"{}\" does not exist", name.name),
+        )
+        .at(name.position)),
+    };
     if schema == Some("pg_catalog") {
-        return built_in(name);
+        return existing();
     }
     let built_in = match schema {
         Some(schema) => built_in(name)
@@ -29,7 +37,7 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
                 names.scope().and_then(|scope| scope.extension_schema(ty.oid())) == Some(schema)
             })
             .map(Ok),
-        None => Some(built_in(name)),
+        None => Some(existing()),
     };
     if let Some(Ok(ty)) = built_in {
         return Ok(ty);

@@ -27,11 +27,15 @@ pub struct CatalogScope<'a> {
 /// Returns the extension that a built-in function, type or operator class belongs to.
 pub fn extension_of(oid: u32) -> Option<&'static str> {
     Some(match oid {
-        9100..=9101 => "uuid-ossp",
-        9102..=9106 => "pgcrypto",
+        9100..=9101 | 15100..15150 => "uuid-ossp",
+        9102..=9106 | 15000..15100 => "pgcrypto",
         14000..14200 => "citext",
         14200..14400 => "hstore",
-        14400..14600 => "pg_trgm",
+        14400..14500 => "pg_trgm",
+        14500..14600 => "unaccent",
+        15150..15200 => "btree_gist",
+        15200..15400 => "ltree",
+        15400..15600 => "vector",
         _ => return None,
     })
 }
@@ -100,6 +104,12 @@ impl<'a> CatalogScope<'a> {
             .extensions(self.database)
             .find(|known| known.name == name)
             .map(|known| known.schema.as_str())
+    }
+
+    /// Whether a built-in object exists, and is in the schema if one is given. Only members of extensions can be missing.
+    pub fn has_built_in(self, oid: u32, schema: Option<&str>) -> bool {
+        extension_of(oid).is_none()
+            || self.extension_schema(oid).is_some_and(|own| schema.is_none_or(|given| given == own))
     }
 
     /// Whether a routine may change rows: it is volatile, and its text contains such a statement or names a routine.

@@ -67,7 +67,7 @@ pub struct CommentDescriptor {
     pub text: String,
 }
 
-/// An extension that was created in a database. Its functions always exist.
+/// An extension that was created in a database.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ExtensionDescriptor {
     /// Its number.

@@ -1,6 +1,6 @@
 //! CREATE and DROP EXTENSION.
 //!
-//! The functions of the supported extensions always exist, so an extension is only a name in the catalog.
+//! The functions and types of the supported extensions are built in. The row of an extension makes them visible.
 
 use super::names;
 use crate::context::execution::ExecContext;
@@ -10,9 +10,15 @@ use crate::store::rows;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{CreateExtension, ObjectName};
+use shardforge_parser::{TextPart, respelled};
+use shardforge_planner::catalog::lookup::extension_of;
 use shardforge_planner::catalog::objects::ExtensionDescriptor;
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::stored::{HasStoredSql, StoredSql};
 use shardforge_planner::catalog::system_table::Described;
+use shardforge_value::functions::candidates;
 use shardforge_value::types::DataType;
+use std::collections::BTreeMap;
 
 pub(super) async fn create(
     create: &CreateExtension,
@@ -69,18 +75,48 @@ pub(super) async fn drop(
         context.notice(NoticeSeverity::Notice, notice);
         return Ok(());
     };
-    let is_own = |ty: &DataType| ty.element().as_ref().unwrap_or(ty).base_name() == extension.name;
-    if let Some(table) = catalog
-        .tables(extension.database)
-        .find(|table| table.columns.iter().any(|column| is_own(&column.ty)))
-    {
+    if let Some(object) = dependent(&catalog, extension) {
         let message = format!("cannot drop extension {name} because other objects depend on it");
         return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
-            .hint(format!("First drop the columns of table {} that have its type.", table.name)));
+            .hint(format!("First remove its types and functions from {object}.")));
     }
     context.open.change_catalog()?;
     let (txn, wait) = (&context.open.txn, context.facts.wait);
     rows::remove(txn, ExtensionDescriptor::TABLE, extension.key(), wait).await?;
     context.open.catalog_changed();
     Ok(())
+}
+
+/// Returns the name of a table, view or routine whose definition names a type or function of an extension.
+fn dependent<'a>(catalog: &'a Catalog, extension: &ExtensionDescriptor) -> Option<&'a String> {
+    let is_own = |oid: u32| extension_of(oid) == Some(extension.name.as_str());
+    let uses = |stored: &StoredSql| {
+        let (resolved, mut is_found) = (&stored.resolved, false);
+        respelled(&stored.text, &BTreeMap::new(), |part| {
+            is_found |= match part {
+                TextPart::Function(name)
+                    if !resolved
+                        .routines
+                        .contains_key(&(name.position(), name.name().text.clone())) =>
+                {
+                    candidates(&name.name().text).first().is_some_and(|def| is_own(def.oid))
+                }
+                TextPart::Type(name) => {
+                    DataType::from_sql_name(&name.name().text, &[]).is_ok_and(|ty| is_own(ty.oid()))
+                }
+                _ => false, // names nothing that is built in
+            };
+            None
+        });
+        is_found
+    };
+    let table = catalog.tables(extension.database).find(|own| {
+        own.columns.iter().any(|column| is_own(column.ty.oid()))
+            || (***own).clone().stored_mut().into_iter().any(|text| uses(text))
+    });
+    let view = catalog.views(extension.database).find(|own| uses(&own.query));
+    let routine = catalog.routines(extension.database).find(|own| {
+        is_own(own.returns.oid()) || own.parameters.iter().any(|own| is_own(own.ty.oid()))
+    });
+    table.map(|own| &own.name).or(view.map(|own| &own.name)).or(routine.map(|own| &own.name))
 }

@@ -232,7 +232,7 @@ fn any_matches(words: &[&str], labels: &[&str], allowance: &Allowance) -> Result
         let [has_parts, ignores_case, is_prefix] = FLAGS.map(|flag| word.contains(flag));
         let [word, label] = [word.trim_end_matches(FLAGS), label]
             .map(|own| if ignores_case { lower_case(own) } else { own.to_owned() });
-        let divides = |c| has_parts && c == '_';
+        let divides = |c: char| has_parts && c == '_';
         let is_found = |part: &str| {
             label.split(divides).any(|own| own == part || is_prefix && own.starts_with(part))
         };

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes the tables of parameters and system relations again, with the facts of a PostgreSQL 15 server.
+"""Writes the tables of parameters, operators and system relations again, with the facts of a PostgreSQL 15 server.
 
     PGHOST=127.0.0.1 PGUSER=postgres scripts/catalogs.py
 
@@ -45,3 +45,5 @@ def relations(path):
 
 parameters(SOURCES / "context/settings.txt")
 relations(SOURCES / "pg_catalog/views.txt")
+operators = rows("select oid, oprcode::oid, oprcom, oprnegate, oprcanmerge::int, oprcanhash::int, oprname from pg_operator where oid < 16384 order by 1")
+(SOURCES / "pg_catalog/operators.txt").write_text("".join(" ".join(row) + "\n" for row in operators))

@@ -131,6 +131,8 @@ pub enum DataType {
     AnyNonArray,
     /// Pseudo-type `anyenum`, for function signatures.
     AnyEnum,
+    /// `regprocedure`, `regoper`, `regoperator` or `regcollation`, by its OID.
+    Reg(u32),
 }
 
 /// Where a cast is allowed. A cast that is allowed in one context is also allowed in the following ones.
@@ -167,7 +169,12 @@ impl DataType {
     pub fn names_objects(&self) -> bool {
         matches!(
             self,
-            Self::Regclass | Self::Regtype | Self::Regproc | Self::Regnamespace | Self::Regrole
+            Self::Regclass
+                | Self::Regtype
+                | Self::Regproc
+                | Self::Reg(_)
+                | Self::Regnamespace
+                | Self::Regrole
         )
     }
 
@@ -200,6 +207,7 @@ impl DataType {
             Self::Regclass => oid::REGCLASS,
             Self::Regtype => oid::REGTYPE,
             Self::Regproc => oid::REGPROC,
+            Self::Reg(number) => *number,
             Self::Regnamespace => oid::REGNAMESPACE,
             Self::Regrole => oid::REGROLE,
             Self::Int2Vector => oid::INT2VECTOR,
@@ -254,6 +262,9 @@ impl DataType {
             oid::REGCLASS => Self::Regclass,
             oid::REGTYPE => Self::Regtype,
             oid::REGPROC => Self::Regproc,
+            oid::REGPROCEDURE | oid::REGOPER | oid::REGOPERATOR | oid::REGCOLLATION => {
+                Self::Reg(number)
+            }
             oid::REGNAMESPACE => Self::Regnamespace,
             oid::REGROLE => Self::Regrole,
             oid::INT2VECTOR => Self::Int2Vector,

@@ -227,6 +227,7 @@ pub(super) fn comparison_type(left: &DataType, right: &DataType) -> Option<DataT
             Oid | DataType::Regclass
                 | DataType::Regtype
                 | DataType::Regproc
+                | DataType::Reg(_)
                 | DataType::Regnamespace
                 | DataType::Regrole
         )

@@ -115,7 +115,9 @@ impl StoredSql {
         let Resolutions { routines, types, literals, .. } = &*self.resolved;
         let objects = literals
             .iter()
-            .filter(|((_, ty, _), _)| matches!(*ty, oid::REGCLASS | oid::REGTYPE | oid::REGPROC))
+            .filter(|((_, ty, _), _)| {
+                matches!(*ty, oid::REGCLASS | oid::REGTYPE | oid::REGPROC | oid::REGPROCEDURE)
+            })
             .filter_map(|(_, own)| Some(u32::from_le_bytes(own.value[..].try_into().ok()?)));
         let named = routines.values().copied().chain(types.values().map(|(oid, _)| *oid));
         named.chain(objects).filter(|oid| FIRST_USER_OID <= *oid)

@@ -7,7 +7,7 @@ use super::rows::Source;
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::functions::{self, Volatility};
-use shardforge_value::types::type_table::CASTS;
+use shardforge_value::types::type_table::{CASTS, oid};
 use shardforge_value::types::{CastContext, DataType};
 
 /// The access method `btree`.
@@ -31,7 +31,8 @@ const TYPE_FUNCTIONS: &[(u32, [u32; 4])] = &[
     (1043, [1046, 1047, 2432, 2433]), (1082, [1084, 1085, 2468, 2469]), (1083, [1143, 1144, 2470, 2471]),
     (1114, [1312, 1313, 2474, 2475]), (1184, [1150, 1151, 2476, 2477]), (1186, [1160, 1161, 2478, 2479]),
     (1266, [1350, 1351, 2472, 2473]), (1560, [1564, 1565, 2456, 2457]), (1562, [1579, 1580, 2458, 2459]),
-    (1700, [1701, 1702, 2460, 2461]), (2205, [2218, 2219, 2452, 2453]), (2206, [2220, 2221, 2454, 2455]),
+    (1700, [1701, 1702, 2460, 2461]), (2202, [2212, 2213, 2446, 2447]), (2203, [2214, 2215, 2448, 2449]),
+    (2204, [2216, 2217, 2450, 2451]), (2205, [2218, 2219, 2452, 2453]), (2206, [2220, 2221, 2454, 2455]),
     (2249, [2290, 2291, 2402, 2403]), (2276, [2294, 2295, 0, 0]), (2277, [2296, 2297, 2502, 2503]),
     (2278, [2298, 2299, 3120, 3121]), (2279, [2300, 2301, 0, 0]), (2283, [2312, 2313, 0, 0]),
     (2776, [2777, 2778, 0, 0]), (2950, [2952, 2953, 2961, 2962]), (3220, [3229, 3230, 3238, 3239]),
@@ -41,7 +42,7 @@ const TYPE_FUNCTIONS: &[(u32, [u32; 4])] = &[
     (3802, [3806, 3804, 3805, 3803]), (3831, [3832, 3833, 0, 0]), (3904, [3834, 3835, 3836, 3837]),
     (3906, [3834, 3835, 3836, 3837]), (3908, [3834, 3835, 3836, 3837]), (3910, [3834, 3835, 3836, 3837]),
     (3912, [3834, 3835, 3836, 3837]), (3926, [3834, 3835, 3836, 3837]), (4072, [4001, 4003, 4002, 4004]),
-    (4089, [4084, 4085, 4087, 4088]), (4096, [4098, 4092, 4094, 4095]), (4451, [4231, 4232, 4233, 4234]),
+    (4089, [4084, 4085, 4087, 4088]), (4096, [4098, 4092, 4094, 4095]), (4191, [4193, 4194, 4196, 4197]), (4451, [4231, 4232, 4233, 4234]),
     (4532, [4231, 4232, 4233, 4234]), (4533, [4231, 4232, 4233, 4234]), (4534, [4231, 4232, 4233, 4234]),
     (4535, [4231, 4232, 4233, 4234]), (4536, [4231, 4232, 4233, 4234]), (4537, [4229, 4230, 0, 0]),
     (5069, [5070, 5081, 5082, 5083]), (14001, [46, 47, 2414, 2415]),
@@ -75,6 +76,9 @@ const TYPE_FUNCTION_NAMES: &[(u32, &str)] = &[
     (1450, "circle_in"), (1451, "circle_out"), (1490, "line_in"), (1491, "line_out"), (1564, "bit_in"),
     (1565, "bit_out"), (1579, "varbit_in"), (1580, "varbit_out"),
     (1701, "numeric_in"), (1702, "numeric_out"), (1798, "oidin"), (1799, "oidout"),
+    (2212, "regprocedurein"), (2213, "regprocedureout"),
+    (2214, "regoperin"), (2215, "regoperout"),
+    (2216, "regoperatorin"), (2217, "regoperatorout"),
     (2218, "regclassin"), (2219, "regclassout"), (2220, "regtypein"), (2221, "regtypeout"),
     (2290, "record_in"), (2291, "record_out"), (2294, "any_in"), (2295, "any_out"),
     (2296, "anyarray_in"), (2297, "anyarray_out"), (2298, "void_in"), (2299, "void_out"),
@@ -90,6 +94,9 @@ const TYPE_FUNCTION_NAMES: &[(u32, &str)] = &[
     (2432, "varcharrecv"), (2433, "varcharsend"),
     (2434, "charrecv"), (2435, "charsend"), (2436, "boolrecv"), (2437, "boolsend"),
     (2440, "xidrecv"), (2441, "xidsend"), (2444, "regprocrecv"), (2445, "regprocsend"),
+    (2446, "regprocedurerecv"), (2447, "regproceduresend"),
+    (2448, "regoperrecv"), (2449, "regopersend"),
+    (2450, "regoperatorrecv"), (2451, "regoperatorsend"),
     (2452, "regclassrecv"), (2453, "regclasssend"), (2454, "regtyperecv"), (2455, "regtypesend"),
     (2456, "bit_recv"), (2457, "bit_send"), (2458, "varbit_recv"), (2459, "varbit_send"),
     (2460, "numeric_recv"), (2461, "numeric_send"), (2468, "date_recv"), (2469, "date_send"),
@@ -115,7 +122,8 @@ const TYPE_FUNCTION_NAMES: &[(u32, &str)] = &[
     (4001, "jsonpath_in"), (4002, "jsonpath_recv"), (4003, "jsonpath_out"), (4004, "jsonpath_send"),
     (4084, "regnamespacein"), (4085, "regnamespaceout"), (4087, "regnamespacerecv"), (4088, "regnamespacesend"),
     (4092, "regroleout"), (4094, "regrolerecv"), (4095, "regrolesend"), (4098, "regrolein"),
-    (4110, "macaddr8_in"), (4111, "macaddr8_out"), (4229, "anymultirange_in"),
+    (4110, "macaddr8_in"), (4111, "macaddr8_out"), (4193, "regcollationin"), (4194, "regcollationout"), (4196, "regcollationrecv"),
+    (4197, "regcollationsend"), (4229, "anymultirange_in"),
     (4230, "anymultirange_out"),
     (4231, "multirange_in"),
     (4232, "multirange_out"),
@@ -174,6 +182,33 @@ pub(super) fn type_function_name(oid: u32) -> Option<&'static str> {
 /// Returns the OID of the function with this name that converts values of a type.
 pub(super) fn type_function(name: &str) -> Option<u32> {
     TYPE_FUNCTION_NAMES.iter().find(|(_, known)| *known == name).map(|(oid, _)| *oid)
+}
+
+/// The pseudo-types that only the functions of types use.
+pub(super) const C_TYPES: [(u32, &str); 2] = [(2275, "cstring"), (2281, "internal")];
+
+/// Returns the types of the parameters and of the result of a function that converts values of a type.
+pub(super) fn type_function_types(function: u32) -> Option<(Vec<u32>, u32)> {
+    /// The input functions that also get an element type and a modifier.
+    const WITH_MODIFIER: [u32; 16] = [
+        750, 1044, 1046, 1143, 1150, 1160, 1312, 1350, 1564, 1579, 1701, 2290, 3832, 3834, 4229,
+        4231,
+    ];
+    let (ty, all) =
+        TYPE_FUNCTIONS.iter().find(|(_, all)| function != 0 && all.contains(&function))?;
+    let ty = match *ty {
+        0 => oid::ANYARRAY,
+        oid::INT4RANGE => oid::ANYRANGE,
+        oid::INT4MULTIRANGE => oid::ANYMULTIRANGE,
+        own => own,
+    };
+    let input = |first| {
+        if WITH_MODIFIER.contains(&all[0]) { vec![first, oid::OID, oid::INT4] } else { vec![first] }
+    };
+    let [(cstring, _), (internal, _)] = C_TYPES;
+    let forms =
+        [(input(cstring), ty), (vec![ty], cstring), (input(internal), ty), (vec![ty], oid::BYTEA)];
+    forms.into_iter().nth(all.iter().position(|own| *own == function)?)
 }
 
 /// Returns the default operator class of a type.
@@ -260,8 +295,8 @@ pub(super) fn functions(source: &Source<'_>) -> Vec<Row> {
             .set("proargtypes", Datum::array(DataType::Oid, args.collect()))
             .text("prosrc", name)
     };
-    // `pg_aggregate` has no rows, so aggregates and window functions are left out.
-    let listed = functions::all().iter().filter(|def| !def.internal && !def.combines_rows());
+    let listed =
+        functions::all().iter().filter(|def| !def.internal && source.wants("oid", def.oid));
     let registered = listed.map(|def| {
         let volatility = match def.volatility {
             Volatility::Immutable => "i",
@@ -269,7 +304,10 @@ pub(super) fn functions(source: &Source<'_>) -> Vec<Row> {
             Volatility::Volatile => "v",
         };
         let last = if def.variadic { def.args.last().copied().unwrap_or(0) } else { 0 };
+        let kind = def.aggregate().map_or(if def.combines_rows() { "w" } else { "f" }, |_| "a");
         line(def.oid, def.name, def.args, def.returns)
+            .text("prokind", kind)
+            .bool("proretset", def.returns_set())
             .oid("provariadic", last)
             .bool("proisstrict", def.strict)
             .text("provolatile", volatility)
@@ -279,7 +317,11 @@ pub(super) fn functions(source: &Source<'_>) -> Vec<Row> {
         .iter()
         .filter(|(oid, _)| functions::by_id(functions::FunctionId(*oid)).is_none())
         .map(|(oid, name)| {
-            line(*oid, name, &[], 0).bool("proisstrict", true).text("provolatile", "s").done()
+            let (args, returns) = type_function_types(*oid).unwrap_or_default();
+            line(*oid, name, &args, returns)
+                .bool("proisstrict", true)
+                .text("provolatile", "s")
+                .done()
         });
     registered.chain(of_types).collect()
 }

@@ -8,7 +8,7 @@ use super::partitions::{ancestors, constraint_text, partition_key_text, partitio
 use super::privileges::Inquired::*;
 use super::{
     comments, counters, definition, names, paths, privileges, properties, references, routines,
-    server, statistics, telemetry, views,
+    server, signatures, statistics, telemetry, views,
 };
 use crate::context::execution::ExecContext;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -20,7 +20,7 @@ use shardforge_planner::catalog::snapshot::{PG_CATALOG, Relation};
 use shardforge_value::codec::text::OidNames;
 use shardforge_value::datum::Datum;
 use shardforge_value::functions::{Arguments, FunctionDef};
-use shardforge_value::types::DataType::{self, Regnamespace, Regproc, Regrole};
+use shardforge_value::types::DataType;
 
 pub(super) type Outcome = Result<Datum, SqlError>;
 
@@ -71,9 +71,13 @@ implementations! {
     format_type(1081) => names::format_type(_, _);
     to_regclass(3495) => names::to_regclass(_);
     to_regtype(3493) => names::to_regtype(_);
-    to_regnamespace(4086) => names::try_named(Regnamespace, _);
-    to_regproc(3494) => names::try_named(Regproc, _);
-    to_regrole(4093) => names::try_named(Regrole, _);
+    to_regnamespace(4086) => names::try_named(_, _);
+    to_regproc(3494) => names::try_named(_, _);
+    to_regprocedure(3479) => names::try_named(_, _);
+    to_regoper(3492) => names::try_named(_, _);
+    to_regoperator(3476) => names::try_named(_, _);
+    to_regcollation(4195) => names::try_named(_, _);
+    to_regrole(4093) => names::try_named(_, _);
     obj_description(1215 | 1348) => comments::description(_, _, 0);
     shobj_description(1993) => comments::description(_, _, 0);
     col_description(1216) => comments::description(_, None, _);
@@ -101,6 +105,7 @@ implementations! {
     pg_type_is_visible(2080) => names::type_is_visible(_);
     pg_function_is_visible(2081) => properties::function_is_visible(_);
     pg_collation_is_visible(3815) => properties::is_listed("pg_collation", _);
+    pg_operator_is_visible(2082) => signatures::operator_is_visible(_);
     pg_opclass_is_visible(2083) => properties::is_listed("pg_opclass", _);
     pg_opfamily_is_visible(3829) => properties::is_listed("pg_opfamily", _);
     pg_relation_is_updatable(3842) => properties::relation_is_updatable(_);
@@ -153,7 +158,6 @@ implementations! {
     pg_describe_object(3537) => unsupported(_);
     pg_filenode_relation(3454) => unsupported(_);
     pg_get_ruledef(1573 | 2504) => unsupported(_);
-    pg_operator_is_visible(2082) => unsupported(_);
     pg_relation_filepath(3034) => unsupported(_);
     pg_tablespace_size(2322 | 2323) => unsupported(_);
     pg_ts_config_is_visible(3758) => unsupported(_);

@@ -27,6 +27,7 @@ mod rows;
 mod security;
 mod server;
 mod session;
+mod signatures;
 mod statistics;
 mod system;
 mod telemetry;

@@ -1,7 +1,8 @@
 //! Names of catalog objects: conversion of OIDs to names and back, and visibility in the search path.
 
 use super::functions::Outcome;
-use super::{fixed, views};
+use super::rows::fixed_rows;
+use super::{fixed, signatures, views};
 use crate::context::execution::ExecContext;
 use crate::context::temporary::{PG_TEMP, is_temporary};
 use shardforge_base::auth::privilege;
@@ -18,42 +19,60 @@ use shardforge_value::datum::Datum;
 use shardforge_value::functions;
 use shardforge_value::types::DataType;
 use shardforge_value::types::compound::CompoundType;
-use shardforge_value::types::type_table::TYPES;
+use shardforge_value::types::type_table::{TYPES, oid};
 
 /// Returns the oid of the object with this name. `ty` is a `reg…` type.
 pub(super) fn named(context: &ExecContext, ty: &DataType, name: &str) -> Outcome {
-    let (found, what, state) = match ty {
-        DataType::Regclass => return regclass(context, name),
-        DataType::Regtype => return reg_type(context, name),
-        DataType::Regnamespace => {
-            let parts = split_name(name);
-            let [schema] = parts.as_slice() else { return Err(invalid_name()) };
-            if name.contains(' ') && !name.trim().starts_with('"') {
-                return Err(invalid_name());
-            }
-            let found = context.catalog()?.schema(context.facts.database.oid, schema);
-            let found = found.map(|schema| schema.oid);
-            return found.map(Datum::Oid).ok_or_else(|| no_schema(schema));
+    let catalog = context.catalog()?;
+    let found = match ty.oid() {
+        oid::REGCLASS => return regclass(context, name),
+        oid::REGTYPE => return reg_type(context, name),
+        oid::REGNAMESPACE => {
+            let name = single_name(name)?;
+            catalog.schema(context.facts.database.oid, &name).ok_or_else(|| no_schema(&name))?.oid
         }
-        DataType::Regrole => {
-            let found = context.catalog()?.principal(name).map(|role| role.oid);
-            (found, "role", sqlstate::UNDEFINED_OBJECT)
+        oid::REGROLE => {
+            let name = single_name(name)?;
+            catalog
+                .principal(&name)
+                .ok_or_else(|| undefined("role", &name, sqlstate::UNDEFINED_OBJECT))?
+                .oid
         }
-        _ => {
-            // `regproc`
-            let plain = name.strip_prefix("pg_catalog.").unwrap_or(name);
-            let found = functions::candidates(plain).first().map(|function| function.oid);
-            let found = found.or_else(|| fixed::type_function(plain));
-            let found = found.or(super::routines::find(context, name)?);
-            (found, "function", sqlstate::UNDEFINED_FUNCTION)
+        oid::REGCOLLATION => {
+            let name = split_name(name.strip_prefix("pg_catalog.").unwrap_or(name)).join(".");
+            let message = format!("collation \"{name}\" for encoding \"UTF8\" does not exist");
+            let row = fixed_rows("pg_collation", context)?
+                .into_iter()
+                .find(|row| row[1].as_str() == Some(name.as_str()));
+            row.ok_or_else(|| SqlError::new(sqlstate::UNDEFINED_OBJECT, message))?[0]
+                .get::<u32>()?
         }
+        other => return signatures::find(context, other, name),
     };
-    found.map(Datum::Oid).ok_or_else(|| undefined(what, name, state))
+    Ok(Datum::Oid(found))
 }
 
-/// As [`named`], but returns null if there is no such object.
-pub(super) fn try_named(context: &ExecContext, ty: DataType, name: &str) -> Outcome {
-    Ok(named(context, &ty, name).unwrap_or(Datum::Null))
+fn single_name(text: &str) -> Result<String, SqlError> {
+    let is_plain = !text.trim().contains(' ') || text.trim().starts_with('"');
+    let mut parts = split_name(text);
+    parts.pop().filter(|_| is_plain && parts.is_empty()).ok_or_else(invalid_name)
+}
+
+/// As [`named`] for the result type of a function. Returns null if there is no single such object.
+pub(super) fn try_named(
+    context: &ExecContext,
+    function: &functions::FunctionDef,
+    name: &str,
+) -> Outcome {
+    let missing = [
+        sqlstate::UNDEFINED_OBJECT,
+        sqlstate::UNDEFINED_FUNCTION,
+        sqlstate::AMBIGUOUS_FUNCTION,
+        sqlstate::INVALID_SCHEMA_NAME,
+    ];
+    let found = DataType::from_oid(function.returns, -1)
+        .map_or(Ok(Datum::Null), |ty| named(context, &ty, name));
+    found.or_else(|error| if missing.contains(&error.state) { Ok(Datum::Null) } else { Err(error) })
 }
 
 pub(super) fn to_regclass(context: &ExecContext, name: &str) -> Outcome {
@@ -72,7 +91,7 @@ fn undefined(what: &str, name: &str, state: SqlState) -> SqlError {
     SqlError::new(state, format!("{what} \"{name}\" does not exist"))
 }
 
-fn no_schema(name: &str) -> SqlError {
+pub(super) fn no_schema(name: &str) -> SqlError {
     undefined("schema", name, sqlstate::INVALID_SCHEMA_NAME)
 }
 
@@ -114,6 +133,14 @@ pub(crate) fn name_of(context: &ExecContext, ty: &DataType, oid: u32) -> Option<
         DataType::Regrole => {
             catalog.principals().find(|role| role.oid == oid).map(|role| identifier(&role.name))
         }
+        DataType::Reg(oid::REGCOLLATION) => {
+            let row = fixed_rows("pg_collation", context)
+                .ok()?
+                .into_iter()
+                .find(|row| row[0] == Datum::Oid(oid))?;
+            row[1].as_str().map(identifier)
+        }
+        DataType::Reg(ty) => signatures::shown(context, *ty, oid),
         _ => None, // displayed as a number
     }
 }
@@ -252,6 +279,13 @@ fn reg_type(context: &ExecContext, name: &str) -> Outcome {
 pub(super) fn find_type(context: &ExecContext, name: &str) -> Result<Option<u32>, SqlError> {
     let catalog = context.catalog()?;
     let (scope, name) = (scope(context, &catalog), parse_type_name(name)?);
+    if name
+        .name
+        .schema()
+        .is_some_and(|own| own.text != PG_TEMP && !catalog.has_schema(scope.database, &own.text))
+    {
+        return Ok(None);
+    }
     let oid = rules_in(&name, &scope)
         .domain
         .or_else(|| resolve_type(&name, &scope).ok().map(|ty| ty.oid()));
@@ -272,6 +306,9 @@ pub(crate) fn scope<'a>(context: &'a ExecContext, catalog: &'a Catalog) -> Catal
 
 /// Returns the name of a type that a user or an extension has defined, unless it is an array type.
 fn defined_name(context: &ExecContext, catalog: &Catalog, oid: u32) -> Option<String> {
+    if let Some((_, name)) = fixed::C_TYPES.iter().find(|(own, _)| *own == oid) {
+        return Some((*name).to_owned());
+    }
     let scope = scope(context, catalog);
     if let Some(known) =
         catalog.type_by_oid(oid).filter(|known| known.descriptor.definition.oid == oid)

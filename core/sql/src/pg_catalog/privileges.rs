@@ -13,6 +13,7 @@ use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
+use shardforge_value::types::type_table::oid;
 
 /// A list as PostgreSQL writes `aclitem[]`.
 pub(super) fn shown(catalog: &Catalog, owner: u32, list: &[AclItem]) -> Datum {
@@ -66,7 +67,7 @@ pub(super) fn find(context: &ExecContext, kind: Inquired, given: &Datum) -> Resu
     };
     match kind {
         Inquired::Role if name == "public" => Ok(privilege::EVERY_ROLE),
-        Inquired::Role => names::named(context, &DataType::Regrole, name)?.get(),
+        Inquired::Role => names::named(context, &DataType::Regrole, &quote_ident(name))?.get(),
         Inquired::Table | Inquired::Column | Inquired::AnyColumn => {
             names::regclass(context, name)?.get()
         }
@@ -77,7 +78,7 @@ pub(super) fn find(context: &ExecContext, kind: Inquired, given: &Datum) -> Resu
         Inquired::Schema => {
             names::named(context, &DataType::Regnamespace, &quote_ident(name))?.get()
         }
-        Inquired::Function => names::named(context, &DataType::Regproc, name)?.get(),
+        Inquired::Function => names::named(context, &DataType::Reg(oid::REGPROCEDURE), name)?.get(),
         Inquired::Type => names::named(context, &DataType::Regtype, name)?.get(),
         Inquired::Language => listed("pg_language", "language"),
         Inquired::Tablespace => listed("pg_tablespace", "tablespace"),

@@ -6,9 +6,8 @@ use super::names::{self, scope};
 use super::rows::Source;
 use crate::context::execution::ExecContext;
 use crate::context::settings::{Settings, search_path_of};
-use shardforge_base::error::SqlError;
-use shardforge_parser::ast::{Name, ObjectName, ParameterMode};
-use shardforge_planner::bind::deparse::{identifier, quoted, split_name};
+use shardforge_parser::ast::ParameterMode;
+use shardforge_planner::bind::deparse::{identifier, quoted};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::lookup::CatalogScope;
 use shardforge_planner::catalog::routine::{
@@ -44,25 +43,6 @@ pub(crate) fn routine_signature(context: &ExecContext, routine: &RoutineDescript
         names::name_of(context, &DataType::Regproc, routine.oid).unwrap_or_default(),
         types.join(",")
     )
-}
-
-/// Finds a routine by its name, which may be followed by types in parentheses.
-pub(super) fn find(context: &ExecContext, text: &str) -> Result<Option<u32>, SqlError> {
-    let (catalog, (name, list)) = (context.catalog()?, text.split_once('(').unwrap_or((text, "")));
-    let types = list
-        .split([',', ')'])
-        .filter(|ty| !ty.trim().is_empty())
-        .map(|ty| names::find_type(context, ty))
-        .collect::<Result<Vec<_>, _>>()?;
-    let name = ObjectName {
-        parts: split_name(name).iter().map(|part| Name::new(part, true, 0)).collect(),
-    };
-    let mut found = scope(context, &catalog).routines(&name).into_iter();
-    Ok(found
-        .find(|own| {
-            list.is_empty() || own.signature().map(|ty| Some(ty.oid())).eq(types.iter().copied())
-        })
-        .map(|own| own.oid))
 }
 
 /// Returns the letter and the keyword of a mode.
@@ -439,10 +419,16 @@ pub(super) fn body_text(context: &ExecContext, oid: u32) -> Outcome {
 }
 
 pub(super) fn result_text(context: &ExecContext, oid: u32) -> Outcome {
+    if let Some([_, result]) = super::signatures::built_in_texts(context, oid) {
+        return Ok(result);
+    }
     of_routine(context, oid, |own| result(context, own))
 }
 
 pub(super) fn arguments_text(context: &ExecContext, oid: u32, with_defaults: bool) -> Outcome {
+    if let Some([arguments, _]) = super::signatures::built_in_texts(context, oid) {
+        return Ok(arguments);
+    }
     of_routine(context, oid, |own| Some(listed(context, own, false, with_defaults)))
 }
 

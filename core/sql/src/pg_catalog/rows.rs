@@ -106,6 +106,7 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "shardforge_jobs") => activity::table_jobs(source),
         (_, "pg_locks") => activity::locks(source).await,
         (_, name) if name.starts_with("shardforge_") => super::topology::rows(source),
+        (_, "pg_operator") => super::signatures::operators(source),
         (_, "pg_cast") => fixed::casts(source),
         (_, "pg_proc") => [fixed::functions(source), super::routines::routines(source)].concat(),
         (_, "pg_rewrite") => super::depend::rules(source),

@@ -189,6 +189,7 @@ fn read(ty: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlError> {
         | DataType::Regclass
         | DataType::Regtype
         | DataType::Regproc
+        | DataType::Reg(_)
         | DataType::Regnamespace
         | DataType::Regrole => Datum::Oid(u32::from_be_bytes(fixed(reader)?)),
         DataType::Array(element) => read_array(element, reader)?,

@@ -27,6 +27,7 @@ pub(super) fn fixed_len(ty: &DataType) -> Option<usize> {
         | DataType::Regclass
         | DataType::Regtype
         | DataType::Regproc
+        | DataType::Reg(_)
         | DataType::Regnamespace
         | DataType::Regrole => 4,
         DataType::Int8
@@ -242,6 +243,7 @@ pub fn decode_field(reader: &mut Reader<'_>, ty: &DataType) -> Result<Datum, Cod
         | DataType::Regclass
         | DataType::Regtype
         | DataType::Regproc
+        | DataType::Reg(_)
         | DataType::Regnamespace
         | DataType::Regrole => Datum::Oid(u32::from_le_bytes(little(reader)?)),
         DataType::Numeric { .. } => {

@@ -293,6 +293,7 @@ fn decode(reader: &mut KeyReader<'_>, ty: &DataType) -> Result<Datum, CodecError
         | DataType::Regclass
         | DataType::Regtype
         | DataType::Regproc
+        | DataType::Reg(_)
         | DataType::Regnamespace
         | DataType::Regrole => Datum::Oid(u32::from_be_bytes(reader.array()?)),
         DataType::Array(element) => decode_array(reader, element)?,

@@ -12,6 +12,7 @@ use crate::types::datetime::{
 use crate::types::float;
 use crate::types::numeric::Numeric;
 use crate::types::record::Record;
+use crate::types::type_table::oid;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::{limit, work};
 
@@ -182,6 +183,7 @@ fn write_uuid(out: &mut String, value: u128) {
 fn write_oid(out: &mut String, ty: &DataType, oid: u32, options: &RenderOptions<'_>) {
     match ty {
         DataType::Oid | DataType::Xid => return display(out, &oid),
+        DataType::Reg(oid::REGOPER | oid::REGOPERATOR) if oid == 0 => return out.push('0'),
         _ if oid == 0 => return out.push('-'),
         DataType::Regtype => {
             if let Some(named) = DataType::from_oid(oid, -1) {
@@ -259,6 +261,7 @@ pub fn parse_text(
         DataType::Regclass
         | DataType::Regtype
         | DataType::Regproc
+        | DataType::Reg(_)
         | DataType::Regnamespace
         | DataType::Regrole => Datum::Oid(parse_named_oid(ty, text)?),
         DataType::Array(element) => array::parse(element, text, context)?,

@@ -136,6 +136,7 @@ fn cast_text(
         DataType::Regclass
         | DataType::Regtype
         | DataType::Regproc
+        | DataType::Reg(_)
         | DataType::Regnamespace
         | DataType::Regrole => match parse_text(to, text, &context.moment()) {
             // The text may be a name, which only the catalog can resolve.
@@ -148,6 +149,7 @@ fn cast_text(
                 DataType::Regclass
                     | DataType::Regtype
                     | DataType::Regproc
+                    | DataType::Reg(_)
                     | DataType::Regnamespace
                     | DataType::Regrole
             ) =>
@@ -192,6 +194,7 @@ fn cast_integer(value: i64, to: &DataType) -> Result<Option<Datum>, SqlError> {
         | DataType::Regclass
         | DataType::Regtype
         | DataType::Regproc
+        | DataType::Reg(_)
         | DataType::Regnamespace
         | DataType::Regrole => {
             // A negative integer of 32 bits becomes the OID with the same bits.

@@ -183,6 +183,7 @@ fn is_immutable_cast(from: &DataType, to: &DataType) -> bool {
                 | DataType::Regclass
                 | DataType::Regtype
                 | DataType::Regproc
+                | DataType::Reg(_)
                 | DataType::Regnamespace
                 | DataType::Regrole
         )

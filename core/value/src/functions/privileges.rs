@@ -19,7 +19,7 @@ functions!(
             .unwrap_or(name)
         {
             "" => Ok(Datum::Oid(0)),
-            name => context.catalog()?.oid_of(&DataType::Regrole, &name.replace("\"\"", "\"")),
+            name => context.catalog()?.oid_of(&DataType::Regrole, &format!("\"{name}\"")),
         };
         let mut rows = Vec::new();
         for item in items.items.iter().filter_map(Datum::as_str) {

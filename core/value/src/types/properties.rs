@@ -18,6 +18,7 @@ impl DataType {
         match self {
             Self::Compound(ty) => !EARLY_COMPOUNDS.contains(&ty.oid),
             Self::Array(element) => element.is_new(),
+            Self::Reg(_) => true,
             _ => false, // a user-defined type has its own descriptor
         }
     }

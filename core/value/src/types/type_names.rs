@@ -48,11 +48,6 @@ impl DataType {
             "jsonb" => Self::Jsonb,
             "oid" => Self::Oid,
             "xid" => Self::Xid,
-            "regclass" => Self::Regclass,
-            "regtype" => Self::Regtype,
-            "regproc" | "regprocedure" => Self::Regproc,
-            "regnamespace" => Self::Regnamespace,
-            "regrole" => Self::Regrole,
             "int2vector" => Self::Int2Vector,
             "oidvector" => Self::OidVector,
             "unknown" => Self::Unknown,
@@ -80,7 +75,7 @@ impl DataType {
                 let length = length_of(name, modifiers)?;
                 return Ok(Self::Compound(CompoundType { oid, length }));
             }
-            other => compound_named(other).ok_or_else(|| no_such_type(name))?,
+            other => listed_type(other).ok_or_else(|| no_such_type(name))?,
         };
         if modifiers.is_empty() {
             return Ok(plain);
@@ -155,7 +150,9 @@ fn time_of(plain: DataType, name: &str, modifiers: &[i64]) -> Result<DataType, S
     }
 }
 
-fn compound_named(name: &str) -> Option<DataType> {
+/// Returns the compound type or the `reg…` type with a name.
+fn listed_type(name: &str) -> Option<DataType> {
     let row = TYPES.iter().find(|row| row.typname == name || row.name == name)?;
-    CompoundType::of(row.oid).map(DataType::Compound)
+    let of_objects = || DataType::from_oid(row.oid, -1).filter(DataType::names_objects);
+    CompoundType::of(row.oid).map(DataType::Compound).or_else(of_objects)
 }

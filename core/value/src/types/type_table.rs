@@ -33,6 +33,10 @@ pub mod oid {
     pub const TIMESTAMPTZ: u32 = 1184;
     pub const INTERVAL: u32 = 1186;
     pub const NUMERIC: u32 = 1700;
+    pub const REGPROCEDURE: u32 = 2202;
+    pub const REGOPER: u32 = 2203;
+    pub const REGOPERATOR: u32 = 2204;
+    pub const REGCOLLATION: u32 = 4191;
     pub const REGCLASS: u32 = 2205;
     pub const REGTYPE: u32 = 2206;
     pub const RECORD: u32 = 2249;
@@ -191,6 +195,9 @@ pub const TYPES: &[TypeRow] = &[
     row(1562, 1563, "varbit", "bit varying", -1, b'V', true),
     row(1700, 1231, "numeric", "numeric", -1, b'N', false),
     row(1790, 2201, "refcursor", "refcursor", -1, b'U', false),
+    row(2202, 2207, "regprocedure", "regprocedure", 4, b'N', false),
+    row(2203, 2208, "regoper", "regoper", 4, b'N', false),
+    row(2204, 2209, "regoperator", "regoperator", 4, b'N', false),
     row(2205, 2210, "regclass", "regclass", 4, b'N', false),
     row(2206, 2211, "regtype", "regtype", 4, b'N', false),
     row(2249, 2287, "record", "record", -1, b'P', false),
@@ -218,6 +225,7 @@ pub const TYPES: &[TypeRow] = &[
     row(4072, 4073, "jsonpath", "jsonpath", -1, b'U', false),
     row(4089, 4090, "regnamespace", "regnamespace", 4, b'N', false),
     row(4096, 4097, "regrole", "regrole", 4, b'N', false),
+    row(4191, 4192, "regcollation", "regcollation", 4, b'N', false),
     row(4451, 6150, "int4multirange", "int4multirange", -1, b'R', false),
     row(4532, 6151, "nummultirange", "nummultirange", -1, b'R', false),
     row(4533, 6152, "tsmultirange", "tsmultirange", -1, b'R', false),
@@ -246,19 +254,23 @@ pub const CASTS: &[(u32, u32, CastContext)] = &[
     (18, 1043, Assignment), (19, 25, Implicit), (19, 1042, Assignment), (19, 1043, Assignment),
     (20, 21, Assignment), (20, 23, Assignment), (20, 24, Implicit), (20, 26, Implicit),
     (20, 700, Implicit), (20, 701, Implicit), (20, 790, Assignment), (20, 1560, Explicit),
-    (20, 1700, Implicit), (20, 2205, Implicit), (20, 2206, Implicit), (20, 4089, Implicit),
-    (20, 4096, Implicit), (21, 20, Implicit), (21, 23, Implicit), (21, 24, Implicit),
+    (20, 1700, Implicit), (20, 2202, Implicit), (20, 2203, Implicit),
+    (20, 2204, Implicit), (20, 2205, Implicit), (20, 2206, Implicit), (20, 4089, Implicit),
+    (20, 4096, Implicit), (20, 4191, Implicit), (21, 20, Implicit), (21, 23, Implicit), (21, 24, Implicit),
     (21, 26, Implicit), (21, 700, Implicit), (21, 701, Implicit), (21, 1700, Implicit),
-    (21, 2205, Implicit), (21, 2206, Implicit), (21, 4089, Implicit), (21, 4096, Implicit),
-    (23, 16, Explicit), (23, 18, Explicit), (23, 20, Implicit), (23, 21, Assignment),
+    (21, 2202, Implicit), (21, 2203, Implicit),
+    (21, 2204, Implicit), (21, 2205, Implicit), (21, 2206, Implicit), (21, 4089, Implicit), (21, 4096, Implicit),
+    (21, 4191, Implicit), (23, 16, Explicit), (23, 18, Explicit), (23, 20, Implicit), (23, 21, Assignment),
     (23, 24, Implicit), (23, 26, Implicit), (23, 700, Implicit), (23, 701, Implicit),
-    (23, 790, Assignment), (23, 1560, Explicit), (23, 1700, Implicit), (23, 2205, Implicit),
-    (23, 2206, Implicit), (23, 4089, Implicit), (23, 4096, Implicit), (24, 20, Assignment),
-    (24, 23, Assignment), (24, 26, Implicit), (25, 18, Assignment), (25, 19, Implicit),
+    (23, 790, Assignment), (23, 1560, Explicit), (23, 1700, Implicit), (23, 2202, Implicit), (23, 2203, Implicit),
+    (23, 2204, Implicit), (23, 2205, Implicit),
+    (23, 2206, Implicit), (23, 4089, Implicit), (23, 4096, Implicit), (23, 4191, Implicit), (24, 20, Assignment),
+    (24, 23, Assignment), (24, 26, Implicit), (24, 2202, Implicit), (25, 18, Assignment), (25, 19, Implicit),
     (25, 142, Explicit), (25, 1042, Implicit), (25, 1043, Implicit), (25, 2205, Implicit),
     (25, 14001, Assignment), (26, 20, Assignment), (26, 23, Assignment), (26, 24, Implicit),
-    (26, 2205, Implicit), (26, 2206, Implicit), (26, 4089, Implicit), (26, 4096, Implicit),
-    (114, 3802, Assignment), (142, 25, Assignment), (142, 1042, Assignment), (142, 1043, Assignment),
+    (26, 2202, Implicit), (26, 2203, Implicit),
+    (26, 2204, Implicit), (26, 2205, Implicit), (26, 2206, Implicit), (26, 4089, Implicit), (26, 4096, Implicit),
+    (26, 4191, Implicit), (114, 3802, Assignment), (142, 25, Assignment), (142, 1042, Assignment), (142, 1043, Assignment),
     (600, 603, Assignment), (601, 600, Explicit), (602, 604, Assignment), (603, 600, Explicit),
     (603, 601, Explicit), (603, 604, Assignment), (603, 718, Explicit), (604, 600, Explicit),
     (604, 602, Assignment), (604, 603, Explicit), (604, 718, Explicit), (650, 25, Assignment),
@@ -278,6 +290,11 @@ pub const CASTS: &[(u32, u32, CastContext)] = &[
     (1186, 1083, Assignment), (1231, 15400, Assignment), (1266, 1083, Assignment), (1560, 20, Explicit), (1560, 23, Explicit),
     (1560, 1562, Implicit), (1562, 1560, Implicit), (1700, 20, Assignment), (1700, 21, Assignment),
     (1700, 23, Assignment), (1700, 700, Implicit), (1700, 701, Implicit), (1700, 790, Assignment),
+    (2202, 20, Assignment), (2202, 23, Assignment),
+    (2202, 24, Implicit), (2202, 26, Implicit), (2203, 20, Assignment),
+    (2203, 23, Assignment), (2203, 26, Implicit),
+    (2203, 2204, Implicit), (2204, 20, Assignment), (2204, 23, Assignment),
+    (2204, 26, Implicit), (2204, 2203, Implicit),
     (2205, 20, Assignment), (2205, 23, Assignment), (2205, 26, Implicit), (2206, 20, Assignment),
     (2206, 23, Assignment), (2206, 26, Implicit), (3802, 16, Explicit), (3802, 20, Explicit),
     (3802, 21, Explicit), (3802, 23, Explicit), (3802, 114, Assignment), (3802, 700, Explicit),
@@ -285,6 +302,7 @@ pub const CASTS: &[(u32, u32, CastContext)] = &[
     (3908, 4533, Explicit), (3910, 4534, Explicit), (3912, 4535, Explicit), (3926, 4536, Explicit),
     (4072, 25, Implicit), (4089, 20, Assignment),
     (4089, 23, Assignment), (4089, 26, Implicit), (4096, 20, Assignment), (4096, 23, Assignment),
-    (4096, 26, Implicit), (5069, 28, Explicit), (14001, 25, Implicit), (14001, 1042, Assignment),
+    (4096, 26, Implicit), (4191, 20, Assignment), (4191, 23, Assignment), (4191, 26, Implicit),
+    (5069, 28, Explicit), (14001, 25, Implicit), (14001, 1042, Assignment),
     (14001, 1043, Implicit), (14201, 114, Explicit), (14201, 3802, Explicit), (15400, 1021, Implicit),
 ];

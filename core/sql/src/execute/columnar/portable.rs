@@ -23,6 +23,7 @@ fn is_self_contained(ty: &DataType) -> bool {
             DataType::Regclass
                 | DataType::Regtype
                 | DataType::Regproc
+                | DataType::Reg(_)
                 | DataType::Regnamespace
                 | DataType::Regrole
                 | DataType::Row(_)

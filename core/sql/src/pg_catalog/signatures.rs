@@ -1,0 +1,246 @@
+//! Functions and operators by their names and types: `regproc`, `regprocedure`, `regoper`, `regoperator`, and the built-in rows of `pg_operator`.
+
+use std::sync::LazyLock;
+
+use super::functions::Outcome;
+use super::rows::Source;
+use super::{fixed, names};
+use crate::context::execution::ExecContext;
+use shardforge_base::auth::principal::SUPERUSER_OID;
+use shardforge_base::auth::privilege;
+use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_parser::ast::{Name, ObjectName};
+use shardforge_planner::bind::deparse::split_name;
+use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::snapshot::PG_CATALOG;
+use shardforge_value::datum::{Datum, Row};
+use shardforge_value::functions::{self, FunctionDef, FunctionId};
+use shardforge_value::types::DataType;
+use shardforge_value::types::type_table::oid;
+
+/// Most types in a signature.
+const TYPES_MAX: usize = 100;
+
+/// A line of `operators.txt`, which `scripts/catalogs.py` writes.
+struct BuiltInOperator {
+    oid: u32,
+    function: &'static FunctionDef,
+    commutator: u32,
+    negator: u32,
+    merges: bool,
+    hashes: bool,
+    name: &'static str,
+}
+
+/// The operators of PostgreSQL whose functions exist.
+static OPERATORS: LazyLock<Vec<BuiltInOperator>> = LazyLock::new(|| {
+    include_str!("operators.txt").lines().filter_map(BuiltInOperator::parse).collect()
+});
+
+impl BuiltInOperator {
+    fn parse(line: &'static str) -> Option<Self> {
+        let (numbers, name) = line.rsplit_once(' ')?;
+        let numbers: Vec<u32> = numbers.split(' ').flat_map(str::parse).collect();
+        let [oid, function, commutator, negator, merges, hashes] = numbers[..] else { return None };
+        let function = functions::by_id(FunctionId(function))?;
+        Some(Self {
+            oid,
+            function,
+            commutator,
+            negator,
+            merges: merges == 1,
+            hashes: hashes == 1,
+            name,
+        })
+    }
+
+    fn by_oid(oid: u32) -> Option<&'static Self> {
+        OPERATORS.get(OPERATORS.binary_search_by_key(&oid, |own| own.oid).ok()?)
+    }
+
+    /// The left type of a prefix operator is 0.
+    fn operands(&self) -> [u32; 2] {
+        [1, 0].map(|back| self.function.args.iter().nth_back(back).copied().unwrap_or(0))
+    }
+}
+
+pub(super) fn operators(source: &Source<'_>) -> Vec<Row> {
+    let (schema, listed) =
+        (source.namespace(PG_CATALOG), |oid| BuiltInOperator::by_oid(oid).map_or(0, |own| own.oid));
+    let line = |own: &BuiltInOperator| {
+        let [left, right] = own.operands();
+        source
+            .line()
+            .oid("oid", own.oid)
+            .text("oprname", own.name)
+            .oid("oprnamespace", schema)
+            .oid("oprowner", SUPERUSER_OID)
+            .text("oprkind", if left == 0 { "l" } else { "b" })
+            .bool("oprcanmerge", own.merges)
+            .bool("oprcanhash", own.hashes)
+            .oid("oprleft", left)
+            .oid("oprright", right)
+            .oid("oprresult", own.function.returns)
+            .oid("oprcom", listed(own.commutator))
+            .oid("oprnegate", listed(own.negator))
+            .oid("oprcode", own.function.oid)
+            .done()
+    };
+    OPERATORS.iter().map(line).collect()
+}
+
+pub(super) fn operator_is_visible(_: &ExecContext, oid: u32) -> Outcome {
+    Ok(BuiltInOperator::by_oid(oid).map_or(Datum::Null, |_| Datum::Bool(true)))
+}
+
+/// Returns the OID for the text of a value of one of the four types.
+pub(super) fn find(context: &ExecContext, ty: u32, text: &str) -> Outcome {
+    let (name, types) = match ty {
+        oid::REGPROC | oid::REGOPER => (text, None),
+        _ => split(context, text).map(|(name, types)| (name, Some(types)))?, // has types
+    };
+    let name = ObjectName {
+        parts: split_name(name).iter().map(|part| Name::new(part, true, 0)).collect(),
+    };
+    let is_operator = matches!(ty, oid::REGOPER | oid::REGOPERATOR);
+    let mut found = candidates(context, &name, is_operator)?;
+    found.retain(|(_, own)| types.as_ref().is_none_or(|types| types == own));
+    // The first one hides later ones with the same types.
+    found.dedup_by(|later, first| later.1 == first.1);
+    let message = match (found.len(), is_operator) {
+        (1, _) => return Ok(Datum::Oid(found[0].0)),
+        (0, true) => format!("operator does not exist: {text}"),
+        (0, false) => format!("function \"{text}\" does not exist"),
+        (_, true) => format!("more than one operator named {text}"),
+        (_, false) => format!("more than one function named \"{text}\""),
+    };
+    let state =
+        if found.is_empty() { sqlstate::UNDEFINED_FUNCTION } else { sqlstate::AMBIGUOUS_FUNCTION };
+    Err(SqlError::new(state, message))
+}
+
+/// Returns the OIDs and the types of the functions or operators with a name, in the order of the search path.
+fn candidates(
+    context: &ExecContext,
+    name: &ObjectName,
+    is_operator: bool,
+) -> Result<Vec<(u32, Vec<u32>)>, SqlError> {
+    let (catalog, text, mut found) = (context.catalog()?, name.name().text.as_str(), Vec::new());
+    let (scope, schema) =
+        (names::scope(context, &catalog), name.schema().map(|own| own.text.as_str()));
+    if let Some(schema) = schema.filter(|own| !own.starts_with("pg_temp")) {
+        let own = catalog.schema(scope.database, schema).ok_or_else(|| names::no_schema(schema))?;
+        context.authorize(&catalog, Operation::Whole(privilege::USAGE), own.oid)?;
+    }
+    if is_operator {
+        found.extend(
+            OPERATORS
+                .iter()
+                .filter(|own| own.name == text)
+                .map(|own| (own.oid, own.operands().to_vec())),
+        );
+    } else {
+        let oids =
+            functions::candidates(text).iter().map(|def| def.oid).chain(fixed::type_function(text));
+        found.extend(oids.filter_map(|oid| Some((oid, built_in_types(oid)?.0))));
+    }
+    found.retain(|(oid, _)| {
+        schema.is_none_or(|own| own == PG_CATALOG || scope.extension_schema(*oid) == Some(own))
+    });
+    let routines = scope.routines(name).into_iter().filter(|_| !is_operator);
+    found.extend(routines.map(|own| (own.oid, own.signature().map(DataType::oid).collect())));
+    Ok(found)
+}
+
+/// Splits `name(type, …)`. The type NONE is 0.
+fn split<'a>(context: &ExecContext, text: &'a str) -> Result<(&'a str, Vec<u32>), SqlError> {
+    let missing = |side: &str| {
+        SqlError::new(
+            sqlstate::INVALID_TEXT_REPRESENTATION,
+            format!("expected a {side} parenthesis"),
+        )
+    };
+    let outside = |separator: char| {
+        let (mut is_quoted, mut depth) = (false, 0_i64);
+        move |c: char| {
+            is_quoted ^= c == '"';
+            let is_found = !is_quoted && depth == 0 && c == separator;
+            if !is_quoted {
+                depth += i64::from(c == '(') - i64::from(c == ')');
+            }
+            is_found
+        }
+    };
+    let (name, list) = text.split_once(outside('(')).ok_or_else(|| missing("left"))?;
+    let list = list.trim_end().strip_suffix(')').ok_or_else(|| missing("right"))?.trim();
+    let mut types = Vec::new();
+    for ty in list.split(outside(',')).map(str::trim).filter(|_| !list.is_empty()) {
+        if TYPES_MAX <= types.len() {
+            return Err(SqlError::new(SqlState::new("54023"), "too many arguments"));
+        }
+        let special = fixed::C_TYPES
+            .into_iter()
+            .chain([(0, "none")])
+            .find(|(_, own)| own.eq_ignore_ascii_case(ty));
+        let oid = match special {
+            Some((oid, _)) => oid,
+            None => names::named(context, &DataType::Regtype, ty)?.get::<u32>()?,
+        };
+        // The signature of a routine has the base types of domains.
+        types.push(context.catalog()?.data_type(oid, -1).map_or(oid, |ty| ty.oid()));
+    }
+    Ok((name, types))
+}
+
+/// Returns the types of the parameters and of the result of a built-in function.
+fn built_in_types(oid: u32) -> Option<(Vec<u32>, u32)> {
+    let registered = functions::by_id(FunctionId(oid)).map(|def| (def.args.to_vec(), def.returns));
+    registered.or_else(|| fixed::type_function_types(oid))
+}
+
+fn type_names(context: &ExecContext, types: &[u32]) -> Vec<String> {
+    let name = |ty: &u32| {
+        names::name_of(context, &DataType::Regtype, *ty).unwrap_or_else(|| "NONE".to_owned())
+    };
+    types.iter().map(name).collect()
+}
+
+/// Returns the text of a value of `regprocedure`, `regoper` or `regoperator`.
+pub(super) fn shown(context: &ExecContext, ty: u32, number: u32) -> Option<String> {
+    let (name, types) = if ty == oid::REGPROCEDURE {
+        if let Some(own) = context.catalog().ok()?.routine(number) {
+            return Some(super::routines::routine_signature(context, own));
+        }
+        (
+            names::name_of(context, &DataType::Regproc, number)?,
+            built_in_types(number).unwrap_or_default().0,
+        )
+    } else {
+        BuiltInOperator::by_oid(number).map(|own| (own.name.to_owned(), own.operands().to_vec()))?
+    };
+    Some(if ty == oid::REGOPER {
+        name
+    } else {
+        format!("{name}({})", type_names(context, &types).join(","))
+    })
+}
+
+/// Returns the texts of the parameters and of the result of a built-in function.
+pub(super) fn built_in_texts(context: &ExecContext, oid: u32) -> Option<[Datum; 2]> {
+    let (args, returns) = built_in_types(oid)?;
+    let (mut items, mut result) =
+        (type_names(context, &args), type_names(context, &[returns]).concat());
+    if let Some(def) = functions::by_id(FunctionId(oid)) {
+        items.iter_mut().zip(def.names).for_each(|(item, name)| *item = format!("{name} {item}"));
+        if let Some(last) = items.last_mut().filter(|_| def.variadic) {
+            last.insert_str(0, "VARIADIC ");
+        }
+        items.extend(
+            def.columns
+                .iter()
+                .map(|(name, ty)| format!("OUT {name} {}", type_names(context, &[*ty]).concat())),
+        );
+        result.insert_str(0, if def.returns_set() { "SETOF " } else { "" });
+    }
+    Some([Datum::text(&items.join(", ")), Datum::text(&result)])
+}

@@ -33,6 +33,10 @@ pub struct PrivilegeChange {
     pub option: bool,
     /// CASCADE.
     pub cascade: bool,
+    /// GRANTED BY.
+    pub grantor: Option<Name>,
+    /// ON DOMAIN.
+    pub is_of_domains: bool,
 }
 
 /// GRANT or REVOKE of roles.
@@ -46,6 +50,8 @@ pub struct MemberChange {
     pub members: Vec<Name>,
     /// New values of ADMIN, INHERIT and SET.
     pub options: [Option<bool>; 3],
+    /// GRANTED BY.
+    pub grantor: Option<Name>,
 }
 
 /// CREATE POLICY or ALTER POLICY.
@@ -81,6 +87,8 @@ pub enum SecurityStatement {
     Privileges(PrivilegeChange),
     /// Memberships.
     Members(MemberChange),
+    /// The same with ALTER GROUP.
+    Group(MemberChange),
     /// The policies of a table.
     Policies(ObjectName, Vec<PolicyChange>),
     /// REASSIGN OWNED BY these roles TO that one.
@@ -109,6 +117,7 @@ impl SecurityStatement {
                 Some(PolicyChange::Drop(..)) => "DROP POLICY",
                 _ => "ALTER TABLE",
             },
+            Self::Group(_) => "ALTER ROLE",
             Self::Reassign(..) => "REASSIGN OWNED",
             Self::DropOwned(..) => "DROP OWNED",
             Self::DatabaseOwner(..) | Self::AlterDatabase(..) => "ALTER DATABASE",

@@ -213,11 +213,12 @@ impl<'a> Authority<'a> {
                     .map(|grant| grant.role)
                     .chain([privilege::EVERY_ROLE]),
             );
-            if self
-                .catalog
-                .present()
-                .databases()
-                .any(|own| (own.oid, own.owner) == (self.database, oid))
+            if (reach != Reach::Privileges || !role.options.no_inherit)
+                && self
+                    .catalog
+                    .present()
+                    .databases()
+                    .any(|own| (own.oid, own.owner) == (self.database, oid))
             {
                 open.push(DATABASE_OWNER);
             }

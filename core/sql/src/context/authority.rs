@@ -148,9 +148,26 @@ impl ExecContext {
             return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
         if access.has_policies && self.settings().show("row_security")? == "off" {
-            return Err(self.denied("query would be affected by row-level security policy"));
+            return Err(self.affected_by_policy(access, &*self.catalog()?));
         }
         Ok(())
+    }
+
+    /// Returns the error for a plan with policies while `row_security` is off.
+    fn affected_by_policy(&self, access: &PlanAccess, catalog: &Catalog) -> SqlError {
+        let table = access.requirements.iter().find_map(|needed| {
+            let role = needed.role.unwrap_or(self.plan_role());
+            Authority { role, ..self.authority(catalog) }.policies(needed.object)?;
+            catalog.table_by_oid(needed.object)
+        });
+        let name = table.map_or("", |own| own.name.as_str());
+        let error = self.denied(format!(
+            "query would be affected by row-level security policy for table \"{name}\""
+        ));
+        match table.is_some_and(|own| own.owner == self.plan_role()) {
+true => error.hint("To disable the policy for the table's owner, use ALTER TABLE NO FORCE ROW LEVEL SECURITY."),
+false => error,
+}
     }
 
     fn is_own_schema(&self, catalog: &Catalog, oid: u32) -> bool {

@@ -234,7 +234,9 @@ async fn object(
 async fn security(statement: &SecurityStatement, context: &ExecContext) -> Result<(), SqlError> {
     match statement {
         SecurityStatement::Privileges(change) => grant::change(change, context).await,
-        SecurityStatement::Members(change) => super::role::change_members(change, context).await,
+        SecurityStatement::Members(change) | SecurityStatement::Group(change) => {
+            super::role::change_members(change, context).await
+        }
         SecurityStatement::Policies(table, changes) => {
             policy::change(table, changes, context).await
         }

@@ -11,6 +11,7 @@ use shardforge_base::auth::privilege::{AclItem, Rights, SecuredKind};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{GrantTarget, Name, ObjectName, PrivilegeChange, RoutineName};
 use shardforge_planner::catalog::authorize::{Operation, Reach};
+use shardforge_planner::catalog::objects::TypeShape;
 use shardforge_planner::catalog::security::{Protection, ProtectionKey, Secured};
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::catalog::system_table::Described;
@@ -172,10 +173,7 @@ pub(super) async fn change(
     let (mut grantees, mut seen) =
         (grantees(&change.grantees, context, &catalog)?, BTreeSet::new());
     grantees.retain(|role| seen.insert(*role));
-    if change.is_grant && change.option && grantees.contains(&privilege::EVERY_ROLE) {
-        let message = "grant options can only be granted to roles";
-        return Err(SqlError::new(sqlstate::INVALID_GRANT_OPERATION, message));
-    }
+    check_clauses(change, &grantees, context, &catalog)?;
     let columns: usize = change.rights.iter().map(|(_, columns)| columns.len()).sum();
     for object in objects(change, context, &catalog)? {
         let wanted = wanted(change, &object, &catalog)?;
@@ -231,6 +229,39 @@ pub(super) async fn change(
         .await?;
     }
     Ok(())
+}
+
+/// Fails if the clauses of a statement contradict each other or the current role.
+fn check_clauses(
+    change: &PrivilegeChange,
+    grantees: &[u32],
+    context: &ExecContext,
+    catalog: &Catalog,
+) -> Result<(), SqlError> {
+    let invalid = |message: &str| Err(SqlError::new(sqlstate::INVALID_GRANT_OPERATION, message));
+    if let Some(name) = &change.grantor
+        && names::role(context, catalog, name)?.oid != context.facts.user.oid
+    {
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, "grantor must be current user"));
+    }
+    match &change.target {
+        _ if change.is_grant && change.option && grantees.contains(&privilege::EVERY_ROLE) => {
+            invalid("grant options can only be granted to roles")
+        }
+        GrantTarget::Defaults(_, schemas)
+            if change.kind == SecuredKind::Schema && !schemas.is_empty() =>
+        {
+            invalid("cannot use IN SCHEMA clause when using GRANT/REVOKE ON SCHEMAS")
+        }
+        GrantTarget::Named(types) if change.is_of_domains => types.iter().try_for_each(|name| {
+            let found = names::find_type(context, catalog, name)?;
+            if found.is_none_or(|own| matches!(own.shape, TypeShape::Domain(_))) {
+                return Ok(());
+            }
+            Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a domain")))
+        }),
+        _ => Ok(()), // has no such clause
+    }
 }
 
 /// The role in whose name the current one grants, and which of the privileges it may grant.

@@ -190,14 +190,19 @@ impl Permit<'_> {
                     roles.iter().try_for_each(|role| self.member(role))
                 }
             },
-            SecurityStatement::Members(change) => self.members(change),
+            SecurityStatement::Members(change) | SecurityStatement::Group(change) => {
+                self.members(change)
+            }
             SecurityStatement::Policies(table, _) => self.own(table),
-            SecurityStatement::Reassign(from, to) => {
-                from.iter().chain([to]).try_for_each(|role| self.member(role))
-            }
-            SecurityStatement::DropOwned(roles, _) => {
-                roles.iter().try_for_each(|role| self.member(role))
-            }
+            SecurityStatement::Reassign(from, to) => from
+                .iter()
+                .chain([to])
+                .try_for_each(|role| self.member(role))
+                .map_err(|_| self.context.denied("permission denied to reassign objects")),
+            SecurityStatement::DropOwned(roles, _) => roles
+                .iter()
+                .try_for_each(|role| self.member(role))
+                .map_err(|_| self.context.denied("permission denied to drop objects")),
             SecurityStatement::AlterDatabase(name, to, _) => {
                 self.own_object(ObjectKind::Database, &names::single(&name.text))?;
                 self.attribute(|role| to.is_none() || role.create_database, "rename database")
@@ -213,15 +218,22 @@ impl Permit<'_> {
     fn role(&self, role: &CreateRole) -> Permitted {
         let powers = [role.superuser, role.replication, role.bypasses_policies];
         let others = [role.login, role.create_database, role.create_role, role.inherit];
-        if powers
-            .iter()
-            .any(|given| if role.alter { given.is_some() } else { *given == Some(true) })
+        let refusals = match role.alter {
+            true => [
+                "alter superuser roles or change superuser attribute",
+                "alter replication roles or change replication attribute",
+                "change bypassrls attribute",
+            ],
+            false => ["create superusers", "create replication users", "create bypassrls users"],
+        };
+        if let Some(at) =
+            powers.iter().position(|given| given.is_some_and(|is_on| is_on || role.alter))
         {
-            self.attribute(|_| false, "set SUPERUSER, REPLICATION or BYPASSRLS")?;
+            self.superuser(refusals[at])?;
         }
         let is_replication = self.find_role(&role.name).is_some_and(|own| own.options.replication);
         if role.alter && role.renamed.is_none() && is_replication {
-            self.attribute(|_| false, "alter a role with REPLICATION")?;
+            self.superuser(refusals[1])?;
         }
         let only_password = others == [None; 4]
             && role.connection_limit.is_none()
@@ -234,10 +246,24 @@ impl Permit<'_> {
     }
 
     fn members(&self, change: &MemberChange) -> Permitted {
+        let grantor = change
+            .grantor
+            .as_ref()
+            .filter(|_| change.is_grant)
+            .and_then(|name| self.find_role(name));
+        let may_grant = |role| {
+            self.authority().administers(role)
+                && grantor.as_ref().is_none_or(|own| {
+                    Authority { role: own.oid, ..self.authority() }.administers(role)
+                })
+        };
         for name in &change.roles {
             match self.find_role(name) {
-                Some(role) if !role.superuser && self.authority().administers(role.oid) => {}
-                _ => self.manage(name, "change the members of the role")?,
+                Some(role) if !role.superuser && may_grant(role.oid) => {}
+                Some(role) if role.superuser => self.superuser("alter superusers")?,
+                _ => self.manage(name, "").map_err(|_| {
+                    self.context.denied(format!("must have admin option on role \"{name}\""))
+                })?,
             }
         }
         Ok(())
@@ -252,6 +278,14 @@ impl Permit<'_> {
             Ok(())
         } else {
             Err(self.context.denied(format!("permission denied to {what}")))
+        }
+    }
+
+    fn superuser(&self, what: &str) -> Permitted {
+        if self.authority().is_superuser() {
+            Ok(())
+        } else {
+            Err(self.context.denied(format!("must be superuser to {what}")))
         }
     }
 

@@ -106,6 +106,10 @@ async fn apply(
         options.valid_until = Some(end);
     }
     let Some(password) = &role.password else { return Ok(()) };
+    if password.as_deref() == Some("") {
+        let message = "empty string is not a valid password, clearing password";
+        context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
+    }
     new.verifier = match password.as_deref().unwrap_or_default() {
         "" => None,
         text if text.starts_with("SCRAM-SHA-256$")
@@ -131,6 +135,7 @@ pub(super) async fn change_members(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let [admin, inherit, set] = change.options;
+    let grantor = grantor(change, context).await?;
     for name in &change.members {
         let (old, catalog) = (locked(name, context).await?, context.open.catalog().await?);
         let mut new = Principal::clone(&old.value);
@@ -150,13 +155,9 @@ pub(super) async fn change_members(
                     let message = format!("role \"{granted}\" is a member of role \"{name}\"");
                     return Err(SqlError::new(sqlstate::INVALID_GRANT_OPERATION, message));
                 }
-                (true, false) => grants.push(RoleGrant {
-                    role,
-                    grantor: context.facts.user.oid,
-                    admin: false,
-                    inherit: None,
-                    set: true,
-                }),
+                (true, false) => {
+                    grants.push(RoleGrant { role, grantor, admin: false, inherit: None, set: true })
+                }
                 (false, false) => context.notice(
                     NoticeSeverity::Warning,
                     SqlError::new(
@@ -166,6 +167,12 @@ pub(super) async fn change_members(
                 ),
                 (false, true) if change.options == [None; 3] => {
                     grants.retain(|grant| grant.role != role)
+                }
+                (true, true) if change.options == [None; 3] => {
+                    let message =
+                        format!("role \"{name}\" is already a member of role \"{granted}\"");
+                    context
+                        .notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
                 }
                 (_, true) => {}
             }
@@ -181,4 +188,15 @@ pub(super) async fn change_members(
         context.open.catalog_changed();
     }
     Ok(())
+}
+
+/// Returns the role of GRANTED BY, or the current one. Only a superuser may name another role.
+async fn grantor(change: &MemberChange, context: &ExecContext) -> Result<u32, SqlError> {
+    let Some(name) = change.grantor.as_ref().filter(|_| change.is_grant) else {
+        return Ok(context.facts.user.oid);
+    };
+    let catalog = context.open.catalog().await?;
+    let role = names::role(context, &catalog, name)?.oid;
+    let is_permitted = context.authority(&catalog).has(|own| own.oid == role);
+    if is_permitted { Ok(role) } else { Err(context.denied("must be superuser to set grantor")) }
 }

@@ -126,7 +126,7 @@ implementations! {
     row_security_active(3298 | 3299) => privileges::row_security_active(_);
     pg_has_role(2705..=2710) => privileges::has(Role, _);
     has_table_privilege(1922..=1927) => privileges::has(Table, _);
-    has_sequence_privilege(2181..=2186) => privileges::has(Table, _);
+    has_sequence_privilege(2181..=2186) => privileges::has(Sequence, _);
     has_column_privilege(3012..=3023) => privileges::has(Column, _);
     has_any_column_privilege(3024..=3029) => privileges::has(AnyColumn, _);
     has_database_privilege(2250..=2255) => privileges::has(Database, _);

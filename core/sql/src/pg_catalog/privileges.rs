@@ -10,7 +10,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::identifier::quote_ident;
 use shardforge_planner::catalog::authorize::{Operation, Reach};
 use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
-use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
 use shardforge_value::types::type_table::oid;
@@ -45,6 +45,7 @@ pub(super) fn shown(catalog: &Catalog, owner: u32, list: &[AclItem]) -> Datum {
 pub(super) enum Inquired {
     Role,
     Table,
+    Sequence,
     Column,
     AnyColumn,
     Database,
@@ -55,6 +56,62 @@ pub(super) enum Inquired {
     Tablespace,
     Server,
     ForeignDataWrapper,
+}
+
+impl Inquired {
+    /// Returns the privileges that such an object can have.
+    fn rights(self) -> privilege::Rights {
+        match self {
+            Self::Table => SecuredKind::Table.all(),
+            Self::Sequence => SecuredKind::Sequence.all(),
+            Self::Column | Self::AnyColumn => privilege::OF_COLUMNS,
+            Self::Database => SecuredKind::Database.all(),
+            Self::Schema => SecuredKind::Schema.all(),
+            Self::Function => privilege::EXECUTE,
+            Self::Tablespace => privilege::CREATE,
+            Self::Role | Self::Type | Self::Language | Self::Server | Self::ForeignDataWrapper => {
+                privilege::USAGE
+            }
+        }
+    }
+}
+
+/// Returns `false` if a relation or the number of a column is unknown. Fails for a wrong kind of relation, or an unknown name of a column.
+fn exists(
+    context: &ExecContext,
+    kind: Inquired,
+    oid: u32,
+    column: &Datum,
+) -> Result<bool, SqlError> {
+    if !matches!(
+        kind,
+        Inquired::Table | Inquired::Sequence | Inquired::Column | Inquired::AnyColumn
+    ) {
+        return Ok(true);
+    }
+    let catalog = context.catalog()?;
+    let (name, columns): (&str, Vec<(i16, &str)>) =
+        match (catalog.relation_by_oid(oid), super::views::by_oid(oid)) {
+            (Some(Relation::Sequence(_)), _) => return Ok(true),
+            (Some(own), _) => (own.name(), catalog.column_names(oid)),
+            (None, Some(own)) => {
+                (own.name, (1..).zip(own.columns.iter().map(|(name, _)| *name)).collect())
+            }
+            (None, None) => return Ok(catalog.type_by_oid(oid).is_some()),
+        };
+    match (kind, column.as_str()) {
+        (Inquired::Sequence, _) => {
+            Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence")))
+        }
+        (Inquired::Column, Some(column)) if columns.iter().all(|(_, own)| *own != column) => {
+            let message = format!("column \"{column}\" of relation \"{name}\" does not exist");
+            Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message))
+        }
+        (Inquired::Column, None) => {
+            Ok(columns.iter().any(|(own, _)| column.as_i64() == Some(i64::from(*own))))
+        }
+        _ => Ok(true), // needs no column
+    }
 }
 
 /// Returns the OID of an object that is given by its name or its OID.
@@ -68,7 +125,7 @@ pub(super) fn find(context: &ExecContext, kind: Inquired, given: &Datum) -> Resu
     match kind {
         Inquired::Role if name == "public" => Ok(privilege::EVERY_ROLE),
         Inquired::Role => names::named(context, &DataType::Regrole, &quote_ident(name))?.get(),
-        Inquired::Table | Inquired::Column | Inquired::AnyColumn => {
+        Inquired::Sequence | Inquired::Table | Inquired::Column | Inquired::AnyColumn => {
             names::regclass(context, name)?.get()
         }
         Inquired::Database => {
@@ -101,7 +158,10 @@ pub(super) fn has(context: &ExecContext, kind: Inquired, args: &[Datum]) -> Outc
         authority.role = find(context, Inquired::Role, role)?;
     }
     let oid = find(context, kind, &args[0])?;
-    let (object, mut holds) = (catalog.secured(authority.database, oid), authority.is_superuser());
+    let (object, mut holds) = (
+        catalog.secured(authority.database, oid),
+        kind == Inquired::Role && authority.is_superuser(),
+    );
     for word in args[args.len() - 1].as_str().unwrap_or_default().split(',').map(str::trim) {
         let lower = word.to_lowercase();
         let plain =
@@ -126,7 +186,15 @@ pub(super) fn has(context: &ExecContext, kind: Inquired, args: &[Datum]) -> Outc
             };
             continue;
         }
-        let right = privilege::named(plain).ok_or_else(unknown)?;
+        if kind == Inquired::Table && plain == "rule" {
+            continue;
+        } // no role has this former privilege
+        let right = privilege::named(plain)
+            .filter(|right| right & kind.rights() != 0)
+            .ok_or_else(unknown)?;
+        if !exists(context, kind, oid, &args[1])? {
+            return Ok(Datum::Null);
+        }
         let operation = match (kind, args[1].as_str()) {
             (Inquired::AnyColumn, _) => Operation::AnyColumn(right),
             (Inquired::Column, Some(column)) if object.is_some() => {
@@ -138,13 +206,14 @@ pub(super) fn has(context: &ExecContext, kind: Inquired, args: &[Datum]) -> Outc
         if object.is_none() && FIRST_USER_OID <= oid {
             return Ok(Datum::Null);
         }
-        holds |= if plain == lower {
-            authority.authorize(operation, oid).is_ok()
-        } else {
-            object
-                .as_ref()
-                .is_some_and(|object| authority.holds(operation, object, |item| item.options))
-        };
+        holds |= authority.is_superuser()
+            || if plain == lower {
+                authority.authorize(operation, oid).is_ok()
+            } else {
+                object
+                    .as_ref()
+                    .is_some_and(|object| authority.holds(operation, object, |item| item.options))
+            };
     }
     Ok(Datum::Bool(holds))
 }

@@ -44,6 +44,13 @@ pub(super) fn roles(source: &Source<'_>) -> Vec<Row> {
         Some(verifier) => Datum::text(&scram::to_text(verifier)),
         None => Datum::Null,
     };
+    let settings = |role: u32| {
+        let own =
+            source.catalog.settings.values().filter(|own| (own.role, own.database) == (role, 0));
+        let texts: Vec<_> =
+            own.map(|own| Datum::text(&format!("{}={}", own.name, own.value))).collect();
+        if texts.is_empty() { Datum::Null } else { Datum::array(DataType::Text, texts) }
+    };
     let line = |role: &Rc<Principal>| {
         let (own, name) = (&role.options, |long, short| if is_short { short } else { long });
         source.line().each(
@@ -59,6 +66,7 @@ pub(super) fn roles(source: &Source<'_>) -> Vec<Row> {
                     name("rolvaliduntil", "valuntil"),
                     own.valid_until.map_or(Datum::Null, Datum::Timestamptz),
                 ),
+                (name("rolconfig", "useconfig"), settings(role.oid)),
                 ("rolinherit", Datum::Bool(!own.no_inherit)),
                 ("rolcreaterole", Datum::Bool(role.create_role)),
                 ("rolcanlogin", Datum::Bool(role.login)),

@@ -47,6 +47,7 @@ fn option(cursor: &mut Cursor, role: &mut CreateRole) -> Result<(), SqlError> {
         roles,
         members,
         options: [Some(admin), None, None],
+        grantor: None,
     };
     cursor.refuse(&["SYSID", "UNENCRYPTED"])?;
     let (own, is_admin) = (vec![role.name.clone()], cursor.at_word("admin"));

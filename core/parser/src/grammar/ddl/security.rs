@@ -30,6 +30,18 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<SecurityStatement>
             }
         }
         Some(privileges(cursor, Some(GrantTarget::Defaults(roles, schemas)))?)
+    } else if matches!(cursor.keyword_at(3), "add" | "drop") && cursor.eat_all(&["alter", "group"])
+    {
+        let (roles, is_grant) =
+            (vec![role(cursor)?], cursor.choose(&[("add", true), ("drop", false)])?);
+        let members = cursor.expect("user").and_then(|()| cursor.list(role))?;
+        Some(SecurityStatement::Group(MemberChange {
+            is_grant,
+            roles,
+            members,
+            options: [None; 3],
+            grantor: None,
+        }))
     } else if cursor.eat_all(&["reassign", "owned", "by"]) {
         Some(SecurityStatement::Reassign(
             cursor.list(role)?,
@@ -119,12 +131,8 @@ fn grantees(cursor: &mut Cursor, is_grant: bool) -> Result<Vec<Name>, SqlError> 
     })
 }
 
-/// The grantor is always the current role.
-fn granted_by(cursor: &mut Cursor) -> Result<(), SqlError> {
-    if cursor.eat_all(&["granted", "by"]) {
-        role(cursor)?;
-    }
-    Ok(())
+fn granted_by(cursor: &mut Cursor) -> Result<Option<Name>, SqlError> {
+    cursor.eat_all(&["granted", "by"]).then(|| role(cursor)).transpose()
 }
 
 fn privileges(
@@ -170,7 +178,6 @@ fn privileges(
     };
     let grantees = grantees(cursor, is_grant)?;
     let option = only_option || is_grant && cursor.eat_all(&["with", "grant", "option"]);
-    granted_by(cursor)?;
     Ok(SecurityStatement::Privileges(PrivilegeChange {
         is_grant,
         rights,
@@ -178,6 +185,8 @@ fn privileges(
         target,
         grantees,
         option,
+        grantor: granted_by(cursor)?,
+        is_of_domains: word == "domain",
         cascade: !is_grant && cursor.cascade(),
     }))
 }
@@ -202,9 +211,9 @@ fn members(cursor: &mut Cursor) -> Result<SecurityStatement, SqlError> {
             Ok(())
         })?;
     }
-    granted_by(cursor)?;
+    let grantor = granted_by(cursor)?;
     cursor.cascade();
-    Ok(SecurityStatement::Members(MemberChange { is_grant, roles, members, options }))
+    Ok(SecurityStatement::Members(MemberChange { is_grant, roles, members, options, grantor }))
 }
 
 fn policy(cursor: &mut Cursor, verb: &str) -> Result<SecurityStatement, SqlError> {

@@ -179,7 +179,10 @@ fn drop_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 fn alter(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.refuse(&["TABLE ALL", "INDEX ALL", "MATERIALIZED VIEW ALL"])?;
     let position = cursor.position();
-    if cursor.eat("user") || cursor.eat("role") {
+    if cursor.eat("user")
+        || cursor.eat("role")
+        || cursor.keyword_at(2) == "rename" && cursor.eat("group")
+    {
         return role::create_role(cursor, None, position);
     }
     if let Some(statement) = object::alter(cursor)? {

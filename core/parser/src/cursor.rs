@@ -201,6 +201,11 @@ impl<'a, 'p> Cursor<'a, 'p> {
         self.peek().is_none()
     }
 
+    /// Whether the statement ends here, or the next one within CREATE SCHEMA begins.
+    pub(crate) fn at_element_end(&self) -> bool {
+        self.at_end() || matches!(self.keyword(), "create" | "grant")
+    }
+
     /// Returns the position of the next token.
     pub(crate) fn position(&self) -> u32 {
         self.scan.position(self.index())

@@ -3,8 +3,10 @@
 use super::{Name, ObjectKind, ObjectName, Query};
 
 /// `CREATE SCHEMA [IF NOT EXISTS] name [AUTHORIZATION role]`
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct CreateSchema {
+    /// The statements that create its first objects, in the order in which they run.
+    pub elements: Vec<super::Statement>,
     /// Its name. Without a name, it is that of the owner.
     pub name: Option<Name>,
     /// `IF NOT EXISTS`

@@ -61,6 +61,13 @@ async fn authorized(statement: &Statement, context: &Rc<ExecContext>) -> Result<
         grant::apply_defaults(context).await?;
         policy::remove_unused(statement, &before, context).await?;
     }
+    if let Statement::CreateSchema(create) = statement {
+        for element in &create.elements {
+            let inner = Rc::new(schema::context_of(create, element, context).await?);
+            Box::pin(authorized(element, &inner, Box::pin(perform(element, &inner)))).await?;
+            context.absorb_notices(&inner);
+        }
+    }
     Ok(tag)
 }
 

@@ -7,12 +7,14 @@ use crate::context::execution::ExecContext;
 use crate::protocol::NoticeSeverity;
 use crate::store::rows;
 use shardforge_base::auth::principal::SUPERUSER_OID;
-use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{CreateSchema, Name, ObjectChange};
+use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_parser::ast::{CreateSchema, Name, ObjectChange, ObjectStatement, Statement};
 use shardforge_planner::catalog::objects::{SchemaDescriptor, TypeDescriptor};
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, INFORMATION_SCHEMA, PG_CATALOG, Relation};
 use shardforge_planner::catalog::system_table::{Described, SystemTable, schema_key};
+
+const INVALID_SCHEMA_DEFINITION: SqlState = SqlState::new("42P15");
 
 pub(super) async fn create(create: &CreateSchema, context: &ExecContext) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
@@ -39,6 +41,44 @@ pub(super) async fn create(create: &CreateSchema, context: &ExecContext) -> Resu
         exists: true,
     };
     write(context, &schema).await
+}
+
+/// Returns the context for a statement within CREATE SCHEMA. It has the owner of the schema as its role, and searches the schema first.
+pub(super) async fn context_of(
+    create: &CreateSchema,
+    element: &Statement,
+    context: &ExecContext,
+) -> Result<ExecContext, SqlError> {
+    let (catalog, mut inner) = (context.open.catalog().await?, context.child(Rc::from([])));
+    if let Some(role) = &create.owner {
+        inner.become_owner(&catalog, names::role(context, &catalog, role)?.oid);
+    }
+    let schema = create.name.as_ref().map_or(&inner.facts.user.name, |name| &name.text).clone();
+    let name = match element {
+        Statement::CreateTable(own) => Some(&own.name),
+        Statement::CreateView(own) => Some(&own.name),
+        Statement::CreateSequence(own) => Some(&own.name),
+        Statement::CreateIndex(own) if !own.concurrently => Some(&own.table),
+        Statement::Object(own) => match &**own {
+            ObjectStatement::CreateTrigger(own) => Some(&own.table),
+            _ => None, // GRANT
+        },
+        other => {
+            return Err(SqlError::unsupported(format!(
+                "{} within CREATE SCHEMA",
+                other.properties().tag
+            )));
+        }
+    };
+    if let Some(given) = name.and_then(|name| name.schema()).filter(|given| given.text != schema) {
+        let message = format!(
+            "CREATE specifies a schema ({given}) different from the one being created ({schema})"
+        );
+        return Err(SqlError::new(INVALID_SCHEMA_DEFINITION, message));
+    }
+    inner.facts.search_path =
+        [schema].into_iter().chain(inner.facts.search_path.iter().cloned()).collect();
+    Ok(inner)
 }
 
 /// Creates the schema for the temporary objects of a session.

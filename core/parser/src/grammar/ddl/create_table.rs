@@ -62,7 +62,7 @@ pub(super) fn create_table(cursor: &mut Cursor, temporary: bool) -> Result<State
     if !is_partition && cursor.eat("inherits") {
         table.inherits = cursor.parens(Cursor::object_name)?;
     }
-    while !cursor.at_end() {
+    while !cursor.at_element_end() {
         table_suffix(cursor, &mut table)?;
     }
     Ok(Statement::CreateTable(Box::new(table)))

@@ -31,7 +31,7 @@ pub(super) fn create_index(cursor: &mut Cursor, unique: bool) -> Result<Statemen
         predicate: None,
         tablespace: None,
     };
-    while !cursor.at_end() {
+    while !cursor.at_element_end() {
         if cursor.eat("with") {
             index.options = cursor.storage_options()?;
         } else if cursor.eat("tablespace") {

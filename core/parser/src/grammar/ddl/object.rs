@@ -6,7 +6,7 @@ use crate::ast::{
 };
 use crate::cursor::Cursor;
 use crate::grammar::query;
-use shardforge_base::error::SqlError;
+use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::identifier::quote_ident;
 use sqlparser::tokenizer::Token;
 
@@ -36,10 +36,28 @@ fn schema(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let if_not_exists = cursor.if_not_exists();
     let name = if cursor.at_word("authorization") { None } else { Some(cursor.name()?) };
     let owner = if cursor.eat("authorization") { Some(role(cursor)?) } else { None };
-    if cursor.at_word("create") || cursor.at_word("grant") {
-        return Err(cursor.unsupported("a statement within CREATE SCHEMA"));
+    let mut ranked = Vec::new();
+    while cursor.at_word("create") || cursor.at_word("grant") {
+        if if_not_exists {
+            let message = "CREATE SCHEMA IF NOT EXISTS cannot include schema elements";
+            return Err(
+                SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(cursor.position())
+            );
+        }
+        // An element may use those of an earlier kind.
+        let kinds = ["sequence", "table", "view", "index", "trigger", "grant"];
+        let modifiers =
+            ["create", "or", "replace", "unique", "unlogged", "recursive", "constraint"];
+        let ahead = (0..5).take_while(|at| modifiers.contains(&cursor.keyword_at(*at))).count();
+        let Some(rank) = kinds.iter().position(|own| *own == cursor.keyword_at(ahead)) else {
+            cursor.skip(ahead);
+            return Err(cursor.unexpected());
+        };
+        ranked.push((rank, super::statement::statement(cursor)?));
     }
-    Ok(Statement::CreateSchema(CreateSchema { name, if_not_exists, owner }))
+    ranked.sort_by_key(|(rank, _)| *rank);
+    let elements = ranked.into_iter().map(|(_, element)| element).collect();
+    Ok(Statement::CreateSchema(CreateSchema { elements, name, if_not_exists, owner }))
 }
 
 /// Reads the name of a role, which may be `CURRENT_USER`.

@@ -10,7 +10,7 @@ use shardforge_base::error::SqlError;
 pub(super) fn create_sequence(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let if_not_exists = cursor.if_not_exists();
     let name = cursor.object_name()?;
-    let options = options(cursor, |cursor| cursor.at_end())?;
+    let options = options(cursor, |cursor| cursor.at_element_end())?;
     Ok(Statement::CreateSequence(Box::new(CreateSequence { name, if_not_exists, options })))
 }
 

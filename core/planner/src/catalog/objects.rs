@@ -155,7 +155,7 @@ impl ViewDescriptor {
     }
 
     /// Returns the role that needs the privileges for its query. `None` stands for the current role.
-    pub(crate) fn reader(&self) -> Option<u32> {
+    pub fn reader(&self) -> Option<u32> {
         (!self.settings.is_on("security_invoker")).then_some(self.owner)
     }
 }

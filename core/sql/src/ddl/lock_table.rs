@@ -4,7 +4,10 @@
 //! close the table to other transactions, as a schema change does. There are two ways to use a table and one lock
 //! against each, so some modes exclude more than in PostgreSQL (`docs/SQL.md`).
 
-use super::lock::{BINDS_MAX, LOOKUP_ROWS, used_table};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use super::lock::{BINDS_MAX, LOOKUP_ROWS, used};
 use super::names;
 use crate::context::execution::ExecContext;
 use shardforge_base::auth::privilege::{self, Rights};
@@ -13,6 +16,9 @@ use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::LockWait;
 use shardforge_parser::ast::{LockTables, ObjectName, TableLockMode};
+use shardforge_planner::catalog::authorize::{Authority, Operation};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 
 /// Locks tables until the end of the transaction.
 pub(super) async fn lock_tables(lock: &LockTables, context: &ExecContext) -> Result<(), SqlError> {
@@ -54,42 +60,55 @@ async fn lock_one(
         | TableLockMode::Exclusive => (TableUse::Write, false),
         TableLockMode::AccessExclusive => (TableUse::Read, false),
     };
-    if is_weak {
-        let table = used_table(context, name, (what, rights(lock.mode)), wait).await?;
-        let catalog = context.open.catalog().await?;
-        for own in catalog
-            .descendants(&table, &context.facts.search_path)
-            .into_iter()
-            .skip(1)
-            .filter(|own| !only && own.parent.is_none())
-        {
-            super::lock::used(context, (what, wait), |now| Ok(now.table_by_oid(own.oid).cloned()))
-                .await?;
-        }
-        return Ok(());
-    }
     let open = &context.open;
-    let ids = async || {
-        let catalog = open.catalog().await?;
-        let table = names::table(context, &catalog, name)?;
-        let all = if only {
-            vec![&table]
-        } else {
-            catalog.descendants(&table, &context.facts.search_path)
-        };
-        table.check_stored().map(|()| Vec::from_iter(all.iter().map(|own| own.id)))
-    };
+    let find = async || tables((name, only), rights(lock.mode), context, &*open.catalog().await?);
     for _ in 0..BINDS_MAX {
         context.tick(LOOKUP_ROWS).await;
-        let locked = ids().await?;
-        for id in locked.iter().filter(|id| !open.is_new(**id)) {
-            open.txn.lock_table(*id, what, wait).await?;
-            open.renew_catalog(&context.services).await?;
+        let locked = find().await?;
+        for table in locked.iter().filter(|own| !open.is_new(own.id)) {
+            if is_weak {
+                used(context, (what, wait), |now| Ok(now.table_by_oid(table.oid).cloned())).await?;
+            } else {
+                table.check_stored()?;
+                open.txn.lock_table(table.id, what, wait).await?;
+                open.renew_catalog(&context.services).await?;
+            }
         }
         // The table may have been dropped and created again during the wait.
-        if ids().await? == locked {
+        if find().await?.iter().map(|own| own.id).eq(locked.iter().map(|own| own.id)) {
             return Ok(());
         }
     }
     Err(TxnError::Serialization("other transactions changed the table too often").into())
+}
+
+/// Returns the tables to lock for a name. A view stands for its tables, on which its owner needs one of the privileges.
+fn tables(
+    (name, only): (&ObjectName, bool),
+    rights: Rights,
+    context: &ExecContext,
+    catalog: &Catalog,
+) -> Result<Vec<Rc<TableDescriptor>>, SqlError> {
+    let first = match names::find(context, catalog, name)? {
+        Some(Relation::View(view)) => view.oid,
+        _ => names::table(context, catalog, name)?.oid, // or the error for another kind
+    };
+    let authority = context.authority(catalog);
+    let (mut open, mut seen, mut found) =
+        (vec![(first, authority.role)], BTreeSet::new(), Vec::new());
+    while let Some((oid, role)) = open.pop() {
+        match catalog.relation_by_oid(oid).filter(|_| seen.insert((oid, role))) {
+            Some(Relation::View(view)) => {
+                let role = view.reader().unwrap_or(authority.role);
+                open.extend(view.tables.iter().map(|table| (table.oid, role)));
+            }
+            Some(Relation::Table(table)) if only && oid == first => found.push(table),
+            Some(Relation::Table(table)) => {
+                found.extend(catalog.descendants(table, &context.facts.search_path))
+            }
+            Some(Relation::Index(..) | Relation::Sequence(_)) | None => continue,
+        }
+        Authority { role, ..authority }.authorize(Operation::Whole(rights), oid)?;
+    }
+    Ok(found.into_iter().cloned().collect())
 }

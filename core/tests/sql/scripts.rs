@@ -37,6 +37,11 @@ fn basic() {
 }
 
 #[test]
+fn system_relations_and_parameters_are_those_of_postgresql() {
+    run(include_str!("../slt/system_catalog.slt"));
+}
+
+#[test]
 fn the_standard_views_list_what_a_view_uses() {
     run(include_str!("../slt/view_usage.slt"));
 }

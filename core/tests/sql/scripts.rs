@@ -375,6 +375,11 @@ fn small_types() {
 }
 
 #[test]
+fn array_bounds() {
+    run(include_str!("../slt/array_bounds.slt"));
+}
+
+#[test]
 fn dimensions() {
     run(include_str!("../slt/dimensions.slt"));
 }

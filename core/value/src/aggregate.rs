@@ -19,7 +19,7 @@ use crate::datum::Datum;
 use crate::expr::CompareOp;
 use crate::types::DataType;
 use crate::types::bounds::check_array;
-use crate::types::dimensions::stacked;
+use crate::types::dimensions::accumulated;
 use crate::types::interval::Interval;
 use crate::types::numeric::Numeric;
 use moving::{exact_number, widest_after};
@@ -457,7 +457,7 @@ impl Accumulator {
             State::Items { items, .. } if self.kind == Kind::RangeAgg => RangeSet::union(0, items)?,
             State::Items { items, bytes } => {
                 work::charge_bytes(*bytes);
-                stacked(&self.element, items.clone())?
+                accumulated(&self.element, items.clone())?
             }
         })
     }

@@ -126,7 +126,7 @@ impl<'de> Deserialize<'de> for Blob {
     }
 }
 
-/// A one-dimensional array with lower bound 1. Its elements are not arrays.
+/// An array. Its elements are not arrays.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(try_from = "ArrayParts", into = "ArrayParts")]
 pub struct Array {
@@ -136,6 +136,8 @@ pub struct Array {
     pub items: Vec<Datum>,
     /// The length of each dimension, if there are several.
     pub lengths: Box<[usize]>,
+    /// The lower bound of each dimension, unless all are 1.
+    pub lows: Box<[i32]>,
 }
 
 /// Serialized form of an array: the element type, and the elements in the format of the row codec.
@@ -221,7 +223,7 @@ impl Datum {
 
     /// Creates an array.
     pub fn array(element: DataType, items: Vec<Self>) -> Self {
-        Self::Array(Arc::new(Array { element, items, lengths: Box::default() }))
+        Self::Array(Arc::new(Array::flat(element, items)))
     }
 
     /// Whether it is null.
@@ -408,11 +410,9 @@ fn compare_arrays(left: &Array, right: &Array) -> Ordering {
     let pairs = left.items.iter().zip(&right.items);
     pairs.map(|(left, right)| left.compare(right)).find(|order| order.is_ne()).unwrap_or_else(
         || {
-            (left.items.len(), left.lengths.len(), &left.lengths).cmp(&(
-                right.items.len(),
-                right.lengths.len(),
-                &right.lengths,
-            ))
+            (left.items.len(), left.lengths.len(), &left.lengths)
+                .cmp(&(right.items.len(), right.lengths.len(), &right.lengths))
+                .then_with(|| left.lower_bounds().cmp(right.lower_bounds()))
         },
     )
 }

@@ -487,11 +487,9 @@ pub fn can_cast(from: &DataType, to: &DataType, context: CastContext) -> bool {
         }
         (_, DataType::AnyEnum) => return matches!(from, DataType::Enum(_)),
         (DataType::Array(from), DataType::Array(to)) => return can_cast(from, to, context),
-        (DataType::Int2Vector, DataType::Array(to)) => {
-            return context == CastContext::Explicit && **to == DataType::Int2;
-        }
-        (DataType::OidVector, DataType::Array(to)) => {
-            return context == CastContext::Explicit && **to == DataType::Oid;
+        (DataType::Int2Vector | DataType::OidVector, DataType::Array(to)) => {
+            return CastContext::Assignment <= context
+                && from.element().is_some_and(|from| can_cast(&from, to, context));
         }
         (DataType::Record | DataType::Void, DataType::Text) => {
             return CastContext::Assignment <= context;

@@ -228,6 +228,11 @@ impl Binder<'_> {
                 let expr = Expr::Array { element: (**element).clone(), items };
                 return Ok(Typed::new(expr, to, position));
             }
+            (ExprKind::Array(items), DataType::Int2Vector | DataType::OidVector)
+                if !items.is_empty() =>
+            {
+                return self.vector(items, to, position);
+            }
             // The strings get the element type, and are not text first.
             (ExprKind::Array(items), DataType::Array(element))
                 if !element.is_string() && items.iter().any(is_string) =>

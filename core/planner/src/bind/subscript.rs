@@ -1,12 +1,15 @@
 //! Binds subscripts and slices. The subscripts of several dimensions become one array of integers.
 
 use super::binder::{Binder, Typed};
+use super::coerce::cast_to;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast;
 use shardforge_parser::ast::ExprKind;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
+use shardforge_value::types::CastContext;
 use shardforge_value::types::DataType;
+use shardforge_value::types::dimensions::{DIMENSIONS_MAX, too_many_dimensions};
 use shardforge_value::types::type_table::oid;
 
 /// The content of one pair of brackets.
@@ -36,6 +39,14 @@ impl Binder<'_> {
             let is_argument = matches!(value.expr, Expr::Param(_))
                 && super::naming::column_name(inner) == "tg_argv";
             let base = i32::from(matches!(value.ty, DataType::Array(_)) && !is_argument);
+            if DIMENSIONS_MAX < brackets.len() {
+                return Err(too_many_dimensions());
+            }
+            let is_slice = brackets.iter().any(|own| matches!(own, Bracket::Range(..)));
+            if is_slice && !matches!(value.ty, DataType::Array(_)) {
+                value =
+                    cast_to(value, &DataType::array_of(element.clone()), CastContext::Explicit)?;
+            }
             return self.part_of_array(value, element, &brackets, base);
         }
         if let Some(part) = value.ty.geometric_part() {
@@ -66,6 +77,21 @@ impl Binder<'_> {
         Ok(value)
     }
 
+    /// Binds `ARRAY[…]::oidvector` or `ARRAY[…]::int2vector`.
+    pub(super) fn vector(
+        &mut self,
+        given: &[ast::Expr],
+        ty: DataType,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let (element, mut items) = (ty.element().unwrap_or(DataType::Oid), Vec::new());
+        for item in given {
+            let item = self.expr(item)?;
+            items.push(self.assign(item, &element, "array")?);
+        }
+        Ok(Typed::new(Expr::Array { element, items }, ty, position))
+    }
+
     /// `brackets` are in reverse order.
     fn part_of_array(
         &mut self,
@@ -78,7 +104,11 @@ impl Binder<'_> {
             let mut items = Vec::new();
             for bracket in brackets.iter().rev() {
                 let bound = match *bracket {
-                    Bracket::Index(index) => is_high.then_some(index),
+                    Bracket::Index(_) if !is_high => {
+                        items.push(Some(Expr::constant(Datum::Int4(1))));
+                        continue;
+                    }
+                    Bracket::Index(index) => Some(index),
                     Bracket::Range(low, high) => {
                         if is_high {
                             high
@@ -97,7 +127,7 @@ impl Binder<'_> {
             if let [one] = items.as_mut_slice() {
                 return Ok(one.take().map(Box::new));
             }
-            let whole = || Expr::constant(Datum::Int4(if is_high { i32::MAX } else { 1 }));
+            let whole = || Expr::constant(Datum::Int4(if is_high { i32::MAX } else { i32::MIN }));
             Ok::<_, SqlError>(Some(Box::new(Expr::Array {
                 element: DataType::Int4,
                 items: items.into_iter().map(|item| item.unwrap_or_else(whole)).collect(),

@@ -407,8 +407,7 @@ impl CallFrame {
         let new = self.convert(new, &element)?;
         match old {
             Datum::Array(array) => array.with_element(&[index], new),
-            _ => Array { element, items: Vec::new(), lengths: Box::default() }
-                .with_element(&[index], new),
+            _ => Array::flat(element, Vec::new()).with_element(&[index], new),
         }
     }
 

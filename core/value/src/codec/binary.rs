@@ -12,7 +12,7 @@ use crate::datum::{Array, DAY_MICROS, Datum};
 use crate::types::DataType;
 use crate::types::bounds::InputSize;
 use crate::types::datetime::{DATE_MAX, DATE_MIN, TIMESTAMP_END, TIMESTAMP_MIN};
-use crate::types::dimensions::{DIMENSIONS_MAX, element_count, shaped_array, too_many_dimensions};
+use crate::types::dimensions::{DIMENSIONS_MAX, bounded_array, element_count, too_many_dimensions};
 use crate::types::interval::Interval;
 use crate::types::json;
 use crate::types::numeric::{Numeric, Sign};
@@ -108,9 +108,9 @@ fn write_array(out: &mut Vec<u8>, ty: &DataType, array: &Array) {
     out.put_i32(shape.len() as i32);
     out.put_i32(i32::from(array.items.iter().any(Datum::is_null)));
     out.put_u32(element.oid());
-    for len in shape {
+    for (at, len) in shape.into_iter().enumerate() {
         out.put_i32(i32::try_from(len).unwrap_or(i32::MAX));
-        out.put_i32(lower_bound);
+        out.put_i32(array.lows.get(at).copied().unwrap_or(lower_bound));
     }
     for item in &array.items {
         item.write_sized(element, out);
@@ -194,8 +194,8 @@ fn read(ty: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlError> {
         | DataType::Regrole => Datum::Oid(u32::from_be_bytes(fixed(reader)?)),
         DataType::Array(element) => read_array(element, reader)?,
         DataType::Enum(ty) => Datum::Enum(ty.parse(read_text(rest(reader)?)?)?),
-        DataType::Int2Vector => read_array(&DataType::Int2, reader)?,
-        DataType::OidVector => read_array(&DataType::Oid, reader)?,
+        DataType::Int2Vector => read_vector(&DataType::Int2, reader)?,
+        DataType::OidVector => read_vector(&DataType::Oid, reader)?,
         DataType::Void => Datum::Null,
         DataType::Compound(ty) => ty.receive(rest(reader)?)?,
         DataType::Row(ty) => read_record(ty, reader)?,
@@ -301,10 +301,10 @@ fn read_array(element: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlE
         count if count as usize <= DIMENSIONS_MAX => {}
         _ => return Err(too_many_dimensions()),
     }
-    let mut shape = Vec::new();
+    let (mut shape, mut lows) = (Vec::new(), Vec::new());
     for _ in 0..dimensions {
         shape.push(usize::try_from(i32::from_be_bytes(fixed(reader)?)).unwrap_or(usize::MAX));
-        let _lower_bound = i32::from_be_bytes(fixed(reader)?);
+        lows.push(i32::from_be_bytes(fixed(reader)?));
     }
     let count = element_count(&shape);
     // Each element has a length of four bytes.
@@ -315,7 +315,12 @@ fn read_array(element: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlE
     for _ in 0..count {
         items.push(size.counted(read_sized(element, reader)?)?);
     }
-    shaped_array(element.clone(), items, &shape)
+    bounded_array(element.clone(), items, &shape, &lows)
+}
+
+/// Reads an `int2vector` or an `oidvector`. Its lower bound belongs to its type.
+fn read_vector(element: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlError> {
+    Ok(Datum::array(element.clone(), read_array(element, reader)?.listed().to_vec()))
 }
 
 fn read_interval(reader: &mut Reader<'_>) -> Result<Interval, SqlError> {

@@ -126,6 +126,10 @@ pub(crate) fn encode_items(out: &mut Vec<u8>, element: &DataType, array: &Array)
     }
     // The lengths of several dimensions follow the elements.
     array.lengths.iter().for_each(|len| put_varint(out, *len as u64));
+    if !array.lows.is_empty() {
+        out.push(0); // no dimension has this length
+        array.lows.iter().for_each(|low| out.put_i32_le(*low));
+    }
     true
 }
 
@@ -154,11 +158,15 @@ pub(crate) fn decode_items(element: &DataType, bytes: &[u8]) -> Result<Array, Co
         }
     }
     let mut shape = Vec::new();
-    while !reader.is_empty() && shape.len() <= DIMENSIONS_MAX {
+    while reader.rest().first().is_some_and(|byte| *byte != 0) && shape.len() <= DIMENSIONS_MAX {
         shape.push(usize::try_from(reader.varint()?).unwrap_or(usize::MAX));
     }
+    let (lows, rest) = reader.rest().get(1..).unwrap_or_default().as_chunks::<4>();
+    let lows = Vec::from_iter(lows.iter().copied().map(i32::from_le_bytes));
     Array::shaped(element.clone(), items, &shape)
-        .filter(|array| *array.lengths == shape)
+        .and_then(|array| array.starting_at(&lows).ok())
+        .filter(|array| *array.lengths == shape && *array.lows == lows)
+        .filter(|_| rest.is_empty() && lows.is_empty() == reader.is_empty())
         .ok_or(CodecError::Malformed("bytes after an array"))
 }
 

@@ -42,6 +42,8 @@ const ARRAY_END: u8 = 0x01;
 const ARRAY_MORE: u8 = 0x02;
 /// After `ARRAY_MORE`, in place of the tag of an element: the array ends with the lengths of its dimensions.
 const TAG_SHAPE: u8 = 0x00;
+/// Precedes lower bounds that sort before those of an array that begins at 1. Others follow a shape without dimensions.
+const ARRAY_LOW: u8 = 0x00;
 
 /// Appends the table and index ids, with which every key begins.
 pub fn encode_key_prefix(out: &mut Vec<u8>, table_id: u32, index_id: u32) {
@@ -109,6 +111,14 @@ fn encode(out: &mut Vec<u8>, datum: &Datum) {
             if !array.lengths.is_empty() {
                 out.extend([ARRAY_MORE, TAG_SHAPE, array.lengths.len() as u8]);
                 out.extend(array.lengths.iter().flat_map(|len| (*len as u32).to_be_bytes()));
+            }
+            if let Some(first) = array.lows.iter().find(|low| **low != 1) {
+                out.extend_from_slice(if *first < 1 {
+                    &[ARRAY_LOW][..]
+                } else {
+                    &[ARRAY_MORE, TAG_SHAPE, 0]
+                });
+                out.extend(array.lows.iter().flat_map(|low| (low ^ i32::MIN).to_be_bytes()));
             }
             out.push(ARRAY_END);
         }
@@ -317,12 +327,16 @@ fn decode_array(reader: &mut KeyReader<'_>, element: &DataType) -> Result<Datum,
     if matches!(element, DataType::Array(_)) {
         return Err(CodecError::Malformed("array of arrays in a key"));
     }
-    let (mut items, mut shape) = (Vec::new(), Vec::new());
+    let (mut items, mut shape, mut lows) = (Vec::new(), Vec::<usize>::new(), Vec::new());
     loop {
         match reader.u8()? {
             ARRAY_END => break,
+            ARRAY_LOW => lows = decode_lows(reader, shape.len())?,
             ARRAY_MORE if reader.clone().u8()? == TAG_SHAPE => {
                 let [_, count] = reader.array()?;
+                if count == 0 {
+                    lows = decode_lows(reader, shape.len())?;
+                }
                 for _ in 0..count {
                     shape.push(u32::from_be_bytes(reader.array()?) as usize);
                 }
@@ -333,9 +347,14 @@ fn decode_array(reader: &mut KeyReader<'_>, element: &DataType) -> Result<Datum,
     }
     Ok(Datum::Array(
         Array::shaped(element.clone(), items, &shape)
+            .and_then(|array| array.starting_at(&lows).ok())
             .ok_or(CodecError::Malformed("bad shape in a key"))?
             .into(),
     ))
+}
+
+fn decode_lows(reader: &mut KeyReader<'_>, count: usize) -> Result<Vec<i32>, CodecError> {
+    (0..count.max(1)).map(|_| Ok(i32::from_be_bytes(reader.array()?) ^ i32::MIN)).collect()
 }
 
 fn decode_numeric(reader: &mut KeyReader<'_>) -> Result<Numeric, CodecError> {

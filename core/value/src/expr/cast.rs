@@ -7,11 +7,12 @@
 
 use super::context::EvalContext;
 use crate::codec::text::{fit_string, internal_char, parse_bool, parse_text};
-use crate::datum::{DAY_MICROS, Datum, date_to_timestamp};
+use crate::datum::{Array, DAY_MICROS, Datum, date_to_timestamp};
 use crate::functions::call_id;
 use crate::types::DataType;
 use crate::types::compound::simple::{cast_into, cast_through};
 use crate::types::datetime::{date_in_range, timestamp_in_range};
+use crate::types::dimensions::bounded_array;
 use crate::types::interval::Interval;
 use crate::types::json::{self, JsonKind};
 use crate::types::numeric::Numeric;
@@ -79,12 +80,7 @@ pub fn cast(
             return cast(&simple, &simple.natural_type(), to, explicit, context);
         }
         (Datum::Array(array), DataType::Array(element)) => {
-            let items: Result<Vec<Datum>, SqlError> = array
-                .items
-                .iter()
-                .map(|item| cast(item, &array.element, element, explicit, context))
-                .collect();
-            Some(array.with_items((**element).clone(), items?))
+            Some(cast_array(array, from, element, explicit, context)?)
         }
         (Datum::Int4(code), DataType::InternalChar) => {
             let byte = u8::try_from(*code).ok().filter(u8::is_ascii);
@@ -340,6 +336,21 @@ fn day_of(local: i64) -> Result<i32, SqlError> {
 /// Returns the time of day. It is null for infinity.
 fn time_of(local: i64) -> Datum {
     if is_infinite(local) { Datum::Null } else { Datum::Time(local.rem_euclid(DAY_MICROS)) }
+}
+
+/// Casts each element. The subscripts of `int2vector` and `oidvector` begin at 0.
+fn cast_array(
+    array: &Array,
+    from: &DataType,
+    element: &DataType,
+    explicit: bool,
+    context: &EvalContext<'_>,
+) -> Result<Datum, SqlError> {
+    let items =
+        array.items.iter().map(|item| cast(item, &array.element, element, explicit, context));
+    let is_vector = matches!(from, DataType::Int2Vector | DataType::OidVector);
+    let lows = if is_vector { &[0][..] } else { &array.lows[..] };
+    bounded_array(element.clone(), items.collect::<Result<_, _>>()?, &array.lengths, lows)
 }
 
 fn cast_record(

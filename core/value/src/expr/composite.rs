@@ -46,7 +46,7 @@ impl<'a> Evaluation<'a> {
                     Some(expr) => self.value(expr, depth),
                 };
                 array
-                    .slice(bound(low, 1)?.listed(), bound(high, i64::MAX)?.listed())
+                    .slice(bound(low, i32::MIN.into())?.listed(), bound(high, i64::MAX)?.listed())
                     .map_or(Datum::Null, |part| Datum::Array(part.into()))
             }
             Expr::Row { ty, items, .. } => {

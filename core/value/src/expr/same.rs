@@ -96,7 +96,9 @@ pub fn is_identical(one: &Datum, other: &Datum) -> bool {
             one == other && one.blanks() == other.blanks()
         }
         (Datum::Json(a), Datum::Json(b)) => a == b,
-        (Datum::Array(a), Datum::Array(b)) => a.lengths == b.lengths && all(&a.items, &b.items),
+        (Datum::Array(a), Datum::Array(b)) => {
+            a.lengths == b.lengths && a.lows == b.lows && all(&a.items, &b.items)
+        }
         (Datum::Record(a), Datum::Record(b)) => all(&a.values, &b.values),
         (Datum::Compound(a), Datum::Compound(b)) => all(&a.parts, &b.parts),
         _ => one == other, // a value of these types has only one form

@@ -10,14 +10,17 @@ use crate::datum::{Array, Datum};
 use crate::expr::EvalContext;
 use crate::types::DataType;
 use crate::types::bounds::{ArrayBuilder, check_array, check_size};
-use crate::types::dimensions::{element_count, shaped_array};
+use crate::types::dimensions::{WRONG_COUNT, bounded_array, element_count, wrong_subscript};
 
 /// Number of comparisons between two elements for one unit of work.
 const COMPARISONS_PER_UNIT: usize = 8;
 
 functions!(
-    /// `array_length` and `array_upper`. Null for empty arrays and for dimensions other than 1.
     #[sql(2092 array_upper(ANYARRAY, INT4) -> INT4, Immutable)]
+    fn upper_bound(array: &Array, dimension: i64) -> Outcome {
+        Ok(array.ends_of(dimension).map_or(Datum::Null, |[_, high]| Datum::Int4(high)))
+    }
+
     #[sql(2176 array_length(ANYARRAY, INT4) -> INT4, Immutable)]
     fn length(array: &Array, dimension: i64) -> Outcome {
         Ok(array.length(dimension).map_or(Datum::Null, int))
@@ -25,7 +28,7 @@ functions!(
 
     #[sql(2091 array_lower(ANYARRAY, INT4) -> INT4, Immutable)]
     fn lower_bound(array: &Array, dimension: i64) -> Outcome {
-        Ok(array.length(dimension).map_or(Datum::Null, |_| int(1)))
+        Ok(array.ends_of(dimension).map_or(Datum::Null, |[low, _]| Datum::Int4(low)))
     }
 
     #[sql(748 array_ndims(ANYARRAY) -> INT4, Immutable)]
@@ -42,13 +45,13 @@ functions!(
     #[sql(378 array_append(ANYARRAY, ANYELEMENT) -> ANYARRAY as "||", Immutable, lax)]
     fn append(array: &Datum, item: &Datum) -> Outcome {
         let element = element(array).unwrap_or_else(|| item.natural_type());
-        joined(element, &[flat(array)?, std::slice::from_ref(item)], &[])
+        joined(element, &[flat(array)?, std::slice::from_ref(item)], &[], array.lower_bounds())
     }
 
     #[sql(379 array_prepend(ANYELEMENT, ANYARRAY) -> ANYARRAY as "||", Immutable, lax)]
     fn prepend(item: &Datum, array: &Datum) -> Outcome {
         let element = element(array).unwrap_or_else(|| item.natural_type());
-        joined(element, &[std::slice::from_ref(item), flat(array)?], &[])
+        joined(element, &[std::slice::from_ref(item), flat(array)?], &[], array.lower_bounds())
     }
 
     #[sql(383 array_cat(ANYARRAY, ANYARRAY) -> ANYARRAY as "||", Immutable, lax)]
@@ -56,13 +59,16 @@ functions!(
         let Some(element) = element(left).or_else(|| element(right)) else {
             return Ok(Datum::Null);
         };
-        let mut shapes = [left.shape(), right.shape()];
-        shapes.sort_by_key(Vec::len);
-        let [smaller, mut shape] = shapes;
+        let (outer, inner) =
+            if left.shape().len() < right.shape().len() { (right, left) } else { (left, right) };
+        let (smaller, mut shape, lows) = (inner.shape(), outer.shape(), outer.lower_bounds());
+        let inner_lows = inner.lower_bounds();
         match smaller.split_first() {
             None => {}
-            Some(_) if smaller == shape[1..] => shape[0] += 1,
-            Some((len, inner)) if *inner == shape[1..] => shape[0] += len,
+            Some(_) if smaller == shape[1..] && *inner_lows == lows[1..] => shape[0] += 1,
+            Some((len, inner)) if *inner == shape[1..] && inner_lows[1..] == lows[1..] => {
+                shape[0] += len
+            }
             Some(_) => {
                 return Err(SqlError::new(
                     sqlstate::ARRAY_SUBSCRIPT_ERROR,
@@ -70,16 +76,12 @@ functions!(
                 ));
             }
         }
-        joined(element, &[items(left), items(right)], &shape)
+        joined(element, &[items(left), items(right)], &shape, lows)
     }
 
     #[sql(3277 array_position(ANYARRAY, ANYELEMENT) -> INT4, Immutable, lax)]
     fn position(array: &Datum, value: &Datum) -> Outcome {
-        if array.is_null() {
-            return Ok(Datum::Null);
-        }
-        let found = flat(array)?.iter().position(|item| item == value);
-        Ok(found.map_or(Datum::Null, |at| int(at + 1)))
+        Ok(subscripts_of(array, value)?.next().map_or(Datum::Null, Datum::Int4))
     }
 
     #[sql(3167 array_remove(ANYARRAY, ANYELEMENT) -> ANYARRAY, Immutable, lax)]
@@ -88,8 +90,11 @@ functions!(
             return Ok(Datum::Null);
         }
         let array = whole.get::<&Array>()?;
-        let kept = flat(whole)?.iter().filter(|item| *item != value).cloned().collect();
-        Ok(Datum::array(array.element.clone(), kept))
+        if !array.lengths.is_empty() {
+            return Err(SqlError::unsupported("removing elements from multidimensional arrays"));
+        }
+        let kept = array.items.iter().filter(|item| *item != value).cloned().collect();
+        bounded_array(array.element.clone(), kept, &[], &array.lows)
     }
 
     #[sql(384 array_to_string(ANYARRAY, TEXT, TEXT) -> TEXT, Stable, lax)]
@@ -159,13 +164,8 @@ functions!(
     }
 
     #[sql(747 array_dims(ANYARRAY) -> TEXT, Immutable)]
-    fn dims(array: &Datum) -> Outcome {
-        match array.get::<&Array>()?.items.len() {
-            0 => Ok(Datum::Null),
-            _ => text(
-                array.shape().iter().map(|len| format!("[1:{len}]")).collect::<Vec<_>>().concat(),
-            ),
-        }
+    fn dims(array: &Array) -> Outcome {
+        if array.items.is_empty() { Ok(Datum::Null) } else { text(array.ends_text()) }
     }
 
     /// `array_position(array, value, start)`
@@ -178,10 +178,10 @@ functions!(
             let message = "initial position must not be null";
             return Err(SqlError::new(SqlState::new("22004"), message));
         }
-        let start = usize::try_from(start.get::<i64>()? - 1).unwrap_or(0);
-        let mut items = flat(array)?.iter().enumerate().skip(start);
-        let found = items.find(|(_, item)| *item == value);
-        Ok(found.map_or(Datum::Null, |(at, _)| int(at + 1)))
+        let start = start.get::<i64>()?;
+        Ok(subscripts_of(array, value)?
+            .find(|at| start <= i64::from(*at))
+            .map_or(Datum::Null, Datum::Int4))
     }
 
     #[sql(3279 array_positions(ANYARRAY, ANYELEMENT) -> INT4_ARRAY, Immutable, lax)]
@@ -189,8 +189,7 @@ functions!(
         if array.is_null() {
             return Ok(Datum::Null);
         }
-        let items = flat(array)?.iter().enumerate();
-        let found = items.filter(|(_, item)| *item == value).map(|(at, _)| int(at + 1));
+        let found = subscripts_of(array, value)?.map(Datum::Int4);
         Ok(Datum::array(DataType::Int4, found.collect()))
     }
 
@@ -204,29 +203,36 @@ functions!(
         Ok(array.with_items(array.element.clone(), items.into_items()))
     }
 
-    /// `array_fill(value, dimensions)`, with one dimension.
+    #[sql(1286 array_fill(ANYELEMENT, INT4_ARRAY, INT4_ARRAY) -> ANYARRAY, Immutable, lax)]
     #[sql(1193 array_fill(ANYELEMENT, INT4_ARRAY) -> ANYARRAY, Immutable, lax)]
-    fn fill(value: &Datum, lengths: Option<&Array>) -> Outcome {
-        let Some(lengths) = lengths else {
-            let message = "dimension array or low bound array cannot be null";
-            return Err(SqlError::new(SqlState::new("22004"), message));
-        };
-        let shape: Vec<_> = lengths
-            .items
-            .iter()
-            .map(|len| usize::try_from(len.as_i64().unwrap_or(0)).unwrap_or(0))
-            .collect();
+    fn fill(value: &Datum, lengths: &Datum, lows: &[Datum]) -> Outcome {
+        let shape = Vec::from_iter(
+            dimension_list(lengths)?
+                .into_iter()
+                .map(|len| usize::try_from(len).unwrap_or(usize::MAX)),
+        );
+        let lows = lows.first().map(dimension_list).transpose()?;
+        if lows.as_ref().is_some_and(|lows| lows.len() != shape.len()) {
+            return Err(wrong_subscript(WRONG_COUNT)
+                .detail("Low bound array has different size than dimensions array."));
+        }
         let count = if shape.is_empty() { 0 } else { element_count(&shape) };
         check_array(count.saturating_mul(value.size_bytes()))?;
-        shaped_array(value.natural_type(), vec![value.clone(); count], &shape)
+        bounded_array(
+            value.natural_type(),
+            vec![value.clone(); count],
+            &shape,
+            &lows.unwrap_or_default(),
+        )
     }
 
     #[sql(6172 trim_array(ANYARRAY, INT4) -> ANYARRAY, Immutable)]
     fn trim(array: &Array, count: i64) -> Outcome {
         let len = array.length(1).unwrap_or(0);
+        let low = array.ends().first().map_or(1, |own| own[0]);
         match usize::try_from(count).ok().and_then(|count| len.checked_sub(count)) {
             Some(kept) => Ok(array
-                .slice(&[int(1)], &[int(kept)])
+                .slice(&[Datum::Int8(low)], &[Datum::Int8(low + kept as i64 - 1)])
                 .map_or(Datum::Null, |part| Datum::Array(part.into()))),
             None => {
                 let message = format!("number of elements to trim must be between 0 and {len}");
@@ -293,10 +299,40 @@ fn element(datum: &Datum) -> Option<DataType> {
 }
 
 /// Returns an array with the elements of all parts, or an error if it takes too much memory.
-fn joined(element: DataType, parts: &[&[Datum]], shape: &[usize]) -> Outcome {
+fn joined(element: DataType, parts: &[&[Datum]], shape: &[usize], lows: &[i32]) -> Outcome {
     let sizes = parts.iter().flat_map(|part| part.iter()).map(Datum::size_bytes);
     check_array(sizes.sum())?;
-    shaped_array(element, parts.concat(), shape)
+    bounded_array(element, parts.concat(), shape, lows)
+}
+
+/// Returns the subscripts of the elements that equal a value.
+fn subscripts_of(array: &Datum, value: &Datum) -> Result<impl Iterator<Item = i32>, SqlError> {
+    let low = match array.lower_bounds() {
+        [] => 1,
+        [low] => *low,
+        _ => {
+            return Err(SqlError::unsupported("searching for elements in multidimensional arrays"));
+        }
+    };
+    Ok(items(array)
+        .iter()
+        .zip(low..i32::MAX)
+        .filter_map(move |(item, at)| (item == value).then_some(at)))
+}
+
+/// Returns the lengths or the lower bounds for `array_fill`.
+fn dimension_list(list: &Datum) -> Result<Vec<i32>, SqlError> {
+    let null = |what: &str| {
+        SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, format!("{what} cannot be null"))
+    };
+    let Datum::Array(list) = list else { return Err(null("dimension array or low bound array")) };
+    if !list.lengths.is_empty() {
+        return Err(wrong_subscript(WRONG_COUNT).detail("Dimension array must be one dimensional."));
+    }
+    list.items
+        .iter()
+        .map(|own| own.as_i64().map(|own| own as i32).ok_or_else(|| null("dimension values")))
+        .collect()
 }
 
 /// Searches for elements in an array. Nulls are never found.

@@ -5,7 +5,7 @@
 use shardforge_base::error::SqlError;
 
 use super::datetime_operators::later;
-use super::registry::{FunctionDef, SetOutcome, beyond, invalid};
+use super::registry::{FunctionDef, SetOutcome, invalid};
 use crate::datum::{Array, Datum};
 use crate::expr::EvalContext;
 use crate::types::interval::Interval;
@@ -94,9 +94,10 @@ functions!(
     #[sql(1192 generate_subscripts(ANYARRAY, INT4) -> INT4, Immutable)]
     fn subscripts(array: &Array, dimension: i64, reverse: Option<bool>) -> SetOutcome {
         let reverse = reverse.unwrap_or(false);
-        let len = i32::try_from(array.length(dimension).unwrap_or(0))
-            .map_err(|_| beyond("array too long"))?;
-        column((1..=len).map(move |at| Datum::Int4(if reverse { len + 1 - at } else { at })))
+        let [low, high] = array.ends_of(dimension).unwrap_or([1, 0]);
+        column(
+            (low..=high).map(move |at| Datum::Int4(if reverse { high - (at - low) } else { at })),
+        )
     }
 
     /// The subscripts of `int2vector` and `oidvector` begin at 0.

@@ -23,7 +23,7 @@ enum StoredVector {
 #[derive(serde::Serialize, serde::Deserialize)]
 enum StoredDatum {
     Scalar(Datum),
-    Array(usize, Vec<Self>, Box<[usize]>),
+    Array(usize, Vec<Self>, Box<[usize]>, Box<[i32]>),
     Record(usize, Vec<Self>),
     Compound(u32, Vec<Self>),
 }
@@ -44,6 +44,7 @@ impl StoredDatum {
                 number(array.element.clone()),
                 all(&array.items, types),
                 array.lengths.clone(),
+                array.lows.clone(),
             ),
             Datum::Record(record) => {
                 Self::Record(number(value.natural_type()), all(&record.values, types))
@@ -57,10 +58,11 @@ impl StoredDatum {
         let all = |values: Vec<Self>| values.into_iter().map(|value| value.datum(types)).collect();
         match self {
             Self::Scalar(value) => value,
-            Self::Array(at, items, lengths) => Datum::Array(Arc::new(Array {
+            Self::Array(at, items, lengths, lows) => Datum::Array(Arc::new(Array {
                 element: types[at].clone(),
                 items: all(items),
                 lengths,
+                lows,
             })),
             Self::Record(at, values) => {
                 let DataType::Row(ty) = &types[at] else { unreachable!("a record has a row type") };

@@ -122,11 +122,22 @@ impl BatchEncoder {
 impl TableWriter<'_> {
     /// Encodes a row in a format that all nodes of the cluster can read.
     pub(super) fn encode(&self, hash: u16, row: &[Datum]) -> Result<Bytes, SqlError> {
+        if self.refuses_bounds() && row.iter().any(Datum::has_bounds) {
+            return Err(SqlError::unsupported(
+                "storing an array that does not begin at 1 before cluster version 10",
+            ));
+        }
         if self.drops_padding() {
             let row: Vec<Datum> = row.iter().map(Datum::without_padding).collect();
             return self.access.encode(hash, &row);
         }
         self.access.encode(hash, row)
+    }
+
+    fn refuses_bounds(&self) -> bool {
+        self.access.stores_arrays
+            && self.context.services.config.node_services.cluster_version()
+                < ClusterVersion::PROPERTIES
     }
 
     fn drops_padding(&self) -> bool {
@@ -141,6 +152,7 @@ impl TableWriter<'_> {
         (self.is_bulk || self.refusals.is_some())
             && !self.refers
             && !self.drops_padding()
+            && !self.refuses_bounds()
             && BatchEncoder::supports(table)
             && table.triggers.is_empty()
             && table.checks.is_empty()

@@ -3,7 +3,9 @@
 use super::{Array, DataType, ParseContext};
 use super::{Datum, RenderOptions, parse_text};
 use crate::types::bounds::InputSize;
-use crate::types::dimensions::{DIMENSIONS_MAX, shaped_array, too_many_dimensions};
+use crate::types::dimensions::{
+    DIMENSIONS_MAX, REVERSED_BOUNDS, bounded_array, too_many_dimensions, wrong_subscript,
+};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 use std::iter::Peekable;
@@ -18,18 +20,22 @@ pub(super) fn write(out: &mut String, ty: &DataType, array: &Array, options: &Re
         DataType::Array(element) => element,
         _ => &array.element, // `int2vector`, `oidvector` and results of polymorphic functions
     };
+    let delimiter = if vector { ' ' } else { element.delimiter() };
+    if !array.lows.is_empty() {
+        out.push_str(&(array.ends_text() + "="));
+    }
     if !vector {
         out.push('{');
     }
     for (at, item) in array.items.iter().enumerate() {
         if 0 < at {
-            out.push(if vector { ' ' } else { ',' });
+            out.push(delimiter);
         }
         out.extend(std::iter::repeat_n('{', array.boundaries(at)));
         let text = item.to_text(element, options);
         if item.is_null() {
             out.push_str("NULL");
-        } else if needs_quotes(&text) {
+        } else if needs_quotes(&text) || text.contains(delimiter) {
             out.push('"');
             for c in text.chars() {
                 if matches!(c, '"' | '\\') {
@@ -52,7 +58,7 @@ fn needs_quotes(text: &str) -> bool {
     text.is_empty()
         || text.eq_ignore_ascii_case("null")
         || text.contains(|c: char| {
-            matches!(c, '{' | '}' | ',' | '"' | '\\')
+            matches!(c, '{' | '}' | '"' | '\\')
                 || matches!(c, ' ' | '\t' | '\n' | '\r' | '\x0b' | '\x0c')
         })
 }
@@ -76,16 +82,17 @@ pub(super) fn parse(
     text: &str,
     context: &ParseContext<'_>,
 ) -> Result<Datum, SqlError> {
-    let trimmed = text.trim();
-    if trimmed.starts_with('[') {
-        return Err(SqlError::unsupported("an array with explicit bounds"));
-    }
+    let mut trimmed = text.trim();
+    let (lows, declared) = take_bounds(&mut trimmed, text)?;
     let Some(inside) = trimmed.strip_prefix('{') else {
         let detail = "Array value must start with \"{\" or dimension information.";
         return Err(malformed(text, detail));
     };
     let (mut chars, mut elements) = (inside.chars().peekable(), Vec::new());
-    let shape = nested(&mut chars, &mut elements, text, 1)?;
+    let shape = nested(&mut chars, &mut elements, (text, element.delimiter()), 1)?;
+    if !declared.is_empty() && declared != shape {
+        return Err(malformed(text, "Specified array dimensions do not match array contents."));
+    }
     if chars.any(|c| !c.is_ascii_whitespace()) {
         return Err(malformed(text, "Junk after closing right brace."));
     }
@@ -100,14 +107,49 @@ pub(super) fn parse(
             size.counted(parse_text(element, &item.text, context)?)
         })
         .collect();
-    shaped_array(element.clone(), items?, &shape)
+    bounded_array(element.clone(), items?, &shape, &lows)
+}
+
+/// Removes `[low:high]…=`, and returns the lower bound and the length of each dimension.
+fn take_bounds(rest: &mut &str, whole: &str) -> Result<(Vec<i32>, Vec<usize>), SqlError> {
+    let (mut lows, mut shape) = (Vec::new(), Vec::new());
+    while let Some(after) = rest.strip_prefix('[') {
+        if lows.len() == DIMENSIONS_MAX {
+            return Err(too_many_dimensions());
+        }
+        let is_end = |c: char| !c.is_ascii_digit() && !"+-:".contains(c);
+        let (inner, after) = after.split_at(after.find(is_end).unwrap_or(after.len()));
+        let (low, high) = inner.split_once(':').unwrap_or(("1", inner));
+        let (Ok(low), Ok(high)) = (low.parse::<i32>(), high.parse::<i32>()) else {
+            return Err(malformed(
+                whole,
+                "\"[\" must introduce explicitly-specified array dimensions.",
+            ));
+        };
+        *rest = after
+            .strip_prefix(']')
+            .ok_or_else(|| malformed(whole, "Missing \"]\" after array dimensions."))?
+            .trim_start();
+        if high < low {
+            return Err(wrong_subscript(REVERSED_BOUNDS));
+        }
+        lows.push(low);
+        shape.push(high.abs_diff(low) as usize + 1);
+    }
+    if !lows.is_empty() {
+        *rest = rest
+            .strip_prefix('=')
+            .ok_or_else(|| malformed(whole, "Missing \"=\" after array dimensions."))?
+            .trim_start();
+    }
+    Ok((lows, shape))
 }
 
 /// Splits the text after the opening brace into elements.
 fn split(
     chars: &mut Peekable<Chars<'_>>,
     items: &mut Vec<Element>,
-    whole: &str,
+    (whole, delimiter): (&str, char),
 ) -> Result<usize, SqlError> {
     let before = items.len();
     let unexpected_end = || malformed(whole, "Unexpected end of input.");
@@ -127,7 +169,7 @@ fn split(
         let closed = loop {
             let c = chars.next().ok_or_else(unexpected_end)?;
             match c {
-                ',' => break false,
+                _ if c == delimiter => break false,
                 '}' => break true,
                 '"' if !item.quoted && item.text.is_empty() => {
                     item.quoted = true;
@@ -158,7 +200,7 @@ fn split(
         };
         item.text.truncate(kept_len);
         if item.text.is_empty() && !item.quoted {
-            let found = if closed { '}' } else { ',' };
+            let found = if closed { '}' } else { delimiter };
             return Err(malformed(whole, &format!("Unexpected \"{found}\" character.")));
         }
         items.push(item);
@@ -187,7 +229,7 @@ fn read_quoted(chars: &mut impl Iterator<Item = char>, out: &mut String) -> Opti
 fn nested(
     chars: &mut Peekable<Chars<'_>>,
     items: &mut Vec<Element>,
-    whole: &str,
+    (whole, delimiter): (&str, char),
     depth: usize,
 ) -> Result<Vec<usize>, SqlError> {
     if DIMENSIONS_MAX < depth {
@@ -195,11 +237,14 @@ fn nested(
     }
     let is_visible = |c: &char| !c.is_ascii_whitespace();
     if chars.clone().find(is_visible) != Some('{') {
-        return Ok(vec![split(chars, items, whole)?]);
+        return Ok(vec![split(chars, items, (whole, delimiter))?]);
     }
-    let mut shape = vec![0];
+    let mut shape: Vec<usize> = vec![0];
     while chars.find(is_visible) == Some('{') {
-        let inner = nested(chars, items, whole, depth + 1)?;
+        let inner = nested(chars, items, (whole, delimiter), depth + 1)?;
+        if inner == [0] && shape[1..] == [0] {
+            return Err(malformed(whole, "Unexpected \"}\" character."));
+        }
         if shape[0] == 0 {
             shape.extend(inner);
         } else if shape[1..] != inner {
@@ -210,7 +255,7 @@ fn nested(
         }
         shape[0] += 1;
         match chars.find(is_visible) {
-            Some(',') => {}
+            Some(c) if c == delimiter => {}
             Some('}') => return Ok(shape),
             Some(_) => break,
             None => return Err(malformed(whole, "Unexpected end of input.")),

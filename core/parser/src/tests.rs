@@ -182,7 +182,6 @@ fn unsupported_features_are_errors_with_a_position() {
     for (text, position) in [
         ("load 'x'", Some(1)),
         ("select f(variadic a)", Some(10)),
-        ("update t set a.b = 1", Some(15)),
         ("select 'a'\n'b'", Some(12)),
         ("select 'a'||/* c */'b'", Some(11)),
         ("with recursive r as (select 1) cycle a set b using c table r", Some(32)),

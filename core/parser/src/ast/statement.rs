@@ -177,6 +177,8 @@ pub struct Insert {
     pub alias: Option<Name>,
     /// The target columns. Empty means all.
     pub columns: Vec<Name>,
+    /// The path after each of `columns`.
+    pub parts: Vec<Vec<ColumnPart>>,
     /// `OVERRIDING … VALUE`
     pub overriding: Option<Overriding>,
     /// The rows.
@@ -229,10 +231,21 @@ pub struct Update {
 pub struct Assignment {
     /// The column.
     pub column: Name,
-    /// The subscripts in `column[1][2] = value`. Empty if the whole column gets the value.
-    pub subscripts: Vec<Expr>,
+    /// The path in `column[1].field = value`. Empty if the whole column gets the value.
+    pub subscripts: Vec<ColumnPart>,
     /// The new value.
     pub value: Expr,
+}
+
+/// A step from a column to the part that gets a value.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ColumnPart {
+    /// `[index]`
+    Index(Box<Expr>),
+    /// `[low:high]`
+    Slice(Option<Box<Expr>>, Option<Box<Expr>>),
+    /// `.field`
+    Field(Name),
 }
 
 /// `DELETE FROM table USING … WHERE … RETURNING …`

@@ -5,7 +5,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use sqlparser::tokenizer::Token;
 
 use crate::ast::{
-    Assignment, Expr, ExprKind, Name, Query, SelectItem, SetBody, TableAlias, TableRef,
+    Assignment, ColumnPart, Expr, ExprKind, Name, Query, SelectItem, SetBody, TableAlias, TableRef,
 };
 use crate::cursor::Cursor;
 use crate::error::{syntax_error, unsupported};
@@ -25,36 +25,39 @@ pub(super) fn assignments(cursor: &mut Cursor) -> Result<Vec<Assignment>, SqlErr
     Ok(all)
 }
 
-/// Reads a column that gets a value. Fails with 0A000 if a subscript or a field follows.
-pub(super) fn whole_column(cursor: &mut Cursor) -> Result<Name, SqlError> {
-    let name = cursor.name()?;
-    refuse_part(cursor).map(|()| name)
-}
-
-fn refuse_part(cursor: &Cursor) -> Result<(), SqlError> {
-    match matches!(cursor.peek(), Some(Token::Period | Token::LBracket | Token::Colon)) {
-        true => Err(cursor.unsupported("an assignment to this part of a column")),
-        false => Ok(()),
+/// Reads a column that gets a value, with its subscripts and fields.
+pub(super) fn target(cursor: &mut Cursor) -> Result<(Name, Vec<ColumnPart>), SqlError> {
+    let (name, mut parts) = (cursor.name()?, Vec::new());
+    loop {
+        if cursor.eat_token(&Token::Period) {
+            parts.push(ColumnPart::Field(cursor.label()?));
+        } else if cursor.eat_token(&Token::LBracket) {
+            parts.push(match (bound(cursor)?, cursor.eat_token(&Token::Colon)) {
+                (low, true) => ColumnPart::Slice(low, bound(cursor)?),
+                (index, false) => ColumnPart::Index(index.ok_or_else(|| cursor.unexpected())?),
+            });
+            cursor.expect_token(&Token::RBracket)?;
+        } else {
+            return Ok((name, parts));
+        }
     }
 }
 
-/// Parses `column[subscript]… = value`.
+fn bound(cursor: &mut Cursor) -> Result<Option<Box<Expr>>, SqlError> {
+    let is_given = !matches!(cursor.peek(), Some(Token::Colon | Token::RBracket));
+    is_given.then(|| cursor.expr().map(Box::new)).transpose()
+}
+
+/// Parses `target = value`.
 fn one(cursor: &mut Cursor) -> Result<Assignment, SqlError> {
-    let (column, mut subscripts) = (cursor.name()?, Vec::new());
-    while cursor.eat_token(&Token::LBracket) {
-        refuse_part(cursor)?;
-        subscripts.push(cursor.expr()?);
-        refuse_part(cursor)?;
-        cursor.expect_token(&Token::RBracket)?;
-    }
-    refuse_part(cursor)?;
+    let (column, subscripts) = target(cursor)?;
     cursor.expect_token(&Token::Eq)?;
     Ok(Assignment { column, subscripts, value: cursor.expr()? })
 }
 
 /// Parses `(columns) = row` or `(columns) = (query)`.
 fn several(cursor: &mut Cursor) -> Result<Vec<Assignment>, SqlError> {
-    let columns = cursor.parens(whole_column)?;
+    let columns = cursor.parens(target)?;
     cursor.expect_token(&Token::Eq)?;
     let (start, built, count) = (cursor.index(), budget::built_bytes(), columns.len());
     let Expr { kind, position } = cursor.expr()?;
@@ -91,7 +94,9 @@ fn several(cursor: &mut Cursor) -> Result<Vec<Assignment>, SqlError> {
         }
     };
     let pairs = columns.into_iter().zip(values);
-    Ok(pairs.map(|(column, value)| Assignment { column, subscripts: Vec::new(), value }).collect())
+    Ok(pairs
+        .map(|((column, subscripts), value)| Assignment { column, subscripts, value })
+        .collect())
 }
 
 /// Returns the number of columns of a query, or `None` if it has a star.

@@ -3,7 +3,7 @@
 use shardforge_base::error::SqlError;
 use sqlparser::tokenizer::Token;
 
-use super::assignment::{assignments, whole_column};
+use super::assignment::{self, assignments};
 use super::{ddl, query};
 use crate::ast::{
     ConflictTarget, ConflictUpdate, Delete, Expr, Insert, InsertSource, OnConflict, Overriding,
@@ -29,7 +29,8 @@ fn insert(cursor: &mut Cursor) -> Result<Insert, SqlError> {
     let alias = cursor.eat("as").then(|| cursor.name()).transpose()?;
     let has_columns =
         cursor.peek_is_open() && !cursor.second_is_open() && !query::begins(cursor, 1);
-    let columns = if has_columns { cursor.parens(whole_column)? } else { Vec::new() };
+    let columns = if has_columns { cursor.parens(assignment::target)? } else { Vec::new() };
+    let (columns, parts): (Vec<_>, Vec<_>) = columns.into_iter().unzip();
     let overriding = overriding(cursor)?;
     let source = match !has_columns && cursor.eat("default") {
         true => cursor.expect("values").map(|()| InsertSource::Defaults)?,
@@ -37,7 +38,7 @@ fn insert(cursor: &mut Cursor) -> Result<Insert, SqlError> {
     };
     let conflict = cursor.at_word("on").then(|| on_conflict(cursor)).transpose()?;
     let returning = query::returning(cursor)?;
-    Ok(Insert { table, alias, columns, overriding, source, conflict, returning })
+    Ok(Insert { table, alias, columns, parts, overriding, source, conflict, returning })
 }
 
 /// Parses `OVERRIDING SYSTEM | USER VALUE`, if it is next.

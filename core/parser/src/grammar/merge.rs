@@ -1,6 +1,6 @@
 //! Parses MERGE.
 
-use super::assignment::{assignments, whole_column};
+use super::assignment::{self, assignments};
 use super::{dml, query};
 use crate::ast::{
     Insert, InsertSource, MergeClause, MergeStatement, MergeVerb, ObjectName, Query, SetBody,
@@ -66,7 +66,9 @@ fn clause(cursor: &mut Cursor, table: &ObjectName) -> Result<MergeClause, SqlErr
 }
 
 fn insert(cursor: &mut Cursor, table: ObjectName) -> Result<Insert, SqlError> {
-    let columns = if cursor.peek_is_open() { cursor.parens(whole_column)? } else { Vec::new() };
+    let columns =
+        if cursor.peek_is_open() { cursor.parens(assignment::target)? } else { Vec::new() };
+    let (columns, parts): (Vec<_>, Vec<_>) = columns.into_iter().unzip();
     cursor.refuse(&["OVERRIDING USER"])?;
     let overriding = dml::overriding(cursor)?;
     let source = if cursor.eat_all(&["default", "values"]) {
@@ -79,6 +81,7 @@ fn insert(cursor: &mut Cursor, table: ObjectName) -> Result<Insert, SqlError> {
         table,
         alias: None,
         columns,
+        parts,
         overriding,
         source,
         conflict: None,

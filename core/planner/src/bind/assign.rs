@@ -1,5 +1,6 @@
 //! Binds the assignments of SET.
 
+use super::assign_part::{changed, check_not_default};
 use super::binder::{Binder, Clause, Typed};
 use super::row::field_named;
 use super::stored::bind_default;
@@ -11,8 +12,6 @@ use shardforge_parser::ast;
 use shardforge_parser::ast::{Assignment, ExprKind};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
-use shardforge_value::functions::FunctionId;
-use shardforge_value::types::DataType;
 
 impl Binder<'_> {
     /// Binds assignments to columns of a table. Returns the ordinal and the new value of each.
@@ -53,7 +52,7 @@ impl Binder<'_> {
                         .iter()
                         .filter(|own| own.column == *name && !own.subscripts.is_empty());
                     self.within(Clause::Update, |binder| {
-                        binder.with_elements(table, ordinal, changes)
+                        binder.with_elements(table, ordinal, changes, &mut row)
                     })?
                 }
                 (ExprKind::Default, Some(text)) if !column.is_computed() => {
@@ -115,9 +114,9 @@ impl Binder<'_> {
         table: &TableDescriptor,
         ordinal: usize,
         changes: impl Iterator<Item = &'e Assignment>,
+        row: &mut Option<(&'e ast::Expr, Typed)>,
     ) -> Result<Expr, SqlError> {
-        let (ColumnDescriptor { id, name, ty, .. }, is_json) =
-            (&table.columns[ordinal], table.columns[ordinal].ty == DataType::Jsonb);
+        let column @ ColumnDescriptor { id, name, ty, .. } = &table.columns[ordinal];
         let own = self
             .level()
             .scope
@@ -125,30 +124,17 @@ impl Binder<'_> {
             .iter()
             .find(|own| own.table_oid == table.oid && own.attnum == *id as i16 + 1)
             .map(|own| own.index);
-        let (Some(at), Some(element)) = (own, ty.element().or(is_json.then_some(DataType::Jsonb)))
-        else {
+        let Some(at) = own else {
             return Err(SqlError::unsupported(format!("a subscript of column \"{name}\" here")));
         };
         self.require_column(table, ordinal, privilege::SELECT);
-        let mut args = vec![
-            Expr::Column(at),
-            Expr::constant(Datum::array(element.clone(), Vec::new())),
-            Expr::constant(Datum::Bool(is_json)),
-        ];
+        let mut whole = changed(Expr::Column(at), ty);
         for change in changes {
-            let mut items = Vec::new();
-            for part in std::iter::once(&change.value).chain(&change.subscripts) {
-                let value = self.expr(part)?;
-                let to = match &value.ty {
-                    _ if items.is_empty() => &element,
-                    own if is_json && own.category() != b'N' => &DataType::Text,
-                    _ => &DataType::Int4,
-                };
-                items.push(self.assign(value, to, name)?);
-            }
-            args.push(Expr::constant(Datum::Int4(items.len() as i32)));
-            args.extend(items);
+            let target = (&change.column, change.subscripts.as_slice());
+            check_not_default(target, &change.value)?;
+            let value = self.assigned(&change.value, row)?;
+            self.assign_part(&mut whole, column, target, value)?;
         }
-        Ok(Expr::Call { function: FunctionId::ASSIGN, args, ty: ty.clone() })
+        Ok(whole)
     }
 }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use super::assign_part::{check_not_default, part_type};
 use super::binder::{Binder, Clause, Typed};
 use super::statement::BoundRoot;
 use super::stored::bind_default;
@@ -26,7 +27,7 @@ impl Binder<'_> {
             insert.conflict.as_ref().is_some_and(|clause| clause.target != ConflictTarget::Any);
         let reads = names_key || !insert.returning.is_empty();
         let table = self.target_table(&insert.table, TriggerKind::INSERT, reads)?;
-        let targets = target_columns(&table, &self.target, &insert.columns)?;
+        let targets = target_columns(&table, &self.target, insert)?;
         self.protect_change(&table, privilege::INSERT, reads)?;
         let source = match &insert.source {
             InsertSource::Defaults => {
@@ -76,8 +77,22 @@ impl Binder<'_> {
             check_count(targets.len(), row.len(), insert, position)?;
             let targets = self.ordinals(table, &targets[..row.len()])?;
             let mut whole = defaults.clone();
-            for (value, ordinal) in row.iter().zip(targets.iter()) {
+            for (at, (value, ordinal)) in row.iter().zip(targets.iter()).enumerate() {
                 self.require_column(table, *ordinal, privilege::INSERT);
+                if let Some(target) = part_at(insert, at) {
+                    check_not_default(target, value)?;
+                    takes_value(&table.columns[*ordinal], None)?;
+                    self.within(Clause::Values, |binder| {
+                        let value = binder.expr(value)?;
+                        binder.assign_part(
+                            &mut whole[*ordinal],
+                            &table.columns[*ordinal],
+                            target,
+                            value,
+                        )
+                    })?;
+                    continue;
+                }
                 if value.kind == ExprKind::Default {
                     continue;
                 }
@@ -100,7 +115,7 @@ impl Binder<'_> {
         insert: &Insert,
         query: &ast::Query,
     ) -> Result<LogicalPlan, SqlError> {
-        let types: Vec<DataType> = targets
+        let mut types: Vec<DataType> = targets
             .iter()
             .map(|at| {
                 self.target
@@ -110,6 +125,11 @@ impl Binder<'_> {
                     .clone()
             })
             .collect();
+        for (at, ty) in types.iter_mut().enumerate() {
+            if let Some(target) = part_at(insert, at) {
+                *ty = part_type(ty, target)?;
+            }
+        }
         let (bound, _) = self.nested(|binder| binder.query(query, Some(&types)))?;
         check_count(targets.len(), bound.fields.len(), insert, 0)?;
         let targets = self.ordinals(table, &targets[..bound.fields.len()])?;
@@ -118,7 +138,12 @@ impl Binder<'_> {
             let column = &table.columns[*ordinal];
             self.require_column(table, *ordinal, privilege::INSERT);
             let value = Typed::new(Expr::Column(index), field.ty.clone(), 0);
-            if takes_value(column, insert.overriding)? {
+            if let Some(target) = part_at(insert, index) {
+                takes_value(column, None)?;
+                self.within(Clause::Values, |binder| {
+                    binder.assign_part(&mut exprs[*ordinal], column, target, value)
+                })?;
+            } else if takes_value(column, insert.overriding)? {
                 exprs[*ordinal] = self.assign(value, &column.ty, &column.name)?;
             }
         }
@@ -196,23 +221,34 @@ fn takes_value(
 pub(super) fn target_columns(
     table: &TableDescriptor,
     part: &TargetPart,
-    names: &[Name],
+    insert: &Insert,
 ) -> Result<Vec<usize>, SqlError> {
+    let names = &insert.columns;
     if names.is_empty() {
         return Ok(
             (0..part.views.first().map_or(table.columns.len(), |own| own.values.len())).collect()
         );
     }
-    let mut targets = Vec::with_capacity(names.len());
+    let mut targets: Vec<usize> = Vec::with_capacity(names.len());
     for name in names {
         let ordinal = part.position(table, name)?;
-        if targets.contains(&ordinal) {
+        let first = targets.iter().position(|own| *own == ordinal);
+        if first.is_some_and(|at| part_at(insert, at).and(part_at(insert, targets.len())).is_none())
+        {
             let message = format!("column \"{name}\" specified more than once");
             return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message).at(name.position));
         }
         targets.push(ordinal);
     }
     Ok(targets)
+}
+
+/// Returns a target of INSERT with its path, or `None` if it is a whole column.
+fn part_at(insert: &Insert, at: usize) -> Option<(&Name, &[ast::ColumnPart])> {
+    insert
+        .columns
+        .get(at)
+        .zip(insert.parts.get(at).map(Vec::as_slice).filter(|own| !own.is_empty()))
 }
 
 fn check_count(

@@ -98,7 +98,7 @@ impl Binder<'_> {
                     InsertSource::Query(Query { body: SetBody::Values(rows), .. }) => self
                         .insert_values(
                             table,
-                            &target_columns(table, &self.target, &insert.columns)?,
+                            &target_columns(table, &self.target, insert)?,
                             insert,
                             rows,
                         )?

@@ -11,6 +11,7 @@ mod aggregate;
 mod apply;
 mod arguments;
 mod assign;
+mod assign_part;
 mod binder;
 mod call;
 mod coerce;

@@ -1,50 +1,65 @@
-//! Assignments to elements of arrays and of `jsonb` values.
+//! Assignments to parts of arrays, records and `jsonb` values.
 
+use crate::types::record::Record;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 
 use super::registry::Outcome;
-use crate::datum::{Array, Datum};
+use crate::datum::Datum;
 use crate::types::bounds::{Allowance, check_size};
 use crate::types::dimensions::too_many_dimensions;
 use crate::types::json::{Change, canonical, follow, parts};
 
 functions!(
-    /// The arguments are the old value, an empty array of the elements' type, and whether the value is `jsonb`. Each change follows
-    /// as the number of its arguments, the new element and its subscripts.
-    #[sql(9214 assign(ANYELEMENT, ANYARRAY, BOOL) -> ANYELEMENT, Immutable, lax, internal)]
-    fn assign(old: &Datum, empty: &Array, is_json: bool, changes: &[Datum]) -> Outcome {
-        let (mut value, mut at, allowance) = (old.clone(), 0, Allowance::begin());
-        while let Some([new, subscripts @ ..]) = changes
-            .get(at)
-            .and_then(Datum::as_i64)
-            .and_then(|count| changes.get(at + 1..=at + count as usize))
-        {
-            if subscripts.contains(&Datum::Null) {
-                let message = "array subscript in assignment must not be null";
-                return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message));
-            }
-            if limit::NESTING_MAX < subscripts.len() {
-                return Err(too_many_dimensions());
-            }
+    /// Each change consists of the length of its path, the new part, and the path.
+    #[sql(9214 assign(ANYELEMENT) -> ANYELEMENT, Immutable, lax, internal)]
+    fn assign(old: &Datum, changes: &[Datum]) -> Outcome {
+        let (mut value, mut rest, allowance) = (old.clone(), changes, Allowance::begin());
+        while let [Datum::Int4(count), new, after @ ..] = rest {
             allowance.check(0)?;
-            value = match &value {
-                _ if is_json => Datum::Json(
-                    canonical(&with_member(
-                        value.as_str(),
-                        subscripts,
-                        new.as_str().unwrap_or("null"),
-                    )?)?
-                    .into(),
-                ),
-                Datum::Array(array) => array.with_element(subscripts, new.clone())?,
-                _ => empty.with_element(subscripts, new.clone())?,
-            };
-            at += 2 + subscripts.len();
+            let (path, later) = after.split_at(*count as usize);
+            (value, rest) = (with_part(&value, path, new)?, later);
         }
         Ok(value)
     }
 );
+
+/// Replaces a part of a value. The nesting of its type limits the recursion. The steps of a path are:
+///
+/// * a record of nulls, and the position of a field;
+/// * an empty array, whether the part is a slice, the number of dimensions, and a subscript or two bounds for each;
+/// * all subscripts of a `jsonb` value.
+fn with_part(old: &Datum, path: &[Datum], new: &Datum) -> Outcome {
+    match path {
+        [] => Ok(new.clone()),
+        [Datum::Record(nulls), Datum::Int4(at), rest @ ..] => {
+            let mut values = if let Datum::Record(own) = old { own } else { nulls }.values.clone();
+            values[*at as usize] = with_part(&values[*at as usize], rest, new)?;
+            Ok(Record::datum(&nulls.ty, values))
+        }
+        [Datum::Array(empty), Datum::Bool(is_slice), Datum::Int4(count), rest @ ..] => {
+            let array = if let Datum::Array(own) = old { own } else { empty };
+            match (*is_slice, new) {
+                (true, Datum::Null) => Ok(old.clone()),
+                (true, _) => array.with_slice(rest.as_chunks::<2>().0, new.listed()),
+                (false, _) => {
+                    let (subscripts, rest) = rest.split_at(*count as usize);
+                    let element = array.element_at(subscripts, 1).unwrap_or(&Datum::Null);
+                    array.with_element(subscripts, with_part(element, rest, new)?)
+                }
+            }
+        }
+        _ if path.iter().any(Datum::is_null) => {
+            let message = "jsonb subscript in assignment must not be null";
+            Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message))
+        }
+        _ if limit::NESTING_MAX < path.len() => Err(too_many_dimensions()),
+        _ => {
+            let text = with_member(old.as_str(), path, new.as_str().unwrap_or("null"))?;
+            Ok(Datum::Json(canonical(&text)?.into()))
+        }
+    }
+}
 
 /// Sets a member of a JSON value, and creates the objects and arrays on its path.
 fn with_member(old: Option<&str>, path: &[Datum], new: &str) -> Result<String, SqlError> {

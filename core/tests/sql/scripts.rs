@@ -380,6 +380,11 @@ fn array_bounds() {
 }
 
 #[test]
+fn altered_types() {
+    run(include_str!("../slt/altered_types.slt"));
+}
+
+#[test]
 fn dimensions() {
     run(include_str!("../slt/dimensions.slt"));
 }

@@ -4,6 +4,7 @@
 //! resolved, and literals are text. Nodes that an error may refer to have a position in the query string:
 //! one-based, in characters. 0 means that there is none.
 
+mod alter_type;
 mod conflict;
 mod ddl;
 mod equality;
@@ -22,6 +23,7 @@ mod sql_cursor;
 mod statement;
 mod window;
 
+pub use alter_type::{AttributeChange, DomainChange};
 pub use conflict::{ConflictTarget, ConflictUpdate, OnConflict};
 pub use ddl::{
     AlterSequence, AlterTable, AlterTableAction, CheckClause, ColumnChange, ColumnConstraint,

@@ -26,6 +26,10 @@ pub enum ObjectStatement {
     CreateDomain(ObjectName, ColumnDefinition),
     /// `CREATE TYPE name AS (fields)`
     CreateComposite(ObjectName, Vec<(Name, TypeName)>),
+    /// `ALTER DOMAIN` for its default or constraints.
+    AlterDomain(ObjectName, super::DomainChange),
+    /// `ALTER TYPE` for fields.
+    AlterComposite(ObjectName, Vec<(Name, super::AttributeChange)>),
     /// `CREATE MATERIALIZED VIEW`
     CreateMaterialized {
         /// Name, columns and query.
@@ -91,6 +95,8 @@ impl ObjectStatement {
             Self::DropTrigger(..) => "DROP TRIGGER",
             Self::CreateDomain(..) => "CREATE DOMAIN",
             Self::CreateComposite(..) => "CREATE TYPE",
+            Self::AlterDomain(..) => "ALTER DOMAIN",
+            Self::AlterComposite(..) => "ALTER TYPE",
             Self::CreateMaterialized { .. } => "CREATE MATERIALIZED VIEW",
             Self::Reindex { concurrently: true, .. } => "REINDEX CONCURRENTLY",
             Self::Reindex { .. } => "REINDEX",

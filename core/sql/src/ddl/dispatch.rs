@@ -5,9 +5,9 @@ use std::rc::Rc;
 use super::analyze::analyze;
 use super::hold;
 use super::{
-    alter, alter_table, comment, create_table, database, domain, drop, enumeration, extension,
-    grant, lock_table, materialized, owned, permit, policy, rename, routine, schema, sequence,
-    table_as, trigger, truncate, view,
+    alter, alter_composite, alter_domain, alter_table, comment, create_table, database, domain,
+    drop, enumeration, extension, grant, lock_table, materialized, owned, permit, policy, rename,
+    routine, schema, sequence, table_as, trigger, truncate, view,
 };
 use super::{names, partition};
 use crate::context::execution::ExecContext;
@@ -196,6 +196,10 @@ async fn object(
         }
         ObjectStatement::CreateDomain(name, definition) => {
             domain::create(name, definition, context).await?
+        }
+        ObjectStatement::AlterDomain(name, how) => alter_domain::alter(name, how, context).await?,
+        ObjectStatement::AlterComposite(name, all) => {
+            Box::pin(alter_composite::alter(name, all, context)).await?
         }
         ObjectStatement::CreateComposite(name, fields) => {
             domain::create_composite(name, fields, context).await?

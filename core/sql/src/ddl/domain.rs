@@ -100,27 +100,40 @@ pub(super) async fn create_composite(
     definitions: &[(Name, TypeName)],
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (facts, mut fields, mut count) = (PlanFacts::of(context).await?, Vec::new(), 0);
+    let mut fields: Vec<(String, DataType)> = Vec::new();
     for (field, ty) in definitions {
         if fields.iter().any(|(other, _)| *other == field.text) {
             let message = format!("column \"{field}\" specified more than once");
             return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
         }
-        if rules_in(ty, &facts) != TypeRules::default() {
-            return Err(SqlError::unsupported("a field with a domain or a precision of seconds")
-                .at(ty.position));
-        }
-        let ty = storable(ty, &facts)?;
-        check_nesting(&ty)?;
-        names::hold_type(context, ty.user_oid()).await?;
-        count += count_fields(&ty);
-        if FIELDS_MAX < count {
-            let message = format!("composite types can have at most {FIELDS_MAX} fields");
-            return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message));
-        }
-        fields.push((field.text.clone(), ty));
+        fields.push((field.text.clone(), field_type(ty, context).await?));
+        check_count(&fields)?;
     }
     insert(name, TypeShape::Composite(fields), context).await
+}
+
+/// Resolves the type of a field.
+pub(super) async fn field_type(
+    name: &TypeName,
+    context: &ExecContext,
+) -> Result<DataType, SqlError> {
+    let facts = PlanFacts::of(context).await?;
+    if rules_in(name, &facts) != TypeRules::default() {
+        return Err(SqlError::unsupported("a field with a domain or a precision of seconds")
+            .at(name.position));
+    }
+    let ty = storable(name, &facts)?;
+    check_nesting(&ty)?;
+    names::hold_type(context, ty.user_oid()).await.map(|()| ty)
+}
+
+/// Fails with 54011 if a composite type has too many fields.
+pub(super) fn check_count(fields: &[(String, DataType)]) -> Result<(), SqlError> {
+    if FIELDS_MAX < fields.iter().map(|(_, ty)| count_fields(ty)).sum::<usize>() {
+        let message = format!("composite types can have at most {FIELDS_MAX} fields");
+        return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message));
+    }
+    Ok(())
 }
 
 async fn insert(

@@ -5,6 +5,8 @@
 
 mod alter;
 mod alter_column;
+mod alter_composite;
+mod alter_domain;
 mod alter_table;
 pub(crate) mod analyze;
 mod change;

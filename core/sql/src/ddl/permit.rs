@@ -137,6 +137,9 @@ impl Permit<'_> {
             | ObjectStatement::CreateDomain(..)
             | ObjectStatement::CreateComposite(..)
             | ObjectStatement::CreateMaterialized { .. } => Ok(()),
+            ObjectStatement::AlterDomain(name, _) | ObjectStatement::AlterComposite(name, _) => {
+                self.own_object(ObjectKind::Type, name)
+            }
             ObjectStatement::AlterRoutine(name, change) => {
                 self.need(routine(name), Operation::Own)?;
                 self.change(change, routine(name))

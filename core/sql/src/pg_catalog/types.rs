@@ -231,7 +231,7 @@ pub(super) fn constraints(source: &Source<'_>) -> Vec<Row> {
             .text("conname", &check.name)
             .oid("connamespace", source.namespace(&own.schema))
             .text("contype", "c")
-            .bool("convalidated", true)
+            .bool("convalidated", check.valid)
             .oid("contypid", own.oid)
             .bool("conislocal", true)
             .done()

@@ -311,13 +311,20 @@ fn encode_parts<'t>(
     fits
 }
 
+/// Missing parts are null: a composite type can get further fields.
 fn decode_parts<'t>(
     reader: &mut Reader<'_>,
     types: impl Iterator<Item = &'t DataType>,
 ) -> Result<Vec<Datum>, CodecError> {
     let mut body = Reader::new(reader.blob(limit::ROW_BYTES_MAX)?);
     types
-        .map(|ty| if body.u8()? == 0 { Ok(Datum::Null) } else { decode_field(&mut body, ty) })
+        .map(|ty| {
+            if body.is_empty() || body.u8()? == 0 {
+                Ok(Datum::Null)
+            } else {
+                decode_field(&mut body, ty)
+            }
+        })
         .collect()
 }
 

@@ -1,6 +1,7 @@
 //! Parsers for CREATE, DROP, ALTER and TRUNCATE, based on the cursor.
 
 mod alter;
+mod alter_type;
 mod comment;
 mod create_table;
 mod index;

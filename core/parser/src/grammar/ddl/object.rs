@@ -170,6 +170,9 @@ pub(super) fn alter(cursor: &mut Cursor) -> Result<Option<Statement>, SqlError> 
         ObjectKind::Schema => ObjectName { parts: vec![cursor.name()?] },
         _ => cursor.object_name()?,
     };
+    if let Some(own) = super::alter_type::definition(cursor, kind, &name)? {
+        return Ok(Some(Statement::Object(Box::new(own))));
+    }
     let change = change(cursor, kind)?;
     Ok(Some(Statement::AlterObject(AlterObject { kind, name, if_exists, change })))
 }

@@ -147,7 +147,9 @@ fn inner_type(ty: &DataType, step: &[ColumnPart], name: &Name) -> Result<DataTyp
         }
         (DataType::Array(_) | DataType::Jsonb, _) => return Ok(ty.clone()),
         (DataType::Compound(_) | DataType::Int2Vector | DataType::OidVector, _) => {
-            return Err(SqlError::unsupported(format!("an assignment to a subscript of type {ty}")));
+            return Err(SqlError::unsupported(format!(
+                "an assignment to a subscript of type {ty}"
+            )));
         }
         _ => format!(
             "cannot subscript type {} because it does not support subscripting",

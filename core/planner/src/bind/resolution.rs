@@ -148,7 +148,10 @@ impl<'a> Binder<'a> {
         }
         let ty = types::resolve(name, self.names)?;
         if let NameResolver::New { resolved, .. } = &mut self.resolver {
-            let found = match (rules_in(name, self.names).domain, &ty) {
+            let found = match (
+                rules_in(&TypeName { array: false, ..name.clone() }, self.names).domain,
+                &ty,
+            ) {
                 (Some(domain), _) => Some((domain, false)),
                 _ if built_in(name).is_ok_and(|own| own == ty) => None,
                 (None, DataType::Array(element)) => Some((element.oid(), !name.array)),
@@ -170,6 +173,8 @@ impl<'a> Binder<'a> {
         let known = self.names.scope().and_then(|scope| scope.catalog.type_by_oid(oid));
         let is_domain =
             known.is_some_and(|own| matches!(own.descriptor.shape, TypeShape::Domain(_)));
+        let oid =
+            known.filter(|_| name.array).map_or(oid, |own| own.descriptor.definition.array_oid);
         TypeRules { precision: None, domain: is_domain.then_some(oid) }
     }
 

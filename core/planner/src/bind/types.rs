@@ -60,8 +60,14 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
             let message = format!("type modifier is not allowed for type \"{}\"", ty.typname());
             Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(name.position))
         }
-        (Some(_), _) if name.array && rules_in(name, names).domain.is_some() => {
-            Err(SqlError::unsupported("an array of a domain").at(name.position))
+        (Some(ty @ DataType::Array(_)), _)
+            if ty.typname() != *text && rules_in(name, names).domain.is_none() =>
+        {
+            Err(SqlError::unsupported("the internal name of a domain's array type")
+                .at(name.position))
+        }
+        (Some(DataType::Array(_)), _) if name.array => {
+            Err(SqlError::unsupported("an array of a domain over an array").at(name.position))
         }
         (Some(ty), _) if name.array => Ok(DataType::array_of(ty)),
         (Some(ty), _) => Ok(ty),
@@ -162,7 +168,7 @@ pub fn rules_in(name: &TypeName, names: &dyn Names) -> TypeRules {
         precision: None,
         domain: known
             .filter(|ty| matches!(ty.shape, TypeShape::Domain(_)))
-            .map(|ty| ty.definition.oid),
+            .map(|ty| if name.array { ty.definition.array_oid } else { ty.definition.oid }),
     }
 }
 

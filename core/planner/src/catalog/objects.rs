@@ -200,7 +200,7 @@ impl DomainDefinition {
 pub struct TypeRules {
     /// The number of fractional digits of a time, timestamp or interval.
     pub precision: Option<u8>,
-    /// OID of a domain.
+    /// OID of a domain, or of the type of its arrays.
     pub domain: Option<u32>,
 }
 

@@ -252,15 +252,24 @@ impl Search<'_> {
                 .flat_map(|text| text.uses());
             found.extend(of_key.any(|used| used == oid).then_some(Object::Relation(table.oid)));
         }
-        found.into_iter().map(|object| (object, false)).collect()
+        let of_array = self.array_of(oid).map(|array| self.users_of(array)).unwrap_or_default();
+        found.into_iter().map(|object| (object, false)).chain(of_array).collect()
+    }
+
+    /// Returns the OID of a type's arrays. Definitions contain it for an array of a domain.
+    fn array_of(&self, oid: u32) -> Option<u32> {
+        Some(self.catalog.type_by_oid(oid)?.descriptor.definition.array_oid)
+            .filter(|own| *own != oid)
     }
 
     fn columns_of(&self, oid: u32, is_array: bool) -> Vec<(Object, bool)> {
+        let array = self.array_of(oid).filter(|_| is_array);
         let mut found = Vec::new();
         for table in self.catalog.tables(self.database).filter(|table| table.parent.is_none()) {
             let columns = table.columns.iter().enumerate().filter(|(_, column)| {
                 column.user_type() == Some(oid)
                     && is_array == (column.rules.domain.is_none() && column.ty.element().is_some())
+                    || array.is_some() && column.rules.domain == array
             });
             let is_key = |at| {
                 table.partitioning.iter().any(|own| own.key.ordinals(table).any(|key| key == at))

@@ -71,8 +71,11 @@ pub(super) async fn create(
 
 /// Returns the default of a domain.
 pub(super) fn default_of(rules: TypeRules, catalog: &Catalog) -> Option<StoredSql> {
-    match &catalog.type_by_oid(rules.domain?)?.descriptor.shape {
-        TypeShape::Domain(domain) => domain.default.clone(),
+    let own = &catalog.type_by_oid(rules.domain?)?.descriptor;
+    match &own.shape {
+        TypeShape::Domain(domain) if rules.domain == Some(own.definition.oid) => {
+            domain.default.clone()
+        }
         _ => None,
     }
 }

@@ -11,6 +11,7 @@ use crate::store::rows;
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::format::ClusterVersion;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{Name, ObjectName};
 use shardforge_planner::catalog::authorize::Operation;
@@ -369,6 +370,11 @@ pub(super) fn skip_or_fail(
 pub(super) async fn hold_type(context: &ExecContext, oid: Option<u32>) -> Result<(), SqlError> {
     let (open, Some(oid)) = (&context.open, oid) else { return Ok(()) };
     if let Some(ty) = open.catalog().await?.type_by_oid(oid) {
+        if oid == ty.descriptor.definition.array_oid
+            && context.services.config.node_services.cluster_version() < ClusterVersion::PROPERTIES
+        {
+            return Err(SqlError::unsupported("an array of a domain before cluster version 10"));
+        }
         open.change_catalog()?;
         context.authorize(
             &*open.catalog().await?,

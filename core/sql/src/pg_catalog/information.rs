@@ -365,7 +365,7 @@ fn typed_line(source: &Source<'_>, column: &ColumnDescriptor) -> Line {
         .text("data_type", &kind)
         .text("udt_schema", schema.unwrap_or("pg_catalog"))
         .set("datetime_precision", digits);
-    match defined(column.rules.domain) {
+    match defined(column.rules.domain).filter(|own| Some(own.oid) == column.rules.domain) {
         Some(own) => line
             .text("domain_catalog", database(source))
             .text("domain_schema", &own.schema)

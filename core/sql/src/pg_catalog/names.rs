@@ -310,6 +310,11 @@ fn defined_name(context: &ExecContext, catalog: &Catalog, oid: u32) -> Option<St
         return Some((*name).to_owned());
     }
     let scope = scope(context, catalog);
+    if let Some(own) = catalog.type_by_oid(oid).map(|known| &known.descriptor.definition)
+        && own.oid != oid
+    {
+        return defined_name(context, catalog, own.oid).map(|name| name + "[]");
+    }
     if let Some(known) =
         catalog.type_by_oid(oid).filter(|known| known.descriptor.definition.oid == oid)
     {

@@ -109,8 +109,11 @@ pub(super) async fn call(
     if catalog.routine(oid).is_none()
         && let Some(known) = catalog.type_by_oid(oid)
     {
-        return Box::pin(restrict(&known.descriptor, args.pop().unwrap_or(Datum::Null), context))
-            .await;
+        let value = args.pop().unwrap_or_default();
+        if oid == known.descriptor.definition.array_oid {
+            return Box::pin(restrict_elements(&known.descriptor, value, context)).await;
+        }
+        return Box::pin(restrict(&known.descriptor, value, context)).await;
     }
     if let Some(table) = catalog.table_by_oid(oid) {
         let rules: Vec<_> = table.columns.iter().map(|column| column.rules).collect();
@@ -296,6 +299,21 @@ async fn restrict_fields(
         );
     }
     Ok(Record::datum(&record.ty, values))
+}
+
+/// Applies a domain to each element of an array.
+async fn restrict_elements(
+    ty: &TypeDescriptor,
+    value: Datum,
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    let Datum::Array(array) = &value else { return Ok(value) };
+    let mut items = Vec::with_capacity(array.items.len());
+    for item in &array.items {
+        context.tick(1).await;
+        items.push(restrict(ty, item.clone(), context).await?);
+    }
+    Ok(array.with_items(array.element.clone(), items))
 }
 
 async fn restrict(

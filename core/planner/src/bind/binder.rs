@@ -242,6 +242,8 @@ pub(super) struct Binder<'a> {
     /// The names of tables whose rows get a marker column on the optional side of an outer join. Only a later clause
     /// shows the need, so a statement that adds a name is bound again.
     pub(super) marked: BTreeSet<String>,
+    /// The names of tables whose `ctid` is read. They are found in the same way.
+    pub(super) addressed: BTreeSet<String>,
 }
 
 /// The plan of a query and the columns of its result.
@@ -272,6 +274,7 @@ impl<'a> Binder<'a> {
             changes: Vec::new(),
             recursion_barrier: None,
             marked: BTreeSet::new(),
+            addressed: BTreeSet::new(),
         }
     }
 

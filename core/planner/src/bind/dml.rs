@@ -6,7 +6,7 @@ use super::apply::has_subquery;
 use super::binder::{Binder, Clause};
 use super::from::check_duplicates;
 use super::names::Relation;
-use super::scope::{Scope, ScopeColumn};
+use super::scope::{ColumnOrigin, Scope, ScopeColumn};
 use super::statement::{BoundChange, BoundJoin, BoundModify, BoundRoot};
 use super::target::only;
 use super::target::{TargetPart, both, filtered};
@@ -15,8 +15,8 @@ use crate::plan::{Field, JoinType, LogicalPlan, RowOutput, ScanSource};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{
-    self, Assignment, Delete, ExprKind, Name, ObjectName, SelectItem, TableAlias, TableRef,
-    TriggerKind, Update,
+    self, Assignment, Delete, ExprKind, ObjectName, SelectItem, TableAlias, TableRef, TriggerKind,
+    Update,
 };
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
@@ -44,6 +44,21 @@ impl Binder<'_> {
         let mut assignments = self.assignments(&table, &update.assignments)?;
         let mut exprs: Vec<&mut Expr> = assignments.iter_mut().map(|(_, value)| value).collect();
         let source = self.change(&table, joined, update.filter.as_ref(), &mut exprs)?;
+        // A row that may have got another key has no known address.
+
+        if table.has_parts()
+            || table.primary().into_iter().flat_map(|key| key.ordinals(&table)).any(|at| {
+                !table.triggers.is_empty()
+                    || table.columns[at].is_computed()
+                    || assignments.iter().any(|(own, _)| *own == at)
+            })
+        {
+            for own in self.level().scope.columns.iter_mut().filter(|own| {
+                own.table_oid == table.oid && matches!(own.origin, ColumnOrigin::Scan(_))
+            }) {
+                own.origin = ColumnOrigin::Row;
+            }
+        }
         let (returning, fields) = self.returning_items(&table, &update.returning)?;
         Ok((BoundRoot::Update { source, assignments, returning }, fields))
     }
@@ -151,7 +166,8 @@ impl Binder<'_> {
         let mut scope = self.target_scope(table, alias, 0);
         let target = match self.target.instead.clone() {
             Some(view) => self.user_view(&view, None)?,
-            None if others.is_empty() => {
+            None if others.is_empty() && !self.is_addressed(&scope) => {
+                scope.set_origin(ColumnOrigin::Scan(None));
                 self.level().scope = scope;
                 return Ok(None);
             }
@@ -161,6 +177,7 @@ impl Binder<'_> {
         };
         let target = filtered(target, both(self.target.guard.take(), self.target.filter.take()));
         let [other] = others else {
+            scope.set_origin(ColumnOrigin::Scan(Some(table.columns.len())));
             // The conditions usually connect each of several tables with the changed one, so it comes first. They cannot read it.
             self.level().scope.columns = scope
                 .columns
@@ -181,22 +198,12 @@ impl Binder<'_> {
         check_duplicates(&scope, &added, other)?;
         let first = left.width();
         (scope, self.target.first) = (self.target_scope(table, alias, first), first);
+        scope.set_origin(ColumnOrigin::Scan(Some(first + table.columns.len())));
         scope.columns.append(&mut added.columns);
         self.level().scope = Scope { columns: scope.columns, locked: Vec::new() };
         let (left, right) = (Box::new(left), Box::new(target));
         let (kind, on, lateral) = (JoinType::Inner, None, Vec::new());
         Ok(Some((LogicalPlan::Join { kind, left, right, on, lateral }, first)))
-    }
-
-    /// Binds RETURNING over a row of the table.
-    pub(super) fn returning(
-        &mut self,
-        table: &Rc<TableDescriptor>,
-        alias: Option<&Name>,
-        items: &[SelectItem],
-    ) -> Result<(Option<Box<RowOutput>>, Vec<Field>), SqlError> {
-        self.level().scope = self.target_scope(table, alias, 0);
-        self.returning_items(table, items)
     }
 
     /// Binds RETURNING over the columns in scope.

@@ -88,6 +88,7 @@ impl Binder<'_> {
                 if !only {
                     self.scan_descendants(&mut plan, alias_name)?;
                 }
+                self.address_scan(&mut plan);
                 let filter = if *only {
                     super::target::scanned(&plan).and_then(|table| super::target::only(table, true))
                 } else {
@@ -359,6 +360,9 @@ fn common_names(left: &Scope, right: &Scope) -> Vec<Name> {
 pub(super) fn shift(scope: &mut Scope, by: usize) {
     for column in &mut scope.columns {
         column.index += by;
+        if let ColumnOrigin::Scan(Some(id)) = &mut column.origin {
+            *id += by;
+        }
         if let Presence::Marked(marker) = &mut column.presence {
             *marker += by;
         }

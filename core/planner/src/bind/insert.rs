@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use super::assign_part::{check_not_default, part_type};
 use super::binder::{Binder, Clause, Typed};
+use super::scope::ColumnOrigin;
 use super::statement::BoundRoot;
 use super::stored::bind_default;
 use super::target::TargetPart;
@@ -52,7 +53,10 @@ impl Binder<'_> {
             Some(clause) => Some(self.on_conflict(&table, alias, clause)?),
             None => None,
         };
-        let (returning, fields) = self.returning(&table, alias, &insert.returning)?;
+        let existed = conflict.as_ref().map(|_| table.columns.len());
+        self.level().scope = self.target_scope(&table, alias, 0);
+        self.level().scope.set_origin(ColumnOrigin::Inserted(existed));
+        let (returning, fields) = self.returning_items(&table, &insert.returning)?;
         Ok((BoundRoot::Insert { table, source, conflict, returning }, fields))
     }
 

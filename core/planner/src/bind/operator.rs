@@ -135,6 +135,10 @@ impl Binder<'_> {
         {
             return Ok((left, right));
         }
+        // Values of `xid` are stored like OIDs.
+        if left.ty == DataType::Xid && right.ty == DataType::Int4 && matches!(op, "=" | "<>") {
+            return Ok((left, self.coerce(right, &DataType::Oid)?));
+        }
         match comparison_type(&left.ty, &right.ty) {
             Some(ty) => {
                 // Integers of different widths can be compared without a cast.

@@ -69,6 +69,10 @@ pub(super) enum ColumnOrigin {
     View,
     /// A row of a table that no scan returns, such as that of a CHECK constraint.
     Row,
+    /// A scan of a table, with the position of the column that identifies its rows if it has one.
+    Scan(Option<usize>),
+    /// The row that an INSERT returns. With DO UPDATE, the column at this position is true if the row existed.
+    Inserted(Option<usize>),
 }
 
 /// Whether each row of FROM contains a row of a table.
@@ -144,6 +148,14 @@ impl Scope {
         self.columns.iter().filter(move |c| {
             c.table.as_deref() == Some(table) && (schema.is_none() || c.schema.as_deref() == schema)
         })
+    }
+
+    /// Gives the columns of a table's row a more specific origin.
+    pub(super) fn set_origin(&mut self, origin: ColumnOrigin) {
+        self.columns
+            .iter_mut()
+            .filter(|own| own.origin == ColumnOrigin::Row)
+            .for_each(|own| own.origin = origin);
     }
 
     /// Whether the scope contains a table with this name.

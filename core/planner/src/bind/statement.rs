@@ -135,9 +135,10 @@ pub fn bind(
     binder.is_statement = true;
     binder.resolver = NameResolver::of_statement(names);
     let mut bound = binder.nested(|binder| binder.statement(statement))?;
-    if !binder.marked.is_empty() {
-        let marked = std::mem::replace(&mut binder, Binder::new(names, hints)).marked;
-        (binder.marked, binder.is_statement) = (marked, true);
+    if !binder.marked.is_empty() || !binder.addressed.is_empty() {
+        let Binder { marked, addressed, .. } =
+            std::mem::replace(&mut binder, Binder::new(names, hints));
+        (binder.marked, binder.addressed, binder.is_statement) = (marked, addressed, true);
         binder.resolver = NameResolver::of_statement(names);
         bound = binder.nested(|binder| binder.statement(statement))?;
     }

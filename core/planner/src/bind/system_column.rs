@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::binder::{Binder, Typed};
-use super::scope::{ColumnOrigin, ScopeColumn};
+use super::coerce::cast_to;
+use super::scope::{ColumnOrigin, Scope, ScopeColumn};
 use crate::catalog::authorize::Operation;
+use crate::plan::{LogicalPlan, ScanSource};
 use shardforge_base::auth::privilege;
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -12,9 +14,12 @@ use shardforge_parser::ast::Name;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::FunctionId;
-use shardforge_value::types::DataType;
+use shardforge_value::types::type_table::oid;
+use shardforge_value::types::{CastContext, DataType};
 
-/// The `attnum` of `tableoid`.
+/// The `attnum` of each system column.
+const CTID: i16 = -1;
+const XMAX: i16 = -4;
 const TABLE_OID: i16 = -6;
 
 impl Binder<'_> {
@@ -28,6 +33,8 @@ impl Binder<'_> {
         let Some((name, qualifiers)) = names.split_last() else { return Ok(None) };
         let number = match name.text.as_str() {
             "tableoid" => TABLE_OID,
+            "ctid" => CTID,
+            "xmax" => XMAX,
             _ => return Ok(None),
         };
         let columns = &self.levels[depth].scope.columns;
@@ -48,9 +55,77 @@ impl Binder<'_> {
             return Err(SqlError::new(sqlstate::AMBIGUOUS_COLUMN, message).at(position));
         }
         self.require(first.table_oid, Operation::Column(privilege::SELECT, number));
-        let value = self.table_oid(depth, &first, position);
-        Ok(value
-            .map(|expr| Typed::new(self.if_present(depth, &first, expr), DataType::Oid, position)))
+        let tid = DataType::compound(oid::TID);
+        let (expr, ty) = match (number, first.origin) {
+            (TABLE_OID, _) => {
+                let Some(value) = self.table_oid(depth, &first, position) else { return Ok(None) };
+                (self.if_present(depth, &first, value), DataType::Oid)
+            }
+            (CTID, ColumnOrigin::Scan(Some(id))) => {
+                let args = vec![
+                    Expr::constant(Datum::Oid(first.table_oid)),
+                    self.found(depth, id, DataType::Bytea, position).expr,
+                ];
+                (Expr::Call { function: FunctionId::ROW_ADDRESS, args, ty: tid.clone() }, tid)
+            }
+            // The statement is bound again. Until then only the type matters.
+            (CTID, ColumnOrigin::Scan(None)) => {
+                self.addressed.extend(first.table);
+                (Expr::Const(Datum::Null, tid.clone()), tid)
+            }
+            (XMAX, ColumnOrigin::Inserted(existed)) => {
+                (self.locker(depth, existed)?, DataType::Xid)
+            }
+            _ => {
+                return Err(SqlError::unsupported(format!(
+                    "system column \"{name}\" in this place"
+                ))
+                .at(position));
+            }
+        };
+        Ok(Some(Typed::new(expr, ty, position)))
+    }
+
+    /// Returns `xmax` of the row that an INSERT returns: 0 for a new row, and the own transaction after DO UPDATE.
+    fn locker(&mut self, depth: usize, existed: Option<usize>) -> Result<Expr, SqlError> {
+        let none = Expr::Const(Datum::Oid(0), DataType::Xid);
+        let Some(existed) = existed else { return Ok(none) };
+        let number = |value| Typed::new(Expr::constant(Datum::Int8(value)), DataType::Int8, 0);
+        let own = self.built_in_call("txid_current", Vec::new(), 0)?;
+        let own = self.binary_typed("%", own, number(u32::MAX.into()), 0)?;
+        let own = cast_to(
+            self.binary_typed("+", own, number(1), 0)?,
+            &DataType::Text,
+            CastContext::Explicit,
+        )?;
+        let branches = vec![(
+            self.found(depth, existed, DataType::Bool, 0).expr,
+            cast_to(own, &DataType::Xid, CastContext::Explicit)?.expr,
+        )];
+        Ok(Expr::Case { operand: None, branches, otherwise: Some(Box::new(none)) })
+    }
+
+    /// Whether the statement reads `ctid` of the table with these columns.
+    pub(super) fn is_addressed(&self, scope: &Scope) -> bool {
+        scope
+            .columns
+            .first()
+            .and_then(|own| own.table.as_ref())
+            .is_some_and(|name| self.addressed.contains(name))
+    }
+
+    /// Gives the table in scope its `ctid`, if the plan scans it.
+    pub(super) fn address_scan(&mut self, plan: &mut LogicalPlan) {
+        match plan {
+            LogicalPlan::Filter { input, .. } => self.address_scan(input),
+            LogicalPlan::Scan { source: ScanSource::Table(table), row_ids } => {
+                *row_ids |= self.levels.last().is_some_and(|level| self.is_addressed(&level.scope));
+                self.level()
+                    .scope
+                    .set_origin(ColumnOrigin::Scan(row_ids.then_some(table.columns.len())));
+            }
+            _ => {} // no table
+        }
     }
 
     /// Returns the OID of the table or partition that stores the row with the column `first`.

@@ -39,7 +39,8 @@ fn lock_scan(plan: &mut PhysicalPlan, tables: &[LockedTable]) -> Option<()> {
     let PhysicalPlan::Project { input, exprs } = plan else { return None };
     let PhysicalPlan::Scan(scan) = Rc::make_mut(input) else { return None };
     let TableScan { filter: None, limit: None, .. } = **scan else { return None };
-    if lock.wait == LockWait::SkipLocked {
+    let readers = exprs.iter().filter(|own| own.columns().contains(&scan.table.columns.len()));
+    if lock.wait == LockWait::SkipLocked || 1 < readers.count() {
         return None;
     }
     *exprs.get_mut(*column)? = Expr::Const(Datum::Null, DataType::Bytea);

@@ -41,6 +41,8 @@ pub(super) struct LoweringState {
     pub(super) uncertain_scans: Cell<usize>,
     /// The numbers of the deferred subqueries that no join has replaced.
     pub(super) deferred: RefCell<BTreeSet<usize>>,
+    /// The parameters that pass the addresses of rows from a subquery to a scan.
+    pub(super) address_slots: RefCell<BTreeSet<usize>>,
     /// The expected rows of the common table expressions that are lowered.
     pub(super) cte_rows: RefCell<Vec<f64>>,
     /// The number of copies that are being lowered, each within the other.
@@ -189,6 +191,9 @@ impl<'a> Lowering<'a> {
 
     fn scan(self, source: ScanSource, conjuncts: Vec<Expr>, needed: Vec<bool>) -> PhysicalPlan {
         match source {
+            ScanSource::Table(table) if table.columns.len() < needed.len() => {
+                self.scan_with_ids(table, conjuncts, needed)
+            }
             ScanSource::Table(table) => {
                 PhysicalPlan::Scan(Rc::new(super::scan::scan(table, conjuncts, needed, self)))
             }
@@ -298,14 +303,18 @@ impl<'a> Lowering<'a> {
     fn apply(
         self,
         input: LogicalPlan,
-        subqueries: Vec<Subquery<LogicalPlan>>,
+        mut subqueries: Vec<Subquery<LogicalPlan>>,
         mut conjuncts: Vec<Expr>,
         needed: Vec<bool>,
     ) -> PhysicalPlan {
         let (input, mut subqueries) =
-            match decorrelate::rewrite(self, (input, subqueries), &mut conjuncts, &needed) {
-                Ok(join) => return self.lower(join, conjuncts, needed),
-                Err(unchanged) => unchanged,
+            if self.hoist_addresses(&input, &mut subqueries, &mut conjuncts) {
+                (input, subqueries)
+            } else {
+                match decorrelate::rewrite(self, (input, subqueries), &mut conjuncts, &needed) {
+                    Ok(join) => return self.lower(join, conjuncts, needed),
+                    Err(unchanged) => unchanged,
+                }
             };
         initial::hoist_values(self, &input, &mut subqueries, &mut conjuncts);
         let width = input.width();

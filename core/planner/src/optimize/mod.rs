@@ -41,6 +41,7 @@ mod written_join;
 
 mod statement;
 
+mod address;
 #[cfg(test)]
 mod tests;
 

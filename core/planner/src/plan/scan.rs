@@ -98,6 +98,8 @@ pub enum KeySearch {
         /// It reads no column.
         value: Expr,
     },
+    /// The rows with a `ctid`, or with one of an array. It is never a part of another search.
+    Addresses(Expr),
     /// The union.
     Any(Vec<KeySearch>),
     /// The intersection.
@@ -108,7 +110,7 @@ impl KeySearch {
     fn exprs_mut(&mut self) -> Vec<&mut Expr> {
         match self {
             Self::Index(access) => access.exprs_mut(),
-            Self::Terms { value, .. } => vec![value],
+            Self::Terms { value, .. } | Self::Addresses(value) => vec![value],
             Self::Any(parts) | Self::All(parts) => {
                 parts.iter_mut().flat_map(Self::exprs_mut).collect()
             }

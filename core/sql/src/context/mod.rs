@@ -33,4 +33,5 @@ pub mod transaction;
 pub(crate) mod wire;
 
 pub use setting_table::SERVER_VERSION;
+pub(crate) mod address;
 pub(crate) mod volatile;

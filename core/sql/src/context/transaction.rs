@@ -44,6 +44,8 @@ pub struct OpenTransaction {
     pub(crate) began: Wall,
     /// How often it has failed before because of a conflict.
     pub(crate) replays: u8,
+    /// The keys of the rows that have got a hash as their `ctid`, and the memory for them in bytes.
+    pub(crate) addresses: RefCell<(BTreeMap<i64, Key>, usize)>,
     pub(crate) volatile: VolatileEffects,
     pub(crate) unsent: UnsentWrites,
     /// Whether writes are refused.
@@ -112,6 +114,7 @@ impl OpenTransaction {
             isolation,
             began: services.clock.now().wall,
             replays,
+            addresses: RefCell::default(),
             volatile: VolatileEffects::default(),
             unsent: UnsentWrites::default(),
             read_only: Cell::new(read_only),

@@ -32,7 +32,7 @@ use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::keys::RoutedKey;
 use shardforge_kv::txn::types::{CommandNumber, Isolation};
 use shardforge_planner::plan::{ConflictPlan, ConflictUpdatePlan, InsertPlan, RowOutput};
-use shardforge_value::datum::Row;
+use shardforge_value::datum::{Datum, Row};
 
 /// Estimated memory of a written key in bytes, beyond its content.
 const KEY_BYTES: usize = 64;
@@ -183,19 +183,20 @@ impl<'a> Upsert<'a> {
         }
         let existing = self.existing(&wanted).await?;
         for row in rows {
-            if let Some(row) = self.add_row(row, &existing).await? {
+            if let Some((mut row, existed)) = self.add_row(row, &existing).await? {
+                row.extend(returning.map(|_| Datum::Bool(existed)));
                 changed.add(returning, &row, self.run).await?;
             }
         }
         Ok(())
     }
 
-    /// Inserts a row or updates the existing one. Returns the written row, if there is one.
+    /// Inserts a row or updates the existing one. Returns the written row, if there is one, and whether it existed.
     async fn add_row(
         &mut self,
         row: Row,
         existing: &BTreeMap<Key, Option<Existing>>,
-    ) -> Result<Option<Row>, SqlError> {
+    ) -> Result<Option<(Row, bool)>, SqlError> {
         for at in &self.indexes {
             let Some((key, _)) = self.key(*at, &row).await? else { continue };
             let found = match (self.own.get(&key), existing.get(&key)) {
@@ -206,7 +207,7 @@ impl<'a> Upsert<'a> {
             return match (&self.plan.update, found) {
                 (None, _) => Ok(None),
                 (Some(update), Some(old)) if self.is_older(old).await? => {
-                    self.update(update, old, &row).await
+                    Ok(self.update(update, old, &row).await?.map(|new| (new, true)))
                 }
                 (Some(_), _) => {
                     let message = "ON CONFLICT DO UPDATE command cannot affect row a second time";
@@ -219,7 +220,7 @@ impl<'a> Upsert<'a> {
         }
         self.writer.insert(&row).await?;
         self.note(&row, true).await?;
-        Ok(Some(row))
+        Ok(Some((row, false)))
     }
 
     /// Whether a row was written before the statement began, and not by one of its routines or of its changes in WITH.

@@ -87,6 +87,7 @@ impl RowSearch {
                         run.evaluator().with(|context| kind.query(operator, &value, context));
                     return Ok(self.add_terms(&query, (index, key), table));
                 }
+                KeySearch::Addresses(_) => unreachable!("it is no part of a search"),
                 KeySearch::Any(parts) => (1, parts),
                 KeySearch::All(parts) => (parts.len(), parts),
             };

@@ -1,6 +1,7 @@
 //! Identifies rows that were read, so that they can be locked and changed.
 
 use super::run::PlanState;
+use crate::store::table_access::VERSION_BYTES;
 use shardforge_base::error::SqlError;
 use shardforge_base::key::Key;
 use shardforge_base::timestamp::Timestamp;
@@ -13,9 +14,6 @@ use shardforge_value::datum::Datum;
 
 /// Maximum number of attempts to read and lock the rows while other transactions change them.
 pub(super) const LOOKS_MAX: usize = 32;
-
-/// Length of the version in a row id, in bytes.
-const VERSION_BYTES: usize = 8;
 
 /// A row as it was read.
 #[derive(Clone, Debug)]

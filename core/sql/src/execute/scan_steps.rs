@@ -5,15 +5,18 @@ use std::collections::{BTreeSet, VecDeque};
 use super::key_search::RowSearch;
 use super::run::PlanState;
 use super::scan_keys::{KeyBound, bound, key_value, range};
+use crate::context::address;
 use crate::store::table_access::{TableAccess, corrupted};
 use shardforge_base::error::SqlError;
 use shardforge_base::id::IndexId;
 use shardforge_base::key::{Key, Span};
+use shardforge_base::limit;
 use shardforge_base::routing::Route;
 use shardforge_kv::txn::keys::RoutedKey;
 use shardforge_planner::catalog::descriptor::IndexDescriptor;
-use shardforge_planner::plan::{Access, KeyRange};
+use shardforge_planner::plan::{Access, KeyRange, KeySearch};
 use shardforge_value::datum::{Datum, Row};
+use shardforge_value::expr::Expr;
 
 /// A part of a scan.
 #[derive(Clone, Debug)]
@@ -157,6 +160,9 @@ pub(super) async fn steps_of(
     match access {
         Access::Full => Ok([Step::all_rows(table)].into()),
         Access::Range(range) => Ok(range_step(range, table, run).await?.into_iter().collect()),
+        Access::Search { keys, .. } if let KeySearch::Addresses(value) = &**keys => {
+            Ok([Box::pin(address_step(value, table, run)).await?].into())
+        }
         Access::Search { keys, keys_max } => Ok([Step::Search(Box::new(
             Box::pin(RowSearch::new(keys, *keys_max, table, run)).await?,
         ))]
@@ -182,6 +188,28 @@ pub(super) async fn steps_of(
             Ok(own.steps)
         }
     }
+}
+
+/// Returns the step that reads the rows with some values of `ctid`, in the order of their keys.
+async fn address_step(
+    value: &Expr,
+    table: &TableAccess,
+    run: &PlanState,
+) -> Result<Step, SqlError> {
+    let (value, mut all) = (run.value(value).await?, BTreeSet::new());
+    let addresses = if let Datum::Array(array) = &value {
+        &array.items[..]
+    } else {
+        std::slice::from_ref(&value)
+    };
+    for part in addresses.chunks(limit::KEYS_READ_MAX) {
+        run.context.tick(2 * part.len()).await;
+        let Some(keys) = address::keys(part, table, &run.context) else {
+            return Ok(Step::all_rows(table));
+        };
+        all.extend(table.routed(keys)?);
+    }
+    Ok(Step::Rows(all.into_iter().collect()))
 }
 
 async fn range_step(

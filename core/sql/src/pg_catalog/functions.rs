@@ -10,6 +10,7 @@ use super::{
     comments, counters, definition, names, paths, privileges, properties, references, routines,
     server, signatures, statistics, telemetry, views,
 };
+use crate::context::address;
 use crate::context::execution::ExecContext;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::bind::deparse::identifier;
@@ -97,6 +98,7 @@ implementations! {
     pg_get_partkeydef(3352) => of_table(_, partition_key_text);
     pg_get_partition_constraintdef(3408) => of_table(_, constraint_text);
     pg_partition_tree(3423) => of_table(_, tree);
+    ctid(9289) => address::of_row(_, _);
     tableoid(9226) => partition_of(_, _, _);
     pg_partition_root(3424) => of_table(_, root);
     pg_partition_ancestors(3425) => of_table(_, ancestors);

@@ -42,8 +42,11 @@ use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
 use shardforge_value::types::enums::UNKNOWN_LABEL;
 
+/// Length of the version that precedes the key in the id of a row that was read, in bytes.
+pub(crate) const VERSION_BYTES: usize = 8;
+
 /// Length of table id and index id in bytes.
-pub(super) const PREFIX_BYTES: usize = 8;
+pub(crate) const PREFIX_BYTES: usize = 8;
 /// Size to which the scratch buffer is reduced after a large row, in bytes.
 const SCRATCH_BYTES_MAX: usize = 64 << 10;
 

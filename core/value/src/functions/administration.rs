@@ -132,6 +132,7 @@ declarations! {
     #[sql(3810 pg_is_in_recovery() -> BOOL, Volatile)]
     #[sql(3036 pg_notify(TEXT, TEXT) -> VOID, Volatile, lax)]
     #[sql(3424 pg_partition_root(REGCLASS) -> REGCLASS, Immutable)]
+    #[sql(9289 ctid(OID, BYTEA) -> TID, Stable, internal)]
     #[sql(9226 tableoid(OID) -> OID, Stable, lax, internal)]
     #[sql(2999 pg_relation_filenode(REGCLASS) -> OID, Stable)]
     #[sql(3034 pg_relation_filepath(REGCLASS) -> TEXT, Stable)]

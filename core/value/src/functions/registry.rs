@@ -31,6 +31,8 @@ impl FunctionId {
     pub const SEQUENCE_STATE: Self = Self(9205);
     /// Returns the OID of the partition for a row. The arguments are the OID of the table and its columns.
     pub const PARTITION_OF: Self = Self(9226);
+    /// Returns `ctid`. The arguments are the OID of a table and the column that identifies its row.
+    pub const ROW_ADDRESS: Self = Self(9289);
     /// `current_setting(text)`.
     pub const CURRENT_SETTING: Self = Self(2077);
     /// `json_populate_record`.

@@ -19,6 +19,7 @@ pub mod oid {
     pub const REGPROC: u32 = 24;
     pub const TEXT: u32 = 25;
     pub const OID: u32 = 26;
+    pub const TID: u32 = 27;
     pub const XID: u32 = 28;
     pub const OIDVECTOR: u32 = 30;
     pub const JSON: u32 = 114;
@@ -164,6 +165,7 @@ pub const TYPES: &[TypeRow] = &[
     row(24, 1008, "regproc", "regproc", 4, b'N', false),
     row(25, 1009, "text", "text", -1, b'S', true),
     row(26, 1028, "oid", "oid", 4, b'N', true),
+    row(27, 1010, "tid", "tid", 6, b'U', false),
     row(28, 1011, "xid", "xid", 4, b'U', false),
     row(30, 1013, "oidvector", "oidvector", -1, b'A', false),
     row(114, 199, "json", "json", -1, b'U', false),

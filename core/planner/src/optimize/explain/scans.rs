@@ -87,6 +87,10 @@ impl Explanation {
     /// The nodes have PostgreSQL's names, although the keys are in no bitmap.
     fn search(&mut self, table: &TableDescriptor, keys: &KeySearch, depth: usize) {
         let (index, parts) = match keys {
+            KeySearch::Addresses(value) => {
+                self.node(depth, "Tid Scan");
+                return self.detail(depth, &format!("TID Cond: {}", show(value, &[])));
+            }
             KeySearch::Index(access) => {
                 (access.index().unwrap_or_default(), conditions(table, access))
             }

@@ -1,4 +1,4 @@
-//! Formats of `pg_lsn`, a position in PostgreSQL's log. `xid8` has the same parts.
+//! Formats of `pg_lsn`, a position in PostgreSQL's log. `xid8` and `tid` have the same parts.
 
 use super::Compound;
 use crate::codec::text::invalid;
@@ -44,4 +44,25 @@ pub(super) fn parse_xid(text: &str) -> Datum {
         oid::XID8,
         number.map_or(u64::MAX, |own| if text.starts_with('-') { own.wrapping_neg() } else { own }),
     )
+}
+
+/// Parses `(block,offset)`. A block may be written as a negative number of 32 bits.
+pub(super) fn parse_tid(text: &str) -> Result<Datum, SqlError> {
+    let parts =
+        text.trim().strip_prefix('(').and_then(|rest| rest.strip_suffix(')')?.split_once(','));
+    let value = parts.and_then(|(block, offset)| {
+        let block =
+            block.trim().parse::<u32>().or_else(|_| block.trim().parse().map(i32::cast_unsigned));
+        Some(tid(block.ok()?, offset.trim().parse().ok()?))
+    });
+    value.ok_or_else(|| invalid("tid", text))
+}
+
+pub(super) fn receive_tid(bytes: &[u8]) -> Option<Datum> {
+    let (block, offset) = bytes.split_first_chunk()?;
+    Some(tid(u32::from_be_bytes(*block), u16::from_be_bytes(offset.try_into().ok()?)))
+}
+
+fn tid(block: u32, offset: u16) -> Datum {
+    datum(oid::TID, u64::from(block) << 32 | u64::from(offset))
 }

@@ -58,6 +58,7 @@ impl CompoundType {
             oid::CITEXT => vec![Text, Text],
             oid::VECTOR => vec![Bytea],
             oid::MONEY => vec![Int8],
+            oid::TID => vec![Int8, Int8],
             oid::XID8 | oid::PG_LSN => vec![Int8, Int8],
             oid::MACADDR8 | oid::MACADDR => vec![Bytea],
             ty if is_geometric(ty) => vec![Bytea],
@@ -89,6 +90,7 @@ impl CompoundType {
             oid::MONEY => simple::parse_money(text),
             oid::TIMETZ => simple::parse_timetz(text, context),
             oid::PG_LSN => position::parse(text),
+            oid::TID => position::parse_tid(text),
             oid::XID8 => Ok(position::parse_xid(text)),
             oid::MACADDR => network::parse_mac(text),
             oid::MACADDR8 => network::parse_long_mac(text),
@@ -131,6 +133,7 @@ impl CompoundType {
                 bytes.try_into().ok().map(|own| position::datum(self.oid, u64::from_be_bytes(own)))
             }
             (oid::TIMETZ, _) => simple::receive_timetz(bytes),
+            (oid::TID, _) => position::receive_tid(bytes),
             (ty, _) if is_geometric(ty) => Shape::receive(ty, bytes),
             (oid::MACADDR, _) if bytes.len() != 6 => None,
             (oid::MACADDR | oid::MACADDR8, _) => network::mac(self.oid, bytes),
@@ -192,6 +195,7 @@ impl Compound {
             (oid::MONEY, _) => simple::write_money(self.number(0), out),
             (oid::PG_LSN, _) => out.push_str(&format!("{:X}/{:X}", self.number(0), self.number(1))),
             (oid::TIMETZ, _) => simple::write_timetz(self, out),
+            (oid::TID, _) => out.push_str(&format!("({},{})", self.number(0), self.number(1))),
             (ty, _) if is_geometric(ty) => {
                 out.extend(Shape::of(self).map(|own| own.text(options.style.extra_float_digits)))
             }
@@ -225,6 +229,9 @@ impl Compound {
             (oid::PG_LSN | oid::XID8, _) => out.extend(position::of(self).to_be_bytes()),
             (oid::VECTOR, _) => embedding::send(self, out),
             (oid::HSTORE, _) => hstore::send(self, out),
+            (oid::TID, _) => {
+                out.extend(&(self.number(0) << 16 | self.number(1)).to_be_bytes()[2..])
+            }
             (oid::TSVECTOR, _) => tsvector::send(self, out),
             (oid::TSQUERY, _) => tsquery::send(self, out),
             (oid::JSONPATH | oid::LTREE | oid::LQUERY | oid::LTXTQUERY, _) => {

@@ -1,0 +1,130 @@
+//! Converts between the key of a row and its `ctid`. See `docs/decisions/0890-row-addresses.md`.
+//!
+//! # Invariants
+//!
+//! * Within a transaction, a key keeps its address, and two rows of a table never have the same one.
+
+use std::ops::Range;
+
+use super::execution::ExecContext;
+use crate::store::table_access::{PREFIX_BYTES, TableAccess, VERSION_BYTES};
+use shardforge_base::error::SqlError;
+use shardforge_base::id::IndexId;
+use shardforge_base::key::Key;
+use shardforge_base::{budget, work};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_value::codec::{KeyReader, decode_key_column};
+use shardforge_value::datum::Datum;
+use shardforge_value::types::DataType;
+use shardforge_value::types::compound::Compound;
+use shardforge_value::types::type_table::oid;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Smaller addresses contain an integer key, or the end of a generated one. As many larger ones are hashes.
+const FIRST_HASH: i64 = 1 << 46;
+/// Generated keys that differ only in their last three bytes form a run. It has so many addresses.
+const RUN: i64 = 1 << 24;
+/// The offsets of a block. They begin at 1.
+const OFFSETS: i64 = 0xffff;
+/// Estimated memory of a recorded key in bytes, beyond its content.
+const ENTRY_BYTES: usize = 80;
+
+/// Returns the `ctid` for the id of a row. Fails with 53200 if the transaction has recorded too many.
+pub(crate) fn of_row(context: &ExecContext, table: u32, id: &[u8]) -> Result<Datum, SqlError> {
+    let key = id.get(VERSION_BYTES..).unwrap_or_default();
+    let catalog = context.catalog()?;
+    // The keys of partitions and of children can be equal but for their table.
+    let own = catalog
+        .table_by_oid(table)
+        .filter(|own| own.parent.is_none() && key.starts_with(&own.id.0.to_be_bytes()));
+    let number = match (own, key.split_last_chunk()) {
+        (Some(own), Some((start, counter))) if own.hidden_rowid => {
+            let counter = i64::from_be_bytes(*counter) & i64::MAX;
+            let run = recorded(
+                &key[..key.len() - 3],
+                hash(start) + counter / RUN,
+                0..FIRST_HASH / RUN,
+                context,
+            )?;
+            run * RUN + counter % RUN
+        }
+        (Some(own), _) if let Some(number) = integer(own, key) => number,
+        _ => recorded(key, hash(key), FIRST_HASH..2 * FIRST_HASH, context)?,
+    };
+    Ok(Compound::datum(
+        oid::TID,
+        vec![Datum::Int8(number / OFFSETS), Datum::Int8(number % OFFSETS + 1)],
+    ))
+}
+
+fn hash(bytes: &[u8]) -> i64 {
+    xxh3_64(bytes).cast_signed().rem_euclid(FIRST_HASH)
+}
+
+/// Returns the number of a key or run, and records it. It is the first one in `range` from `place` on that no other has. The
+/// limit of memory keeps a range from filling up.
+fn recorded(
+    key: &[u8],
+    mut place: i64,
+    range: Range<i64>,
+    context: &ExecContext,
+) -> Result<i64, SqlError> {
+    let (known, bytes) = &mut *context.open.addresses.borrow_mut();
+    let number = |place: i64| range.start + place % (range.end - range.start);
+    while let Some(other) = known.get(&number(place)) {
+        if other.0[..] == *key {
+            return Ok(number(place));
+        }
+        work::charge(work::COMPARISON);
+        place += 1;
+    }
+    *bytes += key.len() + ENTRY_BYTES;
+    budget::check_memory(*bytes)?;
+    known.insert(number(place), key.to_vec().into());
+    Ok(number(place))
+}
+
+/// Returns the type and the direction of a primary key that is one integer.
+fn integer_key(table: &TableDescriptor) -> Option<(&DataType, bool)> {
+    let [key] = table.primary()?.columns[..] else { return None };
+    let ty = &table.columns[usize::from(key.column)].ty;
+    matches!(ty, DataType::Int4 | DataType::Int8).then_some((ty, key.descending))
+}
+
+/// Returns the value of such a key, if it fits into an address.
+fn integer(table: &TableDescriptor, key: &[u8]) -> Option<i64> {
+    let (ty, descending) = integer_key(table)?;
+    let value = decode_key_column(&mut KeyReader::new(key.get(PREFIX_BYTES..)?), ty, descending);
+    value.ok()?.as_i64().filter(|own| (0..FIRST_HASH).contains(own))
+}
+
+/// The inverse of [`integer`].
+fn key_of_integer(table: &TableAccess, number: i64) -> Option<Key> {
+    let value = match integer_key(&table.descriptor)? {
+        (DataType::Int4, _) => Datum::Int4(number.try_into().ok()?),
+        _ => Datum::Int8(number),
+    };
+    Some(table.point(&[value]).0)
+}
+
+/// Returns the keys of the rows that can have these addresses. Returns `None` if one is not recorded.
+pub(crate) fn keys(
+    addresses: &[Datum],
+    table: &TableAccess,
+    context: &ExecContext,
+) -> Option<Vec<Key>> {
+    let (known, prefix, mut keys) =
+        (context.open.addresses.borrow(), table.prefix(IndexId(0)), Vec::new());
+    for address in addresses {
+        let Datum::Compound(own) = address else { continue };
+        let key = match own.number(0) * OFFSETS + own.number(1) - 1 {
+            number @ FIRST_HASH.. => Some(known.0.get(&number)?.clone()),
+            number if table.descriptor.hidden_rowid => Some(Key::from(
+                [&known.0.get(&(number / RUN))?.0[..], &number.to_be_bytes()[5..]].concat(),
+            )),
+            number => key_of_integer(table, number),
+        };
+        keys.extend(key.filter(|key| key.0.starts_with(&prefix)));
+    }
+    Some(keys)
+}

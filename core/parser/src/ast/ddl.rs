@@ -244,6 +244,8 @@ pub enum AlterTableAction {
     Schema(Name),
     /// `SET (…)`
     Options(Vec<StorageOption>),
+    /// `RESET (…)`
+    ResetOptions(Vec<StorageOption>),
 }
 
 /// `ALTER TABLE … ALTER COLUMN …`

@@ -82,4 +82,4 @@ pub use types::{
     resolve as resolve_type, resolve_reference, restricted, rules_in, rules_of, with_precision,
 };
 pub use updatable::{check_updatable, updatable_columns};
-pub use view::{ViewQuery, named_columns, resolve_view, view_query};
+pub use view::{ViewQuery, named_columns, renames_columns, resolve_view, view_query};

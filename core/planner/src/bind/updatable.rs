@@ -7,12 +7,14 @@
 use std::rc::Rc;
 
 use super::apply::conjuncts;
-use super::binder::{Binder, Clause};
+use super::binder::{Binder, Clause, rename};
+use super::from::derived;
 use super::names::{Names, Relation};
 use super::security::guard;
 use super::target::{TargetPart, TargetView, both, only};
 use crate::catalog::descriptor::TableDescriptor;
 use crate::catalog::objects::ViewDescriptor;
+use crate::plan::Field;
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Distinct, Query, Select, SetBody, TableRef, TriggerKind};
@@ -21,6 +23,7 @@ use shardforge_value::expr::Expr;
 /// The columns and the condition of a view, over a row of its only relation.
 struct ViewSelection {
     relation: Relation,
+    fields: Vec<Field>,
     values: Vec<Expr>,
     filter: Option<Expr>,
 }
@@ -98,53 +101,101 @@ impl Binder<'_> {
         event: u8,
         reads: bool,
     ) -> Result<Updatable<ViewSelection>, SqlError> {
-        self.within_view(view, |binder, query| {
-            let select = match plain_select(query) {
-                Ok(select) => select,
-                Err(reason) => return Ok(Err(reason)),
-            };
-            let [TableRef::Table { name, only: is_only, .. }] = &select.from[..] else {
-                return Ok(Err(NOT_SINGLE));
-            };
-            let Some((_, table)) = binder.view_table(name) else { return Ok(Err(NOT_SINGLE)) };
-            let (mut relation, mut scope) = binder.former_scope(&table)?;
-            if let Relation::Table(own) = &mut relation
-                && !is_only
-                && event != TriggerKind::INSERT
-                && let Some(family) = binder.family(own)?
-            {
-                scope.add_family(&family, &table.name);
-                *own = family;
+        let selection =
+            self.within_view(view, |binder, query| binder.selection(query, event, reads))?;
+        let assigns = event & (TriggerKind::INSERT | TriggerKind::UPDATE) != 0;
+        Ok(selection.and_then(|own| {
+            match assigns && !own.values.iter().any(|value| matches!(value, Expr::Column(_))) {
+                true => Err("that have no updatable columns"),
+                false => Ok(own),
             }
-            let own_rows = match &relation {
-                Relation::Table(table) if table.materialized.is_none() => only(table, *is_only),
-                Relation::UserView(_) => None,
-                _ => return Ok(Err(NOT_SINGLE)),
-            };
-            // A column without a number needs no privilege.
-            scope.columns.iter_mut().filter(|_| !reads).for_each(|own| own.attnum = 0);
-            (binder.level().scope, binder.level().has_from) = (scope, true);
-            binder.name_windows(&select.windows)?;
-            let mut filter = both(own_rows, binder.where_clause(select.filter.as_ref())?);
-            let items = binder.items(&select.items, Clause::Select)?.values.into_iter();
-            let mut values = items
-                .map(|own| Ok(binder.decided(own)?.expr))
-                .collect::<Result<Vec<_>, SqlError>>()?;
-            let level = binder.level();
-            let assigns = event & (TriggerKind::INSERT | TriggerKind::UPDATE) != 0;
-            Ok(match () {
-                () if level.groups() => Err("that return aggregate functions"),
-                () if !level.windows.is_empty() => Err("that return window functions"),
-                () if !level.sets.is_empty() => Err("that return set-returning functions"),
-                () if assigns && !values.iter().any(|own| matches!(own, Expr::Column(_))) => {
-                    Err("that have no updatable columns")
-                }
-                () => {
-                    binder.detach(values.iter_mut().chain(&mut filter))?;
-                    Ok(ViewSelection { relation, values, filter })
-                }
-            })
+        }))
+    }
+
+    fn selection(
+        &mut self,
+        query: &Query,
+        event: u8,
+        reads: bool,
+    ) -> Result<Updatable<ViewSelection>, SqlError> {
+        let select = match plain_select(query) {
+            Ok(select) => select,
+            Err(reason) => return Ok(Err(reason)),
+        };
+        let Some(below) = self.only_item(&select.from, event, reads)? else {
+            return Ok(Err(NOT_SINGLE));
+        };
+        self.level().has_from = true;
+        self.name_windows(&select.windows)?;
+        let mut filter = self.where_clause(select.filter.as_ref())?;
+        let (items, mut values) = (self.items(&select.items, Clause::Select)?, Vec::new());
+        let mut fields = items.fields;
+        for (value, field) in items.values.into_iter().zip(&mut fields) {
+            let value = self.decided(value)?;
+            field.ty = value.ty;
+            values.push(value.expr);
+        }
+        let level = self.level();
+        Ok(match () {
+            () if level.groups() => Err("that return aggregate functions"),
+            () if !level.windows.is_empty() => Err("that return window functions"),
+            () if !level.sets.is_empty() => Err("that return set-returning functions"),
+            () => {
+                self.detach(values.iter_mut().chain(&mut filter))?;
+                values
+                    .iter_mut()
+                    .chain(&mut filter)
+                    .for_each(|expr| substitute(expr, &below.values));
+                Ok(ViewSelection {
+                    relation: below.relation,
+                    fields,
+                    values,
+                    filter: both(below.filter, filter),
+                })
+            }
         })
+    }
+
+    /// Binds FROM. Returns `None` unless it selects from one relation.
+    fn only_item(
+        &mut self,
+        from: &[TableRef],
+        event: u8,
+        reads: bool,
+    ) -> Result<Option<ViewSelection>, SqlError> {
+        // `pg_get_viewdef` renames and hides columns with such a subquery. A view must stay updatable after a dump.
+        if let [TableRef::Query { query, alias: Some(alias), .. }] = from
+            && !alias.columns.is_empty()
+        {
+            let (Ok(mut own), _) = self.nested(|binder| binder.selection(query, event, reads))?
+            else {
+                return Ok(None);
+            };
+            rename(&mut own.fields, &alias.columns, &alias.name.text)?;
+            self.level().scope = derived(&alias.name.text, &own.fields);
+            return Ok(Some(own));
+        }
+        let [TableRef::Table { name, only: is_only, .. }] = from else { return Ok(None) };
+        let Some((_, table)) = self.view_table(name) else { return Ok(None) };
+        let (mut relation, mut scope) = self.former_scope(&table)?;
+        if let Relation::Table(own) = &mut relation
+            && !is_only
+            && event != TriggerKind::INSERT
+            && let Some(family) = self.family(own)?
+        {
+            scope.add_family(&family, &table.name);
+            *own = family;
+        }
+        let filter = match &relation {
+            Relation::Table(table) if table.materialized.is_none() => only(table, *is_only),
+            Relation::UserView(_) => None,
+            _ => return Ok(None),
+        };
+        // A column without a number needs no privilege.
+        scope.columns.iter_mut().filter(|_| !reads).for_each(|own| own.attnum = 0);
+        let values = (0..scope.columns.len()).map(Expr::Column).collect();
+        self.level().scope = scope;
+        Ok(Some(ViewSelection { relation, fields: Vec::new(), values, filter }))
     }
 }
 

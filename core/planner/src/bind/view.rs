@@ -160,6 +160,15 @@ pub fn resolve_view(view: &mut ViewDescriptor, definer: Definer<'_>) -> Result<(
     outcome.map(drop)
 }
 
+/// Whether a column of a view has another name than in its query. Returns false if the query cannot be bound.
+pub fn renames_columns(view: &ViewDescriptor, names: &dyn Names) -> bool {
+    let bound = Binder::new(names, &[])
+        .within_view(&Rc::new(view.clone()), |binder, query| binder.query(query, None));
+    bound.is_ok_and(|own| {
+        own.fields.iter().zip(&view.columns).any(|(field, column)| field.name != column.name)
+    })
+}
+
 /// Returns the columns that the query of a view names: the OID of a relation and the `attnum`. Unlike
 /// [`ViewDescriptor::uses`], they include the columns of other views.
 ///

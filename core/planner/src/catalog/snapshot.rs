@@ -143,6 +143,8 @@ pub struct Catalog {
     /// The executor's parsed and planned code of routines, by the OIDs of routine and table. Routine 0 is the codec of the table.
     pub compiled: RefCell<BTreeMap<(u32, u32), Rc<dyn std::any::Any>>>,
     pub security: Rc<SecurityCatalog>,
+    /// The views that have defaults or triggers, in the form of tables.
+    pub(super) view_tables: SharedMap<u32, Rc<TableDescriptor>>,
     /// A newer catalog whose roles, privileges, policies, views and routines apply to these tables.
     pub(super) present: Option<Rc<Self>>,
     /// For AS OF SYSTEM TIME: this catalog without `present`. It must permit an access too.
@@ -279,6 +281,17 @@ impl Catalog {
             Relation::Table(table) => Some(table),
             Relation::Index(..) | Relation::Sequence(_) | Relation::View(_) => None,
         })
+    }
+
+    /// Returns the tables of a database, and its views with defaults or triggers in the same form.
+    pub fn tables_and_views(&self, database: u32) -> impl Iterator<Item = &Rc<TableDescriptor>> {
+        self.tables(database)
+            .chain(self.view_tables.values().filter(move |own| own.database == database))
+    }
+
+    /// Returns one of [`Self::tables_and_views`] by its number.
+    pub fn table_or_view(&self, oid: u32) -> Option<&Rc<TableDescriptor>> {
+        self.table_by_oid(oid).or_else(|| self.view_tables.get(&oid))
     }
 
     /// Returns all views of a database.

@@ -124,6 +124,10 @@ impl Catalog {
                 let mut view = ViewDescriptor::decode(row)?;
                 view.columns.iter_mut().for_each(|own| self.complete(&mut own.ty, &mut links));
                 links.defines.push(view.oid);
+                let has_parts =
+                    !view.settings.defaults.is_empty() || !view.settings.triggers.is_empty();
+                self.view_tables
+                    .set(view.oid, (is_added && has_parts).then(|| Rc::new(view.as_table())));
                 self.set_relation(Relation::View(Rc::new(view)), is_added);
             }
             SystemTable::Routines => {

@@ -11,8 +11,8 @@ use crate::protocol::NoticeSeverity;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::{
-    AlterObject, AlterSequence, AlterTable, AlterTableAction, ColumnChange, ColumnDefinition, Name,
-    ObjectChange, ObjectKind, SequenceOptions, TableConstraint, TableConstraintKind,
+    AlterSequence, AlterTable, AlterTableAction, ColumnChange, ColumnDefinition, Name,
+    SequenceOptions, TableConstraint, TableConstraintKind,
 };
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Reference, Relation};
@@ -27,17 +27,7 @@ pub(super) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
         let alter = AlterSequence { name, if_exists: alter.if_exists, options, owner };
         return sequence::alter(&alter, context).await;
     }
-    if let [AlterTableAction::Owner(owner)] = alter.actions.as_slice()
-        && let Some(Relation::View(_)) =
-            names::find(context, &*context.open.catalog().await?, &alter.name)?
-    {
-        let (name, change) = (alter.name.clone(), ObjectChange::Owner(owner.clone()));
-        return super::view::alter(
-            &AlterObject { kind: ObjectKind::View, name, if_exists: alter.if_exists, change },
-            context,
-        )
-        .await;
-    }
+
     if let [AlterTableAction::Schema(to)] = alter.actions.as_slice() {
         return set_schema(alter, to, context).await;
     }
@@ -123,6 +113,7 @@ fn pass(action: &AlterTableAction) -> u8 {
         | AlterTableAction::Owner(_)
         | AlterTableAction::Schema(_)
         | AlterTableAction::EnableTrigger(..)
+        | AlterTableAction::ResetOptions(_)
         | AlterTableAction::Options(_) => 6,
     }
 }
@@ -173,6 +164,7 @@ async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Resul
             Err(SqlError::new(sqlstate::SYNTAX_ERROR, "syntax error at or near \"schema\"")
                 .at(name.position))
         }
+        AlterTableAction::ResetOptions(_) => Ok(()), // a table stores no options
         AlterTableAction::Options(options) => create_table::storage_options(context, options, None),
     }
 }

@@ -33,7 +33,10 @@ pub(super) async fn comment(comment: &Comment, context: &ExecContext) -> Result<
             (PROCEDURE, super::routine::find(name, context, &catalog)?.oid, 0)
         }
         CommentTarget::Trigger(name, table) => {
-            let table = names::table(context, &catalog, table)?;
+            let found = names::find(context, &catalog, table)?
+                .and_then(|own| catalog.table_or_view(own.oid()));
+            let table =
+                found.cloned().map_or_else(|| names::table(context, &catalog, table), Ok)?;
             (TRIGGER, table.triggers[super::trigger::find(&table, name)?].oid, 0)
         }
         CommentTarget::Column(table, column) => column_of(context, &catalog, table, column)?,

@@ -223,7 +223,9 @@ impl Search<'_> {
                 .filter(|own| own.descriptor.uses().contains(&oid))
                 .map(|own| Object::Type(own.descriptor.definition.oid)),
         );
-        for table in catalog.tables(database).filter(|table| !table.is_inline() && table.oid != oid)
+        for table in catalog
+            .tables_and_views(database)
+            .filter(|table| !table.is_inline() && table.oid != oid)
         {
             // The parts and the default of a column of a dropped type are removed with the column.
             for (at, column) in table.columns.iter().enumerate().filter(|(_, column)| {
@@ -299,10 +301,11 @@ pub(super) fn describe(context: &ExecContext, catalog: &Catalog, object: Object)
         let shown = crate::pg_catalog::name_of(context, ty, oid);
         shown.unwrap_or_else(|| oid.to_string())
     };
+    let word = |oid: u32| if catalog.view_by_oid(oid).is_some() { "view" } else { "table" };
     let column = |table: u32, at: u16| {
-        let column = catalog.table_by_oid(table).and_then(|t| t.columns.get(usize::from(at)));
+        let column = catalog.table_or_view(table).and_then(|t| t.columns.get(usize::from(at)));
         let column = column.map_or("", |column| column.name.as_str());
-        format!("column {column} of table {}", name(&DataType::Regclass, table))
+        format!("column {column} of {} {}", word(table), name(&DataType::Regclass, table))
     };
     match object {
         Object::Schema(oid) => format!("schema {}", name(&DataType::Regnamespace, oid)),
@@ -314,11 +317,11 @@ pub(super) fn describe(context: &ExecContext, catalog: &Catalog, object: Object)
             catalog.routine(oid).map(|own| routine_signature(context, own)).unwrap_or_default()
         ),
         Object::Part(table, oid) => match catalog
-            .table_by_oid(table)
+            .table_or_view(table)
             .and_then(|table| table.parts().find(|part| part.0 == oid))
         {
             Some((_, kind, own, _)) if kind != "index" => {
-                format!("{kind} {own} on table {}", name(&DataType::Regclass, table))
+                format!("{kind} {own} on {} {}", word(table), name(&DataType::Regclass, table))
             }
             _ => format!("index {}", name(&DataType::Regclass, oid)),
         },

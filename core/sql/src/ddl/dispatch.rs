@@ -103,6 +103,9 @@ async fn perform(statement: &Statement, context: &Rc<ExecContext>) -> Result<Str
         }
     }
 
+    if Box::pin(super::alter_view::run(statement, context)).await? {
+        return Ok(tag.to_owned());
+    }
     match statement {
         Statement::CreateTable(create) => create_table::create_table(create, context).await?,
         Statement::CreateIndex(create) => alter::create_index(create, context).await?,
@@ -124,7 +127,7 @@ async fn perform(statement: &Statement, context: &Rc<ExecContext>) -> Result<Str
             ObjectKind::Type | ObjectKind::Domain => {
                 enumeration::alter(&alter.name, &alter.change, context).await?
             }
-            _ => view::alter(alter, context).await?, // no other kind is parsed
+            _ => return Err(SqlError::unsupported(tag)), // no other kind is parsed
         },
         Statement::Drop(dropped) => drop::drop(dropped, context).await?,
         Statement::Truncate { tables, restart_identity, cascade } => {

@@ -281,6 +281,8 @@ enum Held {
     /// Tables that lose the default of a column.
     /// Or another part of a table, with the descriptor that its ordinal refers to.
     Part(Rc<TableDescriptor>, Object),
+    /// A default or a trigger of a view.
+    OfView(u32, Object),
     Routine(Locked<RoutineDescriptor>),
     /// A foreign key: its table, and its own number.
     ForeignKey(u32, u32),
@@ -293,6 +295,7 @@ async fn lock_targets(
     targets: &[Target],
 ) -> Result<Option<Vec<Held>>, SqlError> {
     let is_target = |oid| targets.iter().any(|target| target.object == Object::Relation(oid));
+    let is_view = |oid| catalog.view_by_oid(oid).is_some();
     let mut held = Vec::with_capacity(targets.len());
     for target in targets {
         let locked = match target.object {
@@ -302,15 +305,17 @@ async fn lock_targets(
             {
                 continue;
             }
+            Object::Default(oid, _) | Object::Part(oid, _) if is_view(oid) => {
+                Some(Held::OfView(oid, target.object))
+            }
             Object::Column(table, _) | Object::Default(table, _) | Object::Part(table, _) => {
                 lock::table(context, table)
                     .await?
                     .map(|table| Held::Part(table.value, target.object))
             }
             Object::Routine(oid) => {
-                lock::bind(context, |catalog: &Catalog| Ok(catalog.routine(oid).cloned()))
-                    .await?
-                    .map(Held::Routine)
+                let find = |catalog: &Catalog| Ok(catalog.routine(oid).cloned());
+                lock::bind(context, find).await?.map(Held::Routine)
             }
             Object::ForeignKey(table, key) => {
                 let find = |catalog: &Catalog| Ok(catalog.table_by_oid(table).cloned());
@@ -389,6 +394,9 @@ async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
         Held::Schema(schema) => schema::remove(context, schema).await,
         Held::ForeignKey(table, key) => foreign_key::remove(context, *table, *key).await,
         Held::Routine(locked) => Ok(rows::delete(txn, locked).await?),
+        Held::OfView(oid, part) => {
+            Box::pin(super::alter_view::remove_part(*oid, *part, context)).await
+        }
         Held::Part(table, part) => Box::pin(remove_part(context, table, *part)).await,
     }
 }

@@ -8,6 +8,7 @@ mod alter_column;
 mod alter_composite;
 mod alter_domain;
 mod alter_table;
+mod alter_view;
 pub(crate) mod analyze;
 mod change;
 mod check;

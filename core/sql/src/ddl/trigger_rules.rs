@@ -6,6 +6,13 @@ use shardforge_planner::catalog::descriptor::TableDescriptor;
 
 pub(super) fn check(create: &CreateTrigger, table: &TableDescriptor) -> Result<(), SqlError> {
     let has = |bit| create.kind.has(bit);
+    if has(TriggerKind::INSTEAD) {
+        return Err(SqlError::new(
+            sqlstate::WRONG_OBJECT_TYPE,
+            format!("\"{}\" is a table", table.name),
+        )
+        .detail("Tables cannot have INSTEAD OF triggers."));
+    }
     if create.clauses.is_constraint && (has(TriggerKind::BEFORE) || !has(TriggerKind::ROW)) {
         return Err(SqlError::new(
             sqlstate::SYNTAX_ERROR,

@@ -1,7 +1,6 @@
 //! CREATE VIEW and ALTER VIEW.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
 use super::lock::BINDS_MAX;
 use super::{lock, names, temporary};
@@ -12,7 +11,7 @@ use crate::protocol::NoticeSeverity;
 use crate::store::rows;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::error::TxnError;
-use shardforge_parser::ast::{AlterObject, CreateView, ObjectChange, StorageOption};
+use shardforge_parser::ast::{CreateView, StorageOption};
 use shardforge_planner::bind::{self, Definer, ViewQuery};
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::objects::{ViewDescriptor, ViewField};
@@ -205,46 +204,6 @@ fn check_cycle(catalog: &Catalog, view: &ViewDescriptor, oid: u32) -> Result<(),
             open.extend(relations_of(used));
         }
     }
-    Ok(())
-}
-
-pub(super) async fn alter(alter: &AlterObject, context: &ExecContext) -> Result<(), SqlError> {
-    let name = &alter.name;
-    let find = |catalog: &Catalog| match names::find(context, catalog, name)? {
-        Some(Relation::View(view)) => Ok(Some(Rc::clone(view))),
-        Some(_) => {
-            let message = format!("\"{}\" is not a view", name.name());
-            Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message))
-        }
-        None if alter.if_exists => Ok(None),
-        None => {
-            let message = format!("relation \"{name}\" does not exist");
-            Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message).at(name.position()))
-        }
-    };
-    let Some(locked) = lock::bind(context, find).await? else {
-        let message = format!("relation \"{}\" does not exist, skipping", name.name());
-        context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
-        return Ok(());
-    };
-    let catalog = context.open.catalog().await?;
-    let view = &locked.value;
-    let mut new = (**view).clone();
-    match &alter.change {
-        ObjectChange::Owner(role) => new.owner = names::role(context, &catalog, role)?.oid,
-        ObjectChange::Rename(to) => new.name.clone_from(&to.text),
-        ObjectChange::Schema(to) => {
-            names::hold_schema(context, &to.text).await?;
-            new.schema.clone_from(&to.text);
-        }
-        _ => return Err(SqlError::unsupported("this change of a view")), // not parsed
-    }
-    if (&new.schema, &new.name) != (&view.schema, &view.name) {
-        names::claim(context, &new.schema, &new.name, new.oid).await?;
-        names::release(context, view.database, &view.schema, &view.name).await?;
-    }
-    rows::replace(&context.open.txn, &locked, &new).await?;
-    context.open.catalog_changed();
     Ok(())
 }
 

@@ -214,7 +214,12 @@ pub(super) fn view(context: &ExecContext, catalog: &Catalog, view: &ViewDescript
         _ => None, // has no schema
     };
     let tables = tables_of(context, catalog, view);
-    format!(" {};", spelling(context, catalog).shown(&view.query, &tables, column))
+    let query = spelling(context, catalog).shown(&view.query, &tables, column);
+    if !shardforge_planner::bind::renames_columns(view, &super::scope(context, catalog)) {
+        return format!(" {query};");
+    }
+    let names = Vec::from_iter(view.columns.iter().map(|own| identifier(&own.name))).join(", ");
+    format!(" SELECT * FROM ({query}) {}({names});", identifier(&view.name))
 }
 
 /// Returns the condition of a policy on a table.

@@ -110,8 +110,8 @@ implementations! {
     pg_operator_is_visible(2082) => signatures::operator_is_visible(_);
     pg_opclass_is_visible(2083) => properties::is_listed("pg_opclass", _);
     pg_opfamily_is_visible(3829) => properties::is_listed("pg_opfamily", _);
-    pg_relation_is_updatable(3842) => properties::relation_is_updatable(_);
-    pg_column_is_updatable(3843) => properties::column_is_updatable(_, _);
+    pg_relation_is_updatable(3842) => properties::relation_is_updatable(_, _);
+    pg_column_is_updatable(3843) => properties::column_is_updatable(_, _, _);
     pg_relation_is_publishable(6121) => properties::is_publishable(_);
     pg_relation_filenode(2999) => properties::file_node(_);
     pg_tablespace_location(3778) => properties::tablespace_location(_);

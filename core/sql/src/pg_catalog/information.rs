@@ -6,6 +6,8 @@ use super::relations::{each_sequence, owner};
 use super::rows::Source;
 use super::{definition, references};
 use crate::context::temporary::is_temporary;
+use shardforge_parser::ast::TriggerKind;
+use shardforge_planner::bind::updatable_columns;
 use shardforge_planner::catalog::descriptor::{
     ColumnDescriptor, Generated, SequenceDescriptor, TableDescriptor,
 };
@@ -90,12 +92,15 @@ fn views(source: &Source<'_>) -> Vec<Row> {
             .text("table_schema", &view.schema)
             .text("table_name", &view.name)
             .text("view_definition", &definition::view(source.context, &source.catalog, view))
-            .text("check_option", "NONE")
+            .text(
+                "check_option",
+                &view.settings.option("check_option").unwrap_or("none").to_uppercase(),
+            )
             .text("is_updatable", updatable(source, view))
             .text("is_insertable_into", updatable(source, view))
-            .text("is_trigger_updatable", "NO")
-            .text("is_trigger_deletable", "NO")
-            .text("is_trigger_insertable_into", "NO")
+            .text("is_trigger_updatable", answer(view.settings.replaces(TriggerKind::UPDATE)))
+            .text("is_trigger_deletable", answer(view.settings.replaces(TriggerKind::DELETE)))
+            .text("is_trigger_insertable_into", answer(view.settings.replaces(TriggerKind::INSERT)))
             .done()
     };
     source.catalog.views(source.database).map(line).collect()
@@ -108,13 +113,19 @@ fn columns(source: &Source<'_>) -> Vec<Row> {
         for column in &table.columns {
             let text = definition::default(source.context, table, column, false);
             let at = usize::from(column.id);
-            rows.push(column_row(source, (&table.schema, &table.name), (at, text), column));
+            rows.push(column_row(source, (&table.schema, &table.name), (at, text), column).done());
         }
     }
     for view in source.catalog.views(source.database) {
-        for (at, column) in view.columns.iter().enumerate() {
-            let column = ColumnDescriptor::new(0, &column.name, column.ty.clone());
-            rows.push(column_row(source, (&view.schema, &view.name), (at, None), &column));
+        let (table, scope) = (view.as_table(), super::scope(source.context, &source.catalog));
+        let updatable = updatable_columns(view, None, &scope);
+        for (at, column) in table.columns.iter().enumerate() {
+            let text = definition::default(source.context, &table, column, false);
+            let line = column_row(source, (&view.schema, &view.name), (at, text), column);
+            rows.push(
+                line.text("is_updatable", answer(updatable.as_ref().is_some_and(|all| all[at])))
+                    .done(),
+            );
         }
     }
     rows
@@ -142,7 +153,7 @@ fn column_row(
     (schema, table): (&str, &str),
     (at, default): (usize, Option<String>),
     column: &ColumnDescriptor,
-) -> Row {
+) -> Line {
     let is_identity = column.generated.is_some() && !column.is_computed();
     let text = default.as_deref().map_or(Datum::Null, Datum::text);
     let (default, expression) = match (is_identity, column.is_computed()) {
@@ -187,7 +198,6 @@ fn column_row(
         .text("is_generated", if column.is_computed() { "ALWAYS" } else { "NEVER" })
         .set("generation_expression", expression)
         .text("is_updatable", "YES")
-        .done()
 }
 
 fn schemata(source: &Source<'_>) -> Vec<Row> {
@@ -372,4 +382,8 @@ fn typed_line(source: &Source<'_>, column: &ColumnDescriptor) -> Line {
             .text("domain_name", &own.name),
         None => line,
     }
+}
+
+fn answer(truth: bool) -> &'static str {
+    if truth { "YES" } else { "NO" }
 }

@@ -8,27 +8,50 @@ use super::{fixed, names, system, views};
 use crate::context::execution::ExecContext;
 use crate::context::temporary::is_temporary;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::TriggerKind;
 use shardforge_parser::ast::{Name, ObjectName};
 use shardforge_planner::bind::updatable_columns;
 use shardforge_planner::catalog::objects::ViewDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_value::datum::Datum;
 use shardforge_value::functions::{self, FunctionId};
+use shardforge_value::types::DataType;
 
-/// The result of `pg_relation_is_updatable` if INSERT, UPDATE and DELETE are possible.
-const ALL_CHANGES: i32 = 28;
+/// The events, and their bits in the result of `pg_relation_is_updatable`.
+const CHANGES: [(u8, i32); 3] =
+    [(TriggerKind::UPDATE, 4), (TriggerKind::INSERT, 8), (TriggerKind::DELETE, 16)];
 
 pub(super) fn function_is_visible(context: &ExecContext, oid: u32) -> Outcome {
     Ok(routine_is_visible(context, &*context.catalog()?, oid).map_or(Datum::Null, Datum::Bool))
 }
 
-pub(super) fn relation_is_updatable(context: &ExecContext, oid: u32) -> Outcome {
-    Ok(Datum::Int4(changed_columns(context, &*context.catalog()?, oid).map_or(0, |_| ALL_CHANGES)))
+pub(super) fn relation_is_updatable(
+    context: &ExecContext,
+    oid: u32,
+    with_triggers: bool,
+) -> Outcome {
+    Ok(Datum::Int4(changes(context, &*context.catalog()?, (oid, None), with_triggers)))
 }
 
-pub(super) fn column_is_updatable(context: &ExecContext, oid: u32, number: i64) -> Outcome {
-    let last = changed_columns(context, &*context.catalog()?, oid);
-    Ok(Datum::Bool(last.is_some_and(|last| (1..=last).contains(&number))))
+pub(super) fn column_is_updatable(
+    context: &ExecContext,
+    oid: u32,
+    number: i64,
+    with_triggers: bool,
+) -> Outcome {
+    let Ok(at) = usize::try_from(number - 1) else { return Ok(Datum::Bool(false)) };
+    let needed = CHANGES[0].1 | CHANGES[2].1;
+    Ok(Datum::Bool(
+        changes(context, &*context.catalog()?, (oid, Some(at)), with_triggers) & needed == needed,
+    ))
+}
+
+/// Returns `pg_class.reloptions` of a view.
+pub(super) fn view_options(view: &ViewDescriptor) -> Datum {
+    let all = Vec::from_iter(
+        view.settings.options.iter().map(|(name, value)| Datum::text(&format!("{name}={value}"))),
+    );
+    if all.is_empty() { Datum::Null } else { Datum::array(DataType::Text, all) }
 }
 
 pub(super) fn file_node(context: &ExecContext, oid: u32) -> Outcome {
@@ -72,19 +95,29 @@ pub(super) fn view_is_updatable(
     catalog: &Catalog,
     view: &Rc<ViewDescriptor>,
 ) -> bool {
-    updatable_columns(view, None, &names::scope(context, catalog)).is_some()
+    updatable_columns(view, None, &names::scope(context, catalog))
+        .is_some_and(|all| all.contains(&true))
 }
 
-/// Returns the highest number of a column that statements can change, or `None` if they cannot change the relation.
-fn changed_columns(context: &ExecContext, catalog: &Catalog, oid: u32) -> Option<i64> {
-    match catalog.relation_by_oid(oid)? {
-        // PostgreSQL does not look at the columns of a table.
-        Relation::Table(table) => table.materialized.is_none().then_some(i64::MAX),
-        Relation::View(view) => {
-            view_is_updatable(context, catalog, view).then_some(view.columns.len() as i64)
+/// Returns the bits of the changes that a relation accepts. With a position, they must be able to assign that column.
+fn changes(
+    context: &ExecContext,
+    catalog: &Catalog,
+    (oid, column): (u32, Option<usize>),
+    with_triggers: bool,
+) -> i32 {
+    let accepts = |event: u8| match catalog.view_by_oid(oid) {
+        Some(view) => {
+            updatable_columns(view, with_triggers.then_some(event), &names::scope(context, catalog))
+                .is_some_and(|all| {
+                    event == TriggerKind::DELETE
+                        || column.map_or(all.contains(&true), |at| all.get(at) == Some(&true))
+                })
         }
-        Relation::Index(..) | Relation::Sequence(_) => None,
-    }
+        // PostgreSQL does not look at the columns of a table.
+        None => catalog.table_by_oid(oid).is_some_and(|table| table.materialized.is_none()),
+    };
+    CHANGES.into_iter().filter(|(event, _)| accepts(*event)).map(|(_, bit)| bit).sum()
 }
 
 /// Whether a call without a schema finds a function. Returns `None` if it does not exist.

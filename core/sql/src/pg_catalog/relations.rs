@@ -66,6 +66,8 @@ pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
                 .text("relreplident", "n")
                 .oid("relowner", view.owner)
                 .bool("relhasrules", true)
+                .bool("relhastriggers", !view.settings.triggers.is_empty())
+                .set("reloptions", super::properties::view_options(view))
                 .int2("relnatts", view.columns.len()),
         }
         .done()
@@ -168,7 +170,12 @@ pub(super) fn attributes(source: &Source<'_>) -> Vec<Row> {
             }
             Relation::View(view) => {
                 for (at, column) in view.columns.iter().enumerate() {
-                    add(at + 1, &column.name, &column.ty, (false, false));
+                    add(
+                        at + 1,
+                        &column.name,
+                        &column.ty,
+                        (false, view.settings.defaults.contains_key(&at)),
+                    );
                 }
             }
             Relation::Sequence(_) => {
@@ -195,7 +202,7 @@ pub(super) fn default_oid(table: &TableDescriptor, column: u16) -> u32 {
 pub(super) fn defaults(source: &Source<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     let wanted = |table: &&Rc<TableDescriptor>| source.wants("adrelid", table.oid);
-    for table in source.catalog.tables(source.database).filter(wanted) {
+    for table in source.catalog.tables_and_views(source.database).filter(wanted) {
         for column in table.columns.iter().filter(|column| has_stored_default(column)) {
             if let Some(text) = definition::default(source.context, table, column, false) {
                 let line = source

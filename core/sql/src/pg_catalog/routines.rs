@@ -169,7 +169,9 @@ fn each_trigger(
     catalog: &Catalog,
     database: u32,
 ) -> impl Iterator<Item = (&Rc<TableDescriptor>, &TriggerDescriptor)> {
-    catalog.tables(database).flat_map(|table| table.triggers.iter().map(move |own| (table, own)))
+    catalog
+        .tables_and_views(database)
+        .flat_map(|table| table.triggers.iter().map(move |own| (table, own)))
 }
 
 /// `pg_trigger`

@@ -177,6 +177,14 @@ impl Definition {
             Self::View(own) => {
                 let name = [&*own.schema, &own.name];
                 let item = names.item("view", own.database, &name, Some(own.owner));
+                let item = if own.settings == Default::default() {
+                    item
+                } else {
+                    item.value(
+                        "settings",
+                        &(&own.settings.options, &own.settings.defaults, &own.settings.triggers),
+                    )
+                };
                 Some(item.value("columns", &own.columns).value("query", &(&own.query, &own.uses)))
             }
             Self::Sequence(own) => {

@@ -27,17 +27,18 @@ pub(super) fn alter_table(cursor: &mut Cursor, kind: ObjectKind) -> Result<State
             RenamedPart::Column(cursor.name()?)
         };
         cursor.expect("to")?;
-        let (kind, to) = (ObjectKind::Table, cursor.name()?);
+        let (kind, to) =
+            (if kind == ObjectKind::View { kind } else { ObjectKind::Table }, cursor.name()?);
         return Ok(Statement::Rename(Rename { kind, name, if_exists, only, part, to }));
     }
-    if cursor.eat_all(&["attach", "partition"]) {
+    if kind != ObjectKind::View && cursor.eat_all(&["attach", "partition"]) {
         return Ok(Statement::Object(Box::new(ObjectStatement::Attach(
             name,
             cursor.object_name()?,
             partition_bound(cursor)?,
         ))));
     }
-    if cursor.eat_all(&["detach", "partition"]) {
+    if kind != ObjectKind::View && cursor.eat_all(&["detach", "partition"]) {
         let detach = ObjectStatement::Detach(name, cursor.object_name()?);
         cursor.eat("concurrently");
         return Ok(Statement::Object(Box::new(detach)));
@@ -94,6 +95,9 @@ fn unknown(cursor: &Cursor, verb: &str) -> SqlError {
 }
 
 fn action(cursor: &mut Cursor) -> Result<AlterTableAction, SqlError> {
+    if cursor.eat("reset") {
+        return cursor.storage_options().map(AlterTableAction::ResetOptions);
+    }
     if without_effect(cursor)? {
         return Ok(AlterTableAction::Options(Vec::new()));
     }
@@ -226,9 +230,6 @@ fn set_identity(cursor: &mut Cursor) -> Result<ColumnChange, SqlError> {
 
 /// Skips an action that only concerns the storage or the replication of PostgreSQL.
 fn without_effect(cursor: &mut Cursor) -> Result<bool, SqlError> {
-    if cursor.eat("reset") {
-        return cursor.storage_options().map(|_| true);
-    }
     if cursor.eat_all(&["cluster", "on"]) || cursor.eat_all(&["replica", "identity"]) {
         cursor.eat_all(&["using", "index"]);
         return cursor.option_value().map(|_| true);

@@ -160,12 +160,15 @@ pub(super) fn alter(cursor: &mut Cursor) -> Result<Option<Statement>, SqlError> 
     let kind = match cursor.peek_word().as_deref() {
         Some("schema") => ObjectKind::Schema,
         Some("type") => ObjectKind::Type,
-        Some("view") => ObjectKind::View,
+        Some("view") => {
+            cursor.skip(1);
+            return super::alter::alter_table(cursor, ObjectKind::View).map(Some);
+        }
         Some("domain") => ObjectKind::Domain,
         _ => return Ok(None),
     };
     cursor.skip(1);
-    let if_exists = kind == ObjectKind::View && cursor.if_exists();
+
     let name = match kind {
         ObjectKind::Schema => ObjectName { parts: vec![cursor.name()?] },
         _ => cursor.object_name()?,
@@ -174,7 +177,7 @@ pub(super) fn alter(cursor: &mut Cursor) -> Result<Option<Statement>, SqlError> 
         return Ok(Some(Statement::Object(Box::new(own))));
     }
     let change = change(cursor, kind)?;
-    Ok(Some(Statement::AlterObject(AlterObject { kind, name, if_exists, change })))
+    Ok(Some(Statement::AlterObject(AlterObject { kind, name, if_exists: false, change })))
 }
 
 pub(super) fn change(cursor: &mut Cursor, kind: ObjectKind) -> Result<ObjectChange, SqlError> {

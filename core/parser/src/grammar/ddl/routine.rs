@@ -398,10 +398,9 @@ fn trigger(
     is_constraint: bool,
 ) -> Result<ObjectStatement, SqlError> {
     let name = cursor.name()?;
-    if cursor.at_word("instead") {
-        return Err(cursor.unsupported("INSTEAD OF"));
-    }
-    let mut kind = if cursor.eat("before") {
+    let mut kind = if cursor.eat_all(&["instead", "of"]) {
+        TriggerKind::INSTEAD
+    } else if cursor.eat("before") {
         TriggerKind::BEFORE
     } else {
         cursor.expect("after").map(|()| 0)?

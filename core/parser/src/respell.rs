@@ -146,6 +146,10 @@ fn name_at(cursor: &mut Cursor) -> Option<ObjectName> {
         cursor.skip(1);
         return None;
     }
+    // The name of a column can begin with its database.
+    let has_database =
+        [1, 3, 5].into_iter().all(|ahead| cursor.peek_at(ahead) == Some(&Token::Period));
+    cursor.skip(if has_database { 2 } else { 0 });
     cursor.object_name().ok().or_else(|| {
         cursor.seek(first);
         let name = cursor.name().ok();

@@ -54,6 +54,8 @@ pub enum GroupingKind {
     Rollup,
     /// `CUBE (…)`: all subsets of the items.
     Cube,
+    /// `GROUP BY DISTINCT …`: the sets of these items of GROUP BY, without duplicates.
+    Distinct,
 }
 
 /// `name([DISTINCT] args [ORDER BY …]) [WITHIN GROUP (…)] [FILTER (WHERE …)] [OVER …]`

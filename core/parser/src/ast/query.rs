@@ -239,6 +239,10 @@ pub struct Join {
     pub right: TableRef,
     /// The condition for matching rows.
     pub constraint: JoinConstraint,
+    /// The name after `USING (…) AS`, for the shared columns.
+    pub shared_alias: Option<Name>,
+    /// The alias after its parentheses. It hides the names of its tables.
+    pub alias: Option<TableAlias>,
 }
 
 /// Which rows a join returns.

@@ -40,6 +40,8 @@ impl Binder<'_> {
         }
         let written: Vec<Expr> =
             args.iter().filter(|_| call.distinct).map(|arg| arg.expr.clone()).collect();
+
+        check_order(call, &order_by, &written)?;
         let (resolved, args) = self.aggregate_call(kind, chosen, args)?;
         // PostgreSQL removes duplicates by sorting, and applications rely on that order.
         if resolved.kind.keeps_arguments() && !written.iter().any(Expr::is_volatile) {
@@ -341,4 +343,17 @@ fn primary_keys(scope: &Scope) -> Vec<(String, Vec<usize>)> {
         }
     }
     tables
+}
+
+/// Fails with 42P10 if an aggregate with DISTINCT is sorted by a value that is none of its arguments.
+fn check_order(call: &FunctionCall, keys: &[SortKey], args: &[Expr]) -> Result<(), SqlError> {
+    let mut pairs = keys.iter().zip(&call.order_by).filter(|_| call.distinct);
+    let Some((_, item)) =
+        pairs.find(|(key, item)| !args.contains(&key.expr) && !call.args.contains(&item.expr))
+    else {
+        return Ok(());
+    };
+    let message =
+        "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list";
+    Err(SqlError::new(sqlstate::INVALID_COLUMN_REFERENCE, message).at(item.expr.position))
 }

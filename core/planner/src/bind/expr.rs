@@ -3,7 +3,7 @@
 use super::binder::{Binder, Level, Typed};
 use super::coerce::cannot_cast;
 use super::constant;
-use super::scope::Lookup;
+use super::scope::{ColumnOrigin, Lookup};
 use super::types::restricted;
 use shardforge_base::border::PanicSite;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -134,7 +134,17 @@ impl Binder<'_> {
                     let schema = Some(schema.text.as_str());
                     self.levels[depth].scope.by_table(schema, &table.text, &name.text)
                 }
-                _ => return Err(SqlError::unsupported("a name with a database").at(position)),
+                [database, schema, table, name] => {
+                    self.check_database(database, names)?;
+                    self.levels[depth].scope.by_table(Some(&schema.text), &table.text, &name.text)
+                }
+                _ => {
+                    let message = format!(
+                        "improper qualified name (too many dotted names): {}",
+                        ast::ObjectName { parts: names.to_vec() }
+                    );
+                    return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
+                }
             };
             match lookup {
                 Lookup::Column(column) => {
@@ -186,19 +196,43 @@ impl Binder<'_> {
         Typed::new(expr, ty, position)
     }
 
+    /// Fails with 0A000 if a name begins with another database. That of a stored text was checked, and may have been renamed.
+    pub(super) fn check_database(&self, database: &Name, names: &[Name]) -> Result<(), SqlError> {
+        if self.resolver.is_stored() || database.text == self.names.database() {
+            return Ok(());
+        }
+        let message = format!(
+            "cross-database references are not implemented: {}",
+            ast::ObjectName { parts: names.to_vec() }
+        );
+        Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(database.position))
+    }
+
     fn unknown_column(&self, names: &[Name], position: u32) -> SqlError {
         match names {
             [_] => no_column(names, position),
             [.., table, _] => {
                 let message = format!("missing FROM-clause entry for table \"{table}\"");
-                let mut error = SqlError::new(sqlstate::UNDEFINED_TABLE, message).at(position);
-                let aliased = self.levels.last().is_some_and(|level| {
-                    level.scope.columns.iter().any(|c| c.schema.as_deref() == Some(&table.text))
+                let is_it = |oid| {
+                    self.names
+                        .scope()
+                        .and_then(|scope| scope.catalog.relation_by_oid(oid))
+                        .is_some_and(|own| own.name() == table.text)
+                };
+                let mut columns = self.levels.iter().rev().flat_map(|level| &level.scope.columns);
+                let aliased = columns.find(|own| {
+                    own.origin != ColumnOrigin::Derived
+                        && own.schema.is_none()
+                        && is_it(own.table_oid)
                 });
-                if aliased {
-                    error = error.hint("Perhaps you meant to reference the table alias.");
-                }
-                error
+                let Some(alias) = aliased.and_then(|own| own.table.as_ref()) else {
+                    return SqlError::new(sqlstate::UNDEFINED_TABLE, message).at(position);
+                };
+                let message =
+                    format!("invalid reference to FROM-clause entry for table \"{table}\"");
+                SqlError::new(sqlstate::UNDEFINED_TABLE, message)
+                    .at(position)
+                    .hint(format!("Perhaps you meant to reference the table alias \"{alias}\"."))
             }
             [] => SqlError::new(sqlstate::UNDEFINED_COLUMN, "a column without a name"),
         }

@@ -113,7 +113,10 @@ impl Binder<'_> {
                 Ok((bound.plan, captures))
             }
             TableRef::Function(function) => self.table_function(function, left),
-            TableRef::Join(join) => self.join(join, lock, left),
+            TableRef::Join(join) => {
+                let bound = self.join(join, lock, left)?;
+                name_join(join, &mut self.level().scope).map(|()| bound)
+            }
             TableRef::Stored(oid) => Ok((self.stored_query(*oid)?, Vec::new())),
         }
     }
@@ -303,6 +306,31 @@ impl Binder<'_> {
         merged.scope.locked = left.locked.iter().chain(&right.locked).cloned().collect();
         Ok(merged)
     }
+}
+
+/// Applies the aliases of a join to its columns.
+fn name_join(join: &Join, scope: &mut Scope) -> Result<(), SqlError> {
+    if let (Some(name), JoinConstraint::Using(shared)) = (&join.shared_alias, &join.constraint) {
+        if scope.has_table(None, &name.text) {
+            return Err(SqlError::new(
+                sqlstate::DUPLICATE_ALIAS,
+                format!("table name \"{name}\" specified more than once"),
+            ));
+        }
+        scope
+            .columns
+            .iter_mut()
+            .take(shared.len())
+            .for_each(|own| own.table = Some(name.text.clone()));
+    }
+    let Some(alias) = &join.alias else { return Ok(()) };
+    scope.columns.retain(|own| !own.merged);
+    let mut fields = Vec::from_iter(scope.columns.iter().map(super::select::column_field));
+    rename(&mut fields, &alias.columns, &alias.name.text)?;
+    let mut columns = derived(&alias.name.text, &fields).columns;
+    columns.iter_mut().zip(&scope.columns).for_each(|(new, old)| new.index = old.index);
+    scope.columns = columns;
+    Ok(())
 }
 
 /// Returns 0A000 if a join can have result rows without a row of a locked table.

@@ -12,6 +12,7 @@ use shardforge_parser::ast::{self, ExprKind, GroupingKind};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
 use shardforge_value::types::DataType;
+use std::collections::BTreeSet;
 
 /// Largest number of grouping sets, as in PostgreSQL.
 const SETS_MAX: usize = 4_096;
@@ -42,6 +43,15 @@ impl Binder<'_> {
         group_by: &[ast::Expr],
         items: &mut Items,
     ) -> Result<GroupKeys, SqlError> {
+        let (group_by, is_distinct) = match group_by {
+            [
+                ast::Expr {
+                    kind: ExprKind::GroupingSets { kind: GroupingKind::Distinct, items },
+                    ..
+                },
+            ] => (&items[..], true),
+            _ => (group_by, false),
+        };
         let (mut keys, mut sets) = (Vec::new(), vec![Vec::new()]);
         for expr in group_by {
             // Each set so far is combined with each set of this item.
@@ -57,6 +67,8 @@ impl Binder<'_> {
             };
             sets = sets.iter().flat_map(|left| own.iter().map(|o| pair(left, o))).collect();
         }
+        let mut seen = BTreeSet::new();
+        sets.retain(|set| !is_distinct || seen.insert(BTreeSet::from_iter(set.iter().copied())));
         if sets.len() == 1 {
             sets.clear();
         } else if let Some(call) = &mut self.inlined {
@@ -103,7 +115,7 @@ impl Binder<'_> {
             set
         };
         Ok(match kind {
-            GroupingKind::Sets => sets,
+            GroupingKind::Sets | GroupingKind::Distinct => sets,
             GroupingKind::Rollup => {
                 (0..=sets.len()).rev().map(|count| joined(&|at| at < count)).collect()
             }
@@ -132,7 +144,15 @@ impl Binder<'_> {
             (items.values[at].expr.clone(), Some(at))
         } else {
             let key = self.group_key(expr, items)?;
-            let item = items.values.iter().position(|value| value.expr == key);
+            let columns = &self.level().scope.columns;
+            let alias = match &expr.kind {
+                ExprKind::Column(names) if names.len() == 1 => Some(&names[0].text),
+                _ => None,
+            };
+            let alias = alias.filter(|name| columns.iter().all(|own| own.name != **name));
+            let is_alias = |at: &usize| alias == Some(&items.fields[*at].name);
+            let mut equal = (0..items.values.len()).filter(|at| items.values[*at].expr == key);
+            let item = equal.clone().find(is_alias).or_else(|| equal.next());
             (key, item)
         };
         let (mut aggregated, mut windowed) = (false, false);

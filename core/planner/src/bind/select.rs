@@ -215,7 +215,7 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Vec<ScopeColumn>, SqlError> {
         let has_from = self.level().has_from;
-        let scope = &self.level().scope;
+        let scope = &self.levels[self.levels.len() - 1].scope;
         let Some(table) = table else {
             if scope.columns.is_empty() && !has_from {
                 let message = "SELECT * with no tables specified is not valid";
@@ -223,6 +223,9 @@ impl Binder<'_> {
             }
             return Ok(scope.columns.iter().filter(|c| !c.merged).cloned().collect());
         };
+        if let Some(database) = table.database() {
+            self.check_database(database, &table.parts)?;
+        }
         let schema = table.schema().map(|schema| schema.text.as_str());
         let name = &table.name().text;
         let columns: Vec<_> = scope.of_table(schema, name).cloned().collect();
@@ -340,7 +343,7 @@ fn lock_of(locking: &[LockingClause], table: &str) -> Option<RowLock> {
     Some(RowLock { strength: strongest.strength, wait: strongest.wait })
 }
 
-fn column_field(column: &ScopeColumn) -> Field {
+pub(super) fn column_field(column: &ScopeColumn) -> Field {
     Field {
         name: column.name.clone(),
         ty: column.ty.clone(),

@@ -23,6 +23,7 @@ pub(super) fn clauses(cursor: &mut Cursor, query: &mut Query) -> Result<(), SqlE
                 query.offset = cursor.expr_after("offset")?;
                 let _ = cursor.eat("row") || cursor.eat("rows");
             }
+            "for" if query.locking.is_empty() && cursor.eat_all(&["for", "read", "only"]) => {}
             "for" => query.locking.push(locking(cursor)?),
             _ => return Ok(()),
         }
@@ -33,10 +34,12 @@ pub(super) fn clauses(cursor: &mut Cursor, query: &mut Query) -> Result<(), SqlE
 pub(crate) fn order_by(cursor: &mut Cursor) -> Result<Vec<OrderItem>, SqlError> {
     cursor.list_after(&["order", "by"], |cursor| {
         let expr = cursor.expr()?;
-        if cursor.at_word("using") {
-            return Err(unsupported("ORDER BY USING", expr.position));
-        }
-        let descending = !cursor.eat("asc") && cursor.eat("desc");
+        let descending = match cursor.eat("using") {
+            true if cursor.eat_token(&Token::Lt) => false,
+            true if cursor.eat_token(&Token::Gt) => true,
+            true => return Err(cursor.unsupported("ORDER BY USING with this operator")),
+            false => !cursor.eat("asc") && cursor.eat("desc"),
+        };
         let nulls = cursor.eat("nulls").then(|| cursor.choose(&[("first", true), ("last", false)]));
         Ok(OrderItem { expr, descending, nulls_first: nulls.transpose()? })
     })
@@ -64,7 +67,6 @@ fn limit(cursor: &mut Cursor, query: &mut Query) -> Result<(), SqlError> {
 }
 
 fn locking(cursor: &mut Cursor) -> Result<LockingClause, SqlError> {
-    cursor.refuse(&["FOR READ ONLY"])?;
     cursor.expect("for")?;
     let strength = if cursor.eat_all(&["no", "key"]) {
         cursor.expect("update").map(|()| LockStrength::NoKeyUpdate)

@@ -55,7 +55,14 @@ fn join(cursor: &mut Cursor, left: TableRef) -> Result<Join, SqlError> {
     cursor.expect("join")?;
     if is_natural || kind == JoinKind::Cross {
         let constraint = if is_natural { JoinConstraint::Natural } else { JoinConstraint::None };
-        return Ok(Join { kind, left, right: item(cursor)?, constraint });
+        return Ok(Join {
+            kind,
+            left,
+            right: item(cursor)?,
+            constraint,
+            shared_alias: None,
+            alias: None,
+        });
     }
     // Joins before the condition belong to the right side: `a JOIN b JOIN c ON … ON …`.
     let right = table(cursor)?;
@@ -63,12 +70,12 @@ fn join(cursor: &mut Cursor, left: TableRef) -> Result<Join, SqlError> {
         Some(condition) => JoinConstraint::On(condition),
         None => {
             cursor.expect("using")?;
-            let columns = cursor.parens(Cursor::name)?;
-            cursor.refuse(&["AS"])?;
-            JoinConstraint::Using(columns)
+            JoinConstraint::Using(cursor.parens(Cursor::name)?)
         }
     };
-    Ok(Join { kind, left, right, constraint })
+    let has_alias = matches!(constraint, JoinConstraint::Using(_)) && cursor.eat("as");
+    let shared_alias = has_alias.then(|| cursor.name()).transpose()?;
+    Ok(Join { kind, left, right, constraint, shared_alias, alias: None })
 }
 
 fn item(cursor: &mut Cursor) -> Result<TableRef, SqlError> {
@@ -137,8 +144,8 @@ fn parentheses(cursor: &mut Cursor, lateral: bool) -> Result<TableRef, SqlError>
     })?;
     match (&mut item, alias(cursor)?) {
         (TableRef::Query { alias, .. }, given) => *alias = given,
-        (_, Some(_)) => return Err(unsupported("an alias of a join", position)),
-        (_, None) => {}
+        (TableRef::Join(join), given @ Some(_)) => join.alias = given,
+        _ => {} // a join without an alias
     }
     Ok(item)
 }

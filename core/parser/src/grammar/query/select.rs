@@ -31,12 +31,25 @@ pub(super) fn select(cursor: &mut Cursor, into: &mut IntoClause) -> Result<SetBo
     let is_empty = matches!(distinct, Distinct::No) && at_end_of_list(cursor);
     let items = if is_empty { Vec::new() } else { cursor.list(item)? };
     if cursor.at_word("into") {
-        let IntoClause::Allowed = into else { return Err(cursor.unsupported("SELECT INTO")) };
+        let IntoClause::Allowed = into else {
+            return Err(crate::error::syntax_error(
+                "SELECT ... INTO is not allowed here",
+                cursor.scan.position(cursor.index() + 1),
+            ));
+        };
         *into = target(cursor)?;
     }
     let (from, filter) = (cursor.list_after(&["from"], table)?, cursor.expr_after("where")?);
-    cursor.refuse(&["GROUP BY DISTINCT", "GROUP BY ALL"])?;
-    let group_by = cursor.list_after(&["group", "by"], group_key)?;
+    let position = cursor.position();
+    let group_by = if cursor.eat_all(&["group", "by", "distinct"]) {
+        let kind =
+            ExprKind::GroupingSets { kind: GroupingKind::Distinct, items: cursor.list(group_key)? };
+        vec![Expr { kind, position }]
+    } else if cursor.eat_all(&["group", "by", "all"]) {
+        cursor.list(group_key)?
+    } else {
+        cursor.list_after(&["group", "by"], group_key)?
+    };
     let having = cursor.expr_after("having")?;
     let windows = cursor.list_after(&["window"], |cursor| {
         let name = cursor.name()?;

@@ -68,6 +68,9 @@ impl Binder<'_> {
             | ExprKind::AnyAll { .. }
             | ExprKind::AnyAllQuery { .. } => self.predicate(expr),
             ExprKind::Cast { operand, ty } => self.restricted_cast(operand, ty, position),
+            ExprKind::Function(call) if super::hypothetical::is_hypothetical(call) => {
+                self.hypothetical(call, position)
+            }
             ExprKind::Function(call) => self.call(call, position),
             ExprKind::Case { operand, branches, otherwise } => self
                 .without_sets("CASE", |binder| {

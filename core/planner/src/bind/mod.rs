@@ -25,6 +25,7 @@ mod family;
 mod from;
 mod grouping;
 mod hook;
+mod hypothetical;
 mod inlining;
 mod insert;
 mod join_condition;

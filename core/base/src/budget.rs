@@ -126,7 +126,9 @@ fn spend(steps: usize, bytes: usize) {
 pub fn cover_text(bytes: usize) {
     ACCOUNT.with(|account| {
         if account.is_open.get() {
-            account.text_bytes.set(account.text_bytes.get().max(bytes as u64));
+            account
+                .text_bytes
+                .set(account.text_bytes.get().max(bytes.min(limit::STATEMENT_TOKENS_MAX) as u64));
         }
     });
 }

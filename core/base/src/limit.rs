@@ -1,7 +1,9 @@
 //! Limits of sizes and numbers. Every queue, loop, retry and message must have a limit.
 
 /// Length of a statement's text, in bytes.
-pub const STATEMENT_BYTES_MAX: usize = 1 << 20;
+pub const STATEMENT_BYTES_MAX: usize = 15 << 20;
+/// The most tokens of a statement, with its spaces. Also the length up to which its bytes add to the work of planning.
+pub const STATEMENT_TOKENS_MAX: usize = 2 << 20;
 /// Nesting depth of brackets in a text.
 pub const NESTING_MAX: usize = 128;
 /// Operators in a chain such as `1+1+…`. It becomes a tree of this depth, which is processed recursively.

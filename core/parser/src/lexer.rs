@@ -57,10 +57,18 @@ pub(crate) fn tokenize(text: &str, origin: Origin) -> Result<(Scan, Vec<TokenWit
         return Err(SqlError::new(sqlstate::CHARACTER_NOT_IN_REPERTOIRE, message));
     }
     let mut lexer = Lexer { text, origin, position: 1, ..Lexer::default() };
-    let (dialect, mut raw) = (Postgres::default(), Vec::with_capacity(text.len() / 2));
+    let (dialect, mut raw) =
+        (Postgres::default(), Vec::with_capacity(text.len().min(limit::STATEMENT_TOKENS_MAX) / 2));
     loop {
         let mut tokenizer = Tokenizer::new(&dialect, &text[lexer.byte..]);
-        let outcome = tokenizer.tokenize_with_location_into_buf(&mut raw);
+        let mut count = lexer.tokens.len();
+        let outcome = tokenizer.tokenize_with_location_into_buf_with_mapper(&mut raw, |token| {
+            count += 1;
+            if limit::STATEMENT_TOKENS_MAX < count {
+                budget::steps(1 << 30); // more than any budget, which ends the tokenizer
+            }
+            token
+        });
         budget::steps(raw.len());
         lexer.tokens.reserve(raw.len());
         lexer.places.reserve(raw.len());

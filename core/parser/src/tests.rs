@@ -221,7 +221,8 @@ fn depth_and_length_are_bounded() {
     assert!(parse(&chain(limit::OPERATOR_CHAIN_MAX)).is_ok());
     assert_eq!(state(&chain(limit::OPERATOR_CHAIN_MAX + 1)), "54001");
 
-    let long = |bytes: usize| format!("select 1{}", " ".repeat(bytes - 8));
+    let long = |bytes: usize| format!("select '{}'", " ".repeat(bytes - 9));
+    assert_eq!(state(&" ".repeat(limit::STATEMENT_TOKENS_MAX + 1)), "54000");
     assert!(parse(&long(limit::STATEMENT_BYTES_MAX)).is_ok());
     assert_eq!(state(&long(limit::STATEMENT_BYTES_MAX + 1)), "54000");
 }
@@ -442,7 +443,7 @@ fn the_charged_work_is_linear_in_the_length_of_the_text() {
         ("update t set a = 1", ", b[1] = 2", ""),
     ] {
         let [half, whole] = [2, 1].map(|part| {
-            let items = item.repeat((limit::STATEMENT_BYTES_MAX - 64) / item.len() / part);
+            let items = item.repeat(((1 << 20) - 64) / item.len() / part);
             let before = work::total();
             parse(&[start, &items, end].concat()).unwrap();
             work::total() - before

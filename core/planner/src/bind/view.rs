@@ -36,7 +36,7 @@ use shardforge_value::types::type_table::oid;
 const VIEW_BYTES: usize = 256;
 /// Total length of the queries of all views that a statement uses, in bytes. Views that use others twice can be very
 /// large.
-const VIEWS_BYTES_MAX: usize = limit::STATEMENT_BYTES_MAX;
+const VIEWS_BYTES_MAX: usize = 1 << 20;
 
 /// The state of the binder that concerns views.
 #[derive(Default)]

@@ -79,7 +79,7 @@ pub enum SetBody {
     Query(Box<Query>),
     /// `left UNION [ALL] right`, and the same with INTERSECT and EXCEPT.
     Operation(Box<SetOperation>),
-    /// INSERT, UPDATE or DELETE in or after WITH.
+    /// INSERT, UPDATE or DELETE in or after WITH. Also EXECUTE in CREATE TABLE AS.
     Change(Box<super::Statement>),
 }
 

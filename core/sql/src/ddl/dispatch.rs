@@ -12,11 +12,13 @@ use super::{
 use super::{names, partition};
 use crate::context::execution::ExecContext;
 use crate::execute::planned::PlanFacts;
+use crate::execute::run::Pending;
 use crate::execute::{cursor, planned};
 use shardforge_base::error::SqlError;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{
-    Expr, ObjectKind, ObjectStatement, Query, SecurityStatement, SelectItem, Statement, Vacuum,
+    CreateTableAs, Expr, ObjectKind, ObjectStatement, Query, SecurityStatement, SelectItem,
+    Statement, Vacuum,
 };
 use shardforge_planner::catalog::system_table::SystemTable;
 use shardforge_value::datum::Datum;
@@ -30,14 +32,39 @@ pub(crate) async fn run(
     if matches!(statement, Statement::Object(own) if matches!(**own, ObjectStatement::Do(_))) {
         return Box::pin(perform(statement, context)).await;
     }
-    context.audited(statement.properties().tag, Box::pin(authorized(statement, context))).await
+    context
+        .audited(
+            statement.properties().tag,
+            Box::pin(authorized(statement, context, Box::pin(perform(statement, context)))),
+        )
+        .await
 }
 
-async fn authorized(statement: &Statement, context: &Rc<ExecContext>) -> Result<String, SqlError> {
+/// Runs CREATE TABLE AS with the plan of its query, which can have parameters. Returns the command tag.
+pub(crate) async fn run_planned(
+    statement: &Statement,
+    (create, plan): (&CreateTableAs, &Rc<planned::Planned>),
+    context: &Rc<ExecContext>,
+) -> Result<String, SqlError> {
+    let tag = statement.properties().tag;
+    let work = async {
+        context.open.check_writable(tag)?;
+        context.open.txn.begin_definitions(SystemTable::definitions).await?;
+        let count = table_as::create_from(create, plan, context).await?;
+        Ok(count.map_or_else(|| tag.to_owned(), |count| format!("SELECT {count}")))
+    };
+    context.audited(tag, Box::pin(authorized(statement, context, Box::pin(work)))).await
+}
+
+async fn authorized(
+    statement: &Statement,
+    context: &Rc<ExecContext>,
+    work: Pending<'_, String>,
+) -> Result<String, SqlError> {
     let before = context.open.catalog().await?;
     context.note_definition(&before, may_restrict(statement));
     permit::authorize(statement, context, &before)?;
-    let performed = Box::pin(perform(statement, context)).await;
+    let performed = work.await;
     // An error about rows may be the result of writes that the transaction's locks should have excluded.
     if performed.as_ref().is_err_and(|error| matches!(error.state.0, [b'2', b'2' | b'3', ..])) {
         Box::pin(context.open.txn.confirm_catalog_locks()).await?;

@@ -63,7 +63,7 @@ mod upgrade;
 mod validate;
 mod view;
 
-pub(crate) use dispatch::{constant, run};
+pub(crate) use dispatch::{constant, run, run_planned};
 pub(crate) use lock::{used_oid, used_table};
 pub(crate) use names::table;
 pub(crate) use temporary::{clear_schema, end_transaction};

@@ -155,7 +155,16 @@ impl Session {
         }
         let inner = match &*statement {
             Statement::DeclareCursor(declare) => Some(Statement::Query(declare.query.clone())),
-            Statement::Explain(wanted) => Some(wanted.statement.clone()),
+            Statement::Explain(wanted)
+                if !matches!(wanted.statement, Statement::Execute { .. }) =>
+            {
+                Some(wanted.statement.clone())
+            }
+            Statement::CreateTableAs(create)
+                if prepared.text.contains("$1") && !create.query.changes_rows() =>
+            {
+                Some(Statement::Query(Box::new(create.query.clone())))
+            }
             _ => None, // has no parameters
         };
         if let Some(inner) = inner {

@@ -7,17 +7,21 @@ use super::prepared::{Prepared, Work};
 use super::run::{Completion, Request, describe};
 use super::session::Session;
 use super::transaction::Block;
+use crate::context::execution::ExecContext;
 use crate::context::settings::role::{authorize_change, is_for_superusers, is_role};
 use crate::context::settings::{Scope, Settings};
 use crate::context::transaction::OpenTransaction;
 use crate::context::wire::{Encoder, Formats};
 use crate::ddl;
 use crate::execute::explain;
+use crate::execute::planned::Planned;
 use crate::execute::planned::plain;
 use crate::protocol::ClientReply;
 use crate::routine::restrict_value;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{Name, Prepare, Setting, SettingScope, Statement};
+use shardforge_parser::ast::{
+    CreateTableAs, Name, Prepare, SetBody, Setting, SettingScope, Statement,
+};
 use shardforge_planner::bind::{resolve_type, rules_in};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::plan::Field;
@@ -246,15 +250,9 @@ impl Session {
         let formats = request.formats.as_ref();
         let tag = match statement {
             Statement::Explain(wanted) => {
-                let context = self.context(open, &request.parameters);
                 let began = self.services.clock.now().mono;
-                let plan = self
-                    .plan_once(
-                        &wanted.statement,
-                        (&request.prepared.parameters, &request.parameters),
-                        open,
-                    )
-                    .await?;
+                let (plan, context) =
+                    Box::pin(self.inner_plan(&wanted.statement, request, open)).await?;
                 let lines = explain::explain(wanted, plan, began, &context).await?;
                 self.send_table(
                     &[plan_field(wanted.json)],
@@ -266,6 +264,12 @@ impl Session {
             Statement::FinishPrepared { gid, commit } => {
                 self.finish_prepared(gid, *commit, open).await?;
                 properties.tag.to_owned()
+            }
+            Statement::CreateTableAs(create)
+                if !request.parameters.is_empty()
+                    || matches!(create.query.body, SetBody::Change(_)) =>
+            {
+                Box::pin(self.create_with_parameters(statement, create, request, open)).await?
             }
             Statement::Copy(copy) => self.copy(copy, open).await?,
             Statement::SetConstraints { names, deferred } => {
@@ -380,13 +384,57 @@ impl Session {
         Ok("PREPARE".to_owned())
     }
 
-    async fn execute_by_name(
+    /// Plans the statement within EXPLAIN or CREATE TABLE AS. Also returns the context with its parameters.
+    async fn inner_plan(
+        &mut self,
+        statement: &Statement,
+        request: &Request,
+        open: &Rc<OpenTransaction>,
+    ) -> Result<(Rc<Planned>, Rc<ExecContext>), SqlError> {
+        let (prepared, values) = match statement {
+            Statement::Execute { name, args } => self.with_arguments(name, args, open).await?,
+            _ => (Rc::clone(&request.prepared), Rc::clone(&request.parameters)),
+        };
+        let named = prepared
+            .statement
+            .as_deref()
+            .filter(|_| matches!(statement, Statement::Execute { .. }));
+        let plan = self
+            .plan_once(named.unwrap_or(statement), (&prepared.parameters, &values), open)
+            .await?;
+        Ok((plan, self.context(open, &values)))
+    }
+
+    async fn create_with_parameters(
+        &mut self,
+        statement: &Statement,
+        create: &CreateTableAs,
+        request: &Request,
+        open: &Rc<OpenTransaction>,
+    ) -> Result<String, SqlError> {
+        let query = match &create.query.body {
+            SetBody::Change(execute) => (**execute).clone(),
+            _ => Statement::Query(Box::new(create.query.clone())),
+        };
+        let (plan, context) = self.inner_plan(&query, request, open).await?;
+        if plan.plan.root.target().is_some() {
+            return Err(SqlError::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                "prepared statement is not a SELECT",
+            ));
+        }
+        let result = ddl::run_planned(statement, (create, &plan), &context).await;
+        self.conclude(&context)?;
+        result
+    }
+
+    /// Returns the prepared statement that EXECUTE names, and the values of its parameters.
+    async fn with_arguments(
         &mut self,
         name: &Name,
         args: &[shardforge_parser::ast::Expr],
         open: &Rc<OpenTransaction>,
-        request: &Request,
-    ) -> Result<Completion, SqlError> {
+    ) -> Result<(Rc<Prepared>, Rc<[Datum]>), SqlError> {
         let Some(inner) = self.statements.get(&name.text).cloned() else {
             let message = format!("prepared statement \"{}\" does not exist", name.text);
             return Err(SqlError::new(sqlstate::INVALID_SQL_STATEMENT_NAME, message));
@@ -409,7 +457,17 @@ impl Session {
             );
             values.push(restrict_value(value, ty, rules, &context).await?);
         }
-        let parameters: Rc<[Datum]> = values.into();
+        Ok((inner, values.into()))
+    }
+
+    async fn execute_by_name(
+        &mut self,
+        name: &Name,
+        args: &[shardforge_parser::ast::Expr],
+        open: &Rc<OpenTransaction>,
+        request: &Request,
+    ) -> Result<Completion, SqlError> {
+        let (inner, parameters) = self.with_arguments(name, args, open).await?;
         let plan = self.current_plan(&inner, &parameters, open).await?;
         let context = self.context(open, &parameters);
         if let (None, Some(fields)) = (&request.formats, &plan.fields) {

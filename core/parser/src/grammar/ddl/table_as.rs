@@ -1,6 +1,6 @@
 //! Parses CREATE TABLE AS.
 
-use crate::ast::{CreateTableAs, Name, ObjectName, OnCommit, Statement};
+use crate::ast::{CreateTableAs, Name, ObjectName, OnCommit, Query, SetBody, Statement};
 use crate::cursor::Cursor;
 use crate::grammar::query;
 
@@ -14,11 +14,10 @@ pub(super) fn query(
     temporary: Option<OnCommit>,
 ) -> Result<Statement, SqlError> {
     cursor.expect("as")?;
-    if cursor.at_word("execute") {
-        return Err(cursor.unsupported("CREATE TABLE AS EXECUTE"));
-    }
-
-    let query = query::query(cursor)?;
+    let query = match cursor.at_word("execute") {
+        true => Query::of(SetBody::Change(Box::new(crate::grammar::statement(cursor)?))),
+        false => query::query(cursor)?,
+    };
     let with_data = !cursor.eat_all(&["with", "no", "data"]);
     if with_data {
         cursor.eat_all(&["with", "data"]);

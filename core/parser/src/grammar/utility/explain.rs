@@ -26,10 +26,12 @@ pub(super) fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         explain.verbose = cursor.eat("verbose");
     }
     match cursor.peek_word().as_deref() {
-        Some("select" | "with" | "values" | "table" | "insert" | "update" | "delete" | "merge") => {
-        }
+        Some(
+            "select" | "with" | "values" | "table" | "insert" | "update" | "delete" | "merge"
+            | "execute",
+        ) => {}
         None if cursor.peek_is_open() => {}
-        Some(word @ ("execute" | "create" | "declare" | "refresh")) => {
+        Some(word @ ("create" | "declare" | "refresh")) => {
             return Err(cursor.unsupported(&format!("EXPLAIN {}", word.to_ascii_uppercase())));
         }
         _ => return Err(cursor.unexpected()),

@@ -482,14 +482,17 @@ impl<'a, 'p> Cursor<'a, 'p> {
         Ok(SourceExpr { expr, text: self.scan.text_of(first..self.index()).to_owned(), position })
     }
 
-    /// Skips `COLLATE name` if it names the order of bytes, which is the only supported one.
-    pub(crate) fn collation(&mut self) -> Result<(), SqlError> {
+    /// Reads `COLLATE name` if it is next. It must name the order of bytes, which is the only supported one.
+    pub(crate) fn collation(&mut self) -> Result<Option<Name>, SqlError> {
+        let position = self.position();
         if !self.eat("collate") {
-            return Ok(());
+            return Ok(None);
         }
         let name = self.object_name()?;
         match name.name().text.as_str() {
-            "default" | "C" | "POSIX" | "C.UTF-8" | "ucs_basic" => Ok(()),
+            "default" | "C" | "POSIX" | "C.UTF-8" | "C.utf8" | "ucs_basic" => {
+                Ok(Some(Name { position, ..name.name().clone() }))
+            }
             other => Err(unsupported(&format!("collation \"{other}\""), name.position())),
         }
     }

@@ -186,8 +186,6 @@ fn unsupported_features_are_errors_with_a_position() {
         ("select 'a'||/* c */'b'", Some(11)),
         ("with recursive r as (select 1) cycle a set b using c table r", Some(32)),
         ("create rule v", Some(8)),
-        ("alter table t inherit p", Some(15)),
-        ("alter index i set (fillfactor = 10)", Some(15)),
         ("copy t from '/etc/passwd'", Some(13)),
     ] {
         let error = error(text);
@@ -304,7 +302,7 @@ fn forms_of_statements() {
         ("create sequence s as int increment by -2 start 5 no cycle", "increment: Some(-2)"),
         (
             "create table if not exists t (a bigserial primary key, b timestamp with time zone default now() not null, \
-             c double precision, d numeric(10, 2)[], constraint u unique (a, b)) with (fillfactor=70, shard_key='a') tablespace x",
+             c double precision, d numeric(10, 2)[], constraint u unique (a, b)) with (fillfactor=70, shard_key='a') tablespace pg_default",
             "\"timestamptz\"",
         ),
         ("prepare p (int, text) as select $1, $2", "types: [TypeName"),

@@ -435,6 +435,7 @@ fn sequence(sets: u32) -> SequenceDescriptor {
         cache: 20,
         cycle: true,
         owned_by: Some((16_384, 0)),
+        is_unlogged: false,
         sets,
     }
 }

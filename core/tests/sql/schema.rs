@@ -70,7 +70,6 @@ fn unsupported_statements_fail_with_0a000() {
     world.query(&client, "create table d (a int primary key, b int)");
     for sql in [
         "create table part (a int[]) partition by hash (a)",
-        "create temp sequence ts",
         "create extension postgis",
         "select 1 between symmetric 3 and 0",
         "select point '(1,2)'",

@@ -478,6 +478,11 @@ fn inheritance() {
 }
 
 #[test]
+fn table_settings() {
+    run(include_str!("../slt/table_settings.slt"));
+}
+
+#[test]
 fn adopted_keys() {
     run(include_str!("../slt/adopted_keys.slt"));
 }

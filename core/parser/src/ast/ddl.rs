@@ -17,8 +17,12 @@ pub struct CreateTable {
     pub constraints: Vec<TableConstraint>,
     /// `WITH (…)`
     pub options: Vec<StorageOption>,
-    /// `TABLESPACE name`
-    pub tablespace: Option<Name>,
+    /// `UNLOGGED`
+    pub is_unlogged: bool,
+    /// `OF type`
+    pub of_type: Option<TypeName>,
+    /// Defaults and constraints that a partition or a typed table adds to its columns.
+    pub column_options: Vec<(Name, Vec<ColumnConstraint>)>,
     /// Set for a temporary table.
     pub temporary: Option<OnCommit>,
     /// `PARTITION BY`
@@ -34,8 +38,6 @@ pub struct CreateTable {
 pub struct PartitionOf {
     /// The partitioned table.
     pub table: ObjectName,
-    /// Defaults and constraints that the partition adds to its columns.
-    pub columns: Vec<(Name, Vec<ColumnConstraint>)>,
     /// Its keys.
     pub bound: super::PartitionBound<Box<Expr>>,
 }
@@ -49,6 +51,8 @@ pub struct ColumnDefinition {
     pub ty: TypeName,
     /// Its constraints in the order of the text.
     pub constraints: Vec<ColumnConstraint>,
+    /// `COMPRESSION` and `COLLATE`
+    pub settings: Vec<super::ColumnSetting>,
 }
 
 /// An expression that the catalog stores, with its text.
@@ -174,10 +178,6 @@ pub struct CreateIndex {
     pub key: KeyOptions,
     /// `WHERE`
     pub predicate: Option<SourceExpr>,
-    /// `WITH (…)`
-    pub options: Vec<StorageOption>,
-    /// `TABLESPACE name`
-    pub tablespace: Option<Name>,
 }
 
 /// `ALTER TABLE`
@@ -238,12 +238,19 @@ pub enum AlterTableAction {
     },
     /// `INHERIT parent` (true) or `NO INHERIT parent`
     Inherit(ObjectName, bool),
+    /// A change of a setting.
+    Setting(super::TableSetting),
+    /// `ALTER CONSTRAINT name …`, with [`KeyOptions::deferred`].
+    AlterConstraint(Name, Option<bool>),
+    /// `OF type` or `NOT OF`
+    OfType(Option<TypeName>),
     /// `OWNER TO name`
     Owner(Name),
     /// `SET SCHEMA name`
     Schema(Name),
     /// `SET (…)`
     Options(Vec<StorageOption>),
+
     /// `RESET (…)`
     ResetOptions(Vec<StorageOption>),
 }
@@ -257,13 +264,15 @@ pub enum ColumnChange {
         ty: TypeName,
         /// The expression that computes the new values.
         using: Option<Expr>,
+        /// `COLLATE`
+        collation: Option<Name>,
     },
     /// `SET DEFAULT expr`
     Default(SourceExpr),
     /// `DROP DEFAULT`
     DropDefault,
-    /// SET STATISTICS, STORAGE or COMPRESSION, which have no effect.
-    Storage,
+    /// A change of a setting.
+    Setting(super::ColumnSetting),
     /// `SET NOT NULL`
     NotNull,
     /// `DROP NOT NULL`
@@ -349,6 +358,8 @@ pub struct CreateDatabase {
 /// `CREATE SEQUENCE`
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct CreateSequence {
+    /// `TEMPORARY`
+    pub is_temporary: bool,
     /// Its name.
     pub name: ObjectName,
     /// `IF NOT EXISTS`
@@ -360,6 +371,8 @@ pub struct CreateSequence {
 /// Options of a sequence. `None` if the statement does not contain the option.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct SequenceOptions {
+    /// `UNLOGGED` (true) or `LOGGED`
+    pub is_unlogged: Option<bool>,
     /// `AS type`
     pub ty: Option<TypeName>,
     /// `INCREMENT BY`
@@ -460,6 +473,8 @@ pub struct Drop {
 pub struct IndexElement {
     /// A column or an expression.
     pub value: SourceExpr,
+    /// `COLLATE`
+    pub collation: Option<Name>,
     /// The operator class.
     pub class: Option<Name>,
     /// `DESC`
@@ -471,6 +486,8 @@ pub struct IndexElement {
 /// Options of indexes and of the constraints that have one.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct KeyOptions {
+    /// `WITH (…)`
+    pub storage: Vec<StorageOption>,
     /// `INCLUDE`
     pub include: Vec<Name>,
     /// `NULLS NOT DISTINCT`

@@ -21,6 +21,7 @@ mod routine;
 mod security;
 mod sql_cursor;
 mod statement;
+mod tuning;
 mod window;
 
 pub use alter_type::{AttributeChange, DomainChange};
@@ -61,4 +62,5 @@ pub use statement::{
     Explain, Insert, InsertSource, IsolationLevel, Overriding, Prepare, Setting, SettingScope,
     Statement, TransactionModes, Update, Vacuum,
 };
+pub use tuning::{ColumnSetting, TableSetting};
 pub use window::{FrameBound, FrameExclusion, FrameUnit, Window, WindowFrame};

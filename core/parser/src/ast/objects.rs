@@ -80,11 +80,19 @@ pub enum LikePart {
     Identity,
     /// `INDEXES`, with the keys
     Indexes,
+    /// `STORAGE`
+    Storage,
+    /// `COMPRESSION`
+    Compression,
 }
 
 /// `CREATE [TEMPORARY] TABLE name [(columns)] AS query`, `SELECT … INTO name …`
 #[derive(Clone, Debug, PartialEq)]
 pub struct CreateTableAs {
+    /// `UNLOGGED`
+    pub is_unlogged: bool,
+    /// `WITH (…)`
+    pub options: Vec<super::StorageOption>,
     /// Its name.
     pub name: ObjectName,
     /// `IF NOT EXISTS`

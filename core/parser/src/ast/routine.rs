@@ -8,6 +8,8 @@ use super::{
 /// One of these statements.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ObjectStatement {
+    /// `CLUSTER [table [USING index]]`
+    Cluster(Option<ObjectName>, Option<Name>),
     /// `CREATE FUNCTION` and `CREATE PROCEDURE`
     CreateRoutine(CreateRoutine),
     /// `ALTER FUNCTION` and `ALTER PROCEDURE`
@@ -100,6 +102,7 @@ impl ObjectStatement {
             Self::CreateMaterialized { .. } => "CREATE MATERIALIZED VIEW",
             Self::Reindex { concurrently: true, .. } => "REINDEX CONCURRENTLY",
             Self::Reindex { .. } => "REINDEX",
+            Self::Cluster(..) => "CLUSTER",
             Self::Refresh { .. } => "REFRESH MATERIALIZED VIEW",
             Self::SetDefault { role: None, .. } => "ALTER DATABASE",
             Self::SetDefault { .. } => "ALTER ROLE",

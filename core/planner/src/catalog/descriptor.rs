@@ -22,6 +22,7 @@ use super::objects::{MaterializedView, TypeRules};
 use super::partition::{ParentTable, Partitioning};
 use super::routine::TriggerDescriptor;
 use super::stored::StoredSql;
+use super::tuning::{ColumnTuning, TableTuning};
 use shardforge_base::id::{IndexId, TableId};
 use shardforge_base::time::Wall;
 use shardforge_value::types::DataType;
@@ -71,6 +72,9 @@ pub struct ColumnDescriptor {
     /// What the name of its type specifies beyond `ty`.
     #[serde(skip)]
     pub rules: TypeRules,
+    /// Its settings.
+    #[serde(skip)]
+    pub tuning: ColumnTuning,
 }
 
 impl ColumnDescriptor {
@@ -86,6 +90,7 @@ impl ColumnDescriptor {
             generated: None,
             missing: None,
             rules: TypeRules::default(),
+            tuning: ColumnTuning::default(),
         }
     }
 
@@ -236,6 +241,12 @@ pub struct TableDescriptor {
     /// For a family, the OIDs of the tables that store its rows. The catalog contains no such descriptor.
     #[serde(skip)]
     pub members: Vec<u32>,
+    /// Its settings.
+    #[serde(skip)]
+    pub tuning: TableTuning,
+    /// For a typed table, the OID of the composite type that defines its columns.
+    #[serde(skip)]
+    pub of_type: Option<u32>,
     /// The statements that the cluster completes if their session is lost.
     #[serde(skip)]
     pub jobs: Vec<TableJob>,
@@ -276,6 +287,8 @@ impl TableDescriptor {
             parent: None,
             inheritance: Inheritance::default(),
             members: Vec::new(),
+            tuning: TableTuning::default(),
+            of_type: None,
             jobs: Vec::new(),
         }
     }
@@ -387,4 +400,7 @@ pub struct SequenceDescriptor {
     /// Rows store it after the other fields. Those of format version 1 lack it.
     #[serde(skip)]
     pub sets: u32,
+    /// `UNLOGGED`, which has no effect.
+    #[serde(skip)]
+    pub is_unlogged: bool,
 }

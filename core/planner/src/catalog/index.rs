@@ -46,6 +46,9 @@ pub struct IndexOptions {
     /// Whether this secondary index is the primary key, because of USING INDEX or DEFERRABLE.
     #[serde(skip)]
     pub is_adopted_key: bool,
+    /// Its settings.
+    #[serde(skip)]
+    pub tuning: super::tuning::IndexTuning,
     /// Set while the index is invalid. Queries and constraints do not rely on it then.
     #[serde(skip)]
     pub build: Option<IndexBuild>,

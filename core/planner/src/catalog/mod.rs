@@ -23,6 +23,7 @@ pub mod snapshot;
 pub mod statistics;
 pub mod stored;
 pub mod system_table;
+pub mod tuning;
 pub mod update;
 mod uses;
 pub mod view_settings;

@@ -237,6 +237,12 @@ impl Described for TableDescriptor {
     fn properties(&mut self, all: &mut Properties) {
         all.field("skips references", 0, &mut self.skips_references);
         self.triggers.iter_mut().enumerate().for_each(|(at, own)| own.properties(at, all));
+        all.field("tuning", 0, &mut self.tuning);
+        all.field("of type", 0, &mut self.of_type);
+        self.columns
+            .iter_mut()
+            .enumerate()
+            .for_each(|(at, own)| all.field("column tuning", at, &mut own.tuning));
         all.field("inheritance", 0, &mut self.inheritance);
         self.parent.iter_mut().for_each(|link| all.field("reordered", 0, &mut link.is_reordered));
         all.feature(
@@ -245,6 +251,7 @@ impl Described for TableDescriptor {
         );
         let key = self.partitioning.iter_mut().map(|own| &mut own.key);
         for (at, index) in self.indexes.iter_mut().chain(key).enumerate() {
+            all.field("index tuning", at, &mut index.options.tuning);
             all.field("revised", at, &mut index.options.is_revised);
         }
     }
@@ -349,6 +356,10 @@ impl Described for TableDescriptor {
 impl Described for SequenceDescriptor {
     const TABLE: SystemTable = SystemTable::Sequences;
     const FORMAT: Format = format::SEQUENCE;
+
+    fn properties(&mut self, all: &mut Properties) {
+        all.field("unlogged", 0, &mut self.is_unlogged);
+    }
     fn key(&self) -> Key {
         Self::TABLE.key(&self.oid.to_be_bytes())
     }

@@ -35,7 +35,6 @@ pub(super) async fn create_index(
         return names::skip_or_fail(context, names::exists_already(name), true);
     };
     let (catalog, table) = (context.open.catalog().await?, &locked.value);
-    create_table::storage_options(context, &create.options, create.tablespace.as_ref())?;
     let (columns, options) = super::index::describe(create, table, context)?;
     let has_entries = options.has_entries() || options.is_inverted;
     if !has_entries {
@@ -107,7 +106,7 @@ fn generated_name(create: &CreateIndex, table: &TableDescriptor, catalog: &Catal
         catalog,
         table.database,
         &table.schema,
-        (&table.name, &names.join("_"), "idx"),
+        (&table.name, &super::index::joined_names(&names), "idx"),
         &[],
     )
 }

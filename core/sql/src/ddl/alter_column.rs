@@ -28,9 +28,18 @@ pub(super) async fn alter(
     let column = change.new.columns[ordinal].clone();
     let is_identity = column.generated.is_some() && !column.is_computed();
     match what {
-        ColumnChange::Type { ty, using } => {
+        ColumnChange::Type { ty, using, collation } => {
             change.check_no_partition_key(ordinal, "alter")?;
-            return set_type(change, ordinal, ty, using.as_ref()).await;
+            set_type(change, ordinal, ty, using.as_ref()).await?;
+            let own = &mut change.new.columns[ordinal];
+            (own.tuning.collation, own.tuning.storage, own.tuning.compression) = (None, None, None);
+            if let Some(name) = collation.clone() {
+                super::tuning::set_column(
+                    own,
+                    &ast::ColumnSetting::Collation(name),
+                    change.context,
+                )?;
+            }
         }
         ColumnChange::Default(expr) => {
             check_plain(change, &column, false)?;
@@ -42,7 +51,9 @@ pub(super) async fn alter(
             change.new.columns[ordinal].default =
                 default_of(column.rules, &*change.context.open.catalog().await?);
         }
-        ColumnChange::Storage => {}
+        ColumnChange::Setting(own) => {
+            super::tuning::set_column(&mut change.new.columns[ordinal], own, change.context)?
+        }
         ColumnChange::NotNull => {
             if column.nullable {
                 change.new.columns[ordinal].nullable = false;
@@ -95,10 +106,20 @@ pub(super) async fn alter(
 }
 
 fn set_nullable(change: &mut TableChange<'_>, ordinal: usize) -> Result<(), SqlError> {
-    let mut keys = change.new.declared_key().into_iter().flat_map(|primary| &primary.columns);
-    if keys.any(|key| usize::from(key.column) == ordinal) {
-        let name = &change.new.columns[ordinal].name;
-        let message = format!("column \"{name}\" is in a primary key");
+    for index in change
+        .new
+        .indexes
+        .iter()
+        .filter(|own| own.columns.iter().any(|key| usize::from(key.column) == ordinal))
+    {
+        let what = if index.is_declared_key() {
+            "a primary key"
+        } else if change.new.tuning.replica == Some(('i', index.oid)) {
+            "index used as replica identity"
+        } else {
+            continue;
+        };
+        let message = format!("column \"{}\" is in {what}", change.new.columns[ordinal].name);
         return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
     }
     change.new.columns[ordinal].nullable = true;

@@ -6,12 +6,14 @@ use super::change::{TableChange, owned_sequences};
 use super::create_table::{self, Draft};
 use super::inheritance;
 use super::{alter_column, drop, foreign_key, lock, names, sequence};
+use super::{parameters, tuning, typed_table};
 use crate::context::execution::ExecContext;
 use crate::protocol::NoticeSeverity;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
+use shardforge_parser::ast::TableSetting;
 use shardforge_parser::ast::{
-    AlterSequence, AlterTable, AlterTableAction, ColumnChange, ColumnDefinition, Name,
+    AlterSequence, AlterTable, AlterTableAction, ColumnChange, ColumnDefinition, Name, ObjectKind,
     SequenceOptions, TableConstraint, TableConstraintKind,
 };
 use shardforge_planner::catalog::descriptor::TableDescriptor;
@@ -28,6 +30,27 @@ pub(super) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
         return sequence::alter(&alter, context).await;
     }
 
+    match (names::find(context, &*context.open.catalog().await?, &alter.name)?, &alter.actions[..])
+    {
+        (
+            Some(Relation::Sequence(own)),
+            [AlterTableAction::Setting(TableSetting::Unlogged(is_on))],
+        ) => return sequence::set_unlogged(own.oid, *is_on, context).await,
+        (Some(own @ Relation::Index(..)), _) if alter.kind != ObjectKind::Sequence => {
+            return Box::pin(tuning::alter_index(alter, own.oid(), context)).await;
+        }
+        (Some(own), _)
+            if matches!(alter.kind, ObjectKind::Index | ObjectKind::Sequence)
+                && names::kind_of(own) != drop::word(alter.kind) =>
+        {
+            let kind = if alter.kind == ObjectKind::Index { "an index" } else { "a sequence" };
+            return Err(SqlError::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("\"{}\" is not {kind}", own.name()),
+            ));
+        }
+        _ => {} // a table
+    }
     if let [AlterTableAction::Schema(to)] = alter.actions.as_slice() {
         return set_schema(alter, to, context).await;
     }
@@ -72,6 +95,17 @@ async fn set_schema(alter: &AlterTable, to: &Name, context: &ExecContext) -> Res
     if found.schema() == to.text {
         return Ok(());
     }
+    if matches!(found, Relation::Sequence(own) if own.owned_by.is_some()) {
+        return Err(SqlError::new(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            "cannot move an owned sequence into another schema",
+        ));
+    } else if [found.schema(), &to.text].into_iter().any(crate::context::temporary::is_temporary) {
+        return Err(SqlError::new(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            "cannot move objects into or out of temporary schemas",
+        ));
+    }
     names::hold_schema(context, &to.text).await?;
     names::set_schema(context, found.oid(), &to.text).await?;
     if let Relation::Table(table) = found {
@@ -91,11 +125,11 @@ fn pass(action: &AlterTableAction) -> u8 {
         AlterTableAction::DropColumn { .. } | AlterTableAction::DropConstraint { .. } => 0,
         AlterTableAction::AlterColumn { change, .. } => match change {
             ColumnChange::DropDefault
-            | ColumnChange::Storage
             | ColumnChange::Nullable
             | ColumnChange::DropIdentity { .. }
             | ColumnChange::DropExpression { .. } => 0,
             ColumnChange::Type { .. } => 1,
+            ColumnChange::Setting(_) => 6,
             ColumnChange::Default(_)
             | ColumnChange::NotNull
             | ColumnChange::AddIdentity { .. }
@@ -110,6 +144,9 @@ fn pass(action: &AlterTableAction) -> u8 {
         },
         AlterTableAction::ValidateConstraint(_)
         | AlterTableAction::Inherit(..)
+        | AlterTableAction::Setting(_)
+        | AlterTableAction::AlterConstraint(..)
+        | AlterTableAction::OfType(_)
         | AlterTableAction::Owner(_)
         | AlterTableAction::Schema(_)
         | AlterTableAction::EnableTrigger(..)
@@ -120,6 +157,7 @@ fn pass(action: &AlterTableAction) -> u8 {
 
 async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Result<(), SqlError> {
     let context = change.context;
+    typed_table::check_action(&change.new, action)?;
     inheritance::check_action(
         &change.new,
         action,
@@ -127,12 +165,10 @@ async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Resul
         &*context.open.catalog().await?,
     )?;
     match action {
-        _ if change.new.materialized.is_some() && !matches!(action, AlterTableAction::Owner(_)) => {
-            Err(SqlError::new(
-                sqlstate::WRONG_OBJECT_TYPE,
-                format!("\"{}\" is not a table", change.new.name),
-            ))
-        }
+        _ if change.new.materialized.is_some() && !fits_materialized(action) => Err(SqlError::new(
+            sqlstate::WRONG_OBJECT_TYPE,
+            format!("\"{}\" is not a table", change.new.name),
+        )),
         AlterTableAction::EnableTrigger(choice, mode) => {
             super::trigger::enable(change, choice, *mode).await
         }
@@ -164,9 +200,30 @@ async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Resul
             Err(SqlError::new(sqlstate::SYNTAX_ERROR, "syntax error at or near \"schema\"")
                 .at(name.position))
         }
-        AlterTableAction::ResetOptions(_) => Ok(()), // a table stores no options
-        AlterTableAction::Options(options) => create_table::storage_options(context, options, None),
+        AlterTableAction::Options(options) => tuning::set_parameters(&mut change.new, options),
+        AlterTableAction::ResetOptions(options) => {
+            parameters::reset(&mut change.new.tuning.parameters, options)
+        }
+        AlterTableAction::Setting(own) => tuning::set_table(&mut change.new, own, context).await,
+        AlterTableAction::OfType(name) => {
+            typed_table::alter(&mut change.new, name.as_ref(), context).await
+        }
+        AlterTableAction::AlterConstraint(name, deferred) => {
+            foreign_key::set_timing(&mut change.new, name, *deferred, context).await
+        }
     }
+}
+
+/// Whether a materialized view can have an action.
+fn fits_materialized(action: &AlterTableAction) -> bool {
+    matches!(
+        action,
+        AlterTableAction::Owner(_)
+            | AlterTableAction::Options(_)
+            | AlterTableAction::ResetOptions(_)
+            | AlterTableAction::Setting(TableSetting::Cluster(_))
+            | AlterTableAction::AlterColumn { change: ColumnChange::Setting(_), .. }
+    )
 }
 
 pub(super) fn notice(context: &ExecContext, message: String) {
@@ -177,6 +234,17 @@ async fn add_constraint(
     change: &mut TableChange<'_>,
     constraint: &TableConstraint,
 ) -> Result<(), SqlError> {
+    if let TableConstraintKind::ForeignKey(key) = &constraint.kind
+        && change.new.routing().is_some()
+        && change.recursion.only
+    {
+        let message = format!(
+            "cannot use ONLY for foreign key on partitioned table \"{}\" referencing relation \"{}\"",
+            change.new.name,
+            key.table.name()
+        );
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+    }
     if let Some(index) = &constraint.key.index {
         return adopt_index(change, constraint, index).await;
     }
@@ -452,7 +520,8 @@ fn adoptable(table: &TableDescriptor, name: &str, catalog: &Catalog) -> Result<u
     };
     let index = &table.indexes[at];
     let is_special = |at: &usize| {
-        index.columns[*at].descending
+        index.options.tuning.collations.contains_key(at)
+            || index.columns[*at].descending
             || index.columns[*at].nulls_first
             || index
                 .options

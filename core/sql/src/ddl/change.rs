@@ -231,7 +231,12 @@ impl<'a> TableChange<'a> {
             )
             .map(|expr| super::index::key_name(&expr).to_owned()),
         };
-        let words = index.columns.iter().map(word).collect::<Result<Vec<_>, _>>()?.join("_");
+        let words = index.columns.iter().map(word).collect::<Result<Vec<_>, _>>()?;
+        let included =
+            options.include.iter().filter_map(|id| Some(&*table.column_by_id(*id)?.name));
+        let words = super::index::joined_names(&Vec::from_iter(
+            words.iter().map(String::as_str).chain(included),
+        ));
         let name = names::choose(
             &*context.open.catalog().await?,
             table.database,

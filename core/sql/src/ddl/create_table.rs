@@ -10,13 +10,12 @@ use super::{comment, default, definition, names, sequence, temporary};
 use crate::context::execution::ExecContext;
 use crate::execute::planned;
 use crate::pg_catalog;
-use crate::protocol::NoticeSeverity;
 use crate::store::rows;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::IndexId;
 use shardforge_parser::ast::{
     ColumnConstraint, ColumnConstraintKind, ColumnDefinition, CreateTable, Name, SequenceOptions,
-    SourceExpr, StorageOption, TableConstraint, TableConstraintKind, TypeName,
+    SourceExpr, TableConstraint, TableConstraintKind, TypeName,
 };
 use shardforge_planner::bind::{StoredKind, rules_in};
 use shardforge_planner::catalog::descriptor::{
@@ -45,8 +44,11 @@ pub(super) async fn create_table(
         return names::skip_or_fail(context, names::exists_already(name), create.if_not_exists);
     }
     names::check_no_type(context, &catalog, &schema, name)?;
-    storage_options(context, &create.options, create.tablespace.as_ref())?;
     let mut draft = Draft::new(context, &catalog, &schema, name).await?;
+    draft.table.tuning.is_unlogged = create.is_unlogged;
+    if let Some(ty) = &create.of_type {
+        draft.table.columns = super::typed_table::link(&mut draft.table, ty, context).await?;
+    }
     let parent = match &create.partition_of {
         Some(own) => Some((draft.partition_of(own).await?, &own.bound)),
         None => None,
@@ -61,6 +63,7 @@ pub(super) async fn create_table(
         let parent = super::inheritance::link(&mut draft.table, name, context).await?;
         draft.inherit(&parent).await?;
     }
+    draft.column_options(create).await?;
     let mut likes = create.likes.iter().peekable();
     for (at, column) in create.columns.iter().enumerate() {
         while let Some(like) = likes.next_if(|like| like.before == at) {
@@ -75,6 +78,7 @@ pub(super) async fn create_table(
         context.open.catalog().await?;
         draft.table.partitioning = Some(super::partition_bound::key(&draft.table, key, context)?);
     }
+    super::tuning::set_parameters(&mut draft.table, &create.options)?;
     for constraint in &create.constraints {
         draft.constraint(constraint)?;
     }
@@ -156,11 +160,15 @@ impl<'a> Draft<'a> {
         let (at, id) = self.place_column(&column.name.text)?;
         let ordinal = at as u16;
         let (ty, serial) = column_type(&column.ty, self.context).await?;
-        if ty.is_transient() {
+        if ty.is_transient() || ty == DataType::Unknown {
             let message = format!("column \"{}\" has pseudo-type {}", column.name, ty.name());
             return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
         }
         let mut described = ColumnDescriptor::new(id, &column.name.text, ty);
+        column
+            .settings
+            .iter()
+            .try_for_each(|own| super::tuning::set_column(&mut described, own, self.context))?;
         if serial {
             described.nullable = false;
             described.default =
@@ -220,10 +228,10 @@ impl<'a> Draft<'a> {
                 described.default = default::of_column(expr, described, self.context).await?;
             }
             ColumnConstraintKind::PrimaryKey(key) => {
-                self.key(name, vec![ordinal], true, key_options(&self.table, key)?)?
+                self.key(name, vec![ordinal], true, key_options(&self.table, "btree", key)?)?
             }
             ColumnConstraintKind::Unique(key) => {
-                self.key(name, vec![ordinal], false, key_options(&self.table, key)?)?
+                self.key(name, vec![ordinal], false, key_options(&self.table, "btree", key)?)?
             }
             ColumnConstraintKind::Check(clause) => {
                 self.checks.push(CheckDraft::new(name, clause, constraint.position));
@@ -267,6 +275,7 @@ impl<'a> Draft<'a> {
         };
         let oid = self.context.new_number().await?;
         let mut made = sequence::with_defaults(self.context, oid, schema, &name, &column.ty);
+        made.is_unlogged = self.table.tuning.is_unlogged;
         sequence::apply(options, &mut made, true, self.context).await?;
         made.owner = self.table.owner;
         made.owned_by = Some((self.table.oid, column.id));
@@ -297,7 +306,7 @@ impl<'a> Draft<'a> {
         if columns.is_empty() {
             return Err(SqlError::unsupported("USING INDEX in CREATE TABLE"));
         }
-        self.key(name, columns, primary, key_options(&self.table, &constraint.key)?)
+        self.key(name, columns, primary, key_options(&self.table, "btree", &constraint.key)?)
     }
 
     pub(super) fn key(
@@ -353,6 +362,14 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) async fn write(mut self) -> Result<(), SqlError> {
+        if self.table.tuning.is_unlogged
+            && crate::context::temporary::is_temporary(&self.table.schema)
+        {
+            return Err(SqlError::new(
+                sqlstate::INVALID_TABLE_DEFINITION,
+                "only temporary relations may be created in temporary schemas",
+            ));
+        }
         self.check_defaults()?;
         self.settle().await?;
         if self.table.inheritance.parents.is_empty() {
@@ -439,8 +456,11 @@ pub(super) fn add_key(
                         .get(usize::from(*at))
                         .map_or("expr", |column| column.name.as_str())
                 })
+                .chain(
+                    options.include.iter().filter_map(|id| Some(&*table.column_by_id(*id)?.name)),
+                )
                 .collect();
-            let joined = joined.join("_");
+            let joined = super::index::joined_names(&joined);
             let parts = if primary {
                 (table.name.as_str(), "", "pkey")
             } else {
@@ -546,51 +566,4 @@ async fn column_type(name: &TypeName, context: &ExecContext) -> Result<(DataType
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(name.position));
     }
     Ok((serial, true))
-}
-
-/// Checks the options of `WITH (…)` and TABLESPACE. Options of PostgreSQL's storage are accepted with a notice.
-pub(super) fn storage_options(
-    context: &ExecContext,
-    options: &[StorageOption],
-    tablespace: Option<&Name>,
-) -> Result<(), SqlError> {
-    for option in options {
-        let name = option.name.text.as_str();
-        match name {
-            "sharding" if option.value.as_deref() == Some("hash") => {}
-            "sharding" | "shard_key" => {
-                let what = format!("storage parameter \"{name}\" other than its default");
-                return Err(SqlError::unsupported(what).at(option.name.position));
-            }
-            "fillfactor"
-            | "oids"
-            | "parallel_workers"
-            | "user_catalog_table"
-            | "toast_tuple_target"
-            | "deduplicate_items"
-            | "fastupdate"
-            | "gin_pending_list_limit"
-            | "buffering"
-            | "pages_per_range"
-            | "autosummarize" => {
-                let message = format!("storage parameter \"{name}\" has no effect");
-                context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
-            }
-            name if name.starts_with("autovacuum_") || name.starts_with("toast.") => {
-                let message = format!("storage parameter \"{name}\" has no effect");
-                context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
-            }
-            name => {
-                let message = format!("unrecognized parameter \"{name}\"");
-                return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
-            }
-        }
-    }
-    match tablespace {
-        Some(space) if space.text != "pg_default" => {
-            let message = format!("tablespace \"{space}\" does not exist");
-            Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message))
-        }
-        _ => Ok(()), // the default, which is the only one
-    }
 }

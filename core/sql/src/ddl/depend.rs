@@ -171,6 +171,9 @@ impl Search<'_> {
             Object::Type(oid) => {
                 let mut found = self.users_of(oid);
                 found.push((Object::ArrayOf(oid), true));
+                let typed =
+                    self.catalog.tables(self.database).filter(|own| own.of_type == Some(oid));
+                found.extend(typed.map(|own| (Object::Relation(own.oid), false)));
                 found.extend(self.columns_of(oid, false));
                 found
             }

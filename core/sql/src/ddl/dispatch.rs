@@ -262,6 +262,9 @@ async fn object(
             )
             .await?
         }
+        ObjectStatement::Cluster(on, index) => {
+            super::tuning::cluster(on.as_ref(), index.as_ref(), context).await?
+        }
         ObjectStatement::Detach(table, name) => partition::detach(table, name, context).await?,
         ObjectStatement::AttachIndex(name, copy) => {
             partition::attach_index([name, copy], context).await?

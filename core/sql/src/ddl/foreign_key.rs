@@ -83,6 +83,9 @@ fn check_persistence(table: &TableDescriptor, parent: &TableDescriptor) -> Resul
         (true, true) if table.schema != parent.schema => {
             "constraints on temporary tables must involve temporary tables of this session"
         }
+        (false, false) if parent.tuning.is_unlogged && !table.tuning.is_unlogged => {
+            "constraints on permanent tables may reference only permanent tables"
+        }
         (false, false) | (true, true) => return Ok(()),
     };
     Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message))
@@ -154,6 +157,17 @@ fn describe(
     }
     for (from, to) in referring.iter().zip(&referenced) {
         check_types(&name, from, to)?;
+    }
+    let sets = |action| matches!(action, ReferenceAction::SetNull | ReferenceAction::SetDefault);
+    let updates = sets(clause.on_update) || clause.on_update == ReferenceAction::Cascade;
+    if (updates || sets(clause.on_delete)) && referring.iter().any(|own| own.is_computed()) {
+        let event = if updates { "UPDATE" } else { "DELETE" };
+        return Err(SqlError::new(
+            sqlstate::SYNTAX_ERROR,
+            format!(
+                "invalid ON {event} action for foreign key constraint containing generated column"
+            ),
+        ));
     }
     let mut set_columns = Vec::with_capacity(clause.set_columns.len());
     for column in columns_of(table, &clause.set_columns)? {
@@ -394,4 +408,36 @@ pub(super) async fn validate_constraint(
 
 fn position(table: &TableDescriptor, name: &Name) -> Option<usize> {
     table.foreign_keys.iter().position(|key| key.name == name.text)
+}
+
+/// ALTER CONSTRAINT. With `deferred`, the key is deferrable, and may be initially deferred.
+pub(super) async fn set_timing(
+    table: &mut TableDescriptor,
+    name: &Name,
+    deferred: Option<bool>,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let fails = |state, problem: &str| {
+        Err(SqlError::new(
+            state,
+            format!("constraint \"{name}\" of relation \"{}\" {problem}", table.name),
+        ))
+    };
+    let at = match position(table, name) {
+        Some(at) if table.original_of(table.foreign_keys[at].oid).is_none() => at,
+        Some(_) => {
+            return fails(
+                sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "is derived from that of its partitioned table",
+            );
+        }
+        None if super::check::has_constraint(table, &name.text) => {
+            return fails(sqlstate::WRONG_OBJECT_TYPE, "is not a foreign key constraint");
+        }
+        None => return fails(sqlstate::UNDEFINED_OBJECT, "does not exist"),
+    };
+    crate::execute::foreign_key::settle_table(table.oid, context).await?;
+    let key = &mut table.foreign_keys[at];
+    (key.deferrable, key.deferred) = (deferred.is_some(), deferred == Some(true));
+    Ok(())
 }

@@ -11,6 +11,7 @@ use shardforge_planner::bind::StoredKind;
 use shardforge_planner::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions};
 use shardforge_planner::catalog::stored::StoredSql;
+use shardforge_planner::catalog::tuning::IndexTuning;
 use shardforge_value::types::DataType;
 use shardforge_value::types::compound::range;
 use std::rc::Rc;
@@ -21,7 +22,8 @@ pub(super) fn describe(
     table: &Rc<TableDescriptor>,
     context: &ExecContext,
 ) -> Result<(Vec<IndexColumn>, IndexOptions), SqlError> {
-    let mut options = key_options(table, &create.key)?;
+    let mut options =
+        key_options(table, create.method.as_ref().map_or("btree", |name| &name.text), &create.key)?;
     options.method =
         create.method.as_ref().map(|name| name.text.clone()).filter(|name| name != "btree");
     if let Some(method) = &options.method {
@@ -67,6 +69,17 @@ pub(super) fn describe_keys(
             check_type(&ty)?;
         }
 
+        if let Some(name) = &key.collation {
+            let own = if let shardforge_value::expr::Expr::Column(at) = bound {
+                table.columns[at].tuning.collation
+            } else {
+                None
+            };
+            let oid = super::tuning::collation(name, &ty).map_err(SqlError::without_position)?;
+            if oid != own.unwrap_or(crate::pg_catalog::layout(&ty).2) {
+                options.tuning.collations.insert(columns.len(), oid);
+            }
+        }
         let column = match bound {
             shardforge_value::expr::Expr::Column(at) => at as u16,
             _ => {
@@ -188,6 +201,7 @@ pub(super) fn retype(
 
 pub(super) fn key_options(
     table: &TableDescriptor,
+    method: &str,
     key: &KeyOptions,
 ) -> Result<IndexOptions, SqlError> {
     // A column may be included several times.
@@ -196,7 +210,10 @@ pub(super) fn key_options(
     };
     let include = key.include.chunks(1).map(id).collect::<Result<Vec<_>, _>>()?;
     check_count(include.len())?;
+    let mut tuning = IndexTuning::default();
+    super::parameters::set(&mut tuning.parameters, method, &key.storage)?;
     Ok(IndexOptions {
+        tuning,
         uses: include.clone(),
         include,
         nulls_equal: key.nulls_equal,
@@ -250,4 +267,17 @@ pub(super) fn check_keys(table: &TableDescriptor, index: &IndexDescriptor) -> Re
         }
     }
     Ok(())
+}
+
+/// Joins the names of columns for the name of their index. A repeated one gets a number.
+pub(super) fn joined_names(names: &[&str]) -> String {
+    let numbered = |(at, name): (usize, &&str)| match names[..at]
+        .iter()
+        .filter(|own| **own == *name)
+        .count()
+    {
+        0 => (*name).to_owned(),
+        count => format!("{name}{count}"),
+    };
+    Vec::from_iter(names.iter().enumerate().map(numbered)).join("_")
 }

@@ -19,6 +19,7 @@ use shardforge_base::error::sqlstate;
 use shardforge_base::limit;
 use shardforge_kv::replica::request::TableUse;
 use shardforge_parser::ast::ColumnChange;
+use shardforge_parser::ast::ColumnSetting;
 use shardforge_parser::ast::Name;
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::catalog::authorize::Operation;
@@ -63,6 +64,9 @@ impl Recursion {
             ColumnChange::AddIdentity { .. }
                 | ColumnChange::SetIdentity { .. }
                 | ColumnChange::DropIdentity { .. }
+                | ColumnChange::Setting(
+                    ColumnSetting::Set(_) | ColumnSetting::Reset(_) | ColumnSetting::Compression(_)
+                )
         ) {
             self.altered.push((column.name.clone(), change.clone()));
         }
@@ -521,7 +525,8 @@ async fn copy_foreign_key(
             ..wanted
         });
     }
-    let own = &table.foreign_keys[at];
+    let own = &mut table.foreign_keys[at];
+    (own.deferrable, own.deferred) = (wanted.deferrable, wanted.deferred);
     change.validated.extend((is_valid && !own.valid).then(|| Name::new(&own.name, true, 0)));
     Ok(own.oid)
 }

@@ -4,15 +4,29 @@ use super::change::owned_sequences;
 use super::create_table::{Draft, next_index};
 use super::domain::default_of;
 use super::names;
+use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::ColumnConstraintKind;
+use shardforge_parser::ast::CreateTable;
 use shardforge_parser::ast::{LikePart, SequenceOptions, TableLike};
+use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Relation;
+use shardforge_value::types::DataType;
 
 impl Draft<'_> {
     /// Adds the columns of another table or view.
     pub(super) fn like(&mut self, like: &TableLike) -> Result<(), SqlError> {
+        let known = names::find_type(self.context, self.catalog, &like.source)?;
+        if names::find(self.context, self.catalog, &like.source)?.is_none()
+            && let Some(own) = known
+            && let Some(DataType::Row(row)) = self.catalog.data_type(own.definition.oid, -1)
+        {
+            self.context.authorize(self.catalog, Operation::Whole(privilege::USAGE), row.oid)?;
+            return row.fields.iter().try_for_each(|(name, ty)| {
+                self.copy_column(&ColumnDescriptor::new(0, name, ty.clone()), like).map(drop)
+            });
+        }
         let found = names::find(self.context, self.catalog, &like.source)?.ok_or_else(|| {
             let message = format!("relation \"{}\" does not exist", like.source);
             SqlError::new(sqlstate::UNDEFINED_TABLE, message).at(like.source.position())
@@ -70,6 +84,9 @@ impl Draft<'_> {
     ) -> Result<usize, SqlError> {
         let (at, id) = self.place_column(&from.name)?;
         let mut column = ColumnDescriptor { id, missing: None, ..from.without_identity() };
+        column.tuning = from.tuning.inherited();
+        column.tuning.storage.take_if(|_| !like.including.contains(&LikePart::Storage));
+        column.tuning.compression.take_if(|_| !like.including.contains(&LikePart::Compression));
         let part = if from.is_computed() { LikePart::Generated } else { LikePart::Defaults };
         let has_default = like.including.contains(&part) && column.default.is_some();
         if !has_default {
@@ -158,20 +175,49 @@ impl Draft<'_> {
     ) -> Result<u32, SqlError> {
         let parent = super::partition::lock_named(&clause.table, self.context).await?.value;
         super::partition_rules::check_persistence("create", &self.table, &parent)?;
-        self.inherit(&parent).await?;
-        for (name, constraints) in &clause.columns {
-            let at = super::create_table::key_columns(&self.table, std::slice::from_ref(name))?[0];
+        self.inherit(&parent).await.map(|()| parent.oid)
+    }
+
+    /// Adds the defaults and constraints of a partition or of a typed table to its columns.
+    pub(super) async fn column_options(&mut self, create: &CreateTable) -> Result<(), SqlError> {
+        let refused = |what: &str| {
+            let kind = if create.of_type.is_some() { "typed tables" } else { "partitions" };
+            Err(SqlError::new(
+                sqlstate::FEATURE_NOT_SUPPORTED,
+                format!("{what} columns are not supported on {kind}"),
+            ))
+        };
+        let mut seen = std::collections::BTreeSet::new();
+        for (name, constraints) in &create.column_options {
+            let at = match self.table.ordinal(&name.text) {
+                Some(at) if seen.insert(at) => at as u16,
+                Some(_) => {
+                    return Err(SqlError::new(
+                        sqlstate::DUPLICATE_COLUMN,
+                        format!("column \"{name}\" specified more than once"),
+                    ));
+                }
+                None => {
+                    return Err(SqlError::new(
+                        sqlstate::UNDEFINED_COLUMN,
+                        format!("column \"{name}\" does not exist"),
+                    ));
+                }
+            };
             let mut column = self.table.columns[usize::from(at)].clone();
             for constraint in constraints {
-                if matches!(constraint.kind, ColumnConstraintKind::Default(_))
-                    && !column.is_computed()
-                {
-                    column.default = None;
+                match constraint.kind {
+                    ColumnConstraintKind::Identity { .. } => return refused("identity"),
+                    ColumnConstraintKind::Computed(_) => return refused("generated"),
+                    ColumnConstraintKind::Default(_) if !column.is_computed() => {
+                        column.default = None
+                    }
+                    _ => {} // adds to the column
                 }
                 self.column_constraint(&mut column, at, constraint).await?;
             }
             self.table.columns[usize::from(at)] = column;
         }
-        Ok(parent.oid)
+        Ok(())
     }
 }

@@ -11,8 +11,9 @@ use shardforge_base::limit;
 use shardforge_planner::catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, Generated, TableDescriptor,
 };
+use shardforge_planner::catalog::tuning::collation_name;
 
-const INVALID_COLUMN_DEFINITION: SqlState = SqlState(*b"42611");
+const INVALID_COLUMN_DEFINITION: SqlState = SqlState::new("42611");
 
 /// Combines two definitions of a column, except for their defaults. `what` is its description in errors.
 fn merge(own: &mut ColumnDescriptor, other: &ColumnDescriptor, what: &str) -> Result<(), SqlError> {
@@ -20,6 +21,23 @@ fn merge(own: &mut ColumnDescriptor, other: &ColumnDescriptor, what: &str) -> Re
         let message = format!("{what} \"{}\" has a type conflict", own.name);
         return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message)
             .detail(format!("{} versus {}", own.ty, other.ty)));
+    }
+    if own.tuning.collation != other.tuning.collation {
+        let [one, two] = [own.tuning.collation, other.tuning.collation].map(collation_name);
+        let message = format!("{what} \"{}\" has a collation conflict", own.name);
+        return Err(SqlError::new(sqlstate::COLLATION_MISMATCH, message)
+            .detail(format!("\"{one}\" versus \"{two}\"")));
+    }
+    for (own_value, value, setting) in [
+        (&mut own.tuning.storage, other.tuning.storage, "storage parameter"),
+        (&mut own.tuning.compression, other.tuning.compression, "compression method"),
+    ] {
+        if value.is_some_and(|value| *own_value.get_or_insert(value) != value) {
+            return Err(SqlError::new(
+                sqlstate::DATATYPE_MISMATCH,
+                format!("{what} \"{}\" has a {setting} conflict", own.name),
+            ));
+        }
     }
     own.nullable &= other.nullable;
     Ok(())
@@ -35,7 +53,12 @@ impl Draft<'_> {
             defaults.extend(column.default.take().map(|default| (at, default)));
             self.table.inheritance.columns.insert(id);
             let Some(own) = self.table.columns.get_mut(at) else {
-                self.table.columns.push(ColumnDescriptor { id, missing: None, ..column });
+                self.table.columns.push(ColumnDescriptor {
+                    id,
+                    missing: None,
+                    tuning: column.tuning.inherited(),
+                    ..column
+                });
                 continue;
             };
             notice(
@@ -87,6 +110,12 @@ impl Draft<'_> {
                 sqlstate::DUPLICATE_COLUMN,
                 format!("column \"{name}\" specified more than once"),
             )),
+            None if ["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"].contains(&name) => {
+                Err(SqlError::new(
+                    sqlstate::DUPLICATE_COLUMN,
+                    format!("column name \"{name}\" conflicts with a system column name"),
+                ))
+            }
             None if limit::COLUMNS_MAX <= usize::from(table.next_column()) => Err(SqlError::new(
                 sqlstate::TOO_MANY_COLUMNS,
                 format!("tables can have at most {} columns", limit::COLUMNS_MAX),

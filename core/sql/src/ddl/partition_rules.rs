@@ -62,6 +62,10 @@ pub(super) fn check_type(
         let message =
             format!("child table \"{table}\" has different type for column \"{}\"", own.name);
         return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
+    } else if own.tuning.collation != wanted.tuning.collation {
+        let message =
+            format!("child table \"{table}\" has different collation for column \"{}\"", own.name);
+        return Err(SqlError::new(sqlstate::COLLATION_MISMATCH, message));
     }
     Ok(())
 }
@@ -147,6 +151,11 @@ pub(super) fn check_attachable(
         catalog.partition_tree(table).map(|own| catalog.ancestors(own).count()).max().unwrap_or(0);
     if table.parent.is_some() {
         return fails(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is already a partition"));
+    } else if table.of_type.is_some() {
+        return fails(
+            sqlstate::WRONG_OBJECT_TYPE,
+            "cannot attach a typed table as partition".into(),
+        );
     } else if table.materialized.is_some() {
         return fails(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a table"));
     } else if catalog.ancestors(parent).any(|own| own.oid == table.oid) {
@@ -315,6 +324,7 @@ pub(super) fn is_same_index(
             options.nulls_equal,
             &options.method,
             &options.operators,
+            &options.tuning.collations,
             options.deferred,
             Vec::from_iter(options.classes.iter().flatten()),
         ))

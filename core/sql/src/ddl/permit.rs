@@ -178,6 +178,7 @@ impl Permit<'_> {
             }
             ObjectStatement::AlterSystem(_) => self.attribute(|_| false, "run ALTER SYSTEM"),
             ObjectStatement::Do(_) => Ok(()),
+            ObjectStatement::Cluster(table, _) => table.iter().try_for_each(|name| self.own(name)),
             ObjectStatement::Reindex { kind, name, .. } => self.own_object(*kind, name),
             ObjectStatement::Security(statement) => self.security(statement),
         }

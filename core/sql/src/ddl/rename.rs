@@ -126,7 +126,10 @@ async fn rename_table(what: &Rename, context: &ExecContext) -> Result<(), SqlErr
             .await?;
             new.name.clone_from(to);
         }
-        RenamedPart::Column(from) => rename_column(&mut new, &from.text, to)?,
+        RenamedPart::Column(from) => {
+            super::typed_table::check_untyped(old, "rename column of")?;
+            rename_column(&mut new, &from.text, to)?;
+        }
         RenamedPart::Constraint(from) => {
             let table = &old.name;
             let mut indexes = new.indexes.iter();

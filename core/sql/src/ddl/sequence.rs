@@ -14,8 +14,12 @@ use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_value::types::DataType;
 
 pub(super) async fn create(create: &CreateSequence, context: &ExecContext) -> Result<(), SqlError> {
+    let schema = match create.is_temporary || super::temporary::action(&create.name, None).is_some()
+    {
+        true => super::temporary::schema_for(context, &create.name).await?,
+        false => names::schema_for_new(context, &*context.open.catalog().await?, &create.name)?,
+    };
     let catalog = context.open.catalog().await?;
-    let schema = names::schema_for_new(context, &catalog, &create.name)?;
     let name = &create.name.name().text;
     let database = context.facts.database.oid;
     if catalog.relation(database, &[], Some(&schema), name).is_some() {
@@ -66,18 +70,19 @@ pub(super) async fn apply(
     if made.increment == 0 {
         return Err(invalid("INCREMENT must not be zero".to_owned()));
     }
+    made.is_unlogged = options.is_unlogged.unwrap_or(made.is_unlogged);
     made.cycle = options.cycle.unwrap_or(made.cycle);
     let ascends = 0 < made.increment;
     match options.max {
         Some(Some(max)) => made.max = max,
         Some(None) => made.max = if ascends { largest(&made.ty) } else { -1 },
-        None if resets_max => made.max = if ascends { largest(&made.ty) } else { -1 },
+        None if resets_max => made.max = if ascends || !is_new { largest(&made.ty) } else { -1 },
         None => {}
     }
     match options.min {
         Some(Some(min)) => made.min = min,
         Some(None) => made.min = if ascends { 1 } else { least(&made.ty) },
-        None if resets_min => made.min = if ascends { 1 } else { least(&made.ty) },
+        None if resets_min => made.min = if ascends && is_new { 1 } else { least(&made.ty) },
         None => {}
     }
     for (name, value) in [("MAXVALUE", made.max), ("MINVALUE", made.min)] {
@@ -269,6 +274,7 @@ pub(super) fn with_defaults(
         cycle: false,
         owned_by: None,
         sets: 0,
+        is_unlogged: false,
     }
 }
 
@@ -280,4 +286,22 @@ pub(super) async fn write(
     names::claim(context, &sequence.schema, &sequence.name, sequence.oid).await?;
     context.open.made_sequence(sequence.oid);
     Ok(rows::insert_described(&context.open.txn, sequence).await?)
+}
+
+/// SET LOGGED or SET UNLOGGED.
+pub(super) async fn set_unlogged(
+    oid: u32,
+    is_unlogged: bool,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| Ok(catalog.sequence_by_oid(oid).cloned());
+    let Some(locked) = lock::bind(context, find).await? else { return Ok(()) };
+    rows::replace(
+        &context.open.txn,
+        &locked,
+        &SequenceDescriptor { is_unlogged, ..(*locked.value).clone() },
+    )
+    .await?;
+    context.open.catalog_changed();
+    Ok(())
 }

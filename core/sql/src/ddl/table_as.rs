@@ -144,6 +144,8 @@ async fn table(
         return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
     }
     let mut draft = Draft::new(context, &catalog, &schema, name).await?;
+    draft.table.tuning.is_unlogged = create.is_unlogged;
+    super::tuning::set_parameters(&mut draft.table, &create.options)?;
     for (at, field) in fields.iter().enumerate() {
         let name = create.columns.get(at).map_or(&field.name, |name| &name.text).clone();
         if draft.table.ordinal(&name).is_some() {
@@ -159,6 +161,7 @@ async fn table(
         let source =
             u16::try_from(field.column - 1).ok().zip(catalog.table_by_oid(field.table_oid));
         if let Some(source) = source.and_then(|(id, table)| table.column_by_id(id)) {
+            column.tuning.collation = source.tuning.collation;
             (column.rules, column.default) = (source.rules, default_of(source.rules, &catalog));
         }
         draft.table.columns.push(column);

@@ -44,6 +44,7 @@ pub(crate) async fn record(
         let table = names::find_table(context, catalog, name).ok().flatten().filter(|table| {
             context.authority(catalog).reaches(table.owner, Reach::Privileges)
                 && table.partitioning.is_none()
+                && catalog.heirs(table.oid).next().is_none()
                 && !is_temporary(&table.schema)
                 && object(table).is_some()
         });

@@ -27,8 +27,11 @@ pub(super) async fn online(
         table.foreign_keys.iter().position(|own| own.name == name.text && !own.valid)
     };
     let find = |catalog: &Catalog| {
-        Ok(names::find_table(context, catalog, table)?
-            .filter(|table| table.routing().is_none() && check(table).or(key(table)).is_some()))
+        Ok(names::find_table(context, catalog, table)?.filter(|table| {
+            table.routing().is_none()
+                && catalog.heirs(table.oid).next().is_none()
+                && check(table).or(key(table)).is_some()
+        }))
     };
     // The snapshot would lack the rows of this transaction.
     if context.open.txn.has_writes() {

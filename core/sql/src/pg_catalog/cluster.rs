@@ -127,7 +127,7 @@ pub(super) fn collations(source: &Source<'_>) -> Vec<Row> {
             .int4("collencoding", -1)
             .done()
     };
-    [(100, "default"), (950, "C"), (951, "POSIX")].into_iter().map(line).collect()
+    shardforge_planner::catalog::tuning::STORED_COLLATIONS.into_iter().map(line).collect()
 }
 
 pub(super) fn languages(source: &Source<'_>) -> Vec<Row> {

@@ -38,8 +38,9 @@ pub(super) fn index(
             .and_then(Option::as_deref)
             .map(|name| format!(" {}", class_name(context, name)));
         format!(
-            "{}{}{}",
+            "{}{}{}{}",
             key(context, table, index, own, pretty),
+            super::tuning::collate_clause(index, at),
             class.unwrap_or_default(),
             order(own)
         )
@@ -56,9 +57,10 @@ pub(super) fn index(
         options.method.as_deref().unwrap_or("btree"),
     );
     format!(
-        "CREATE {unique}INDEX {name} ON {only}{schema}{on} USING {method} ({keys}){}{}{predicate}",
+        "CREATE {unique}INDEX {name} ON {only}{schema}{on} USING {method} ({keys}){}{}{}{predicate}",
         included(table, options),
-        nulls(options)
+        nulls(options),
+        super::tuning::with_clause(index)
     )
 }
 
@@ -191,7 +193,7 @@ pub(super) fn constraint(
             "EXCLUDE USING {} ({}){}{predicate}{timing}",
             options.method.as_deref().unwrap_or("btree"),
             keys.join(", "),
-            included(table, options)
+            included(table, options) + &super::tuning::with_clause(index)
         );
     }
     let columns: Vec<_> = index.columns.iter().map(|key| column(table, key)).collect();

@@ -150,6 +150,7 @@ fn of_table(table: &TableDescriptor, add: &mut impl FnMut((u32, u32), BTreeSet<u
             .iter()
             .filter_map(ColumnDescriptor::user_type)
             .chain(table.inheritance.parents.iter().copied())
+            .chain(table.of_type)
             .collect(),
     );
     for index in &table.indexes {

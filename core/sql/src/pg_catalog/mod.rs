@@ -32,6 +32,7 @@ mod statistics;
 mod system;
 mod telemetry;
 mod topology;
+mod tuning;
 mod types;
 mod views;
 
@@ -42,4 +43,5 @@ pub(crate) use functions::implementation;
 pub(crate) use names::{name_of, scope, spelling};
 pub(crate) use routines::routine_signature;
 pub(crate) use rows::rows;
+pub(crate) use types::layout;
 pub(crate) use views::{View, by_oid as view_by_oid, view};

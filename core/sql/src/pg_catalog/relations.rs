@@ -37,7 +37,8 @@ pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
             .text("relreplident", "d")
             .set("reltuples", Datum::Float4(rows as f32))
             .int4("relpages", pages as i32)
-            .bool("relispopulated", true);
+            .bool("relispopulated", true)
+            .tuned_relation(relation);
         match relation {
             Relation::Table(table) => table_class(source, line, table),
             Relation::Index(table, at) => line
@@ -151,6 +152,7 @@ pub(super) fn attributes(source: &Source<'_>) -> Vec<Row> {
                             .oid("atttypid", ty)
                             .int4("atttypmod", modifier)
                             .inherited_column(&source.catalog, table, column)
+                            .tuned_column(&column.tuning)
                             .done(),
                     );
                 }
@@ -161,12 +163,8 @@ pub(super) fn attributes(source: &Source<'_>) -> Vec<Row> {
                         .map(|column| dropped(source, oid, usize::from(column.id) + 1)),
                 );
             }
-            Relation::Index(table, place) => {
-                for (at, key) in table.indexes[*place].columns.iter().enumerate() {
-                    let ty = table.indexes[*place].key_type(table, key.column);
-                    let column = table.columns.get(usize::from(key.column));
-                    add(at + 1, column.map_or("expr", |column| &column.name), ty, (false, false));
-                }
+            Relation::Index(table, at) => {
+                rows.extend(index_attributes(source, table, &table.indexes[*at]))
             }
             Relation::View(view) => {
                 for (at, column) in view.columns.iter().enumerate() {
@@ -186,6 +184,27 @@ pub(super) fn attributes(source: &Source<'_>) -> Vec<Row> {
         }
     }
     rows
+}
+
+/// Returns the rows of `pg_attribute` for the keys and the included columns of an index.
+fn index_attributes(
+    source: &Source<'_>,
+    table: &TableDescriptor,
+    index: &IndexDescriptor,
+) -> Vec<Row> {
+    let keys = index.columns.iter().enumerate().map(|(at, key)| {
+        let name = table.columns.get(usize::from(key.column)).map_or("expr", |own| &own.name);
+        (name, index.key_type(table, key.column), super::tuning::of_key(table, index, at))
+    });
+    let included = index.options.include.iter().filter_map(|id| table.column_by_id(*id));
+    let all = keys.chain(included.map(|own| (&*own.name, &own.ty, own.tuning.inherited())));
+    all.zip(1..)
+        .map(|((name, ty, tuning), number)| {
+            let (relation, not_null, has_default, generated) = (index.oid, false, false, None);
+            let own = Attribute { relation, number, name, ty, not_null, has_default, generated };
+            attribute(source, &own).tuned_column(&tuning).done()
+        })
+        .collect()
 }
 
 /// Whether `pg_attrdef` contains the default of a column. The sequence of an identity column is not a default.
@@ -260,10 +279,8 @@ pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
             .columns
             .iter()
             .map(|key| Datum::Int2(i16::from(key.descending) | i16::from(key.nulls_first) << 1));
-        let collations = index
-            .columns
-            .iter()
-            .map(|key| Datum::Oid(super::types::layout(index.key_type(table, key.column)).2));
+        let collation = |at| super::tuning::of_key(table, index, at).collation.unwrap_or(0);
+        let collations = (0..index.columns.len()).map(collation).map(Datum::Oid);
         let classes = index.columns.iter().enumerate().map(|(at, key)| {
             Datum::Oid(operator_class(
                 index.key_type(table, key.column),
@@ -283,6 +300,8 @@ pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
             .bool("indisvalid", index.options.build.is_none())
             .bool("indisready", index.options.takes_entries() || table.routing().is_some())
             .bool("indislive", true)
+            .bool("indisclustered", table.tuning.clustered == Some(index.oid))
+            .bool("indisreplident", table.tuning.replica == Some(('i', index.oid)))
             .bool("indnullsnotdistinct", index.options.nulls_equal)
             .set(
                 "indexprs",

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Returns the alignment, storage and collation that PostgreSQL has for a type.
-pub(super) fn layout(ty: &DataType) -> (&'static str, &'static str, u32) {
+pub(crate) fn layout(ty: &DataType) -> (&'static str, &'static str, u32) {
     let align = match ty.len() {
         1 => "c",
         2 => "s",

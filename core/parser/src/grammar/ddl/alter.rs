@@ -3,6 +3,7 @@
 use sqlparser::tokenizer::Token;
 
 use super::partition::partition_bound;
+use super::tuning;
 use super::{create_table, object, sequence};
 use crate::ast::{
     AlterSequence, AlterTable, AlterTableAction, ColumnChange, ExprKind, Literal, ObjectKind,
@@ -57,7 +58,14 @@ pub(super) fn alter_index(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             .map(|own| Statement::Object(Box::new(ObjectStatement::AttachIndex(name, own))));
     }
     if !cursor.eat("rename") {
-        return Err(unknown(cursor, "ALTER INDEX"));
+        let (kind, actions) = (ObjectKind::Index, cursor.list(action)?);
+        return Ok(Statement::AlterTable(Box::new(AlterTable {
+            only: false,
+            name,
+            if_exists,
+            actions,
+            kind,
+        })));
     }
     cursor.expect("to")?;
     let (kind, part, to) = (ObjectKind::Index, RenamedPart::Whole, cursor.name()?);
@@ -79,7 +87,14 @@ pub(super) fn alter_sequence(cursor: &mut Cursor) -> Result<Statement, SqlError>
         return Ok(Statement::AlterSequence(Box::new(alter)));
     }
     if cursor.at_word("set") {
-        return Err(unknown(cursor, "ALTER SEQUENCE"));
+        let (kind, actions) = (ObjectKind::Sequence, vec![action(cursor)?]);
+        return Ok(Statement::AlterTable(Box::new(AlterTable {
+            only: false,
+            name,
+            if_exists,
+            actions,
+            kind,
+        })));
     }
     let options = sequence::options(cursor, |cursor| cursor.at_end())?;
     let alter = AlterSequence { name, if_exists, options, owner: None };
@@ -98,7 +113,18 @@ fn action(cursor: &mut Cursor) -> Result<AlterTableAction, SqlError> {
     if cursor.eat("reset") {
         return cursor.storage_options().map(AlterTableAction::ResetOptions);
     }
-    if without_effect(cursor)? {
+    if let Some(setting) = tuning::table_setting(cursor)? {
+        return Ok(AlterTableAction::Setting(setting));
+    } else if cursor.eat_all(&["alter", "constraint"]) {
+        return Ok(AlterTableAction::AlterConstraint(
+            cursor.name()?,
+            super::reference::timing(cursor)?,
+        ));
+    } else if cursor.eat("of") {
+        return Ok(AlterTableAction::OfType(Some(cursor.type_name()?)));
+    } else if cursor.eat_all(&["not", "of"]) {
+        return Ok(AlterTableAction::OfType(None));
+    } else if tuning::fixed_setting(cursor)? {
         return Ok(AlterTableAction::Options(Vec::new()));
     }
     if cursor.eat("add") {
@@ -142,12 +168,10 @@ fn action(cursor: &mut Cursor) -> Result<AlterTableAction, SqlError> {
         let name = cursor.name()?;
         return Ok(AlterTableAction::AlterColumn { name, change: column_change(cursor)? });
     }
-    let is_supported_by_others =
-        ["alter", "cluster", "disable", "enable", "force", "inherit", "no"]
-            .into_iter()
-            .chain(["not", "of", "replica", "reset", "set", "attach", "detach"])
-            .any(|word| cursor.at_word(word));
-    if is_supported_by_others {
+    if ["disable", "enable", "force", "no", "depends", "options"]
+        .iter()
+        .any(|word| cursor.at_word(word))
+    {
         return Err(unknown(cursor, "ALTER TABLE"));
     }
     Err(cursor.unexpected())
@@ -164,14 +188,14 @@ fn add(cursor: &mut Cursor) -> Result<AlterTableAction, SqlError> {
 }
 
 fn column_change(cursor: &mut Cursor) -> Result<ColumnChange, SqlError> {
-    if ["statistics", "storage", "compression"].iter().any(|word| cursor.eat_all(&["set", word])) {
-        return cursor.option_value().map(|_| ColumnChange::Storage);
+    if let Some(setting) = tuning::column_setting(cursor)? {
+        return Ok(ColumnChange::Setting(setting));
     }
     if cursor.eat("type") || cursor.eat_all(&["set", "data", "type"]) {
         let ty = cursor.type_name()?;
-        cursor.collation()?;
+        let collation = cursor.collation()?;
         let using = if cursor.eat("using") { Some(cursor.expr()?) } else { None };
-        return Ok(ColumnChange::Type { ty, using });
+        return Ok(ColumnChange::Type { ty, using, collation });
     }
     if cursor.eat_all(&["set", "default"]) {
         let value = cursor.source_expr()?;
@@ -226,15 +250,4 @@ fn set_identity(cursor: &mut Cursor) -> Result<ColumnChange, SqlError> {
         }
     }
     Ok(ColumnChange::SetIdentity { always, options: Box::new(options) })
-}
-
-/// Skips an action that only concerns the storage or the replication of PostgreSQL.
-fn without_effect(cursor: &mut Cursor) -> Result<bool, SqlError> {
-    if cursor.eat_all(&["cluster", "on"]) || cursor.eat_all(&["replica", "identity"]) {
-        cursor.eat_all(&["using", "index"]);
-        return cursor.option_value().map(|_| true);
-    }
-    Ok(cursor.eat_all(&["set", "logged"])
-        || cursor.eat_all(&["set", "unlogged"])
-        || cursor.eat_all(&["set", "without", "cluster"]))
 }

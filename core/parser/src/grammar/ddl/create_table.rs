@@ -2,13 +2,14 @@
 
 use sqlparser::tokenizer::Token;
 
-use super::partition::{partition_key, partition_of};
+use super::partition::{partition_bound, partition_key};
 use super::reference::references;
-use super::{like, sequence, table_as};
+use super::{like, sequence, table_as, tuning};
 use crate::ast::{
     CheckClause, ColumnConstraint, ColumnConstraintKind, ColumnDefinition, CreateTable, KeyOptions,
-    Name, ObjectName, OnCommit, Statement, TableConstraint, TableConstraintKind,
+    Name, OnCommit, Statement, TableConstraint, TableConstraintKind,
 };
+use crate::ast::{ColumnSetting, PartitionOf};
 use crate::cursor::Cursor;
 use shardforge_base::error::{SqlError, sqlstate};
 
@@ -26,7 +27,11 @@ pub(crate) fn temporary(cursor: &mut Cursor) -> bool {
 }
 
 /// Parses the rest of `CREATE TABLE`.
-pub(super) fn create_table(cursor: &mut Cursor, temporary: bool) -> Result<Statement, SqlError> {
+pub(super) fn create_table(
+    cursor: &mut Cursor,
+    temporary: bool,
+    is_unlogged: bool,
+) -> Result<Statement, SqlError> {
     let if_not_exists = cursor.if_not_exists();
     let name = cursor.object_name()?;
     let is_partition = cursor.eat_all(&["partition", "of"]);
@@ -36,9 +41,7 @@ pub(super) fn create_table(cursor: &mut Cursor, temporary: bool) -> Result<State
     let has_query = !cursor.peek_is_open()
         || matches!(cursor.peek_at(1), Some(Token::Word(_)))
             && matches!(second, Some(Token::Comma | Token::RParen));
-    if has_query && !is_partition {
-        return table_as(cursor, (name, if_not_exists), temporary);
-    }
+
     let mut table = CreateTable {
         name,
         if_not_exists,
@@ -46,20 +49,35 @@ pub(super) fn create_table(cursor: &mut Cursor, temporary: bool) -> Result<State
         likes: Vec::new(),
         constraints: Vec::new(),
         options: Vec::new(),
-        tablespace: None,
+        is_unlogged,
+        of_type: None,
+        column_options: Vec::new(),
         partition_key: None,
         partition_of: None,
         inherits: Vec::new(),
         temporary,
     };
     if is_partition {
-        table.partition_of = Some(partition_of(cursor, &mut table.constraints)?);
+        let parent = cursor.object_name()?;
+        column_options(cursor, &mut table)?;
+        table.partition_of = Some(PartitionOf { table: parent, bound: partition_bound(cursor)? });
+    } else if cursor.eat("of") {
+        let name = cursor.object_name()?;
+        table.of_type =
+            Some(crate::ast::TypeName { name, modifiers: Vec::new(), array: false, position: 0 });
+        column_options(cursor, &mut table)?;
+    } else if has_query {
+        let columns = cursor.column_names()?;
+        while !cursor.at_word("as") && !cursor.at_word("partition") {
+            table_suffix(cursor, &mut table)?;
+        }
+        return table_as::query(cursor, table, columns);
     } else if cursor.peek_at(1) == Some(&Token::RParen) {
         cursor.skip(2);
     } else {
         cursor.parens(|cursor| element(cursor, &mut table))?;
     }
-    if !is_partition && cursor.eat("inherits") {
+    if !is_partition && table.of_type.is_none() && cursor.eat("inherits") {
         table.inherits = cursor.parens(Cursor::object_name)?;
     }
     while !cursor.at_element_end() {
@@ -68,28 +86,21 @@ pub(super) fn create_table(cursor: &mut Cursor, temporary: bool) -> Result<State
     Ok(Statement::CreateTable(Box::new(table)))
 }
 
-fn table_as(
-    cursor: &mut Cursor,
-    name: (ObjectName, bool),
-    mut temporary: Option<OnCommit>,
-) -> Result<Statement, SqlError> {
-    let columns = cursor.column_names()?;
-    while !cursor.at_word("as") {
-        cursor.refuse(&["USING", "WITHOUT OIDS"])?;
-        if cursor.eat("with") {
-            cursor.storage_options()?; // options of PostgreSQL's storage
-        } else if cursor.at_word("on") {
-            temporary = on_commit(cursor, temporary)?;
-        } else if cursor.eat("tablespace") {
-            cursor.name()?;
-        } else {
-            return match cursor.peek_word().as_deref() {
-                Some("partition" | "of") => Err(cursor.unsupported("CREATE TABLE OF")),
-                _ => Err(cursor.unexpected()),
-            };
-        }
+/// Parses the constraints of a partition or of a typed table, if it has any.
+fn column_options(cursor: &mut Cursor, table: &mut CreateTable) -> Result<(), SqlError> {
+    if cursor.peek_is_open() {
+        cursor.parens(|cursor| {
+            if at_table_constraint(cursor) {
+                return table_constraint(cursor).map(|own| table.constraints.push(own));
+            }
+            let name = cursor.name()?;
+            cursor.eat_all(&["with", "options"]);
+            // COLLATE has no effect here in PostgreSQL, either.
+            column_constraints(cursor, &mut Vec::new())
+                .map(|own| table.column_options.push((name, own)))
+        })?;
     }
-    table_as::query(cursor, name, columns, temporary)
+    Ok(())
 }
 
 /// Parses `ON COMMIT …`.
@@ -118,7 +129,9 @@ fn table_suffix(cursor: &mut Cursor, table: &mut CreateTable) -> Result<(), SqlE
     if cursor.eat("with") {
         table.options = cursor.storage_options()?;
     } else if cursor.eat("tablespace") {
-        table.tablespace = Some(cursor.name()?);
+        tuning::tablespace(cursor)?;
+    } else if cursor.eat("using") {
+        tuning::access_method(cursor)?;
     } else if cursor.eat_all(&["partition", "by"]) {
         table.partition_key = Some(partition_key(cursor)?);
     } else if cursor.eat_all(&["without", "oids"]) {
@@ -126,13 +139,7 @@ fn table_suffix(cursor: &mut Cursor, table: &mut CreateTable) -> Result<(), SqlE
     } else if cursor.at_word("on") {
         table.temporary = on_commit(cursor, table.temporary)?;
     } else {
-        return match cursor.peek_word().as_deref() {
-            Some(word @ ("partition" | "using" | "as")) => {
-                let what = format!("CREATE TABLE … {}", word.to_ascii_uppercase());
-                Err(cursor.unsupported(&what))
-            }
-            _ => Err(cursor.unexpected()),
-        };
+        return Err(cursor.unexpected());
     }
     Ok(())
 }
@@ -194,11 +201,10 @@ pub(super) fn table_constraint(cursor: &mut Cursor) -> Result<TableConstraint, S
 pub(super) fn index_parameters(cursor: &mut Cursor, key: &mut KeyOptions) -> Result<(), SqlError> {
     if cursor.at_word("with") && cursor.peek_word_at(1).is_none() {
         cursor.skip(1);
-        // Storage parameters of an index have no effect.
-        cursor.storage_options()?;
+        key.storage = cursor.storage_options()?;
     }
     if cursor.eat_all(&["using", "index", "tablespace"]) {
-        cursor.name()?;
+        tuning::tablespace(cursor)?;
     }
     key.deferred = super::reference::timing(cursor)?;
     Ok(())
@@ -259,13 +265,25 @@ pub(super) fn column(cursor: &mut Cursor) -> Result<ColumnDefinition, SqlError> 
 /// Parses the type and the constraints of a column or domain.
 pub(super) fn column_named(cursor: &mut Cursor, name: Name) -> Result<ColumnDefinition, SqlError> {
     let ty = cursor.type_name()?;
-    Ok(ColumnDefinition { name, ty, constraints: column_constraints(cursor)? })
+    let mut settings = Vec::new();
+    if cursor.eat("compression") {
+        settings.push(ColumnSetting::Compression(cursor.label()?));
+    }
+    Ok(ColumnDefinition {
+        name,
+        ty,
+        constraints: column_constraints(cursor, &mut settings)?,
+        settings,
+    })
 }
 
-pub(super) fn column_constraints(cursor: &mut Cursor) -> Result<Vec<ColumnConstraint>, SqlError> {
+pub(super) fn column_constraints(
+    cursor: &mut Cursor,
+    settings: &mut Vec<ColumnSetting>,
+) -> Result<Vec<ColumnConstraint>, SqlError> {
     let mut constraints = Vec::new();
     loop {
-        cursor.collation()?;
+        settings.extend(cursor.collation()?.map(ColumnSetting::Collation));
         let position = cursor.position();
         let label = if cursor.eat("constraint") { Some(cursor.name()?) } else { None };
         match column_constraint(cursor)? {
@@ -308,10 +326,5 @@ fn column_constraint(cursor: &mut Cursor) -> Result<Option<ColumnConstraintKind>
     if cursor.eat("generated") {
         return generated(cursor).map(Some);
     }
-    match cursor.peek_word().as_deref() {
-        Some("storage") => Err(cursor.unsupported("STORAGE")),
-        Some("compression") => Err(cursor.unsupported("COMPRESSION")),
-        Some("deferrable" | "initially") => Err(cursor.unsupported("a deferrable constraint")),
-        _ => Ok(None),
-    }
+    Ok(None)
 }

@@ -11,7 +11,7 @@ use shardforge_base::identifier::quote_ident;
 pub(super) fn create_index(cursor: &mut Cursor, unique: bool) -> Result<Statement, SqlError> {
     let concurrently = cursor.eat("concurrently");
     let if_not_exists = cursor.if_not_exists();
-    let name = if cursor.at_word("on") { None } else { Some(cursor.name()?) };
+    let name = if cursor.at_word("on") && !if_not_exists { None } else { Some(cursor.name()?) };
     cursor.expect("on")?;
     let only = cursor.eat("only");
     let table = cursor.object_name()?;
@@ -25,17 +25,15 @@ pub(super) fn create_index(cursor: &mut Cursor, unique: bool) -> Result<Statemen
         unique,
         concurrently,
         columns,
-        options: Vec::new(),
         method,
         key: KeyOptions::default(),
         predicate: None,
-        tablespace: None,
     };
     while !cursor.at_element_end() {
         if cursor.eat("with") {
-            index.options = cursor.storage_options()?;
+            index.key.storage = cursor.storage_options()?;
         } else if cursor.eat("tablespace") {
-            index.tablespace = Some(cursor.name()?);
+            super::tuning::tablespace(cursor)?;
         } else if cursor.eat("include") {
             index.key.include = cursor.parens(Cursor::name)?;
         } else if cursor.at_word("nulls") {
@@ -59,9 +57,10 @@ pub(super) fn nulls_equal(cursor: &mut Cursor) -> Result<bool, SqlError> {
 
 /// Parses a key of an index.
 pub(crate) fn element(cursor: &mut Cursor) -> Result<IndexElement, SqlError> {
+    let start = cursor.index();
     let is_column =
         !cursor.peek_is_open() && !matches!(cursor.scan.raw(cursor.index() + 1), "(" | ".");
-    let value = if is_column {
+    let mut value = if is_column {
         let name = cursor.name()?;
         SourceExpr {
             text: quote_ident(&name.text),
@@ -71,7 +70,14 @@ pub(crate) fn element(cursor: &mut Cursor) -> Result<IndexElement, SqlError> {
     } else {
         cursor.source_expr()?
     };
-    cursor.collation()?;
+    let mut collation = cursor.collation()?;
+    if !is_column && cursor.scan.raw(cursor.index() - 2).eq_ignore_ascii_case("collate") {
+        // The expression has taken the clause.
+        let end = cursor.index() - 2;
+        cursor.seek(start);
+        value = cursor.within(crate::cursor::Visible::before(end), Cursor::source_expr)?;
+        collation = cursor.collation()?;
+    }
     let has_class = matches!(cursor.peek(), Some(Token::Word(_)))
         && !["asc", "desc", "nulls", "with"].iter().any(|word| cursor.at_word(word));
     let class = if has_class { cursor.object_name()?.parts.pop() } else { None };
@@ -81,7 +87,7 @@ pub(crate) fn element(cursor: &mut Cursor) -> Result<IndexElement, SqlError> {
     let descending = !cursor.eat("asc") && cursor.eat("desc");
     let nulls_first =
         cursor.eat_all(&["nulls", "first"]) || !cursor.eat_all(&["nulls", "last"]) && descending;
-    Ok(IndexElement { value, class, descending, nulls_first })
+    Ok(IndexElement { value, collation, class, descending, nulls_first })
 }
 
 /// Parses an exclusion constraint. The result names no table.
@@ -107,7 +113,7 @@ pub(super) fn exclude(cursor: &mut Cursor) -> Result<CreateIndex, SqlError> {
     let predicate =
         cursor.eat("where").then(|| cursor.enclosed(Cursor::source_expr)).transpose()?;
     key.deferred = key.deferred.or(super::reference::timing(cursor)?);
-    let (name, if_not_exists, unique, concurrently, options, tablespace) = Default::default();
+    let (name, if_not_exists, unique, concurrently) = Default::default();
     Ok(CreateIndex {
         only: false,
         name,
@@ -119,7 +125,5 @@ pub(super) fn exclude(cursor: &mut Cursor) -> Result<CreateIndex, SqlError> {
         method,
         key,
         predicate,
-        options,
-        tablespace,
     })
 }

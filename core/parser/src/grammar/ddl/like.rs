@@ -11,6 +11,8 @@ const ALL: &[LikePart] = &[
     LikePart::Generated,
     LikePart::Identity,
     LikePart::Indexes,
+    LikePart::Storage,
+    LikePart::Compression,
 ];
 
 /// Parses `LIKE table [INCLUDING | EXCLUDING …]`. `before` columns of the statement come before it.
@@ -31,8 +33,9 @@ pub(super) fn like(cursor: &mut Cursor, before: usize) -> Result<TableLike, SqlE
             Some("generated") => &[LikePart::Generated],
             Some("identity") => &[LikePart::Identity],
             Some("indexes") => &[LikePart::Indexes],
-            // Properties of PostgreSQL's storage and planner.
-            Some("compression" | "statistics" | "storage") => &[],
+            Some("storage") => &[LikePart::Storage],
+            Some("compression") => &[LikePart::Compression],
+            Some("statistics") => &[], // no table has extended statistics
             _ => return Err(cursor.unexpected()),
         };
         cursor.skip(1);

@@ -16,6 +16,7 @@ mod sequence;
 mod statement;
 mod table_as;
 mod trigger;
+mod tuning;
 
 pub(super) use create_table::temporary;
 pub(super) use index::element as index_element;

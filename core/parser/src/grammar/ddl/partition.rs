@@ -1,10 +1,7 @@
 //! Parses partition keys and bounds.
 
-use super::create_table::{at_table_constraint, column_constraints, table_constraint};
 use crate::ast::{Expr, ExprKind, PartitionBound};
-use crate::ast::{
-    IndexElement, Literal, PartitionOf, PartitionStrategy, RangeEnd, TableConstraint,
-};
+use crate::ast::{IndexElement, Literal, PartitionStrategy, RangeEnd};
 use crate::cursor::Cursor;
 use shardforge_base::error::{SqlError, sqlstate};
 
@@ -28,25 +25,6 @@ pub(super) fn partition_key(
         key => Ok(key),
     };
     Ok((strategy, cursor.parens(key)?))
-}
-
-/// Parses what follows PARTITION OF, up to the end of the bound.
-pub(super) fn partition_of(
-    cursor: &mut Cursor,
-    constraints: &mut Vec<TableConstraint>,
-) -> Result<PartitionOf, SqlError> {
-    let (table, mut columns) = (cursor.object_name()?, Vec::new());
-    if cursor.peek_is_open() {
-        cursor.parens(|cursor| {
-            if at_table_constraint(cursor) {
-                return table_constraint(cursor).map(|own| constraints.push(own));
-            }
-            let name = cursor.name()?;
-            cursor.eat_all(&["with", "options"]);
-            column_constraints(cursor).map(|own| columns.push((name, own)))
-        })?;
-    }
-    Ok(PartitionOf { table, columns, bound: partition_bound(cursor)? })
 }
 
 /// Parses DEFAULT or FOR VALUES.

@@ -7,11 +7,23 @@ use crate::cursor::Cursor;
 use shardforge_base::error::SqlError;
 
 /// Parses the rest of `CREATE SEQUENCE`.
-pub(super) fn create_sequence(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(super) fn create_sequence(
+    cursor: &mut Cursor,
+    is_temporary: bool,
+    is_unlogged: bool,
+) -> Result<Statement, SqlError> {
     let if_not_exists = cursor.if_not_exists();
     let name = cursor.object_name()?;
-    let options = options(cursor, |cursor| cursor.at_element_end())?;
-    Ok(Statement::CreateSequence(Box::new(CreateSequence { name, if_not_exists, options })))
+    let options = SequenceOptions {
+        is_unlogged: Some(is_unlogged),
+        ..options(cursor, |cursor| cursor.at_element_end())?
+    };
+    Ok(Statement::CreateSequence(Box::new(CreateSequence {
+        name,
+        is_temporary,
+        if_not_exists,
+        options,
+    })))
 }
 
 /// Parses options until `is_end` returns true.
@@ -58,6 +70,8 @@ pub(super) fn option(cursor: &mut Cursor, options: &mut SequenceOptions) -> Resu
         options.restart = Some(if has_value { Some(cursor.integer()?) } else { None });
     } else if cursor.eat("cache") {
         options.cache = Some(cursor.integer()?);
+    } else if cursor.at_word("logged") || cursor.at_word("unlogged") {
+        options.is_unlogged = Some(cursor.choose(&[("logged", false), ("unlogged", true)])?);
     } else if cursor.eat("cycle") {
         options.cycle = Some(true);
     } else if cursor.eat_all(&["no", "cycle"]) {

@@ -33,13 +33,13 @@ fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let position = cursor.position();
     let start = cursor.index();
     let temporary = create_table::temporary(cursor);
+    let is_unlogged = !temporary && cursor.eat("unlogged");
     if cursor.eat("table") {
-        return create_table::create_table(cursor, temporary);
+        return create_table::create_table(cursor, temporary, is_unlogged);
+    } else if cursor.eat("sequence") {
+        return sequence::create_sequence(cursor, temporary, is_unlogged);
     }
     cursor.seek(start);
-    if cursor.eat_all(&["unlogged", "table"]) {
-        return create_table::create_table(cursor, false);
-    }
     if cursor.eat_all(&["unique", "index"]) {
         return index::create_index(cursor, true);
     }
@@ -48,9 +48,6 @@ fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
     if cursor.eat("database") {
         return create_database(cursor);
-    }
-    if cursor.eat("sequence") {
-        return sequence::create_sequence(cursor);
     }
     if cursor.eat("user") {
         return role::create_role(cursor, Some(true), position);

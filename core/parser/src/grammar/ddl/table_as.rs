@@ -1,6 +1,6 @@
 //! Parses CREATE TABLE AS.
 
-use crate::ast::{CreateTableAs, Name, ObjectName, OnCommit, Query, SetBody, Statement};
+use crate::ast::{CreateTable, CreateTableAs, Name, Query, SetBody, Statement};
 use crate::cursor::Cursor;
 use crate::grammar::query;
 
@@ -9,9 +9,8 @@ use shardforge_base::error::SqlError;
 /// Parses the rest of CREATE TABLE after the name and before AS. `table` has the name and the properties of the table.
 pub(super) fn query(
     cursor: &mut Cursor,
-    (name, if_not_exists): (ObjectName, bool),
+    table: CreateTable,
     columns: Vec<Name>,
-    temporary: Option<OnCommit>,
 ) -> Result<Statement, SqlError> {
     cursor.expect("as")?;
     let query = match cursor.at_word("execute") {
@@ -22,6 +21,16 @@ pub(super) fn query(
     if with_data {
         cursor.eat_all(&["with", "data"]);
     }
-    let table = CreateTableAs { name, if_not_exists, columns, temporary, query, with_data };
+    let CreateTable { name, if_not_exists, temporary, is_unlogged, options, .. } = table;
+    let table = CreateTableAs {
+        name,
+        is_unlogged,
+        options,
+        if_not_exists,
+        columns,
+        temporary,
+        query,
+        with_data,
+    };
     Ok(Statement::CreateTableAs(Box::new(table)))
 }

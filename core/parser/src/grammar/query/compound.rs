@@ -16,11 +16,20 @@ use crate::grammar::{dml, merge};
 pub(crate) fn statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let mut into = IntoClause::Allowed;
     let query = any_query(cursor, &mut into, true)?;
-    let IntoClause::Found(name, temporary) = into else {
+    let IntoClause::Found(name, temporary, is_unlogged) = into else {
         return Ok(Statement::Query(Box::new(query)));
     };
     let (if_not_exists, columns, with_data) = (false, Vec::new(), true);
-    let table = CreateTableAs { name, if_not_exists, columns, temporary, query, with_data };
+    let table = CreateTableAs {
+        name,
+        is_unlogged,
+        options: Vec::new(),
+        if_not_exists,
+        columns,
+        temporary,
+        query,
+        with_data,
+    };
     Ok(Statement::CreateTableAs(Box::new(table)))
 }
 

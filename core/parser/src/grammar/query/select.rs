@@ -18,7 +18,7 @@ use crate::grammar::expr::window;
 pub(super) enum IntoClause {
     Refused,
     Allowed,
-    Found(ObjectName, Option<OnCommit>),
+    Found(ObjectName, Option<OnCommit>, bool),
 }
 
 /// Parses what follows the word SELECT.
@@ -105,13 +105,18 @@ fn item(cursor: &mut Cursor) -> Result<SelectItem, SqlError> {
 fn target(cursor: &mut Cursor) -> Result<IntoClause, SqlError> {
     cursor.expect("into")?;
     let start = cursor.index();
-    let mut is_temporary = !cursor.eat("unlogged") && temporary(cursor);
+    let mut is_unlogged = cursor.eat("unlogged");
+    let mut is_temporary = !is_unlogged && temporary(cursor);
     if !cursor.eat("table") && !cursor.at_name() {
         // The word was the name of the table.
         cursor.seek(start);
-        is_temporary = false;
+        (is_temporary, is_unlogged) = (false, false);
     }
-    Ok(IntoClause::Found(cursor.object_name()?, is_temporary.then_some(OnCommit::PreserveRows)))
+    Ok(IntoClause::Found(
+        cursor.object_name()?,
+        is_temporary.then_some(OnCommit::PreserveRows),
+        is_unlogged,
+    ))
 }
 
 fn group_key(cursor: &mut Cursor) -> Result<Expr, SqlError> {

@@ -40,9 +40,8 @@ pub(crate) fn statement(cursor: &mut Cursor, word: &str) -> Result<Statement, Sq
             Ok(Statement::Checkpoint)
         }
         "listen" | "unlisten" | "notify" => notify::statement(cursor, word),
-        "cluster" | "import" | "load" | "security" => {
-            Err(cursor.unsupported(&word.to_ascii_uppercase()))
-        }
+        "cluster" => vacuum::cluster(cursor),
+        "import" | "load" | "security" => Err(cursor.unsupported(&word.to_ascii_uppercase())),
         _ => Err(cursor.unexpected()),
     }
 }

@@ -104,3 +104,17 @@ fn option(cursor: &mut Cursor, vacuum: &mut Vacuum, full: bool) -> Result<(), Sq
     }
     Ok(())
 }
+
+/// Parses `CLUSTER [table [USING index]]` or `CLUSTER index ON table`.
+pub(super) fn cluster(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    cursor.refuse(&["VERBOSE"])?;
+    let mut index = (cursor.keyword_at(1) == "on").then(|| cursor.name()).transpose()?;
+    let table = (index.is_some() && cursor.eat("on") || !cursor.at_end())
+        .then(|| cursor.object_name())
+        .transpose()?;
+    if index.is_none() && cursor.eat("using") {
+        index = Some(cursor.name()?);
+    }
+    Ok(Statement::Object(Box::new(ObjectStatement::Cluster(table, index))))
+}

@@ -1,0 +1,69 @@
+//! Settings that only tune the storage, the planner or the replication of PostgreSQL. They are stored and shown, and have no effect.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// Names and values, in the order in which they were set.
+pub type StorageParameters = Vec<(String, String)>;
+
+/// The OIDs and names of the collations that a column or key can have. All sort strings by their bytes.
+pub const STORED_COLLATIONS: [(u32, &str); 6] = [
+    (100, "default"),
+    (950, "C"),
+    (951, "POSIX"),
+    (12_340, "ucs_basic"),
+    (12_341, "C.utf8"),
+    (12_342, "C.UTF-8"),
+];
+
+/// Returns the name of such a collation. `None` stands for the default.
+pub fn collation_name(oid: Option<u32>) -> &'static str {
+    STORED_COLLATIONS.iter().find(|own| Some(own.0) == oid).map_or("default", |own| own.1)
+}
+
+/// The settings of a table.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct TableTuning {
+    /// `WITH (…)`
+    pub parameters: StorageParameters,
+    /// `UNLOGGED`
+    pub is_unlogged: bool,
+    /// The OID of the index of CLUSTER ON. It may have been dropped.
+    pub clustered: Option<u32>,
+    /// `pg_class.relreplident` unless it is the default, with the OID of its index or 0.
+    pub replica: Option<(char, u32)>,
+}
+
+/// The settings of a column. `None` stands for the default.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct ColumnTuning {
+    /// `SET (…)`
+    pub parameters: StorageParameters,
+    /// `SET STATISTICS`
+    pub statistics: Option<i32>,
+    /// `pg_attribute.attstorage`
+    pub storage: Option<char>,
+    /// `pg_attribute.attcompression`
+    pub compression: Option<char>,
+    /// The OID of its collation.
+    pub collation: Option<u32>,
+}
+
+impl ColumnTuning {
+    /// Returns the settings that a copy of the column gets.
+    pub fn inherited(&self) -> Self {
+        Self { parameters: Vec::new(), statistics: None, ..*self }
+    }
+}
+
+/// The settings of an index.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct IndexTuning {
+    /// `WITH (…)`
+    pub parameters: StorageParameters,
+    /// `SET STATISTICS`, by the position of the key.
+    pub statistics: BTreeMap<usize, i32>,
+    /// The OIDs of the collations that differ from those of the columns, by the position of the key.
+    pub collations: BTreeMap<usize, u32>,
+}

@@ -16,6 +16,8 @@ mod audit;
 mod budgets;
 #[path = "sql/catalog_cost.rs"]
 mod catalog_cost;
+#[path = "sql/copy_options.rs"]
+mod copy_options;
 #[path = "sql/counters.rs"]
 mod counters;
 #[path = "sql/harness.rs"]

@@ -6,7 +6,7 @@ use shardforge_core::sql::protocol::{ClientReply, ClientRequest};
 
 use crate::harness::{Client, World, render};
 
-fn copy_in(world: &mut World, client: &Client, sql: &str, data: Vec<u8>) -> String {
+pub(crate) fn copy_in(world: &mut World, client: &Client, sql: &str, data: Vec<u8>) -> String {
     world.query(client, sql);
     client.send(ClientRequest::CopyData(data.into()));
     client.send(ClientRequest::CopyDone);

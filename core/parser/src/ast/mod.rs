@@ -58,9 +58,9 @@ pub use security::{
 };
 pub use sql_cursor::{DeclareCursor, Fetch, FetchDirection, Scroll};
 pub use statement::{
-    Assignment, ColumnPart, Copy, CopyFormat, CopyOptions, CopySource, Delete, EarlierState,
-    Explain, Insert, InsertSource, IsolationLevel, Overriding, Prepare, Setting, SettingScope,
-    Statement, TransactionModes, Update, Vacuum,
+    Assignment, ColumnPart, Copy, CopyForce, CopyFormat, CopyOptions, CopySource, Delete,
+    EarlierState, Explain, Insert, InsertSource, IsolationLevel, Overriding, Prepare, Setting,
+    SettingScope, Statement, TransactionModes, Update, Vacuum,
 };
 pub use tuning::{ColumnSetting, TableSetting};
 pub use window::{FrameBound, FrameExclusion, FrameUnit, Window, WindowFrame};

@@ -268,6 +268,10 @@ pub struct Delete {
 /// `COPY … FROM STDIN`, `COPY … TO STDOUT`
 #[derive(Clone, Debug, PartialEq)]
 pub struct Copy {
+    /// `WHERE`
+    pub filter: Option<Expr>,
+    /// `FORCE_QUOTE`, `FORCE_NOT_NULL` and `FORCE_NULL` with their columns. No columns mean all.
+    pub forced: Vec<(CopyForce, Vec<Name>)>,
     /// The rows to read or write.
     pub source: CopySource,
     /// Whether it is `FROM STDIN`. Otherwise it is `TO STDOUT`.
@@ -316,8 +320,34 @@ pub struct CopyOptions {
     pub quote: u8,
     /// The character before a quote within a CSV value.
     pub escape: u8,
-    /// `FREEZE`. It is accepted and has no effect.
+    /// `FREEZE`. The table must be new, and is then loaded in bulk anyway.
     pub freeze: bool,
+    /// `HEADER MATCH`
+    pub checks_header: bool,
+    /// The positions of the fields in [`Copy::forced`]. The executor sets them.
+    pub forced: std::collections::BTreeSet<(CopyForce, usize)>,
+}
+
+/// An option for single columns of CSV.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum CopyForce {
+    /// Each value is written with quotes.
+    Quote,
+    /// A field without quotes is never NULL.
+    NotNull,
+    /// A field with quotes can be NULL, too.
+    Null,
+}
+
+impl CopyForce {
+    /// Returns the name of the option in words.
+    pub fn words(self) -> &'static str {
+        match self {
+            Self::Quote => "force quote",
+            Self::NotNull => "force not null",
+            Self::Null => "force null",
+        }
+    }
 }
 
 /// An earlier state of the database.

@@ -37,7 +37,15 @@ impl Session {
         let context = self.context(open, &Rc::from([]));
         let rows = match (&copy.source, copy.from_stdin) {
             (CopySource::Table { name, columns }, true) => {
-                self.copy_in(copy, name, columns, &context).await?
+                let mut loaded = self.copy_in(copy, name, columns, &context).await;
+                // The errors of the API have no context, which contains the line.
+                if let Err(error) = &mut loaded
+                    && self.is_of_call
+                    && error.detail.is_none()
+                {
+                    error.detail = error.context.take();
+                }
+                loaded?
             }
             (CopySource::Query(_), true) => {
                 let message = "COPY (query) FROM is not possible";
@@ -94,7 +102,7 @@ impl Session {
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
                 .hint("Use INSERT statements instead."));
         }
-        let mut sink = CopyIn::new(context, table, columns, &copy.options).await?;
+        let mut sink = CopyIn::new(context, Rc::clone(&table), columns, copy).await?;
         let width = u16::try_from(sink.width()).unwrap_or(u16::MAX);
         let format = u8::from(copy.options.format == CopyFormat::Binary);
         if self.is_of_call {
@@ -104,6 +112,10 @@ impl Session {
         }
         self.replies.push(ClientReply::CopyInResponse(format, width));
         self.replies.flush();
+        // After an earlier error, psql would run the data as statements.
+        if copy.options.freeze {
+            read::check_freeze(&table, context)?;
+        }
         loop {
             let request = match self.next_request().await {
                 Ok(request) => request,
@@ -144,10 +156,17 @@ impl Session {
         context: &Rc<ExecContext>,
     ) -> Result<u64, SqlError> {
         let Some(fields) = &plan.fields else {
-            return Err(SqlError::unsupported("COPY of a statement without a result"));
+            return Err(SqlError::new(
+                sqlstate::FEATURE_NOT_SUPPORTED,
+                "COPY query must have a RETURNING clause",
+            ));
         };
         let text = (Rc::clone(&context.facts.zone), context.facts.style);
-        let out = CopyOut::new(Rc::clone(fields), copy.options.clone(), text);
+        let out = CopyOut::new(
+            Rc::clone(fields),
+            read::options_for(copy, &Vec::from_iter(fields.iter().map(|own| &*own.name)))?,
+            text,
+        );
         let width = u16::try_from(fields.len()).unwrap_or(u16::MAX);
         if self.is_of_call {
             self.replies.push(ClientReply::RowDescription(describe(fields, &Formats::All(0))));

@@ -3,6 +3,7 @@
 use sqlparser::tokenizer::Token;
 
 use crate::ast::{Copy, CopyFormat, CopyOptions, CopySource, Statement};
+use crate::ast::{CopyForce, Name};
 use crate::cursor::Cursor;
 use crate::grammar::query;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -17,7 +18,26 @@ struct Written {
     quote: Option<String>,
     escape: Option<String>,
     freeze: bool,
-    position: u32,
+    checks_header: bool,
+    forced: Vec<(CopyForce, Vec<Name>)>,
+    /// The names of the options so far.
+    names: Vec<String>,
+}
+
+impl Written {
+    /// Records an option. Fails if it was given before.
+    fn note(&mut self, name: &str, position: u32) -> Result<(), SqlError> {
+        if self.names.iter().any(|own| own == name) {
+            return Err(SqlError::new(sqlstate::SYNTAX_ERROR, "conflicting or redundant options")
+                .at(position));
+        }
+        self.names.push(name.to_owned());
+        Ok(())
+    }
+}
+
+fn refused(message: impl Into<String>) -> SqlError {
+    SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
 }
 
 /// Parses `COPY …`.
@@ -28,10 +48,7 @@ pub(super) fn copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         cursor.skip(1);
     }
     let source = source(cursor)?;
-    let from_stdin = if cursor.eat("from") {
-        if let CopySource::Query(_) = source {
-            return Err(cursor.unexpected());
-        }
+    let from_stdin = if !matches!(source, CopySource::Query(_)) && cursor.eat("from") {
         endpoint(cursor, "stdin")?;
         true
     } else {
@@ -40,7 +57,7 @@ pub(super) fn copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         false
     };
     let format = is_binary.then_some(CopyFormat::Binary);
-    let mut written = Written { format, position: cursor.position(), ..Written::default() };
+    let mut written = Written { format, ..Written::default() };
     if let Some(first) = cursor.peek() {
         let old_delimiters = matches!(first, Token::Word(word)
             if word.value.eq_ignore_ascii_case("using"));
@@ -58,11 +75,24 @@ pub(super) fn copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             }
         }
     }
-    if cursor.at_word("where") {
-        return Err(cursor.unsupported("COPY … WHERE"));
+    if cursor.at_word("where") && !from_stdin {
+        return Err(SqlError::new(sqlstate::SYNTAX_ERROR, "WHERE clause not allowed with COPY TO")
+            .at(cursor.position()));
     }
+    let (filter, forced) = (cursor.expr_after("where")?, std::mem::take(&mut written.forced));
     let options = settle(written, from_stdin)?;
-    Ok(Statement::Copy(Box::new(Copy { source, from_stdin, options })))
+    for (kind, _) in &forced {
+        if options.format != CopyFormat::Csv {
+            return Err(refused(format!("COPY {} available only in CSV mode", kind.words())));
+        } else if from_stdin == (*kind == CopyForce::Quote) {
+            let direction = if from_stdin { "TO" } else { "FROM" };
+            return Err(refused(format!(
+                "COPY {} only available using COPY {direction}",
+                kind.words()
+            )));
+        }
+    }
+    Ok(Statement::Copy(Box::new(Copy { filter, forced, source, from_stdin, options })))
 }
 
 fn source(cursor: &mut Cursor) -> Result<CopySource, SqlError> {
@@ -97,6 +127,7 @@ fn new_option(cursor: &mut Cursor, written: &mut Written) -> Result<(), SqlError
     let position = cursor.position();
     let name = cursor.peek_word().ok_or_else(|| cursor.unexpected())?;
     cursor.skip(1);
+    written.note(&name, position)?;
     match name.as_str() {
         "format" => {
             let format = cursor.option_value()?;
@@ -114,17 +145,22 @@ fn new_option(cursor: &mut Cursor, written: &mut Written) -> Result<(), SqlError
         }
         "freeze" => written.freeze = boolean(cursor, "freeze")?,
         "header" => {
-            if cursor.at_word("match") {
-                return Err(cursor.unsupported("HEADER MATCH"));
-            }
-            written.header = boolean(cursor, "header")?;
+            written.checks_header =
+                cursor.eat("match") || cursor.eat_token(&Token::SingleQuotedString("match".into()));
+            written.header = written.checks_header || boolean(cursor, "header")?;
         }
         "delimiter" => written.delimiter = Some(cursor.string()?),
         "null" => written.null = Some(cursor.string()?),
         "quote" => written.quote = Some(cursor.string()?),
         "escape" => written.escape = Some(cursor.string()?),
         "encoding" => encoding(cursor)?,
-        "force_quote" | "force_not_null" | "force_null" | "default" | "on_error" => {
+        "force_quote" if cursor.eat_token(&Token::Mul) => {
+            written.forced.push((CopyForce::Quote, Vec::new()))
+        }
+        "force_quote" => written.forced.push((CopyForce::Quote, cursor.parens(Cursor::name)?)),
+        "force_not_null" => written.forced.push((CopyForce::NotNull, cursor.parens(Cursor::name)?)),
+        "force_null" => written.forced.push((CopyForce::Null, cursor.parens(Cursor::name)?)),
+        "default" | "on_error" => {
             return Err(SqlError::unsupported(format!(
                 "COPY option {}",
                 name.to_ascii_uppercase()
@@ -171,6 +207,17 @@ fn boolean(cursor: &mut Cursor, option: &str) -> Result<bool, SqlError> {
 /// Parses an option in the syntax of PostgreSQL versions before 9.0.
 fn old_option(cursor: &mut Cursor, written: &mut Written) -> Result<(), SqlError> {
     let name = cursor.peek_word().ok_or_else(|| cursor.unexpected())?;
+    let position = cursor.position();
+    for kind in [CopyForce::Quote, CopyForce::NotNull, CopyForce::Null] {
+        if cursor.eat_all(&Vec::from_iter(kind.words().split(' '))) {
+            let takes_all = kind == CopyForce::Quote && cursor.eat_token(&Token::Mul);
+            written
+                .forced
+                .push((kind, if takes_all { Vec::new() } else { cursor.list(Cursor::name)? }));
+            return written.note(kind.words(), position);
+        }
+    }
+    written.note(if name == "csv" || name == "binary" { "format" } else { &name }, position)?;
     match name.as_str() {
         "csv" => written.format = Some(CopyFormat::Csv),
         "freeze" => written.freeze = true,
@@ -192,7 +239,6 @@ fn old_option(cursor: &mut Cursor, written: &mut Written) -> Result<(), SqlError
             return encoding(cursor);
         }
         "binary" => written.format = Some(CopyFormat::Binary),
-        "force" => return Err(cursor.unsupported("COPY … FORCE")),
         _ => return Err(cursor.unexpected()),
     }
     cursor.skip(1);
@@ -201,10 +247,7 @@ fn old_option(cursor: &mut Cursor, written: &mut Written) -> Result<(), SqlError
 
 /// Adds the defaults of the format. Returns an error if options contradict each other.
 fn settle(written: Written, from_stdin: bool) -> Result<CopyOptions, SqlError> {
-    let position = written.position;
-    let invalid = |message: &str| {
-        SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message.to_owned()).at(position)
-    };
+    let invalid = |message: &str| SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message);
     let format = written.format.unwrap_or(CopyFormat::Text);
     let csv = format == CopyFormat::Csv;
     if format == CopyFormat::Binary {
@@ -221,16 +264,13 @@ fn settle(written: Written, from_stdin: bool) -> Result<CopyOptions, SqlError> {
     let one = |text: Option<String>, default: u8, name: &str| match text {
         None => Ok(default),
         Some(text) if text.len() == 1 => Ok(text.as_bytes()[0]),
-        Some(_) => {
-            Err(SqlError::unsupported(format!("COPY {name} of more than one byte")).at(position))
-        }
+        Some(_) => Err(refused(format!("COPY {name} must be a single one-byte character"))),
     };
-    let unsupported = |what: &str| SqlError::unsupported(what).at(position);
     if !csv && (written.quote.is_some() || written.escape.is_some()) {
-        return Err(unsupported("COPY quote or escape without CSV mode"));
-    }
-    if written.freeze && !from_stdin {
-        return Err(unsupported("COPY freeze TO"));
+        let name = if written.quote.is_some() { "quote" } else { "escape" };
+        return Err(refused(format!("COPY {name} available only in CSV mode")));
+    } else if written.checks_header && !from_stdin {
+        return Err(refused("cannot use \"match\" with HEADER in COPY TO"));
     }
     let delimiter = one(written.delimiter, if csv { b',' } else { b'\t' }, "delimiter")?;
     if delimiter == b'\n' || delimiter == b'\r' {
@@ -245,7 +285,7 @@ fn settle(written: Written, from_stdin: bool) -> Result<CopyOptions, SqlError> {
         return Err(invalid("COPY null representation cannot use newline or carriage return"));
     }
     if null.as_bytes().contains(&delimiter) {
-        return Err(unsupported("COPY delimiter in the NULL specification"));
+        return Err(refused("COPY delimiter must not appear in the NULL specification"));
     }
     let quote = one(written.quote, b'"', "quote")?;
     if csv && quote == delimiter {
@@ -260,5 +300,7 @@ fn settle(written: Written, from_stdin: bool) -> Result<CopyOptions, SqlError> {
         quote,
         escape,
         freeze: written.freeze,
+        checks_header: written.checks_header,
+        forced: Default::default(),
     })
 }

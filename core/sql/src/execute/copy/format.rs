@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
-use shardforge_parser::ast::{CopyFormat, CopyOptions};
+use shardforge_parser::ast::{CopyForce, CopyFormat, CopyOptions};
 
 /// The fields of one record; `None` is NULL.
 pub(crate) type Fields<'a> = Vec<Option<Cow<'a, str>>>;
@@ -255,7 +255,9 @@ fn csv_fields<'a>(record: &'a [u8], options: &CopyOptions) -> Result<Fields<'a>,
             at += stop;
             (Cow::Borrowed(&rest[..stop]), false)
         };
-        let is_null = !quoted && *field == *options.null.as_bytes();
+        let is_forced = |kind| options.forced.contains(&(kind, fields.len()));
+        let is_null = *field == *options.null.as_bytes()
+            && if quoted { is_forced(CopyForce::Null) } else { !is_forced(CopyForce::NotNull) };
         fields.push(if is_null { None } else { Some(text(field)?) });
         if record.len() <= at || fields.len() == FIELDS_MAX {
             return Ok(fields);
@@ -324,12 +326,12 @@ fn utf8(bytes: &[u8]) -> Result<&str, SqlError> {
     })
 }
 
-/// Appends a field; `None` is NULL. `alone` means that the record has no other field.
+/// Appends a field; `None` is NULL. With `quotes`, CSV has quotes even if the value needs none.
 pub(crate) fn put_field(
     out: &mut Vec<u8>,
     field: Option<&str>,
     options: &CopyOptions,
-    alone: bool,
+    quotes: bool,
 ) {
     let Some(field) = field else {
         out.extend_from_slice(options.null.as_bytes());
@@ -337,7 +339,7 @@ pub(crate) fn put_field(
     };
     match options.format {
         CopyFormat::Text => put_text(out, field, options.delimiter),
-        CopyFormat::Csv => put_csv(out, field, options, alone),
+        CopyFormat::Csv => put_csv(out, field, options, quotes),
         CopyFormat::Binary => {} // `binary` writes it
     }
 }
@@ -363,14 +365,11 @@ fn put_text(out: &mut Vec<u8>, field: &str, delimiter: u8) {
     }
 }
 
-fn put_csv(out: &mut Vec<u8>, field: &str, options: &CopyOptions, alone: bool) {
+fn put_csv(out: &mut Vec<u8>, field: &str, options: &CopyOptions, quotes: bool) {
     let special = |byte: u8| {
         byte == options.delimiter || byte == options.quote || matches!(byte, b'\n' | b'\r')
     };
-    let must_quote = field.is_empty()
-        || field == options.null
-        || (alone && field == "\\.")
-        || field.bytes().any(special);
+    let must_quote = quotes || field == options.null || field.bytes().any(special);
     if !must_quote {
         out.extend_from_slice(field.as_bytes());
         return;
@@ -396,7 +395,17 @@ mod tests {
         };
         let null = null.to_owned();
         let (quote, escape) = (b'"', b'"');
-        CopyOptions { format, delimiter, null, header: false, quote, escape, freeze: false }
+        CopyOptions {
+            format,
+            delimiter,
+            null,
+            header: false,
+            quote,
+            escape,
+            freeze: false,
+            checks_header: false,
+            forced: Default::default(),
+        }
     }
 
     fn read(format: CopyFormat, pieces: &[&str]) -> Vec<Vec<Option<String>>> {

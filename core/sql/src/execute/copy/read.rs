@@ -11,6 +11,7 @@ use super::parallel::{ParallelRecords, field_value};
 use crate::context::command::RunningCommand;
 use crate::context::execution::ExecContext;
 use crate::context::wire::moment_micros;
+use crate::execute::evaluator::Evaluator;
 use crate::execute::foreign_key;
 use crate::execute::planned::PlanFacts;
 use crate::execute::planned::{self, DefaultValues};
@@ -18,11 +19,13 @@ use crate::execute::trigger;
 use crate::execute::write::TableWriter;
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{CopyFormat, CopyOptions, Name, TriggerKind};
+use shardforge_parser::ast::{self, CopyFormat, CopyOptions, Name, TriggerKind};
+use shardforge_planner::bind::{StoredKind, bind_written};
 use shardforge_planner::catalog::counters::RowEvent;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::Field;
 use shardforge_value::datum::Datum;
+use shardforge_value::expr::Expr;
 use shardforge_value::types::bounds::InputSize;
 use shardforge_value::types::datetime::Moment;
 
@@ -34,6 +37,8 @@ pub(crate) struct CopyIn<'a> {
     columns: Vec<usize>,
     defaults: DefaultValues,
     options: CopyOptions,
+    /// `WHERE`
+    filter: Option<Expr>,
     splitter: Splitter,
     /// Reads the rows if the format is binary.
     binary: Option<RowReader>,
@@ -50,11 +55,17 @@ impl<'a> CopyIn<'a> {
         context: &'a Rc<ExecContext>,
         table: Rc<TableDescriptor>,
         names: &[Name],
-        options: &CopyOptions,
+        copy: &ast::Copy,
     ) -> Result<Self, SqlError> {
         context.open.check_writable("COPY FROM")?;
         let columns = columns(&table, names)?;
         let facts = PlanFacts::of(context).await?;
+        let options = &options_for(
+            copy,
+            &Vec::from_iter(columns.iter().map(|at| &*table.columns[*at].name)),
+        )?;
+        let filter =
+            copy.filter.as_ref().map(|own| bind_filter(own, &table, &facts)).transpose()?;
         let absent = (0..table.columns.len()).filter(|at| !columns.contains(at));
         let defaults = planned::default_values(&table, absent, &facts, context)?;
         let access = Rc::new(TableAccess::new(Rc::clone(&table)));
@@ -77,7 +88,7 @@ impl<'a> CopyIn<'a> {
         let (splitter, skip_header) = (Splitter::new(options.clone()), options.header);
         let binary = (options.format == CopyFormat::Binary).then(RowReader::default);
         let options = options.clone();
-        let parallel = (writer.accepts_encoded() && defaults.is_empty())
+        let parallel = (writer.accepts_encoded() && defaults.is_empty() && filter.is_none())
             .then(|| ParallelRecords::new(&table, &columns, &options, context));
         Ok(Self {
             context,
@@ -85,6 +96,7 @@ impl<'a> CopyIn<'a> {
             columns,
             defaults,
             options,
+            filter,
             splitter,
             binary,
             writer,
@@ -141,6 +153,9 @@ impl<'a> CopyIn<'a> {
     async fn records(&mut self, at_end: bool) -> Result<(), SqlError> {
         while let Some(record) = self.next_record(at_end)? {
             if std::mem::take(&mut self.skip_header) {
+                let shown = String::from_utf8_lossy(&record[..record.len().min(100)]);
+                self.check_header(&record)
+                    .map_err(|error| in_line(error, &self.table.name, 1, Some(&shown)))?;
                 continue;
             }
             let line = self.line();
@@ -159,6 +174,39 @@ impl<'a> CopyIn<'a> {
             Box::pin(self.write_converted(true)).await?;
         }
         Ok(())
+    }
+
+    /// With HEADER MATCH, fails with 22P04 unless a record has the names of the columns.
+    fn check_header(&self, record: &[u8]) -> Result<(), SqlError> {
+        if !self.options.checks_header {
+            return Ok(());
+        }
+        let bad = |message: String| Err(SqlError::new(sqlstate::BAD_COPY_FILE_FORMAT, message));
+        let (fields, count) = (format::fields(record, &self.options)?, self.columns.len());
+        if fields.len() != count {
+            return bad(format!(
+                "wrong number of fields in header line: got {}, expected {count}",
+                fields.len()
+            ));
+        }
+        for ((field, at), number) in fields.iter().zip(&self.columns).zip(1..) {
+            let name = &self.table.columns[*at].name;
+            let got = match field.as_deref() {
+                Some(own) if own == name => continue,
+                Some(own) => format!("\"{own}\""),
+                None => format!("null value (\"{}\")", self.options.null),
+            };
+            return bad(format!(
+                "column name mismatch in header line field {number}: got {got}, expected \"{name}\""
+            ));
+        }
+        Ok(())
+    }
+
+    async fn is_wanted(&self, row: &[Datum]) -> Result<bool, SqlError> {
+        let Some(filter) = &self.filter else { return Ok(true) };
+        self.context.tick(1).await;
+        Ok(Evaluator::of(self.context).value(filter, row).await? == Datum::Bool(true))
     }
 
     fn next_record(&mut self, at_end: bool) -> Result<Option<Bytes>, SqlError> {
@@ -207,7 +255,7 @@ impl<'a> CopyIn<'a> {
         if let Some(reader) = &self.binary {
             let mut row = self.binary_row(&reader.texts, line, record)?;
             self.defaults.fill(&mut row).await?;
-            if self.writer.complete(&mut row).await? {
+            if self.is_wanted(&row).await? && self.writer.complete(&mut row).await? {
                 let inserted = self.writer.insert(&row).await;
                 inserted.map_err(|error| in_line(error, &self.table.name, line, None))?;
                 self.rows += 1;
@@ -218,7 +266,7 @@ impl<'a> CopyIn<'a> {
         let fields = format::fields(record, &self.options)
             .map_err(|error| in_line(error, &self.table.name, line, None))?;
         let mut row = self.row(fields, line, &shown).await?;
-        if self.writer.complete(&mut row).await? {
+        if self.is_wanted(&row).await? && self.writer.complete(&mut row).await? {
             self.writer
                 .insert(&row)
                 .await
@@ -242,7 +290,7 @@ impl<'a> CopyIn<'a> {
             let value = texts.value((number, &column.ty), bytes, &moment);
             row[*ordinal] = value.and_then(|value| size.counted(value)).map_err(|error| {
                 let place = format!("COPY {}, line {line}, column {}", table.name, column.name);
-                with_context(error, place)
+                error.context(&place)
             })?;
         }
         Ok(row)
@@ -280,7 +328,7 @@ impl<'a> CopyIn<'a> {
                 field_value(&column.ty, &text, &moment).and_then(|value| size.counted(value));
             row[*ordinal] = value.map_err(|error| {
                 let place = format!("{line}, column {}: \"{text}\"", column.name);
-                with_context(error, format!("COPY {}, line {place}", self.table.name))
+                error.context(&format!("COPY {}, line {place}", self.table.name))
             })?;
         }
         self.defaults.fill(&mut row).await?;
@@ -320,10 +368,61 @@ fn in_line(error: SqlError, table: &str, line: u64, shown: Option<&str>) -> SqlE
         Some(shown) => format!("COPY {table}, line {line}: \"{shown}\""),
         None => format!("COPY {table}, line {line}"),
     };
-    with_context(error, context)
+    error.context(&context)
 }
 
-/// Adds the position in the stream as the error's detail, unless it already has one.
-fn with_context(error: SqlError, context: String) -> SqlError {
-    if error.detail.is_some() { error } else { error.detail(context) }
+/// Returns the options of a COPY whose fields have these names.
+pub(crate) fn options_for(copy: &ast::Copy, fields: &[&str]) -> Result<CopyOptions, SqlError> {
+    let mut options = copy.options.clone();
+    for (kind, names) in &copy.forced {
+        options.forced.extend((0..fields.len()).filter(|_| names.is_empty()).map(|at| (*kind, at)));
+        for name in names {
+            let Some(at) = fields.iter().position(|own| *own == name.text) else {
+                let option = kind.words().to_uppercase().replace(' ', "_");
+                return Err(SqlError::new(
+                    sqlstate::INVALID_COLUMN_REFERENCE,
+                    format!("{option} column \"{name}\" not referenced by COPY"),
+                ));
+            };
+            if !options.forced.insert((*kind, at)) {
+                return Err(SqlError::new(
+                    sqlstate::DUPLICATE_COLUMN,
+                    format!("column \"{name}\" specified more than once"),
+                ));
+            }
+        }
+    }
+    Ok(options)
+}
+
+/// Binds WHERE. It is evaluated before triggers run and columns are computed.
+fn bind_filter(
+    filter: &ast::Expr,
+    table: &Rc<TableDescriptor>,
+    facts: &PlanFacts,
+) -> Result<Expr, SqlError> {
+    let refused = |message: &str| SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message);
+    if let Some(position) = filter.subquery_position() {
+        return Err(refused("cannot use subquery in COPY FROM WHERE condition").at(position));
+    }
+    let (bound, _) = bind_written(filter, StoredKind::Predicate(table), facts)?;
+    let computed =
+        bound.columns().into_iter().map(|at| &table.columns[at]).find(|own| own.is_computed());
+    let Some(column) = computed else { return Ok(bound) };
+    Err(refused("generated columns are not supported in COPY FROM WHERE conditions")
+        .detail(format!("Column \"{}\" is a generated column.", column.name)))
+}
+
+/// Fails unless COPY FREEZE is possible for a table.
+pub(crate) fn check_freeze(table: &TableDescriptor, context: &ExecContext) -> Result<(), SqlError> {
+    if table.partitioning.is_some() {
+        return Err(SqlError::new(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            "cannot perform COPY FREEZE on a partitioned table",
+        ));
+    } else if !context.open.is_new(table.id) {
+        let message = "cannot perform COPY FREEZE because the table was not created or truncated in the current subtransaction";
+        return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+    }
+    Ok(())
 }

@@ -9,7 +9,7 @@ use super::format::put_field;
 use crate::context::wire::check_row_length;
 use shardforge_base::error::SqlError;
 use shardforge_base::work;
-use shardforge_parser::ast::{CopyFormat, CopyOptions};
+use shardforge_parser::ast::{CopyForce, CopyFormat, CopyOptions};
 use shardforge_planner::plan::Field;
 use shardforge_value::codec::style::TextStyle;
 use shardforge_value::codec::text::RenderOptions;
@@ -52,7 +52,7 @@ impl CopyOut {
         }
         self.options.header.then(|| {
             let names: Vec<_> = self.fields.iter().map(|field| Some(field.name.clone())).collect();
-            self.line(&names)
+            self.line(&names, false)
         })
     }
 
@@ -79,16 +79,19 @@ impl CopyOut {
             .zip(row)
             .map(|(field, value)| (!value.is_null()).then(|| value.to_text(&field.ty, &options)))
             .collect();
-        self.line(&texts)
+        self.line(&texts, true)
     }
 
-    fn line(&self, texts: &[Option<String>]) -> Bytes {
+    fn line(&self, texts: &[Option<String>], is_row: bool) -> Bytes {
         let mut out = Vec::with_capacity(32);
         for (at, text) in texts.iter().enumerate() {
             if 0 < at {
                 out.push(self.options.delimiter);
             }
-            put_field(&mut out, text.as_deref(), &self.options, texts.len() == 1);
+            let is_end_marker = texts.len() == 1 && text.as_deref() == Some("\\.");
+            let quotes =
+                is_end_marker || is_row && self.options.forced.contains(&(CopyForce::Quote, at));
+            put_field(&mut out, text.as_deref(), &self.options, quotes);
         }
         out.push(b'\n');
         out.into()

@@ -425,8 +425,8 @@ pub struct Explain {
 /// `VACUUM`, `ANALYZE`
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Vacuum {
-    /// The tables. Empty means all.
-    pub tables: Vec<ObjectName>,
+    /// The tables, each with its list of columns. Empty means all.
+    pub tables: Vec<(ObjectName, Vec<Name>)>,
     /// `FULL`
     pub full: bool,
     /// `VACUUM … ANALYZE`

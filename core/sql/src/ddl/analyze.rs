@@ -106,36 +106,58 @@ fn indexed_expressions(
     all
 }
 
-/// Analyzes the named tables, or all tables of the database that the role may analyze.
-pub(crate) async fn analyze(statement: &Vacuum, context: &ExecContext) -> Result<(), SqlError> {
+/// Returns the OIDs of the named tables, or of all tables of the database, as far as the role may maintain them.
+pub(super) async fn permitted(
+    statement: &Vacuum,
+    verb: &str,
+    context: &ExecContext,
+) -> Result<Vec<u32>, SqlError> {
     let (catalog, database) = (context.open.catalog().await?, &context.facts.database);
     let mut tables = Vec::new();
-    for name in &statement.tables {
-        tables.extend(catalog.partition_tree(&super::table(context, &catalog, name)?).cloned());
+    for (name, columns) in &statement.tables {
+        let table = super::table(context, &catalog, name).map_err(SqlError::without_position)?;
+        // Statistics of single columns are part of the table's.
+        for (at, column) in columns.iter().enumerate() {
+            let (state, problem) = match table.ordinal(&column.text) {
+                None => (sqlstate::UNDEFINED_COLUMN, "does not exist"),
+                Some(_) if columns[..at].contains(column) => {
+                    (sqlstate::DUPLICATE_COLUMN, "appears more than once")
+                }
+                Some(_) => continue,
+            };
+            return Err(SqlError::new(
+                state,
+                format!("column \"{column}\" of relation \"{}\" {problem}", table.name),
+            ));
+        }
+        tables.extend(catalog.partition_tree(&table).cloned());
     }
-    if statement.tables.is_empty() {
+    if statement.tables.is_empty() && statement.analyze {
         tables.extend(catalog.tables(database.oid).cloned());
     }
-    for table in tables.into_iter().filter(|own| !own.is_inline() && own.routing().is_none()) {
-        let authority = context.authority(&catalog);
+    let (authority, mut oids) = (context.authority(&catalog), Vec::new());
+    for table in tables {
         if !authority.is_superuser()
             && ![table.owner, database.owner]
                 .into_iter()
                 .any(|owner| authority.reaches(owner, Reach::Privileges))
         {
-            context.notice(
-                NoticeSeverity::Warning,
-                SqlError::new(
-                    sqlstate::WARNING,
-                    format!(
-                        "skipping \"{}\" --- only table or database owner can analyze it",
-                        table.name
-                    ),
-                ),
+            let message = format!(
+                "skipping \"{}\" --- only table or database owner can {verb} it",
+                table.name
             );
-            continue;
+            context.notice(NoticeSeverity::Warning, SqlError::new(sqlstate::WARNING, message));
+        } else if !table.is_inline() && table.routing().is_none() {
+            oids.push(table.oid);
         }
-        let Some(table) = super::used_oid(context, table.oid).await? else { continue };
+    }
+    Ok(oids)
+}
+
+/// Analyzes the tables with these OIDs.
+pub(super) async fn analyze(tables: Vec<u32>, context: &ExecContext) -> Result<(), SqlError> {
+    for oid in tables {
+        let Some(table) = super::used_oid(context, oid).await? else { continue };
         let statistics = collect(
             &context.services,
             &context.open.txn,

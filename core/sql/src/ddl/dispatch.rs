@@ -189,9 +189,7 @@ async fn vacuum(
     context: &ExecContext,
     tag: &'static str,
 ) -> Result<String, SqlError> {
-    for name in &vacuum.tables {
-        names::table(context, &*context.open.catalog().await?, name)?;
-    }
+    let tables = super::analyze::permitted(vacuum, &tag.to_lowercase(), context).await?;
     if tag == "VACUUM" {
         // It removes the earlier states of all tables.
         if context.authority(&*context.open.catalog().await?).is_superuser() {
@@ -199,7 +197,7 @@ async fn vacuum(
         }
     }
     if vacuum.analyze {
-        Box::pin(analyze(vacuum, context)).await?;
+        Box::pin(analyze(tables, context)).await?;
     }
     Ok(tag.to_owned())
 }

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use super::change::TableChange;
 use super::depend::{self, Object, Target};
 use super::lock::{BINDS_MAX, LOOKUP_ROWS};
-use super::{alter, comment, database, extension, foreign_key, lock, names, schema};
+use super::{comment, database, extension, foreign_key, lock, names, schema};
 use crate::context::execution::ExecContext;
 use crate::pg_catalog;
 use crate::protocol::NoticeSeverity;
@@ -39,7 +39,7 @@ pub(super) async fn drop(dropped: &Drop, context: &ExecContext) -> Result<(), Sq
                     ObjectKind::Extension => {
                         extension::drop(name, dropped.if_exists, context).await?;
                     }
-                    _ => drop_index(context, name, dropped.if_exists).await?, // `Index`
+                    _ => drop_index(context, name, (dropped.if_exists, dropped.cascade)).await?, // `Index`
                 }
             }
             Ok(())
@@ -464,14 +464,14 @@ async fn remove_locked_sequence(
 async fn drop_index(
     context: &ExecContext,
     name: &ObjectName,
-    if_exists: bool,
+    (if_exists, cascade): (bool, bool),
 ) -> Result<(), SqlError> {
     let skip = |message: String| {
         let notice = SqlError::new(sqlstate::SUCCESS, format!("{message}, skipping"));
         context.notice(NoticeSeverity::Notice, notice);
         Ok(())
     };
-    match remove_index(context, name).await {
+    match remove_index(context, name, cascade).await {
         Ok(true) => Ok(()),
         Ok(false) if if_exists => skip(format!("index \"{}\" does not exist", name.name())),
         Ok(false) => Err(no_such(ObjectKind::Index, name)),
@@ -483,17 +483,21 @@ async fn drop_index(
 }
 
 /// Drops an index. Returns `false` if it does not exist.
-async fn remove_index(context: &ExecContext, name: &ObjectName) -> Result<bool, SqlError> {
+async fn remove_index(
+    context: &ExecContext,
+    name: &ObjectName,
+    cascade: bool,
+) -> Result<bool, SqlError> {
     let find = |catalog: &Catalog| match names::find(context, catalog, name)? {
         Some(Relation::Index(table, at)) => {
-            check_index(table, *at)?;
+            check_index(table, *at, catalog)?;
             let index = &table.indexes[*at];
             let references = catalog.references_to(table.oid).iter();
             let needing: Vec<_> = references
                 .filter(|(other, at)| other.foreign_keys[*at].index == index.oid)
                 .cloned()
                 .collect();
-            if !needing.is_empty() {
+            if !needing.is_empty() && !cascade {
                 let what = format!("index {}", index.name);
                 let keys = needing.iter().map(|key| (foreign_key::shown(key), what.clone()));
                 return Err(foreign_key::depended_on(&what, keys));
@@ -504,28 +508,24 @@ async fn remove_index(context: &ExecContext, name: &ObjectName) -> Result<bool, 
         None => Ok(None),
     };
     let Some(locked) = lock::bind(context, find).await? else { return Ok(false) };
-    let mut new = (*locked.value).clone();
-    let at = new.indexes.iter().position(|index| index.name == name.name().text);
+    let at = locked.value.indexes.iter().position(|index| index.name == name.name().text);
     let Some(at) = at else { return Ok(false) };
-    lock::fence(context, &locked).await?;
-    let index = new.indexes.remove(at);
-    names::release(context, new.database, &new.schema, &index.name).await?;
-    new.version += 1;
-    alter::replace(context, &locked, &new).await?;
-    Ok(true)
+    let mut change = TableChange::new(context, locked);
+    super::alter_table::drop_key(&mut change, at, cascade).await?;
+    change.finish().await.map(|()| true)
 }
 
-/// Fails with 2BP01 if a constraint needs the index.
-fn check_index(table: &TableDescriptor, at: usize) -> Result<(), SqlError> {
+/// Fails with 2BP01 if a constraint or the index of a partitioned table needs the index.
+fn check_index(table: &TableDescriptor, at: usize, catalog: &Catalog) -> Result<(), SqlError> {
     let index = &table.indexes[at];
-    if !index.constraint {
-        return Ok(());
-    }
-    let (name, owner) = (&index.name, &table.name);
-    let message =
-        format!("cannot drop index {name} because constraint {name} on table {owner} requires it");
+    let user = match table.original_of(index.oid).and_then(|oid| catalog.relation_by_oid(oid)) {
+        Some(original) => format!("index {}", original.name()),
+        None if index.constraint => format!("constraint {} on table {}", index.name, table.name),
+        None => return Ok(()),
+    };
+    let message = format!("cannot drop index {} because {user} requires it", index.name);
     Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
-        .hint(format!("You can drop constraint {name} on table {owner} instead.")))
+        .hint(format!("You can drop {user} instead.")))
 }
 
 /// The named objects that exist, and the notices about the others.

@@ -119,6 +119,22 @@ impl Session {
             self.warn(sqlstate::NO_ACTIVE_SQL_TRANSACTION, message);
         }
         let (catalog, path) = (open.catalog().await?, self.search_path());
+        let set_with_copies = |oid: u32| {
+            let mut level = vec![oid];
+            while !level.is_empty() {
+                level
+                    .iter()
+                    .for_each(|oid| open.constraint_modes().borrow_mut().set(*oid, deferred));
+                let copies = catalog
+                    .tables(self.database.oid)
+                    .flat_map(|own| &own.parent)
+                    .flat_map(|link| &link.copies);
+                level = copies
+                    .filter(|(original, _)| level.contains(*original))
+                    .map(|(_, copy)| *copy)
+                    .collect();
+            }
+        };
         for name in names {
             let schema = name.schema().map(|schema| schema.text.as_str());
             let text = &name.name().text;
@@ -139,7 +155,7 @@ impl Session {
                 if !key.deferrable {
                     return Err(not_deferrable(text));
                 }
-                open.constraint_modes().borrow_mut().set(key.oid, deferred);
+                set_with_copies(key.oid);
                 continue;
             }
             if is_trigger {
@@ -153,7 +169,7 @@ impl Session {
             if let Some(index) =
                 found.and_then(Relation::index).filter(|index| index.options.deferred.is_some())
             {
-                open.constraint_modes().borrow_mut().set(index.oid, deferred);
+                set_with_copies(index.oid);
             } else if deferred {
                 return Err(not_deferrable(text));
             }

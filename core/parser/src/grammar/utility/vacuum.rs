@@ -2,7 +2,7 @@
 
 use sqlparser::tokenizer::Token;
 
-use crate::ast::{ObjectKind, ObjectStatement, Statement, Vacuum};
+use crate::ast::{Name, ObjectKind, ObjectName, ObjectStatement, Statement, Vacuum};
 use crate::cursor::Cursor;
 use shardforge_base::error::{SqlError, sqlstate};
 
@@ -19,6 +19,12 @@ pub(super) fn vacuum(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         vacuum.analyze = cursor.eat("analyze") || cursor.eat("analyse");
     }
     vacuum.tables = tables(cursor)?;
+    if !vacuum.analyze && vacuum.tables.iter().any(|own| !own.1.is_empty()) {
+        return Err(SqlError::new(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            "ANALYZE option must be specified when a column list is provided",
+        ));
+    }
     Ok(Statement::Vacuum(vacuum))
 }
 
@@ -60,18 +66,11 @@ pub(super) fn reindex(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     ))
 }
 
-fn tables(cursor: &mut Cursor) -> Result<Vec<crate::ast::ObjectName>, SqlError> {
+fn tables(cursor: &mut Cursor) -> Result<Vec<(ObjectName, Vec<Name>)>, SqlError> {
     if cursor.at_end() {
         return Ok(Vec::new());
     }
-    cursor.list(|cursor| {
-        let name = cursor.object_name()?;
-        if cursor.peek_is_open() {
-            // Statistics of single columns are part of the table's.
-            cursor.parens(Cursor::name)?;
-        }
-        Ok(name)
-    })
+    cursor.list(|cursor| Ok((cursor.object_name()?, cursor.column_names()?)))
 }
 
 fn option(cursor: &mut Cursor, vacuum: &mut Vacuum, full: bool) -> Result<(), SqlError> {

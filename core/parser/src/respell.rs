@@ -49,6 +49,8 @@ pub enum TextPart<'a> {
     Name(&'a ObjectName),
     /// The position and the value of a string.
     Literal(u32, &'a str),
+    /// The position and the text of any other token, such as an operator.
+    Symbol(u32, &'a str),
 }
 
 /// A table in FROM, as it is written in the query.
@@ -115,7 +117,9 @@ fn copy(
         let Some(name) = name_at(cursor) else {
             let value = string_of(&cursor.parser.token_at(first).token);
             let part = value.map(|value| TextPart::Literal(scan.position(first), value));
-            if let Some(new) = part.and_then(&mut replace) {
+            if let Some(new) =
+                replace(part.unwrap_or(TextPart::Symbol(scan.position(first), scan.raw(first))))
+            {
                 put(bytes.start, bytes.end, &new);
             }
             continue;

@@ -176,6 +176,7 @@ pub(crate) fn routine() -> RoutineDescriptor {
         domain: None,
         options,
         resolved: None,
+        form: Default::default(),
     }
 }
 

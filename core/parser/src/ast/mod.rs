@@ -49,9 +49,9 @@ pub use query::{
 };
 pub use reference::{ReferenceAction, References};
 pub use routine::{
-    CreateRoutine, CreateTrigger, DropOptions, ObjectStatement, ParameterDefinition, ParameterMode,
-    RoutineClause, RoutineClauses, RoutineKind, RoutineName, RoutineOptions, TriggerChoice,
-    TriggerClauses, TriggerKind, TypeReference,
+    CreateRoutine, CreateTrigger, DefineRoutine, DropOptions, ObjectStatement, ParameterDefinition,
+    ParameterMode, RoutineClause, RoutineClauses, RoutineKind, RoutineName, RoutineOptions,
+    TriggerChoice, TriggerClauses, TriggerKind, TypeReference,
 };
 pub use security::{
     GrantTarget, MemberChange, PolicyChange, PolicyDefinition, PrivilegeChange, SecurityStatement,

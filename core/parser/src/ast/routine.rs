@@ -4,6 +4,7 @@ use super::{
     ColumnDefinition, CreateView, Expr, Name, ObjectChange, ObjectName, PartitionBound, Setting,
     SourceExpr, TypeName,
 };
+use std::collections::BTreeMap;
 
 /// One of these statements.
 #[derive(Clone, Debug, PartialEq)]
@@ -12,6 +13,8 @@ pub enum ObjectStatement {
     Cluster(Option<ObjectName>, Option<Name>),
     /// `CREATE FUNCTION` and `CREATE PROCEDURE`
     CreateRoutine(CreateRoutine),
+    /// `CREATE AGGREGATE`, `CREATE OPERATOR` and `CREATE CAST`
+    DefineRoutine(Box<DefineRoutine>),
     /// `ALTER FUNCTION` and `ALTER PROCEDURE`
     AlterRoutine(RoutineName, ObjectChange),
     /// The same with clauses of CREATE FUNCTION.
@@ -88,6 +91,11 @@ impl ObjectStatement {
         match self {
             Self::CreateRoutine(create) if create.options.is_procedure => "CREATE PROCEDURE",
             Self::CreateRoutine(_) => "CREATE FUNCTION",
+            Self::DefineRoutine(own) => match own.kind {
+                RoutineKind::Operator => "CREATE OPERATOR",
+                RoutineKind::Cast => "CREATE CAST",
+                _ => "CREATE AGGREGATE",
+            },
             Self::AlterRoutine(name, _) | Self::ChangeRoutine(name, _) => name.kind.words()[1],
             Self::DropRoutines(names, _) => {
                 names.first().map_or("DROP", |name| name.kind.words()[2])
@@ -260,6 +268,12 @@ pub enum RoutineKind {
     Procedure,
     /// `ROUTINE`: any kind that has a row in `pg_proc`.
     Routine,
+    /// `AGGREGATE`
+    Aggregate,
+    /// `OPERATOR`
+    Operator,
+    /// `CAST`. Its parameters are the source and the target.
+    Cast,
 }
 
 impl RoutineKind {
@@ -269,6 +283,9 @@ impl RoutineKind {
             Self::Function => ["function", "ALTER FUNCTION", "DROP FUNCTION"],
             Self::Procedure => ["procedure", "ALTER PROCEDURE", "DROP PROCEDURE"],
             Self::Routine => ["routine", "ALTER ROUTINE", "DROP ROUTINE"],
+            Self::Aggregate => ["aggregate", "ALTER AGGREGATE", "DROP AGGREGATE"],
+            Self::Operator => ["operator", "ALTER OPERATOR", "DROP OPERATOR"],
+            Self::Cast => ["cast", "ALTER CAST", "DROP CAST"],
         }
     }
 }
@@ -292,6 +309,21 @@ pub struct CreateRoutine {
     pub is_standard: bool,
     /// The number of characters before the body. `None` if its string has escapes.
     pub body_offset: Option<u32>,
+}
+
+/// An aggregate, an operator or a cast.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DefineRoutine {
+    /// Which of them it is.
+    pub kind: RoutineKind,
+    /// Its name and its parameters.
+    pub routine: CreateRoutine,
+    /// The attributes that are types.
+    pub types: BTreeMap<String, TypeReference>,
+    /// The attributes that are functions or operators.
+    pub names: BTreeMap<String, ObjectName>,
+    /// All other attributes. One without a value is `true`.
+    pub texts: BTreeMap<String, String>,
 }
 
 /// The name of an existing routine.

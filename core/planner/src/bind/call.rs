@@ -7,6 +7,7 @@ use super::binder::{Binder, Typed};
 use super::coerce::cast_to;
 use super::registry::{self, Candidate, Choice};
 use super::routine::unnamed;
+use crate::catalog::routine_form::RoutineForm;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{ExprKind, FunctionCall, ObjectName};
 use shardforge_value::expr::Expr;
@@ -39,8 +40,9 @@ impl Binder<'_> {
         } else {
             positional_count(&call.args).map(|_| Cow::Borrowed(&call.args[..]))?
         };
-        let is_aggregate =
-            call.over.is_none() && built_in.iter().any(|def| def.aggregate().is_some());
+        let is_aggregate = call.over.is_none()
+            && (built_in.iter().any(|def| def.aggregate().is_some())
+                || routines.iter().any(|own| own.form != RoutineForm::Code));
         let captures: Vec<usize> =
             self.levels.iter().filter(|_| is_aggregate).map(|level| level.captures.len()).collect();
         if call.over.is_some() {
@@ -81,7 +83,7 @@ impl Binder<'_> {
     }
 
     /// Binds a call whose overload is chosen. [`Self::aggregate`] describes `captures`.
-    fn chosen_call(
+    pub(super) fn chosen_call(
         &mut self,
         call: &FunctionCall,
         chosen: Candidate,
@@ -90,6 +92,11 @@ impl Binder<'_> {
         is_procedure: bool,
         position: u32,
     ) -> Result<Typed, SqlError> {
+        if let Some(own) = chosen.routine.as_deref().filter(|_| !is_procedure)
+            && let RoutineForm::Aggregate(steps, _) = &own.form
+        {
+            return self.defined_aggregate(call, (own, &**steps), args, captures, position);
+        }
         check_clauses(call, chosen.function).map_err(|error| error.at(position))?;
         match (&call.over, chosen.function.aggregate(), chosen.routine.clone()) {
             (Some(over), ..) => self.window_call(call, over, chosen, args, position),
@@ -109,7 +116,7 @@ impl Binder<'_> {
     }
 
     /// Returns the built-in functions that a name can refer to. Routines in its schema hide them.
-    fn built_ins_named(
+    pub(super) fn built_ins_named(
         &self,
         name: &ObjectName,
         has_routines: bool,

@@ -64,6 +64,11 @@ impl Spelling<'_> {
                 Some(quote_ident(&catalog.table_by_oid(*table)?.column_by_id(*id)?.name))
             }
             TextPart::Name(name) => column(name),
+            TextPart::Symbol(position, text) => {
+                let own = catalog.routine(*resolved.routines.get(&(position, text.to_owned()))?)?;
+                (!self.scope.path.contains(&own.schema))
+                    .then(|| format!(" OPERATOR({}.{text}) ", quote_ident(&own.schema)))
+            }
             TextPart::Literal(position, written) => {
                 let ((text, oid, typmod), bytes) = *literals.get(&position)?;
                 let ty = catalog.data_type(*oid, *typmod).filter(|_| text == written)?;

@@ -295,6 +295,9 @@ impl Binder<'_> {
         if from == DataType::Unknown && matches!(value.expr, Expr::Param(_)) {
             return self.coerce(value, &to);
         }
+        if let Some(cast) = self.cast_for(&from, &to, CastContext::Explicit) {
+            return self.defined_cast(cast, value, &to, CastContext::Explicit);
+        }
         if !shardforge_value::types::can_cast(&from, &to, CastContext::Explicit) {
             return Err(cannot_cast(&from, &to, position));
         }

@@ -18,6 +18,7 @@ mod coerce;
 mod collation;
 mod conflict;
 mod constant;
+mod defined;
 pub mod deparse;
 mod dml;
 mod expr;
@@ -67,6 +68,7 @@ mod window;
 mod with;
 
 pub(crate) use binder::SLOT_BASE;
+pub use defined::{bind_function, find_function};
 pub use names::{Names, Relation, ViewColumn};
 pub use polymorphic::{check_determined, is_generic};
 pub use resolution::{Definer, LiteralReader};

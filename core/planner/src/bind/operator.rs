@@ -58,6 +58,9 @@ impl Binder<'_> {
         right: Typed,
         position: u32,
     ) -> Result<Typed, SqlError> {
+        if let Some(value) = self.defined_operator(op, &[&left, &right], position)? {
+            return Ok(value);
+        }
         if let Some(compare) = comparison(op)
             && !left.ty.is_geometric()
             && !right.ty.is_geometric()
@@ -115,6 +118,9 @@ impl Binder<'_> {
             return Ok(Typed::new(Expr::constant(datum), ty, position));
         }
         let operand = self.expr(operand)?;
+        if let Some(value) = self.defined_operator(op, &[&operand], position)? {
+            return Ok(value);
+        }
         let types = [operand.ty.clone()];
         match registry::choose_operator(op, &types, |oid| self.sees(oid, None)) {
             Choice::One(candidate) => self.call_candidate(&candidate, vec![operand], position),
@@ -130,6 +136,14 @@ impl Binder<'_> {
         right: Typed,
         position: u32,
     ) -> Result<(Typed, Typed), SqlError> {
+        if self.has_operators()
+            && self.operator_for(op, &[left.ty.clone(), right.ty.clone()], position).is_some()
+        {
+            return Err(SqlError::unsupported(format!(
+                "a user-defined operator {op} in this place"
+            ))
+            .at(position));
+        }
         if let (DataType::Row(one), DataType::Row(other)) = (&left.ty, &right.ty)
             && one.fields.len() == other.fields.len()
         {
@@ -249,7 +263,7 @@ pub(super) fn comparison_type(left: &DataType, right: &DataType) -> Option<DataT
 }
 
 /// Returns (negated, case-insensitive) for a pattern operator.
-fn pattern_flags(op: &str) -> Option<(bool, bool)> {
+pub(super) fn pattern_flags(op: &str) -> Option<(bool, bool)> {
     Some(match op {
         "~" | "~~" => (false, false),
         "!~" | "!~~" => (true, false),

@@ -22,10 +22,11 @@ use shardforge_value::functions;
 use shardforge_value::functions::FunctionId;
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::RowType;
+use shardforge_value::types::{CastContext, can_cast};
 use std::rc::Rc;
 
 /// Returns the parameter of each argument, or `None` if a routine cannot take the arguments.
-fn places(routine: &RoutineDescriptor, call: &FunctionCall) -> Option<Vec<usize>> {
+pub(super) fn places(routine: &RoutineDescriptor, call: &FunctionCall) -> Option<Vec<usize>> {
     let args = &call.args;
     let taken: Vec<_> =
         routine.parameters.iter().enumerate().filter(|(_, own)| routine.takes(own)).collect();
@@ -106,7 +107,17 @@ impl Binder<'_> {
             tied.extend(same.get(1).filter(|next| next.1 == *rank).map(|_| own.oid));
             all.extend(self.routine_candidate(own, declared.clone(), types));
         }
+        let fits = |(from, to): (&DataType, &DataType)| {
+            can_cast(from, to, CastContext::Implicit)
+                || self.cast_for(from, to, CastContext::Implicit).is_some()
+        };
+        let has_casts = self.has_operators();
+        let mut converted = Vec::from_iter(
+            all.iter().filter(|own| has_casts && types.iter().zip(&own.args).all(fits)).cloned(),
+        );
         match registry::choose(all, types, types) {
+            // A user-defined cast never takes a call away from a function that needs none.
+            Choice::Nothing if converted.len() == 1 => Choice::One(Box::new(converted.remove(0))),
             Choice::One(own) if own.routine.as_ref().is_some_and(|own| tied.contains(&own.oid)) => {
                 Choice::Ambiguous
             }

@@ -54,8 +54,23 @@ impl<'a> CatalogScope<'a> {
 
     /// Returns the routines with a name, without those that an earlier schema hides.
     pub fn routines(self, name: &ObjectName) -> Vec<&'a Rc<RoutineDescriptor>> {
+        self.visible(
+            name,
+            self.catalog.present().routines(self.database).filter(|own| own.form.is_callable()),
+        )
+    }
+
+    /// Does the same for operators and casts.
+    pub fn operators(self, name: &ObjectName) -> Vec<&'a Rc<RoutineDescriptor>> {
+        self.visible(name, self.catalog.operators(self.database))
+    }
+
+    fn visible(
+        self,
+        name: &ObjectName,
+        all: impl Iterator<Item = &'a Rc<RoutineDescriptor>>,
+    ) -> Vec<&'a Rc<RoutineDescriptor>> {
         let text = &name.name().text;
-        let all = self.catalog.present().routines(self.database);
         let named: Vec<_> = all.filter(|routine| routine.name == *text).collect();
         if named.is_empty() {
             return named;

@@ -18,6 +18,7 @@ mod outdated;
 pub mod partition;
 pub mod property;
 pub mod routine;
+pub mod routine_form;
 pub mod security;
 pub mod snapshot;
 pub mod statistics;

@@ -1,6 +1,7 @@
 //! Descriptors of functions, procedures and triggers.
 
 use super::property::Properties;
+use super::routine_form::RoutineForm;
 use super::snapshot::Catalog;
 use super::stored::{Resolutions, StoredSql, decode_resolved, resolutions};
 use super::system_table::{Described, SystemTable};
@@ -10,9 +11,11 @@ use shardforge_base::format;
 use shardforge_base::format::Format;
 use shardforge_base::key::Key;
 use shardforge_parser::ast::{ParameterMode, RoutineOptions, TriggerClauses, TriggerKind};
+use shardforge_value::functions::{self, FunctionId};
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::RowType;
 use shardforge_value::types::type_table::oid;
+use std::rc::Rc;
 use std::sync::Arc;
 
 /// A parameter of a routine.
@@ -67,6 +70,9 @@ pub struct RoutineDescriptor {
     /// The meaning of the names in a body that is no string.
     #[serde(skip)]
     pub resolved: Option<Box<Resolutions>>,
+    /// What it is.
+    #[serde(skip)]
+    pub form: RoutineForm,
 }
 
 impl RoutineDescriptor {
@@ -111,9 +117,15 @@ impl RoutineDescriptor {
             .map(|resolved| StoredSql { text: self.options.body.clone(), resolved })
     }
 
-    /// Returns `function` or `procedure`.
+    /// Returns the word for it in statements.
     pub fn kind(&self) -> &'static str {
-        if self.options.is_procedure { "procedure" } else { "function" }
+        match self.form {
+            RoutineForm::Code if self.options.is_procedure => "procedure",
+            RoutineForm::Code => "function",
+            RoutineForm::Aggregate(..) => "aggregate",
+            RoutineForm::Operator(..) => "operator",
+            RoutineForm::Cast(..) => "cast",
+        }
     }
 }
 
@@ -132,6 +144,7 @@ impl Described for RoutineDescriptor {
 
     fn properties(&mut self, all: &mut Properties) {
         all.field("clauses", 0, &mut self.options.clauses);
+        all.field("form", 0, &mut self.form);
         all.field("resolved", 0, &mut self.resolved);
         let is_new = |own: &RoutineParameter| match own.ty {
             DataType::AnyElement | DataType::AnyArray => {
@@ -206,6 +219,18 @@ pub fn transition_variable(table: &str) -> String {
 }
 
 impl Catalog {
+    /// Whether a routine or a built-in function returns null for a null argument.
+    pub fn is_strict(&self, oid: u32) -> bool {
+        let built_in = || functions::by_id(FunctionId(oid)).is_some_and(|def| def.strict);
+        self.routine(oid).map_or_else(built_in, |own| own.options.strict)
+    }
+
+    /// Returns the operators and casts of a database.
+    pub fn operators(&self, database: u32) -> impl Iterator<Item = &Rc<RoutineDescriptor>> {
+        let oids = self.present().operators.values();
+        oids.filter_map(|oid| self.routine(*oid)).filter(move |own| own.database == database)
+    }
+
     /// Returns the OID of the table with a row type, if one of its columns has a domain or a precision.
     pub(crate) fn restricted_table(&self, ty: &DataType) -> Option<u32> {
         let DataType::Row(row) = ty else { return None };

@@ -136,6 +136,8 @@ pub struct Catalog {
     /// The OID of each parent by INHERITS, with that of its child.
     pub(super) heirs: SharedMap<(u32, u32), ()>,
     pub(super) routines: SharedMap<u32, Rc<RoutineDescriptor>>,
+    /// The OIDs of the routines that are operators or casts.
+    pub(super) operators: SharedMap<u32, u32>,
     /// Defaults of settings. Later ones have priority.
     pub settings: SharedMap<Key, DefaultSetting>,
     /// The sources of copied tables, by the OID of the table.

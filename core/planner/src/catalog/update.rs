@@ -135,6 +135,9 @@ impl Catalog {
                 own.parameters.iter_mut().for_each(|it| self.complete(&mut it.ty, &mut links));
                 self.complete(&mut own.returns, &mut links);
                 links.defines.push(own.database);
+                if !own.form.is_callable() {
+                    self.operators.set(own.oid, is_added.then_some(own.oid));
+                }
                 self.routines.set(own.oid, is_added.then(|| Rc::new(own)));
             }
             table => self.set_independent(table, &id.1, row, is_added)?, // they have no links

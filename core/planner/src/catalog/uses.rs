@@ -52,6 +52,7 @@ impl RoutineDescriptor {
         types
             .chain(self.parameters.iter().filter_map(|own| own.domain))
             .chain(self.domain)
+            .chain(self.form.uses())
             .chain(self.standard_body().iter().flat_map(StoredSql::uses))
             .chain(self.parameters.iter().flat_map(|own| &own.default).flat_map(StoredSql::uses))
             .collect()

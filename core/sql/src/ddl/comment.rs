@@ -18,7 +18,7 @@ const DATABASE: u32 = 1262;
 const ROLE: u32 = 1260;
 const CONSTRAINT: u32 = 2606;
 const EXTENSION: u32 = 3079;
-const PROCEDURE: u32 = 1255;
+
 const TRIGGER: u32 = 2620;
 
 pub(super) async fn comment(comment: &Comment, context: &ExecContext) -> Result<(), SqlError> {
@@ -30,7 +30,8 @@ pub(super) async fn comment(comment: &Comment, context: &ExecContext) -> Result<
             (class, object, if is_public { context.facts.database.oid } else { 0 })
         }
         CommentTarget::Routine(name) => {
-            (PROCEDURE, super::routine::find(name, context, &catalog)?.oid, 0)
+            let own = super::routine::find(name, context, &catalog)?;
+            (own.form.class(), own.oid, 0)
         }
         CommentTarget::Trigger(name, table) => {
             let found = names::find(context, &catalog, table)?

@@ -315,10 +315,16 @@ pub(super) fn describe(context: &ExecContext, catalog: &Catalog, object: Object)
         Object::Type(oid) => format!("type {}", name(&DataType::Regtype, oid)),
         Object::ArrayOf(oid) => format!("type {}[]", name(&DataType::Regtype, oid)),
         Object::Column(table, at) => column(table, at),
-        Object::Routine(oid) => format!(
-            "function {}",
-            catalog.routine(oid).map(|own| routine_signature(context, own)).unwrap_or_default()
-        ),
+        Object::Routine(oid) => catalog
+            .routine(oid)
+            .map(|own| match (own.kind(), &own.parameters[..]) {
+                ("cast", [from, to]) => format!("cast from {} to {}", from.ty, to.ty),
+                ("operator", _) => {
+                    format!("operator {}", routine_signature(context, own).replacen('"', "", 2))
+                }
+                _ => format!("function {}", routine_signature(context, own)),
+            })
+            .unwrap_or_default(),
         Object::Part(table, oid) => match catalog
             .table_or_view(table)
             .and_then(|table| table.parts().find(|part| part.0 == oid))

@@ -208,10 +208,9 @@ async fn object(
 ) -> Result<String, SqlError> {
     match statement {
         ObjectStatement::CreateRoutine(create) => routine::create(create, context).await?,
-        ObjectStatement::AlterRoutine(name, change) => {
-            routine::alter(name, change, context).await?
-        }
+        ObjectStatement::AlterRoutine(name, how) => routine::alter(name, how, context).await?,
         ObjectStatement::ChangeRoutine(name, all) => routine::change(name, all, context).await?,
+        ObjectStatement::DefineRoutine(own) => super::define::create(own, context).await?,
         ObjectStatement::DropRoutines(names, options) => {
             routine::drop(names, options, context).await?
         }

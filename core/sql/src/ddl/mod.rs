@@ -16,6 +16,7 @@ mod comment;
 mod create_table;
 mod database;
 mod default;
+mod define;
 mod definition;
 mod depend;
 mod dispatch;

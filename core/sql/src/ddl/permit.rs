@@ -134,6 +134,7 @@ impl Permit<'_> {
         };
         match statement {
             ObjectStatement::CreateRoutine(_)
+            | ObjectStatement::DefineRoutine(_)
             | ObjectStatement::CreateDomain(..)
             | ObjectStatement::CreateComposite(..)
             | ObjectStatement::CreateMaterialized { .. } => Ok(()),

@@ -19,6 +19,7 @@ use shardforge_planner::bind::{StoredKind, is_generic, resolve_reference, rules_
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::ColumnDescriptor;
 use shardforge_planner::catalog::routine::{RoutineDescriptor, RoutineParameter};
+use shardforge_planner::catalog::routine_form::RoutineForm;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::system_table::Described;
 use shardforge_value::types::DataType;
@@ -27,7 +28,7 @@ use std::rc::Rc;
 const PARAMETERS_MAX: usize = 100;
 
 pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Result<(), SqlError> {
-    let mut new = described(create, context).await?;
+    let mut new = described(create, schema_for(create, context).await?, context).await?;
     if create.is_standard {
         routine_rules::check_body(&mut new, create.body_offset, context).await?;
     }
@@ -39,16 +40,25 @@ pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Res
     Ok(())
 }
 
-/// Returns the descriptor of a new routine, and locks its schema and its types.
-pub(super) async fn described(
+/// Returns the schema of a new routine, and locks it.
+pub(super) async fn schema_for(
     create: &CreateRoutine,
     context: &ExecContext,
-) -> Result<RoutineDescriptor, SqlError> {
+) -> Result<String, SqlError> {
     let schema = match temporary::action(&create.name, None) {
         Some(_) => temporary::schema_for(context, &create.name).await?,
         None => names::schema_for_new(context, &*context.open.catalog().await?, &create.name)?,
     };
     names::hold_schema(context, &schema).await?;
+    Ok(schema)
+}
+
+/// Returns the descriptor of a new routine, and locks its types.
+pub(super) async fn described(
+    create: &CreateRoutine,
+    schema: String,
+    context: &ExecContext,
+) -> Result<RoutineDescriptor, SqlError> {
     let parameters = parameters(&create.parameters, context).await?;
     let facts = PlanFacts::of(context).await?;
     let returns = result(create, &parameters, &facts)?;
@@ -81,6 +91,7 @@ pub(super) async fn described(
         domain,
         options: create.options.clone(),
         resolved: create.is_standard.then(Box::default),
+        form: RoutineForm::Code,
     };
     context.open.catalog().await?;
     create
@@ -131,8 +142,11 @@ pub(super) async fn store(
 async fn insert(new: &RoutineDescriptor, context: &ExecContext) -> Result<(), SqlError> {
     match rows::insert_described(&context.open.txn, new).await {
         Err(TxnError::Duplicate { .. }) => {
-            let message =
-                format!("function \"{}\" already exists with same argument types", new.name);
+            let message = if new.form.is_callable() {
+                format!("function \"{}\" already exists with same argument types", new.name)
+            } else {
+                format!("{} {} already exists", new.kind(), new.name)
+            };
             return Err(SqlError::new(sqlstate::DUPLICATE_FUNCTION, message));
         }
         other => other?,
@@ -225,8 +239,15 @@ pub(super) fn find(
     let inputs = name.parameters.iter().flatten().filter(|own| own.mode.is_input());
     let types =
         inputs.map(|own| resolve_reference(&own.ty, &scope)).collect::<Result<Vec<_>, _>>()?;
-    let mut found = scope.routines(&name.name);
-    let is_kind = |own: &RoutineDescriptor| name.kind == RoutineKind::Routine || own.kind() == kind;
+    let mut found = match name.kind {
+        RoutineKind::Operator | RoutineKind::Cast => scope.operators(&name.name),
+        _ => scope.routines(&name.name),
+    };
+    let is_kind = |own: &RoutineDescriptor| {
+        name.kind == RoutineKind::Routine
+            || own.kind() == kind
+            || (kind, own.kind()) == ("function", "aggregate")
+    };
     // A list without modes may also contain the output parameters of a procedure.
     let has_no_modes = name.kind != RoutineKind::Function
         && name.parameters.iter().flatten().all(|own| own.mode == ParameterMode::In);
@@ -248,6 +269,9 @@ pub(super) fn find(
     match found.as_slice() {
         [one] if is_kind(one) => Ok(Rc::clone(one)),
         [_] => Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("{shown} is not a {kind}"))),
+        [] if matches!(name.kind, RoutineKind::Operator | RoutineKind::Cast) => {
+            Err(missing(name, &types))
+        }
         [] => Err(SqlError::new(
             sqlstate::UNDEFINED_FUNCTION,
             format!("{kind} {shown} does not exist"),
@@ -258,6 +282,22 @@ pub(super) fn find(
         )
         .hint(format!("Specify the argument list to select the {kind} unambiguously."))),
     }
+}
+
+/// Returns the error for an operator or cast that does not exist.
+fn missing(name: &RoutineName, types: &[DataType]) -> SqlError {
+    if let (RoutineKind::Cast, [from, to]) = (name.kind, types) {
+        return SqlError::new(
+            sqlstate::UNDEFINED_OBJECT,
+            format!("cast from type {from} to type {to} does not exist"),
+        );
+    }
+    let mut words = Vec::from_iter(types.iter().map(DataType::name));
+    words.insert(words.len().saturating_sub(1), name.name.to_string());
+    SqlError::new(
+        sqlstate::UNDEFINED_FUNCTION,
+        format!("operator does not exist: {}", words.join(" ")),
+    )
 }
 
 pub(super) async fn alter(
@@ -293,6 +333,9 @@ pub(super) async fn change(
     let Some(locked) = lock::bind(context, find).await? else { return Ok(()) };
     let mut new = (*locked.value).clone();
     context.authorize(&*context.open.catalog().await?, Operation::Own, new.oid)?;
+    if new.form != RoutineForm::Code {
+        return Err(is_aggregate(&new));
+    }
     clauses.iter().try_for_each(|own| routine_rules::apply(own, &mut new.options, context))?;
     replace(&locked, &new, context).await
 }
@@ -326,6 +369,19 @@ pub(super) async fn drop(
                         "DROP … CASCADE of a function that a domain uses",
                     )
                     .hint("Drop the domain first."));
+                }
+                Ok(routine)
+                    if name.kind == RoutineKind::Function && routine.form != RoutineForm::Code =>
+                {
+                    return Err(is_aggregate(&routine)
+                        .hint("Use DROP AGGREGATE to drop aggregate functions."));
+                }
+                Err(error)
+                    if options.if_exists
+                        && name.kind == RoutineKind::Operator
+                        && error.state == sqlstate::UNDEFINED_FUNCTION =>
+                {
+                    missing.push(format!("operator {} does not exist, skipping", name.name))
                 }
                 Ok(routine) => roots.push(Object::Routine(routine.oid)),
                 Err(error) if options.if_exists && error.message.ends_with("does not exist") => {
@@ -366,4 +422,11 @@ fn check_parameters(old: &RoutineDescriptor, new: &RoutineDescriptor) -> Result<
         }
     }
     Ok(())
+}
+
+fn is_aggregate(routine: &RoutineDescriptor) -> SqlError {
+    SqlError::new(
+        sqlstate::WRONG_OBJECT_TYPE,
+        format!("\"{}\" is an aggregate function", routine.name),
+    )
 }

@@ -10,9 +10,9 @@ use shardforge_value::datum::Row;
 use shardforge_value::types::type_table::TYPES;
 use std::collections::BTreeSet;
 
-/// OIDs of `pg_type`, `pg_proc`, `pg_class`, `pg_constraint` and `pg_attrdef`.
+/// OIDs of `pg_type`,  `pg_class`, `pg_constraint` and `pg_attrdef`.
 const TYPE: u32 = 1247;
-const ROUTINE: u32 = 1255;
+
 const RELATION: u32 = 1259;
 const CONSTRAINT: u32 = 2606;
 const DEFAULT: u32 = 2604;
@@ -33,7 +33,7 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
         add((TYPE, own.descriptor.definition.oid), own.descriptor.uses().into_iter().collect())
     });
     for routine in catalog.routines(database) {
-        add((ROUTINE, routine.oid), routine.uses().into_iter().collect());
+        add((routine.form.class(), routine.oid), routine.uses().into_iter().collect());
     }
     for table in catalog.tables(database) {
         of_table(table, &mut add);
@@ -70,7 +70,7 @@ fn edge(
     let catalog = &source.catalog;
     let index = catalog.relation_by_oid(used).and_then(Relation::index);
     let other = match (catalog.routine(used), catalog.type_by_oid(used)) {
-        (Some(_), _) => ROUTINE,
+        (Some(own), _) => own.form.class(),
         (_, Some(_)) => TYPE,
         (None, None) if index.is_some_and(|index| index.constraint) => CONSTRAINT,
         (None, None) => RELATION,

@@ -7,6 +7,7 @@ mod activity;
 mod cluster;
 mod comments;
 mod counters;
+mod defined;
 mod definition;
 mod depend;
 mod derived;

@@ -12,6 +12,8 @@ use shardforge_planner::bind::deparse::{Spelling, identifier, split_name};
 use shardforge_planner::bind::{resolve_type, rules_in, with_precision};
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::lookup::{CatalogScope, extension_of};
+use shardforge_planner::catalog::routine::TRIGGER_FUNCTIONS;
+use shardforge_planner::catalog::routine_form::ESTIMATORS;
 use shardforge_planner::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
 use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_value::codec::text::RenderOptions;
@@ -116,8 +118,9 @@ pub(crate) fn name_of(context: &ExecContext, ty: &DataType, oid: u32) -> Option<
             }
             let registered = functions::by_id(functions::FunctionId(oid)).map(|def| def.name);
             let built_in = || {
-                shardforge_planner::catalog::routine::TRIGGER_FUNCTIONS
+                TRIGGER_FUNCTIONS
                     .iter()
+                    .chain(&ESTIMATORS)
                     .find(|own| own.0 == oid)
                     .map(|own| own.1)
             };

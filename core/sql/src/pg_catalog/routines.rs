@@ -6,6 +6,7 @@ use super::names::{self, scope};
 use super::rows::Source;
 use crate::context::execution::ExecContext;
 use crate::context::settings::{Settings, search_path_of};
+use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::ParameterMode;
 use shardforge_planner::bind::deparse::{identifier, quoted};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
@@ -114,7 +115,12 @@ pub(super) fn routines(source: &Source<'_>) -> Vec<Row> {
             )
             .done()
     };
-    source.catalog.routines(source.database).map(line).collect()
+    source
+        .catalog
+        .routines(source.database)
+        .filter(|own| own.form.is_callable())
+        .map(line)
+        .collect()
 }
 
 /// Returns a row of `pg_proc` with the body, the defaults and the hints for the optimizer. `pg_get_expr` shows texts as they are.
@@ -162,7 +168,12 @@ pub(super) fn standard_routines(source: &Source<'_>) -> Vec<Row> {
             .text("external_language", if own.options.is_plpgsql { "PLPGSQL" } else { "SQL" })
             .done()
     };
-    source.catalog.routines(source.database).map(line).collect()
+    source
+        .catalog
+        .routines(source.database)
+        .filter(|own| own.form.is_callable())
+        .map(line)
+        .collect()
 }
 
 fn each_trigger(
@@ -413,6 +424,12 @@ pub(super) fn trigger_text(context: &ExecContext, oid: u32, pretty: Option<bool>
 }
 
 pub(super) fn routine_text(context: &ExecContext, oid: u32) -> Outcome {
+    if let Some(own) = context.catalog()?.routine(oid).filter(|own| own.kind() == "aggregate") {
+        return Err(SqlError::new(
+            sqlstate::WRONG_OBJECT_TYPE,
+            format!("\"{}\" is an aggregate function", own.name),
+        ));
+    }
     of_routine(context, oid, |own| Some(routine_definition(context, own)))
 }
 

@@ -17,6 +17,7 @@ use shardforge_planner::catalog::objects::{
     DomainDefinition, TypeDescriptor, TypeRules, TypeShape,
 };
 use shardforge_planner::catalog::routine::{RoutineDescriptor, RoutineParameter};
+use shardforge_planner::catalog::routine_form::RoutineForm;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{Expr, cast};
@@ -129,6 +130,9 @@ pub(super) async fn call(
     }
     let routine = find(&catalog, oid)?;
     context.authorize(&catalog, Operation::Whole(privilege::EXECUTE), oid)?;
+    if let RoutineForm::Aggregate(steps, _) = &routine.form {
+        return Box::pin(super::aggregate::compute(steps, &args, context)).await;
+    }
     if routine.returns == DataType::Trigger {
         let message = "trigger functions can only be called as triggers";
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));

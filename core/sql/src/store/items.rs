@@ -242,7 +242,7 @@ fn routine_item(routine: &RoutineDescriptor, names: &ItemNames<'_>) -> Item {
     let mut rest = routine.options.clone();
     let code = std::mem::take(&mut rest.body);
     item.flag(std::mem::take(&mut rest.security_definer), "SECURITY DEFINER", "SECURITY INVOKER")
-        .value("code", &code)
+        .value("code", &(&code, &routine.form))
         .value("clauses", &std::mem::take(&mut rest.clauses))
         .value("search path", &rest.search_path.take())
         .value("definition", &(rest, &routine.parameters, &routine.returns))

@@ -8,15 +8,12 @@ use shardforge_base::error::SqlError;
 /// Objects of PostgreSQL that are not supported.
 const OTHERS: &[&str] = &[
     "access",
-    "aggregate",
-    "cast",
     "collation",
     "conversion",
     "event",
     "foreign",
     "language",
     "large",
-    "operator",
     "policy",
     "publication",
     "rule",
@@ -55,7 +52,7 @@ fn target(cursor: &mut Cursor) -> Result<CommentTarget, SqlError> {
             cursor.skip(1);
             ObjectKind::MaterializedView
         }
-        "function" | "procedure" | "routine" => {
+        "function" | "procedure" | "routine" | "aggregate" | "operator" | "cast" => {
             cursor.skip(1);
             return super::routine::name(cursor, &word).map(CommentTarget::Routine);
         }

@@ -4,6 +4,7 @@ mod alter;
 mod alter_type;
 mod comment;
 mod create_table;
+mod define;
 mod index;
 mod like;
 mod object;

@@ -27,8 +27,13 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<ObjectStatement>, 
     cursor.skip(1);
     Ok(Some(match (verb.as_str(), kind.as_str()) {
         ("create", "function" | "procedure") => create(cursor, or_replace, is_procedure)?,
-        ("alter", "function" | "procedure" | "routine") => alter(cursor, &kind)?,
-        ("drop", "function" | "procedure" | "routine") => {
+        ("create", "aggregate" | "operator" | "cast") => {
+            super::define::create(cursor, &kind, or_replace)?
+        }
+        ("alter", "function" | "procedure" | "routine" | "aggregate" | "operator") => {
+            alter(cursor, &kind)?
+        }
+        ("drop", "function" | "procedure" | "routine" | "aggregate" | "operator" | "cast") => {
             let if_exists = cursor.if_exists();
             let names = cursor.list(|cursor| name(cursor, &kind))?;
             ObjectStatement::DropRoutines(
@@ -158,7 +163,8 @@ pub(super) fn name(cursor: &mut Cursor, word: &str) -> Result<RoutineName, SqlEr
     let kind = match word {
         "function" => RoutineKind::Function,
         "procedure" => RoutineKind::Procedure,
-        _ => RoutineKind::Routine,
+        "routine" => RoutineKind::Routine,
+        _ => return super::define::name(cursor, word),
     };
     let name = cursor.function_name()?;
     let parameters =
@@ -190,7 +196,7 @@ fn mode(cursor: &mut Cursor) -> Option<ParameterMode> {
     .map(|(_, mode)| mode)
 }
 
-fn parameter(cursor: &mut Cursor) -> Result<ParameterDefinition, SqlError> {
+pub(super) fn parameter(cursor: &mut Cursor) -> Result<ParameterDefinition, SqlError> {
     let first_mode = mode(cursor);
     let start = cursor.index();
     let is_unnamed = type_reference(cursor).is_ok()
@@ -322,10 +328,15 @@ pub(crate) fn standard_body(cursor: &mut Cursor) -> Result<Vec<Statement>, SqlEr
 
 fn alter(cursor: &mut Cursor, word: &str) -> Result<ObjectStatement, SqlError> {
     let (name, mut clauses) = (name(cursor, word)?, Vec::new());
-    if matches!(
-        (cursor.keyword(), cursor.keyword_at(1)),
-        ("rename" | "owner" | "depends" | "no", _) | ("set", "schema")
-    ) {
+    if word == "operator" && cursor.at_word("rename") {
+        return Err(cursor.unexpected());
+    }
+    if matches!(word, "aggregate" | "operator")
+        || matches!(
+            (cursor.keyword(), cursor.keyword_at(1)),
+            ("rename" | "owner" | "depends" | "no", _) | ("set", "schema")
+        )
+    {
         return Ok(ObjectStatement::AlterRoutine(name, object::change(cursor, ObjectKind::View)?));
     }
     while clauses.is_empty() || !cursor.eat("restrict") && !cursor.at_end() {

@@ -7,7 +7,7 @@ use super::call::named_call;
 use super::operand::{Enclosed, enclosed, operand};
 use crate::ast::{Expr, ExprKind, LikeKind};
 use crate::cursor::Cursor;
-use crate::error::{error_near, unsupported};
+use crate::error::error_near;
 use crate::precedence::Precedence;
 
 /// Parses an operand with the operators before it.
@@ -77,7 +77,7 @@ fn right(cursor: &mut Cursor, level: Precedence) -> Result<Box<Expr>, SqlError> 
     Ok(Box::new(operand))
 }
 
-/// Reads a symbol or `OPERATOR([pg_catalog.]symbol)`, and returns the symbol.
+/// Reads a symbol or `OPERATOR([schema.]symbol)`. Returns it with its schema, unless that is `pg_catalog`.
 fn symbol(cursor: &mut Cursor) -> Result<String, SqlError> {
     let plain = |cursor: &mut Cursor| {
         let text =
@@ -98,7 +98,7 @@ fn symbol(cursor: &mut Cursor) -> Result<String, SqlError> {
             let schema = cursor.name()?;
             cursor.expect_token(&Token::Period)?;
             if schema.text != "pg_catalog" {
-                return Err(unsupported("an operator outside pg_catalog", schema.position));
+                return plain(cursor).map(|symbol| format!("{schema}.{symbol}"));
             }
         }
         plain(cursor)

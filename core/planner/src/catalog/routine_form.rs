@@ -1,0 +1,91 @@
+//! Aggregates, operators and casts. Each is a routine that has the OIDs of functions in place of code.
+//!
+//! See `docs/decisions/0901-aggregates-operators-casts.md`.
+
+use serde::{Deserialize, Serialize};
+use shardforge_value::types::CastContext;
+
+/// What a routine is.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub enum RoutineForm {
+    /// A function or procedure.
+    #[default]
+    Code,
+    /// An aggregate, and its steps for moving frames. These are only shown.
+    Aggregate(Box<AggregateSteps>, Option<Box<AggregateSteps>>),
+    /// An operator, with its function.
+    Operator(u32, Box<OperatorHints>),
+    /// A cast from the type of the first parameter to that of the second. Without a function it converts the text.
+    Cast(Option<u32>, CastContext),
+}
+
+/// How an aggregate is computed.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct AggregateSteps {
+    /// OID of SFUNC.
+    pub transition: u32,
+    /// OID of STYPE.
+    pub state: u32,
+    /// OID of the user-defined type in STYPE.
+    pub state_uses: Option<u32>,
+    /// INITCOND
+    pub initial: Option<String>,
+    /// OID of FINALFUNC.
+    pub finish: Option<u32>,
+    /// FINALFUNC_EXTRA
+    pub has_extra: bool,
+    /// OID of COMBINEFUNC, or of MINVFUNC for moving frames. It is only shown.
+    pub shortcut: Option<u32>,
+    /// The letter for FINALFUNC_MODIFY, and SSPACE. They are only shown.
+    pub hints: (char, i32),
+}
+
+/// The attributes of an operator for PostgreSQL's optimizer. They are only shown.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct OperatorHints {
+    /// The symbols of COMMUTATOR and NEGATOR.
+    pub related: [Option<String>; 2],
+    /// The OIDs of RESTRICT and JOIN, or 0.
+    pub estimators: [u32; 2],
+    /// HASHES and MERGES
+    pub joins: [bool; 2],
+}
+
+/// The OIDs and names of the functions for RESTRICT and JOIN.
+#[rustfmt::skip]
+pub const ESTIMATORS: [(u32, &str); 16] = [
+    (101, "eqsel"), (102, "neqsel"), (103, "scalarltsel"), (104, "scalargtsel"), (105, "eqjoinsel"), (106, "neqjoinsel"),
+    (107, "scalarltjoinsel"), (108, "scalargtjoinsel"), (139, "areasel"), (140, "areajoinsel"), (336, "scalarlesel"),
+    (337, "scalargesel"), (386, "scalarlejoinsel"), (398, "scalargejoinsel"), (1302, "contsel"), (1303, "contjoinsel"),
+];
+
+impl RoutineForm {
+    /// Whether a call can name the routine. It then has a row in `pg_proc`.
+    pub fn is_callable(&self) -> bool {
+        matches!(self, Self::Code | Self::Aggregate(..))
+    }
+
+    /// Returns the OID of the system table that lists the routine.
+    pub fn class(&self) -> u32 {
+        match self {
+            Self::Code | Self::Aggregate(..) => 1255,
+            Self::Operator(..) => 2617,
+            Self::Cast(..) => 2605,
+        }
+    }
+
+    /// Returns the OIDs of the user-defined functions and types in it.
+    pub fn uses(&self) -> Vec<u32> {
+        let all = match self {
+            Self::Code => Vec::new(),
+            Self::Aggregate(plain, moving) => moving
+                .iter()
+                .chain([plain])
+                .flat_map(|own| [Some(own.transition), own.state_uses, own.finish, own.shortcut])
+                .collect(),
+            Self::Operator(function, _) => vec![Some(*function)],
+            Self::Cast(function, _) => vec![*function],
+        };
+        all.into_iter().flatten().filter(|oid| super::descriptor::FIRST_USER_OID <= *oid).collect()
+    }
+}

@@ -1,0 +1,57 @@
+//! Computes a user-defined aggregate from the collected arguments of a group.
+
+use crate::context::execution::ExecContext;
+use crate::execute::evaluator::Evaluator;
+use crate::execute::planned::PlanFacts;
+use shardforge_base::error::SqlError;
+use shardforge_planner::bind::bind_function;
+use shardforge_planner::catalog::routine_form::AggregateSteps;
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::cast;
+use shardforge_value::types::DataType;
+
+/// `args` are the array of rows, which is null without rows, and an array whose type has the types of the transition.
+pub(super) async fn compute(
+    steps: &AggregateSteps,
+    args: &[Datum],
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    let Some(DataType::Row(shape)) = args.last().and_then(|own| own.natural_type().element())
+    else {
+        return Ok(Datum::Null);
+    };
+    let (types, facts, evaluator) =
+        (Vec::from_iter(shape.types().cloned()), PlanFacts::held(context)?, Evaluator::of(context));
+    let (transition, _) = bind_function(steps.transition, &types, &facts)?;
+    let (is_strict, mut has_state) =
+        (facts.catalog.is_strict(steps.transition), steps.initial.is_some());
+    let mut state = match &steps.initial {
+        Some(text) => evaluator.with(|context| {
+            cast(&Datum::text(text), &DataType::Unknown, &types[0], false, context)
+        })?,
+        None => Datum::Null,
+    };
+    let held = args[0].size_bytes();
+    for row in args[0].listed() {
+        context.tick(1).await;
+        let Datum::Record(row) = row else { continue };
+        if is_strict && row.values.iter().any(Datum::is_null) {
+            continue;
+        }
+        if is_strict && !std::mem::replace(&mut has_state, true) {
+            // CREATE checks the type, but the function may have become strict since.
+            let first = row.values.first().filter(|_| {
+                types.get(1) == types.first() || types.iter().take(2).all(DataType::is_string)
+            });
+            state = first.cloned().unwrap_or(Datum::Null);
+            continue;
+        }
+        let values = Vec::from_iter(std::iter::once(state).chain(row.values.iter().cloned()));
+        state = context.holding(held, evaluator.value(&transition, &values)).await?;
+    }
+    let Some(finish) = steps.finish else { return Ok(state) };
+    let mut values = vec![state];
+    values.resize(if steps.has_extra { types.len() } else { 1 }, Datum::Null);
+    let (finish, _) = bind_function(finish, &types[..values.len()], &facts)?;
+    context.holding(held, evaluator.value(&finish, &values)).await
+}

@@ -75,7 +75,7 @@ impl CodeParser<'_, '_> {
                 return Err(syntax_error(message, position));
             }
             given.push(variable);
-            let target = AssignTarget { variable, field: None, index: None };
+            let target = AssignTarget::whole(variable);
             steps.push(CodeStep::Assign(target, self.expression(&[",", ")"])?));
             let (end, count) =
                 if given.len() < wanted.len() { (",", "not enough") } else { (")", "too many") };

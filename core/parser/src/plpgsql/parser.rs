@@ -315,17 +315,16 @@ impl CodeParser<'_, '_> {
             let message = format!("variable \"{name}\" is declared CONSTANT");
             return Err(SqlError::new(sqlstate::ERROR_IN_ASSIGNMENT, message).at(position));
         }
-        let index = self.after("[", &["]", ":"])?;
-        if self.is_at(&[":"]) {
-            return Err(self.cursor.unsupported("an assignment to a slice"));
-        }
-        if index.is_some() {
-            self.expect("]")?;
-            if self.is_at(&["[", "."]) {
-                return Err(self.cursor.unsupported("an assignment to a part of an element"));
+        let mut subscripts = Vec::new();
+        while let Some(site) = self.after("[", &["]", ":"])? {
+            subscripts.push(site);
+            if !self.eat("]") || self.is_at(&["."]) {
+                return Err(self
+                    .cursor
+                    .unsupported("an assignment to a slice or to a field of an element"));
             }
         }
-        Ok(AssignTarget { variable, field, index })
+        Ok(AssignTarget { variable, field, subscripts })
     }
 
     pub(super) fn label(&mut self) -> Result<String, SqlError> {

@@ -94,7 +94,14 @@ pub struct CodeSite {
 pub struct AssignTarget {
     pub variable: usize,
     pub field: Option<String>,
-    pub index: Option<SiteId>,
+    pub subscripts: Vec<SiteId>,
+}
+
+impl AssignTarget {
+    /// Returns the target for a whole variable.
+    pub fn whole(variable: usize) -> Self {
+        Self { variable, field: None, subscripts: Vec::new() }
+    }
 }
 
 /// A statement that is run for its rows or its effects.

@@ -174,8 +174,7 @@ impl CodeParser<'_, '_> {
             (Vec::new(), Vec::new(), !self.is_at(&["when"]));
         if has_operand {
             let (value, variable) = (self.expression(&["when"])?, self.declare(CASE_OPERAND, "")?);
-            steps
-                .push(CodeStep::Assign(AssignTarget { variable, field: None, index: None }, value));
+            steps.push(CodeStep::Assign(AssignTarget::whole(variable), value));
         }
         while self.eat("when") {
             let condition = match has_operand {
@@ -275,11 +274,7 @@ impl CodeParser<'_, '_> {
         if let Some((cursor, query)) = bound {
             *before = self.cursor_arguments(cursor)?;
             return Ok(LoopKind::Rows(
-                vec![AssignTarget {
-                    variable: self.declare(&name, label)?,
-                    field: None,
-                    index: None,
-                }],
+                vec![AssignTarget::whole(self.declare(&name, label)?)],
                 CodeQuery::Static(query),
             ));
         }

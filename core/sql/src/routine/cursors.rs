@@ -66,11 +66,7 @@ impl CallFrame {
             }
             objects.unnamed_cursors.update(|count| count + 1);
             let name = Datum::text(&format!("<unnamed portal {}>", objects.unnamed_cursors.get()));
-            self.assign(
-                &AssignTarget { variable, field: None, index: None },
-                (name, DataType::Text),
-            )
-            .await?;
+            self.assign(&AssignTarget::whole(variable), (name, DataType::Text)).await?;
         }
         let (name, result) = (self.cursor_name(variable)?, self.query(query, usize::MAX).await?);
         let Some(ty) = result.ty else {

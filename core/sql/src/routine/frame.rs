@@ -353,10 +353,10 @@ impl CallFrame {
         target: &AssignTarget,
         value: TypedValue,
     ) -> Result<(), SqlError> {
-        let index = match target.index {
-            Some(site) => Some(self.value_as(site, &DataType::Int4).await?),
-            None => None,
-        };
+        let mut index = Vec::new();
+        for site in &target.subscripts {
+            index.push(self.value_as(*site, &DataType::Int4).await?);
+        }
         let mut slot = self.slots[target.variable].clone();
         match (&target.field, &slot.ty) {
             (None, _) if slot.is_open => {
@@ -397,17 +397,19 @@ impl CallFrame {
         &self,
         old: &Datum,
         ty: &DataType,
-        index: Option<Datum>,
+        index: Vec<Datum>,
         new: TypedValue,
     ) -> Result<Datum, SqlError> {
-        let Some(index) = index else { return self.convert(new, ty) };
+        if index.is_empty() {
+            return self.convert(new, ty);
+        }
         let Some(element) = ty.element() else {
             return Err(SqlError::unsupported("an assignment to this subscript"));
         };
         let new = self.convert(new, &element)?;
         match old {
-            Datum::Array(array) => array.with_element(&[index], new),
-            _ => Array::flat(element, Vec::new()).with_element(&[index], new),
+            Datum::Array(array) => array.with_element(&index, new),
+            _ => Array::flat(element, Vec::new()).with_element(&index, new),
         }
     }
 

@@ -356,7 +356,7 @@ impl CallFrame {
                 &AssignTarget {
                     variable,
                     field: names.get(parts).map(|name| name.text.clone()),
-                    index: None,
+                    subscripts: Vec::new(),
                 },
                 (value.clone(), ty.clone()),
             )

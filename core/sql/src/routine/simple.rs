@@ -89,9 +89,10 @@ impl CallFrame {
     ) -> Result<&'a [CodeStep], SqlError> {
         while let [
             CodeStep::At(line, what),
-            CodeStep::Assign(AssignTarget { variable, field: None, index: None }, site),
+            CodeStep::Assign(AssignTarget { variable, field: None, subscripts }, site),
             rest @ ..,
         ] = steps
+            && subscripts.is_empty()
             && self.slots[*variable].is_plain()
             && !self.compiled.code.variables[*variable].not_null
         {

@@ -16,6 +16,8 @@ mod fold;
 mod imply;
 mod pattern;
 mod regex;
+mod regex_backtrack;
+mod regex_pattern;
 mod run;
 mod same;
 mod stepwise;

@@ -1,9 +1,4 @@
-//! Pattern matching: `LIKE`, and the conversion of PostgreSQL's regular expressions to the syntax of the
-//! regex crates.
-//!
-//! Supported are classes, groups, repetition, anchors, `\d`, `\w`, `\s`, `\m` and `\M` (start and end of a
-//! word). Back references and look-around lead to 0A000. Among alternatives, the leftmost match is used,
-//! while PostgreSQL uses the longest. This does not affect whether a text matches.
+//! Pattern matching with `LIKE`.
 
 use std::borrow::Cow;
 
@@ -166,74 +161,4 @@ fn strip_wild<'a>(wanted: &[Option<char>], text: &'a str) -> (Option<&'a str>, u
         }
     }
     (Some(chars.as_str()), wanted.len())
-}
-
-/// Converts PostgreSQL's escapes and embedded options to the syntax of the regex crates.
-pub(super) fn translate(pattern: &str) -> String {
-    let body = pattern.strip_prefix("***:").unwrap_or(pattern);
-    if let Some(literal) = pattern.strip_prefix("***=") {
-        return regex_syntax::escape(literal);
-    }
-    let mut out = String::with_capacity(body.len() + 8);
-    let mut chars = body.chars().peekable();
-    let mut in_class = false;
-    while let Some(c) = chars.next() {
-        match c {
-            '\\' => match chars.next() {
-                Some('m') if !in_class => out.push_str(r"\b{start}"),
-                Some('M') if !in_class => out.push_str(r"\b{end}"),
-                Some('y') if !in_class => out.push_str(r"\b"),
-                Some('Y') if !in_class => out.push_str(r"\B"),
-                Some('Z') if !in_class => out.push_str(r"\z"),
-                Some(next) if next.is_ascii_alphanumeric() || next.is_ascii_punctuation() => {
-                    out.push('\\');
-                    out.push(next);
-                }
-                Some(next) => out.push(next),
-                None => out.push('\\'),
-            },
-            '[' if in_class => {
-                // Within a class, `[` is only special in `[:name:]`.
-                if chars.peek() == Some(&':') {
-                    out.push('[')
-                } else {
-                    out.push_str(r"\[")
-                }
-                if chars.peek() == Some(&':') {
-                    copy_named_class(&mut chars, &mut out);
-                }
-            }
-            '[' => {
-                in_class = true;
-                out.push('[');
-                if chars.next_if_eq(&'^').is_some() {
-                    out.push('^');
-                }
-                if chars.next_if_eq(&']').is_some() {
-                    out.push_str(r"\]");
-                }
-            }
-            ']' if in_class => {
-                in_class = false;
-                out.push(']');
-            }
-            // In the regex crates, these characters can be set operators. PostgreSQL has none.
-            '&' | '~' if in_class => {
-                out.push('\\');
-                out.push(c);
-            }
-            '$' if !in_class => out.push_str(r"\z"),
-            _ => out.push(c), // the same in both
-        }
-    }
-    out
-}
-
-fn copy_named_class(chars: &mut std::iter::Peekable<std::str::Chars<'_>>, out: &mut String) {
-    for c in chars.by_ref() {
-        out.push(c);
-        if c == ']' {
-            return;
-        }
-    }
 }

@@ -5,6 +5,8 @@
 //! then stops, and a slower simulation of the NFA is used. The call fails with 54001 if the simulation would
 //! take too long.
 //!
+//! Back references and lookaround need the backtracker.
+//!
 //! Compiled expressions are cached. The cache must not affect the charged work, because a simulated run has
 //! to be repeatable. So the first use in each slice of work is charged as if the expression were compiled
 //! then, and its automaton starts without states.
@@ -25,7 +27,8 @@ use regex_automata::{Anchored, Input, MatchKind};
 use regex_syntax::hir::{Hir, HirKind};
 
 use super::classes::{self, Refusal};
-use super::pattern::translate;
+use super::regex_backtrack::{Backtracker, Goal, Program, Slots, group};
+use super::regex_pattern::{GroupRole, Source, invalid, too_complex, translate};
 use crate::types::bounds::Allowance;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
@@ -111,7 +114,15 @@ struct Expression {
     slice: Option<u64>,
     /// The work of building its character classes.
     class_units: u64,
-    program: NFA,
+    program: Program,
+    lookarounds: Vec<Program>,
+    /// Whether case is ignored, after the options in the pattern.
+    is_folded: bool,
+    /// Whether it has no back reference and no lookaround.
+    is_regular: bool,
+    goal: Goal,
+    /// Reads from the start of a match to find its longest or shortest end, if that can differ from the first one.
+    extent: Option<Automaton>,
     /// The maximum number of simultaneous threads in a simulation.
     threads: usize,
     forward: Automaton,
@@ -154,10 +165,6 @@ impl Automaton {
     }
 }
 
-fn too_complex() -> SqlError {
-    SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "regular expression is too complex")
-}
-
 impl Expression {
     /// Adds the work for character classes to `units`.
     fn compile(pattern: &str, case_insensitive: bool, units: &mut u64) -> Result<Self, SqlError> {
@@ -165,20 +172,22 @@ impl Expression {
             let message = "regular expression is too long";
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
         }
-        let tree = match classes::parse(&translate(pattern), case_insensitive, units) {
-            Ok(tree) => tree,
-            Err(Refusal::Malformed(text)) => return Err(malformed(&text)),
-            Err(Refusal::TooComplex) => return Err(too_complex()),
-        };
-        let config = thompson::Config::new().nfa_size_limit(Some(PROGRAM_BYTES_MAX));
-        let compile = |config| {
-            thompson::Compiler::new()
-                .configure(config)
-                .build_from_hir(&tree)
-                .map_err(|_| too_complex())
-        };
-        let program = compile(config.clone())?;
-        let reversed = compile(config.reverse(true).which_captures(WhichCaptures::None))?;
+        let own = translate(pattern, case_insensitive)?;
+        let mut lookarounds = Vec::new();
+        for body in own.lookarounds {
+            let (body, _) = program_of(body, own.is_folded, units)?;
+            *units += (body.nfa.memory_usage() / PROGRAM_BYTES_PER_UNIT) as u64;
+            lookarounds.push(body);
+            if PROGRAM_BYTES_MAX < lookarounds.iter().map(|body| body.nfa.memory_usage()).sum() {
+                return Err(too_complex());
+            }
+        }
+        let (main, tree) = program_of(own.main, own.is_folded, units)?;
+        let program = main.nfa.clone();
+        let reversed = nfa_of(
+            &tree,
+            thompson::Config::new().reverse(true).which_captures(WhichCaptures::None),
+        )?;
         let slots = program.group_info().slot_len();
         if GROUPS_BYTES_MAX < program.states().len() * slots * size_of::<usize>() {
             return Err(too_complex());
@@ -198,18 +207,21 @@ impl Expression {
                     .ok()
             })
             .flatten();
+        let all = config.clone().match_kind(MatchKind::All).specialize_start_states(false);
         Ok(Self {
             pattern: pattern.to_owned(),
             case_insensitive,
             slice: None,
             class_units: *units,
             threads,
-            forward: Automaton::new(program.clone(), config.clone())?,
-            backward: Automaton::new(
-                reversed,
-                config.match_kind(MatchKind::All).specialize_start_states(false),
-            )?,
-            program,
+            forward: Automaton::new(program.clone(), config)?,
+            backward: Automaton::new(reversed, all.clone())?,
+            extent: own.has_choices.then(|| Automaton::new(program, all)).transpose()?,
+            is_regular: main.roles.iter().all(|role| *role == GroupRole::Capture),
+            is_folded: own.is_folded,
+            goal: if own.is_shortest { Goal::Shortest } else { Goal::Longest },
+            program: main,
+            lookarounds,
             groups,
         })
     }
@@ -217,32 +229,41 @@ impl Expression {
     fn begin_slice(&mut self) {
         let slice = work::slice();
         if self.slice.replace(slice) != Some(slice) {
-            let program_units = (self.program.memory_usage() / PROGRAM_BYTES_PER_UNIT) as u64;
+            let program_units = (self.program.nfa.memory_usage() / PROGRAM_BYTES_PER_UNIT) as u64;
             work::charge(1 + self.class_units + program_units);
             // The states are created anew, because a cache that was reset keeps its capacity.
-            for automaton in [&mut self.forward, &mut self.backward] {
+            for automaton in
+                [&mut self.forward, &mut self.backward].into_iter().chain(&mut self.extent)
+            {
                 automaton.states = automaton.dfa.create_cache();
             }
         }
     }
 }
 
-/// Converts the error text of the regex parser.
-fn malformed(text: &str) -> SqlError {
-    let last = text.lines().last().unwrap_or("").trim_start_matches("error: ");
-    if last.contains("not supported") {
-        return SqlError::unsupported("this regular expression").detail(last);
-    }
-    let reason = match last {
-        _ if last.contains("unclosed character class") => "brackets [] not balanced",
-        _ if last.contains("unclosed group") || last.contains("unopened group") => {
-            "parentheses () not balanced"
-        }
-        _ if last.contains("repetition operator missing") => "quantifier operand invalid",
-        other => other,
-    };
-    let message = format!("invalid regular expression: {reason}");
-    SqlError::new(sqlstate::INVALID_REGULAR_EXPRESSION, message)
+fn program_of(
+    source: Source,
+    is_folded: bool,
+    units: &mut u64,
+) -> Result<(Program, Hir), SqlError> {
+    let tree = classes::parse(&source.text, is_folded, units).map_err(|refusal| {
+        let Refusal::Malformed(text) = refusal else { return too_complex() };
+        invalid(match text.lines().last().unwrap_or("").trim_start_matches("error: ") {
+            last if last.contains("repetition") => "invalid repetition count(s)",
+            last if last.contains("range") => "invalid character range",
+            last => last,
+        })
+    })?;
+    let len_max = tree.properties().maximum_len().unwrap_or(usize::MAX);
+    Ok((
+        Program { nfa: nfa_of(&tree, thompson::Config::new())?, roles: source.roles, len_max },
+        tree,
+    ))
+}
+
+fn nfa_of(tree: &Hir, config: thompson::Config) -> Result<NFA, SqlError> {
+    let config = config.nfa_size_limit(Some(PROGRAM_BYTES_MAX));
+    thompson::Compiler::new().configure(config).build_from_hir(tree).map_err(|_| too_complex())
 }
 
 /// Returns the number of characters in an expression after expanding its repetitions.
@@ -293,6 +314,9 @@ impl Search<'_> {
     ///
     /// 54001 if the search would take too long.
     pub fn is_match(&mut self, text: &str) -> Result<bool, SqlError> {
+        if !self.expression.is_regular {
+            return Ok(self.backtrack(text, 0, Goal::Any)?.is_some());
+        }
         let input = Input::new(text).earliest(true);
         Ok(self.end(&input)?.is_some())
     }
@@ -316,6 +340,36 @@ impl Search<'_> {
     ///
     /// 54001 if the search would take too long.
     pub fn find(&mut self, text: &str, from: usize) -> Result<Option<Range<usize>>, SqlError> {
+        let (mut start, goal) = (from, self.expression.goal);
+        if self.expression.is_regular {
+            let first = self.first(text, from)?;
+            let (Some(found), Some(extent)) = (&first, &mut self.expression.extent) else {
+                return Ok(first);
+            };
+            start = found.start;
+            let input = Input::new(text)
+                .range(start..)
+                .anchored(Anchored::Yes)
+                .earliest(goal == Goal::Shortest);
+            let marks = extent.marks();
+            let end = extent.dfa.try_search_fwd(&mut extent.states, &input);
+            self.allowance.spend(extent.units_since(marks, text.len() - start))?;
+            if let Ok(Some(end)) = end {
+                return Ok(Some(start..end.offset()));
+            }
+        }
+        Ok(self.backtrack(text, start, goal)?.and_then(|slots| group(&slots, 0)))
+    }
+
+    fn backtrack(&self, text: &str, from: usize, goal: Goal) -> Result<Option<Slots>, SqlError> {
+        let Expression { program, lookarounds, is_folded, .. } = &*self.expression;
+        let own =
+            Backtracker { text, lookarounds, is_folded: *is_folded, allowance: self.allowance };
+        own.search(program, &mut (from..=text.len()), goal)
+    }
+
+    /// Returns the leftmost match. Its end is the first one in the order of the pattern.
+    fn first(&mut self, text: &str, from: usize) -> Result<Option<Range<usize>>, SqlError> {
         let input = Input::new(text).range(from..);
         let Some(end) = self.end(&input)? else { return Ok(None) };
         if end == from {
@@ -336,7 +390,7 @@ impl Search<'_> {
 
     /// Returns the number of groups, including the whole match.
     pub fn group_count(&self) -> usize {
-        self.expression.program.group_info().group_len(regex_automata::PatternID::ZERO)
+        1 + self.expression.program.roles.iter().filter(|role| **role == GroupRole::Capture).count()
     }
 
     /// Returns the groups of a match that `find` returned.
@@ -354,9 +408,10 @@ impl Search<'_> {
         self.scratch.groups.clear();
         let has_slots = match &self.expression.groups {
             _ if count == 1 => {
-                self.scratch.groups.push(Some(found));
+                self.scratch.groups.push(Some(found.clone()));
                 false
             }
+            _ if !self.expression.is_regular => false,
             Some(dfa) => {
                 self.allowance.spend((found.len() / READ_BYTES_PER_UNIT) as u64)?;
                 self.scratch.clear_slots(count);
@@ -367,6 +422,13 @@ impl Search<'_> {
         };
         if has_slots {
             self.scratch.groups.extend(self.scratch.slots.chunks_exact(2).map(range_of));
+        }
+        if self.scratch.groups.first() != Some(&Some(found.clone()))
+            && let Some(slots) = self.backtrack(text, found.start, Goal::EndsAt(found.end))?
+        {
+            let roles = [&GroupRole::Capture].into_iter().chain(&self.expression.program.roles);
+            let captures = roles.enumerate().filter(|(_, role)| **role == GroupRole::Capture);
+            self.scratch.groups = captures.map(|(number, _)| group(&slots, number)).collect();
         }
         Ok(&self.scratch.groups)
     }
@@ -386,7 +448,7 @@ impl Search<'_> {
         let (machine, cache) = match simulation {
             Some(simulation) => simulation,
             None => {
-                let machine = PikeVM::new_from_nfa(self.expression.program.clone());
+                let machine = PikeVM::new_from_nfa(self.expression.program.nfa.clone());
                 let machine = machine.map_err(|_| too_complex())?;
                 let cache = machine.create_cache();
                 simulation.insert((machine, cache))
@@ -408,17 +470,15 @@ fn range_of(slots: &[Option<NonMaxUsize>]) -> Option<Range<usize>> {
 #[derive(Debug, Default)]
 pub struct Matches {
     at: usize,
-    last_end: Option<usize>,
 }
 
 impl Matches {
     /// Creates an iterator that begins its search at a byte position.
     pub fn starting_at(at: usize) -> Self {
-        Self { at, last_end: None }
+        Self { at }
     }
 
-    /// Returns the next match that does not overlap the previous one. An empty match directly after the
-    /// previous one is skipped.
+    /// Returns the next match that does not overlap the previous one.
     ///
     /// # Errors
     ///
@@ -428,17 +488,12 @@ impl Matches {
         search: &mut Search<'_>,
         text: &str,
     ) -> Result<Option<Range<usize>>, SqlError> {
-        while self.at <= text.len() {
-            let Some(found) = search.find(text, self.at)? else { break };
-            if found.is_empty() && Some(found.end) == self.last_end {
-                let character = text[self.at..].chars().next();
-                self.at += character.map_or(1, char::len_utf8);
-                continue;
-            }
-            self.at = found.end;
-            self.last_end = Some(found.end);
-            return Ok(Some(found));
+        if text.len() < self.at {
+            return Ok(None);
         }
-        Ok(None)
+        Ok(search.find(text, self.at)?.inspect(|found| {
+            let next = text[found.end..].chars().next().map_or(1, char::len_utf8);
+            self.at = found.end + if found.is_empty() { next } else { 0 };
+        }))
     }
 }

@@ -1,12 +1,12 @@
 //! Functions and operators for LIKE, SIMILAR TO and regular expressions.
 
-use std::ops::Range;
+use std::ops::{Range, RangeBounds};
 
-use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::error::{SqlError, SqlState, sqlstate};
 
 use super::arguments::{Arguments, FromArguments, Padded};
 use super::array::unnest;
-use super::registry::{Outcome, SetOutcome, int, text};
+use super::registry::{Outcome, SetOutcome, int, invalid, text};
 use super::series::column;
 use crate::datum::Datum;
 use crate::expr::{Matches, Search, like_matches, with_regex};
@@ -73,13 +73,34 @@ functions!(
     #[sql(2284 regexp_replace(TEXT, TEXT, TEXT) -> TEXT, Immutable)]
     #[sql(2285 regexp_replace(TEXT, TEXT, TEXT, TEXT) -> TEXT, Immutable)]
     fn regexp_replace(string: &str, pattern: &str, replacement: &str, flags: Flags) -> Outcome {
+        replace_from(string, pattern, replacement, None, None, flags)
+    }
+
+    #[sql(6251 regexp_replace(TEXT, TEXT, TEXT, INT4, INT4, TEXT) -> TEXT, Immutable)]
+    #[sql(6252 regexp_replace(TEXT, TEXT, TEXT, INT4, INT4) -> TEXT, Immutable)]
+    #[sql(6253 regexp_replace(TEXT, TEXT, TEXT, INT4) -> TEXT, Immutable)]
+    fn replace_from(
+        string: &str,
+        pattern: &str,
+        replacement: &str,
+        start: Option<i64>,
+        n: Option<i64>,
+        flags: Flags,
+    ) -> Outcome {
+        let start = byte_of(string, bounded(start, "start", 1..)?);
+        // The number 0 stands for all matches.
+        let mut left = bounded(n.or(Some((!flags.global).into())), "n", 0..)?;
         let template = template(replacement);
         let with_groups = template.iter().any(|part| matches!(part, Part::Group(1..)));
-        with_regex(pattern, flags.fold, |search| {
+        flags.search(pattern, |search| {
             let mut out = String::new();
             let mut end = 0;
-            let mut matches = Matches::default();
+            let mut matches = Matches::starting_at(start);
             while let Some(found) = matches.next(search, string)? {
+                if 1 < left {
+                    left -= 1;
+                    continue;
+                }
                 out.push_str(&string[end..found.start]);
                 end = found.end;
                 let whole = [Some(found.clone())];
@@ -94,7 +115,7 @@ functions!(
                     }
                     check_size(out.len())?;
                 }
-                if !flags.global {
+                if left == 1 {
                     break;
                 }
             }
@@ -108,7 +129,7 @@ functions!(
     #[sql(2763 regexp_matches(TEXT, TEXT) -> TEXT_ARRAY, Immutable)]
     #[sql(2764 regexp_matches(TEXT, TEXT, TEXT) -> TEXT_ARRAY, Immutable)]
     fn regexp_matches(string: &str, pattern: &str, flags: Flags) -> SetOutcome {
-        with_regex(pattern, flags.fold, |search| {
+        flags.search(pattern, |search| {
             let mut rows = ArrayBuilder::default();
             let mut matches = Matches::default();
             while let Some(found) = matches.next(search, string)? {
@@ -126,20 +147,20 @@ functions!(
     #[sql(3396 regexp_match(TEXT, TEXT) -> TEXT_ARRAY, Immutable)]
     #[sql(3397 regexp_match(TEXT, TEXT, TEXT) -> TEXT_ARRAY, Immutable)]
     fn regexp_match(string: &str, pattern: &str, flags: Flags) -> Outcome {
-        let groups = first_groups(string, pattern, flags.fold)?;
+        let groups = first_groups(string, pattern, &flags)?;
         Ok(groups.map_or(Datum::Null, |groups| Datum::array(DataType::Text, groups)))
     }
 
     #[sql(2767 regexp_split_to_array(TEXT, TEXT) -> TEXT_ARRAY, Immutable)]
     #[sql(2768 regexp_split_to_array(TEXT, TEXT, TEXT) -> TEXT_ARRAY, Immutable)]
     fn split(string: &str, pattern: &str, flags: Flags) -> Outcome {
-        with_regex(pattern, flags.fold, |search| {
+        flags.search(pattern, |search| {
             let mut items = ArrayBuilder::default();
             let mut end = 0;
             let mut matches = Matches::default();
             while let Some(found) = matches.next(search, string)? {
-                // An empty match at the start or end of the string does not split it.
-                if found.is_empty() && (found.start == 0 || found.end == string.len()) {
+                // An empty match at the start of a part or at the end of the string does not split it.
+                if found.is_empty() && (found.start == end || found.end == string.len()) {
                     continue;
                 }
                 items.push(Datum::text(&string[end..found.start]))?;
@@ -153,7 +174,7 @@ functions!(
     /// `substring(string from pattern)`.
     #[sql(2073 substring(TEXT, TEXT) -> TEXT, Immutable)]
     fn substring_pattern(string: &str, pattern: &str) -> Outcome {
-        let groups = first_groups(string, pattern, false)?;
+        let groups = first_groups(string, pattern, &Flags::default())?;
         Ok(groups.and_then(|groups| groups.into_iter().next()).unwrap_or(Datum::Null))
     }
 
@@ -166,14 +187,14 @@ functions!(
     #[sql(6263 regexp_like(TEXT, TEXT) -> BOOL, Immutable)]
     #[sql(6264 regexp_like(TEXT, TEXT, TEXT) -> BOOL, Immutable)]
     fn regexp_like(string: &str, pattern: &str, flags: Flags) -> Outcome {
-        let found = with_regex(pattern, flags.fold, |search| search.is_match(string))?;
+        let found = flags.search(pattern, |search| search.is_match(string))?;
         Ok(Datum::Bool(found))
     }
 
     #[sql(6254 regexp_count(TEXT, TEXT) -> INT4, Immutable)]
     #[sql(6255 regexp_count(TEXT, TEXT, INT4) -> INT4, Immutable)]
     #[sql(6256 regexp_count(TEXT, TEXT, INT4, TEXT) -> INT4, Immutable)]
-    fn count(string: &str, pattern: &str, start: Option<i64>, flags: Option<&str>) -> Outcome {
+    fn count(string: &str, pattern: &str, start: Option<i64>, flags: Flags) -> Outcome {
         let mut count = 0;
         visit(string, pattern, start, flags, |_, _| {
             count += 1;
@@ -192,7 +213,7 @@ functions!(
         pattern: &str,
         start: Option<i64>,
         n: Option<i64>,
-        flags: Option<&str>,
+        flags: Flags,
         group: Option<i64>,
     ) -> Outcome {
         match nth(string, pattern, start, n, flags, group)? {
@@ -213,9 +234,10 @@ functions!(
         start: Option<i64>,
         n: Option<i64>,
         end: Option<i64>,
-        flags: Option<&str>,
+        flags: Flags,
         group: Option<i64>,
     ) -> Outcome {
+        bounded(end, "endoption", 0..2)?;
         let Some(range) = nth(string, pattern, start, n, flags, group)? else {
             return Ok(Datum::Int4(0));
         };
@@ -236,9 +258,19 @@ functions!(
                 .hint("Escape string must be empty or one character."));
         }
         let mut out = String::from("^(?:");
+        let mut separators = ["){1,1}?(", "){1,1}(?:"].into_iter();
         let (mut is_escaped, mut in_class) = (false, false);
         for c in pattern.chars() {
             match c {
+                '"' if is_escaped && !in_class => {
+                    let message = "SQL regular expression may not contain more than two escape-double-quote separators";
+                    out.push_str(
+                        separators
+                            .next()
+                            .ok_or_else(|| SqlError::new(SqlState::new("2200C"), message))?,
+                    );
+                    is_escaped = false;
+                }
                 _ if is_escaped => {
                     out.extend(['\\', c]);
                     is_escaped = false;
@@ -264,6 +296,12 @@ functions!(
         check_size(out.len())?;
         text(out)
     }
+
+    /// `substring(string SIMILAR pattern ESCAPE escape)`.
+    #[sql(2074 substring(TEXT, TEXT, TEXT) -> TEXT, Immutable)]
+    fn substring_similar(string: &str, pattern: &str, escape: &str) -> Outcome {
+        substring_pattern(string, similar_to_escape(pattern, Some(escape))?.get()?)
+    }
 );
 
 fn matches_folded(string: &str, pattern: &str) -> Result<bool, SqlError> {
@@ -274,26 +312,24 @@ fn found(string: &str, pattern: &str, fold: bool) -> Result<bool, SqlError> {
     with_regex(pattern, fold, |search| search.is_match(string))
 }
 
+#[derive(Default)]
 struct Flags {
     global: bool,
-    fold: bool,
+    /// The letters other than `g`. A pattern can contain them, too.
+    options: String,
 }
 
-fn parse_flags(text: &str) -> Result<Flags, SqlError> {
-    let mut flags = Flags { global: false, fold: false };
-    for c in text.chars() {
-        match c {
-            'g' => flags.global = true,
-            'i' => flags.fold = true,
-            'c' => flags.fold = false,
-            's' => {}
-            _ => {
-                let message = format!("invalid regular expression option: \"{c}\"");
-                return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
-            }
+impl Flags {
+    fn search<T>(
+        &self,
+        pattern: &str,
+        search: impl FnOnce(&mut Search<'_>) -> Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
+        match self.options.as_str() {
+            options @ ("" | "i") => with_regex(pattern, options == "i", search),
+            options => with_regex(&format!("(?{options}){pattern}"), false, search),
         }
     }
-    Ok(flags)
 }
 
 /// A part of a replacement text.
@@ -333,8 +369,12 @@ fn template(replacement: &str) -> Vec<Part> {
 }
 
 /// Returns the groups of the first match, or the whole match if the pattern has no groups.
-fn first_groups(string: &str, pattern: &str, fold: bool) -> Result<Option<Vec<Datum>>, SqlError> {
-    with_regex(pattern, fold, |search| {
+fn first_groups(
+    string: &str,
+    pattern: &str,
+    flags: &Flags,
+) -> Result<Option<Vec<Datum>>, SqlError> {
+    flags.search(pattern, |search| {
         let Some(found) = search.find(string, 0)? else { return Ok(None) };
         let groups = search.groups(string, found)?;
         let first = usize::from(1 < groups.len());
@@ -352,17 +392,41 @@ fn captured(string: &str, groups: &[Option<Range<usize>>], first: usize) -> Vec<
 
 impl FromArguments<'_> for Flags {
     fn take(arguments: &mut Arguments<'_>) -> Result<Self, SqlError> {
-        parse_flags(arguments.take::<Option<&str>>()?.unwrap_or_default())
+        let (letters, name) =
+            (arguments.take::<Option<&str>>()?.unwrap_or_default(), arguments.function.name);
+        if let Some(c) = letters.chars().find(|c| !"bcegimnpqstwx".contains(*c)) {
+            let error = invalid(&format!("invalid regular expression option: \"{c}\""));
+            let hint = "If you meant to use regexp_replace() with a start parameter, cast the fourth argument to integer explicitly.";
+            return Err(if c.is_ascii_digit() && name == "regexp_replace" {
+                error.hint(hint)
+            } else {
+                error
+            });
+        }
+        let global = letters.contains('g');
+        if global && !matches!(name, "regexp_replace" | "regexp_matches") {
+            let error = invalid(&format!("{name}() does not support the \"global\" option"));
+            return Err(if name == "regexp_match" {
+                error.hint("Use the regexp_matches function instead.")
+            } else {
+                error
+            });
+        }
+        Ok(Self { global, options: letters.replace('g', "") })
     }
 }
 
-/// Returns an argument that is greater than zero, or 1 if it is missing.
-fn positive(value: Option<i64>, name: &str) -> Result<usize, SqlError> {
+/// Returns an argument that must be in a range, or 1 if it is missing.
+fn bounded(
+    value: Option<i64>,
+    name: &str,
+    range: impl RangeBounds<usize>,
+) -> Result<usize, SqlError> {
     let value = value.unwrap_or(1);
-    usize::try_from(value).ok().filter(|value| 0 < *value).ok_or_else(|| {
-        let message = format!("invalid value for parameter \"{name}\": {value}");
-        SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
-    })
+    usize::try_from(value)
+        .ok()
+        .filter(|value| range.contains(value))
+        .ok_or_else(|| invalid(&format!("invalid value for parameter \"{name}\": {value}")))
 }
 
 /// Returns the byte position of a character. Characters are numbered from 1.
@@ -375,12 +439,12 @@ fn visit(
     string: &str,
     pattern: &str,
     start: Option<i64>,
-    flags: Option<&str>,
+    flags: Flags,
     mut visit: impl FnMut(&mut Search<'_>, Range<usize>) -> Result<bool, SqlError>,
 ) -> Result<(), SqlError> {
-    let start = byte_of(string, positive(start, "start")?);
-    let flags = parse_flags(flags.unwrap_or_default())?;
-    with_regex(pattern, flags.fold, |search| {
+    let start = byte_of(string, bounded(start, "start", 1..)?);
+
+    flags.search(pattern, |search| {
         let mut matches = Matches::starting_at(start);
         while let Some(found) = matches.next(search, string)? {
             if !visit(search, found)? {
@@ -397,11 +461,11 @@ fn nth(
     pattern: &str,
     start: Option<i64>,
     n: Option<i64>,
-    flags: Option<&str>,
+    flags: Flags,
     group: Option<i64>,
 ) -> Result<Option<Range<usize>>, SqlError> {
-    let mut left = positive(n, "n")?;
-    let group = usize::try_from(group.unwrap_or(0)).unwrap_or(0);
+    let mut left = bounded(n, "n", 1..)?;
+    let group = bounded(group.or(Some(0)), "subexpr", 0..)?;
     let mut result = None;
     visit(string, pattern, start, flags, |search, found| {
         left -= 1;

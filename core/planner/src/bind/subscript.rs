@@ -61,7 +61,8 @@ impl Binder<'_> {
                 Bracket::Index(index) if value.ty == DataType::Name => {
                     self.letter(value, index, position)?
                 }
-                Bracket::Index(index) if matches!(value.ty.oid(), oid::JSONB | oid::HSTORE) => {
+                _ if value.ty == DataType::Jsonb => self.part_of_json(value, &bracket, position)?,
+                Bracket::Index(index) if value.ty.oid() == oid::HSTORE => {
                     let index = self.expr(index)?;
                     self.binary_typed("->", value, index, position)?
                 }
@@ -90,6 +91,41 @@ impl Binder<'_> {
             items.push(self.assign(item, &element, "array")?);
         }
         Ok(Typed::new(Expr::Array { element, items }, ty, position))
+    }
+
+    /// A subscript of `jsonb` is a key for an object and an index for an array, whatever its type is.
+    fn part_of_json(
+        &mut self,
+        value: Typed,
+        bracket: &Bracket<'_>,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let mismatch =
+            |message: &str, at| SqlError::new(sqlstate::DATATYPE_MISMATCH, message).at(at);
+        let index = match *bracket {
+            Bracket::Index(index) => self.value(index)?,
+            Bracket::Range(low, high) => {
+                return Err(mismatch(
+                    "jsonb subscript does not support slices",
+                    high.or(low).map_or(0, |bound| bound.position),
+                ));
+            }
+        };
+        if matches!(&index.expr, Expr::Const(Datum::Text(key), _) if key.parse::<i64>().is_err()) {
+            return self.binary_typed("->", value, index, position);
+        }
+        if !index.ty.is_string() && !matches!(index.ty, DataType::Int2 | DataType::Int4) {
+            let message = format!("subscript type {} is not supported", index.ty.base_name());
+            return Err(mismatch(&message, index.position)
+                .hint("jsonb subscript must be coercible to either integer or text."));
+        }
+        let items = vec![self.assign(index, &DataType::Text, "subscript")?];
+        let path = Typed::new(
+            Expr::Array { element: DataType::Text, items },
+            DataType::array_of(DataType::Text),
+            position,
+        );
+        self.binary_typed("#>", value, path, position)
     }
 
     /// `brackets` are in reverse order.

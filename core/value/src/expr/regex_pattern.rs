@@ -132,7 +132,9 @@ impl Translator<'_> {
                     }
                     Some('q') => is_plain = true,
                     Some('b' | 'e') => {
-                        return Err(SqlError::unsupported("a basic or extended regular expression"));
+                        return Err(SqlError::unsupported(
+                            "a basic or extended regular expression",
+                        ));
                     }
                     _ => return Err(invalid("invalid embedded option")),
                 }

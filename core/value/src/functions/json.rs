@@ -136,11 +136,9 @@ functions!(
 
     #[sql(3302 jsonb_delete(JSONB, TEXT) -> JSONB as "-", Immutable)]
     #[sql(3343 jsonb_delete(JSONB, TEXT_ARRAY) -> JSONB as "-", Immutable, variadic)]
-    fn delete(whole: &str, keys: &Datum) -> Outcome {
-        let keys: BTreeSet<&str> = match keys {
-            Datum::Array(array) => strings(array),
-            _ => [keys.get::<&str>()?].into(), // a single key
-        };
+    fn delete(whole: &str, keys: &[Datum]) -> Outcome {
+        let keys: BTreeSet<&str> =
+            keys.iter().flat_map(Datum::listed).filter_map(Datum::as_str).collect();
         retain(whole, |_, part| Ok(!key_of(part)?.is_some_and(|key| keys.contains(&*key))))
     }
 
@@ -211,6 +209,30 @@ functions!(
             (_, None) => new.to_owned(),
         };
         set(whole, steps, &value, true)
+    }
+
+    #[sql(5054 jsonb_set_lax(JSONB, TEXT_ARRAY, JSONB, BOOL, TEXT) -> JSONB, Immutable, lax,
+        names(&["jsonb_in", "path", "replacement", "create_if_missing", "null_value_treatment"]), defaults(&["true", "use_json_null"]))]
+    fn set_lax(
+        whole: Option<&str>,
+        steps: Option<&Array>,
+        value: Option<&str>,
+        create: Option<bool>,
+        treatment: Option<&str>,
+    ) -> Outcome {
+        let (Some(whole), Some(steps), Some(create)) = (whole, steps, create) else {
+            return Ok(Datum::Null);
+        };
+        match (value, treatment) {
+            (Some(value), Some(_)) => set(whole, steps, value, create),
+            (_, Some("use_json_null")) => set(whole, steps, "null", create),
+            (_, Some("delete_key")) => delete_path(whole, steps),
+            (_, Some("return_target")) => as_written(Some(whole)),
+            (_, Some("raise_exception")) => Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, "JSON value must not be null")
+                .detail("Exception was raised because null_value_treatment is \"raise_exception\".")
+                .hint("To avoid, either change the null_value_treatment argument or ensure that an SQL NULL is not passed.")),
+            _ => Err(invalid(r#"null_value_treatment must be "delete_key", "return_target", "use_json_null", or "raise_exception""#)),
+        }
     }
 );
 

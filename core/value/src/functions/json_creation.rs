@@ -1,6 +1,6 @@
 //! Functions that create JSON from SQL values.
 
-use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 
 use super::hstore::hstore_to_json;
@@ -10,15 +10,16 @@ use super::string_format::shown;
 use crate::codec::style::{DateFormat, TextStyle};
 use crate::datum::{Array, Datum};
 use crate::expr::EvalContext;
+use crate::types::DataType;
 use crate::types::bounds::check_size;
-use crate::types::json::{canonical, quote};
+use crate::types::json::{canonical, parts, quote};
 use crate::types::type_table::oid;
 
 functions!(
     #[sql(3153 array_to_json(ANYARRAY) -> JSON, Stable)]
     #[sql(3155 row_to_json(RECORD) -> JSON, Stable)]
     #[sql(3176 to_json(ANYELEMENT) -> JSON, Stable)]
-    fn to_json(value: &Datum, context: &EvalContext<'_>) -> Outcome {
+    pub(super) fn to_json(value: &Datum, context: &EvalContext<'_>) -> Outcome {
         let mut out = String::new();
         write(&mut out, value, context)?;
         work::charge_bytes(out.len());
@@ -36,13 +37,13 @@ functions!(
     #[sql(3200 json_build_object(ANY) -> JSON, Stable, lax, variadic)]
     #[sql(3201 json_build_object() -> JSON, Stable, lax)]
     fn build_object(values: &[Datum], context: &EvalContext<'_>) -> Outcome {
-        json(object(values, context)?)
+        json(object("json", values, context)?)
     }
 
     #[sql(3273 jsonb_build_object(ANY) -> JSONB, Stable, lax, variadic)]
     #[sql(3274 jsonb_build_object() -> JSONB, Stable, lax)]
     pub(super) fn build_object_b(values: &[Datum], context: &EvalContext<'_>) -> Outcome {
-        json(canonical(&object(values, context)?)?)
+        json(canonical(&object("jsonb", values, context)?)?)
     }
 
     #[sql(3198 json_build_array(ANY) -> JSON, Stable, lax, variadic)]
@@ -68,28 +69,41 @@ functions!(
         function: &FunctionDef,
         context: &EvalContext<'_>,
     ) -> Outcome {
-        let keys = &keys.items;
-        let pairs: Vec<_> = match values {
-            Datum::Array(values) if values.items.len() == keys.len() => {
-                keys.iter().zip(&values.items).flat_map(<[_; 2]>::from).cloned().collect()
+        let fail = |message| Err(SqlError::new(sqlstate::ARRAY_SUBSCRIPT_ERROR, message));
+        let pairs: Vec<_> = match (&keys.shape()[..], values) {
+            ([count], Datum::Null) if count % 2 == 1 => {
+                return fail("array must have even number of elements");
             }
-            Datum::Array(_) => {
-                return Err(SqlError::new(
-                    sqlstate::ARRAY_SUBSCRIPT_ERROR,
-                    "mismatched array dimensions",
-                ));
+            ([] | [_] | [_, 2], Datum::Null) => keys.items.clone(),
+            ([_, _], Datum::Null) => return fail("array must have two columns"),
+            (own, _) if 1 < own.len() || own.len() != values.shape().len() => {
+                return fail("wrong number of array subscripts");
             }
-            _ if keys.len().is_multiple_of(2) => keys.clone(),
-            _ => {
-                return Err(SqlError::new(
-                    sqlstate::ARRAY_SUBSCRIPT_ERROR,
-                    "array must have even number of elements",
-                ));
-            }
+            (own, _) if own != values.shape() => return fail("mismatched array dimensions"),
+            _ => keys.items.iter().zip(values.listed()).flat_map(<[_; 2]>::from).cloned().collect(),
         };
+        if pairs.iter().step_by(2).any(Datum::is_null) {
+            return Err(SqlError::new(
+                sqlstate::NULL_VALUE_NOT_ALLOWED,
+                "null value not allowed for object key",
+            ));
+        }
         (if function.returns == oid::JSONB { build_object_b } else { build_object })(
             &pairs, context,
         )
+    }
+
+    /// With `is_pretty`, each entry of the first level has its own line.
+    #[sql(3154 array_to_json(ANYARRAY, BOOL) -> JSON, Stable)]
+    #[sql(3156 row_to_json(RECORD, BOOL) -> JSON, Stable)]
+    fn to_lines(value: &Datum, is_pretty: bool, context: &EvalContext<'_>) -> Outcome {
+        let compact = to_json(value, context)?;
+        let text: &str = compact.get()?;
+        let Some(entries) = parts(text).filter(|_| is_pretty) else { return Ok(compact.clone()) };
+        let lines = entries.map(|(key, value)| {
+            key.map_or_else(|| value.to_owned(), |key| format!("\"{}\":{value}", key.inner))
+        });
+        json([&text[..1], &Vec::from_iter(lines).join(",\n "), &text[text.len() - 1..]].concat())
     }
 );
 
@@ -108,19 +122,19 @@ fn write(out: &mut String, datum: &Datum, context: &EvalContext<'_>) -> Result<(
             for (at, item) in array.items.iter().enumerate() {
                 out.push_str(if at == 0 { "" } else { "," });
                 out.extend(std::iter::repeat_n('[', array.boundaries(at)));
-                write(out, item, context)?;
+                write_typed(out, item, &array.element, context)?;
                 out.extend(std::iter::repeat_n(']', array.boundaries(at + 1)));
             }
             out.push(']');
         }
         Datum::Record(record) => {
             out.push('{');
-            for (at, ((name, _), value)) in record.ty.fields.iter().zip(&record.values).enumerate()
+            for (at, ((name, ty), value)) in record.ty.fields.iter().zip(&record.values).enumerate()
             {
                 out.push_str(if at == 0 { "" } else { "," });
                 quote(out, name);
                 out.push(':');
-                write(out, value, context)?;
+                write_typed(out, value, ty, context)?;
             }
             out.push('}');
         }
@@ -143,6 +157,21 @@ fn write(out: &mut String, datum: &Datum, context: &EvalContext<'_>) -> Result<(
     check_size(out.len())
 }
 
+/// Appends a field or an element. Only its type distinguishes a `regclass` from an `oid`.
+fn write_typed(
+    out: &mut String,
+    datum: &Datum,
+    ty: &DataType,
+    context: &EvalContext<'_>,
+) -> Result<(), SqlError> {
+    match datum {
+        Datum::Oid(_) => {
+            write(out, &Datum::text(&datum.to_text(ty, &context.render_options())), context)
+        }
+        _ => write(out, datum, context), // its own type determines its text
+    }
+}
+
 /// Returns the same context with the default `DateStyle`, in which JSON contains dates.
 fn iso<'a>(context: &EvalContext<'a>) -> EvalContext<'a> {
     let style = TextStyle { date: DateFormat::Iso, ..context.style };
@@ -150,19 +179,37 @@ fn iso<'a>(context: &EvalContext<'a>) -> EvalContext<'a> {
 }
 
 /// Returns an object whose keys and values alternate in the arguments.
-fn object(values: &[Datum], context: &EvalContext<'_>) -> Result<String, SqlError> {
+fn object(
+    type_name: &str,
+    values: &[Datum],
+    context: &EvalContext<'_>,
+) -> Result<String, SqlError> {
     if !values.len().is_multiple_of(2) {
         return Err(invalid("argument list must have even number of elements")
-            .hint("The arguments of this function must consist of alternating keys and values."));
+            .hint(format!("The arguments of {type_name}_build_object() must consist of alternating keys and values.")));
     }
     let mut out = String::from("{");
     for (at, pair) in values.chunks_exact(2).enumerate() {
-        if pair[0].is_null() {
-            let message = format!("argument {}: key must not be null", at * 2 + 1);
-            return Err(SqlError::new(SqlState::new("22004"), message));
-        }
         out.push_str(if at == 0 { "" } else { ", " });
-        quote(&mut out, &shown(&pair[0], context));
+        let (number, mut key) = (at * 2 + 1, String::new());
+        match &pair[0] {
+            Datum::Null if type_name == "json" => {
+                return Err(invalid(&format!("argument {number} cannot be null"))
+                    .hint("Object keys should be text."));
+            }
+            Datum::Null => {
+                return Err(invalid(&format!("argument {number}: key must not be null")));
+            }
+            Datum::Array(_) | Datum::Record(_) | Datum::Json(_) => {
+                return Err(invalid("key value must be scalar, not array, composite, or json"));
+            }
+            scalar => write(&mut key, scalar, context)?,
+        }
+        if key.starts_with('"') {
+            out.push_str(&key)
+        } else {
+            quote(&mut out, &key)
+        }
         out.push_str(" : ");
         write(&mut out, &pair[1], context)?;
     }

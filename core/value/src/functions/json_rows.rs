@@ -24,8 +24,10 @@ functions!(
         base: &Datum,
         value: Option<&str>,
         empty: &Array,
+        function: &FunctionDef,
         context: &EvalContext<'_>,
     ) -> Outcome {
+        check_row_type(&empty.element, function)?;
         value.map_or_else(
             || Ok(base.clone()),
             |value| typed_object(value, &empty.element, base, context),
@@ -38,8 +40,10 @@ functions!(
         base: &Datum,
         value: Option<&str>,
         empty: &Array,
+        function: &FunctionDef,
         context: &EvalContext<'_>,
     ) -> SetOutcome {
+        check_row_type(&empty.element, function)?;
         let (value, mut rows) = (value.unwrap_or("[]"), ArrayBuilder::default());
         if kind(value) != JsonKind::Array {
             let message = "cannot call json_populate_recordset on a non-array";
@@ -123,7 +127,13 @@ functions!(
 );
 
 /// Converts a JSON value to a type. The fields of a row that the value lacks come from `base`.
-fn typed(value: &str, ty: &DataType, base: &Datum, context: &EvalContext<'_>) -> Outcome {
+fn typed(
+    key: &str,
+    value: &str,
+    ty: &DataType,
+    base: &Datum,
+    context: &EvalContext<'_>,
+) -> Outcome {
     work::charge(work::ROW);
     match (kind(value), ty) {
         (JsonKind::Null, _) => Ok(Datum::Null),
@@ -139,12 +149,23 @@ fn typed(value: &str, ty: &DataType, base: &Datum, context: &EvalContext<'_>) ->
                 .collect();
             for ((name, ty), field) in row.fields.iter().zip(&mut values) {
                 if let Some(member) = members.get(name.as_str()) {
-                    *field = typed(member, ty, field, context)?;
+                    *field = typed(name, member, ty, field, context)?;
                 }
             }
             Ok(Record::datum(row, values))
         }
-        (JsonKind::Array, DataType::Array(element)) => typed_array(value, element, 1, context),
+        (own, DataType::Row(_)) if own != JsonKind::String => {
+            typed_object(value, ty, base, context)
+        }
+        (own, DataType::Array(element)) if own != JsonKind::String => {
+            // The first element determines the number of dimensions.
+            let depth = value
+                .bytes()
+                .filter(|byte| !byte.is_ascii_whitespace())
+                .take_while(|byte| *byte == b'[')
+                .count();
+            typed_array((key, ""), value, element, depth, context)
+        }
         (_, DataType::Json | DataType::Jsonb) => {
             cast(&Datum::text(value), &DataType::Unknown, ty, false, context)
         }
@@ -160,34 +181,52 @@ fn typed(value: &str, ty: &DataType, base: &Datum, context: &EvalContext<'_>) ->
 
 /// As [`typed`], for the object of a whole row.
 fn typed_object(value: &str, ty: &DataType, base: &Datum, context: &EvalContext<'_>) -> Outcome {
-    if kind(value) != JsonKind::Object {
-        let message = format!("cannot convert a JSON {} to a record", kind(value).name());
-        return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
+    match kind(value) {
+        JsonKind::Object => typed("", value, ty, base, context),
+        JsonKind::Array => Err(invalid("cannot call populate_composite on an array")),
+        _ => Err(invalid("cannot call populate_composite on a scalar")),
     }
-    typed(value, ty, base, context)
 }
 
+/// Converts a value to an array with `depth` dimensions. The key and the subscripts of the value are for errors.
 fn typed_array(
+    (key, place): (&str, &str),
     value: &str,
     element: &DataType,
     depth: usize,
     context: &EvalContext<'_>,
 ) -> Outcome {
+    let malformed = |message| SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, message);
     if DIMENSIONS_MAX < depth {
         return Err(too_many_dimensions());
     }
-    let (is_nested, mut items) = (
-        parts(value).into_iter().flatten().all(|(_, part)| kind(part) == JsonKind::Array),
-        ArrayBuilder::default(),
-    );
-    for (_, part) in parts(value).into_iter().flatten() {
-        items.push(if is_nested {
-            typed_array(part, element, depth + 1, context)
-        } else {
-            typed(part, element, &Datum::Null, context)
-        }?)?;
+    if kind(value) != JsonKind::Array {
+        let what = if place.is_empty() { "value" } else { "array element " };
+        return Err(malformed("expected JSON array")
+            .hint(format!("See the {what}{place} of key \"{key}\".")));
     }
-    stacked(&if is_nested { stacked_type(element) } else { element.clone() }, items.into_items())
+    let mut items = ArrayBuilder::default();
+    for (at, (_, part)) in parts(value).into_iter().flatten().enumerate() {
+        items.push(match depth {
+            ..2 => typed(key, part, element, &Datum::Null, context)?,
+            _ => typed_array((key, &format!("{place}[{at}]")), part, element, depth - 1, context)?,
+        })?;
+    }
+    stacked(&if 1 < depth { stacked_type(element) } else { element.clone() }, items.into_items())
+        .map_err(|_| {
+            malformed("malformed JSON array")
+                .detail("Multidimensional arrays must have sub-arrays with matching dimensions.")
+        })
+}
+
+/// Fails if the fields of the result are unknown.
+fn check_row_type(ty: &DataType, function: &FunctionDef) -> Result<(), SqlError> {
+    if *ty != DataType::Record {
+        return Ok(());
+    }
+    let message = format!("could not determine row type for result of {}", function.name);
+    let hint = "Provide a non-null record argument, or call the function in the FROM clause using a column definition list.";
+    Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).hint(hint))
 }
 
 /// Returns a JSON value, or its text.

@@ -55,14 +55,19 @@ fn with_part(old: &Datum, path: &[Datum], new: &Datum) -> Outcome {
         }
         _ if limit::NESTING_MAX < path.len() => Err(too_many_dimensions()),
         _ => {
-            let text = with_member(old.as_str(), path, new.as_str().unwrap_or("null"))?;
+            let text = with_member(1, old.as_str(), path, new.as_str().unwrap_or("null"))?;
             Ok(Datum::Json(canonical(&text)?.into()))
         }
     }
 }
 
 /// Sets a member of a JSON value, and creates the objects and arrays on its path.
-fn with_member(old: Option<&str>, path: &[Datum], new: &str) -> Result<String, SqlError> {
+fn with_member(
+    level: usize,
+    old: Option<&str>,
+    path: &[Datum],
+    new: &str,
+) -> Result<String, SqlError> {
     let Some((step, rest)) = path.split_first() else { return Ok(new.to_owned()) };
     let (old, key) = match step.as_i64() {
         Some(at) => (old.unwrap_or("[]"), at.to_string()),
@@ -70,14 +75,19 @@ fn with_member(old: Option<&str>, path: &[Datum], new: &str) -> Result<String, S
     };
     let Some(count) = parts(old).map(|parts| parts.count() as i64) else {
         let message = "cannot replace existing key";
-        return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
+        return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
+            .detail("The path assumes key is a composite object, but it is a scalar value."));
     };
+    if old.starts_with('[') && key.parse::<i64>().is_ok_and(|at| at < -count) {
+        let message = format!("path element at position {level} is out of range: {key}");
+        return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
+    }
     let gap = key
         .parse::<i32>()
         .ok()
         .filter(|_| old.starts_with('['))
         .map_or(0, |at| (i64::from(at) - count).max(0) as usize);
     check_size(5 * gap)?;
-    let value = "null,".repeat(gap) + &with_member(follow(old, &[&key]), rest, new)?;
+    let value = "null,".repeat(gap) + &with_member(level + 1, follow(old, &[&key]), rest, new)?;
     Change::Set { value: &value, create: true }.apply(old, &[Some(&key)])
 }

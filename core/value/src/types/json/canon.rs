@@ -27,7 +27,7 @@ pub fn canonical(text: &str) -> Result<String, SqlError> {
     let mut out = String::with_capacity(text.len() + text.len() / 4);
     let mut scanner = JsonScanner::new(text);
     let written = write(&mut out, &mut scanner, 0).and_then(|()| scanner.end());
-    written.map(|()| out).map_err(|fault| fault.error("json"))
+    written.map(|()| out).map_err(|fault| fault.in_text(text, true))
 }
 
 fn write(out: &mut String, scanner: &mut JsonScanner<'_>, depth: usize) -> Result<(), Fault> {

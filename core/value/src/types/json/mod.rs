@@ -9,6 +9,7 @@
 //! `[1,1,1]`.
 
 mod canon;
+mod diagnosis;
 mod edit;
 mod scan;
 mod tree;
@@ -18,6 +19,7 @@ mod tests;
 
 pub(crate) use canon::without_zeros;
 pub use canon::{canonical, hash};
+pub(crate) use diagnosis::escape_error;
 pub use edit::{Change, Entries, follow, pretty, without_nulls};
 pub use scan::{JsonKind, JsonLiteral, OwnedParts, Parts, check, kind, parts, quote, scalar_text};
 pub use tree::{Json, compare, parse};

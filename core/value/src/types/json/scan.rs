@@ -23,6 +23,13 @@ pub(super) enum Fault {
 }
 
 impl Fault {
+    /// Returns the error for the input of a value, with its place in the text.
+    pub(super) fn in_text(self, text: &str, decodes: bool) -> SqlError {
+        let found = matches!(self, Self::Syntax | Self::Character)
+            .then(|| super::diagnosis::diagnosis(text, decodes));
+        found.flatten().unwrap_or_else(|| self.error("json"))
+    }
+
     pub(super) fn error(self, type_name: &str) -> SqlError {
         match self {
             Self::Syntax => SqlError::new(
@@ -59,7 +66,7 @@ pub(super) fn charge(text: &str) {
 pub fn check(text: &str) -> Result<(), SqlError> {
     charge(text);
     let mut scanner = JsonScanner::new(text);
-    scanner.skip(0).and_then(|()| scanner.end()).map_err(|fault| fault.error("json"))
+    scanner.skip(0).and_then(|()| scanner.end()).map_err(|fault| fault.in_text(text, false))
 }
 
 /// The kind of a JSON value.
@@ -135,7 +142,7 @@ pub fn scalar_text(text: &str) -> Result<Option<Cow<'_, str>>, SqlError> {
         return Ok(None);
     }
     let characters = scanner.string().map(|literal| literal.text());
-    characters.ok().flatten().map(Some).ok_or_else(|| Fault::Character.error("json"))
+    characters.ok().flatten().map(Some).ok_or_else(|| Fault::Character.in_text(text, true))
 }
 
 /// Iterates over the elements of an array or the members of an object, and returns their text. Members also

@@ -141,6 +141,9 @@ fn write(out: &mut String, datum: &Datum, context: &EvalContext<'_>) -> Result<(
         Datum::Compound(value) if value.oid == oid::HSTORE => {
             write(out, &hstore_to_json(value, context)?, context)?;
         }
+        Datum::Compound(time) if time.oid == oid::TIMETZ && time.number(1) % 3_600 == 0 => {
+            quote(out, &(shown(datum, context) + ":00"))
+        }
         Datum::Date(_) => quote(out, &shown(datum, &iso(context))),
 
         // ISO 8601 has a T between date and time, where SQL has a blank.

@@ -2,65 +2,56 @@
 
 use shardforge_base::error::{SqlError, SqlState};
 
+use super::arguments::{Arguments, FromArguments};
 use super::json_path_parse::parse;
 use super::json_path_run::{PathRun, caught};
-use super::registry::{Outcome, SetOutcome};
+use super::registry::{Outcome, SetOutcome, Volatility, invalid};
 use crate::datum::Datum;
-use crate::types::json::canonical;
+use crate::types::json::{JsonKind, canonical, kind};
+
+const NAMES: &[&str] = &["target", "path", "vars", "silent"];
+const DEFAULTS: &[&str] = &["{}", "false"];
 
 functions!(
-    #[sql(4009 jsonb_path_match(JSONB, TEXT, JSONB, BOOL) -> BOOL, Immutable,
-        names(&["target", "path", "vars", "silent"]), defaults(&["{}", "false"]))]
-    fn matches(target: &str, path: &str, variables: &str, silent: bool) -> Outcome {
-        let found = values(target, path, variables, silent)?;
-        match found.as_deref() {
-            Some([one]) if one == "true" => Ok(Datum::Bool(true)),
-            Some([one]) if one == "false" => Ok(Datum::Bool(false)),
-            Some([one]) if one == "null" => Ok(Datum::Null),
-            Some(_) if !silent => {
-                Err(SqlError::new(SqlState::new("22038"), "single boolean result is expected"))
-            }
-            _ => Ok(Datum::Null), // suppressed
+    #[sql(2030 jsonb_path_match_tz(JSONB, TEXT, JSONB, BOOL) -> BOOL, Stable, names(NAMES), defaults(DEFAULTS))]
+    #[sql(4009 jsonb_path_match(JSONB, TEXT, JSONB, BOOL) -> BOOL, Immutable, names(NAMES), defaults(DEFAULTS))]
+    #[sql(4011 jsonb_path_match_opr(JSONB, TEXT) -> BOOL as "@@", Immutable)]
+    fn matches(found: Selection) -> Outcome {
+        let is_silent = found.is_silent;
+        match &found.checked()?[..] {
+            [one] if kind(one) == JsonKind::Bool => Ok(Datum::Bool(one == "true")),
+            all if is_silent || all == ["null"] => Ok(Datum::Null),
+            _ => Err(SqlError::new(SqlState::new("22038"), "single boolean result is expected")),
         }
     }
 
-    #[sql(4006 jsonb_path_query(JSONB, TEXT, JSONB, BOOL) -> JSONB, Immutable,
-        names(&["target", "path", "vars", "silent"]), defaults(&["{}", "false"]))]
-    fn query(target: &str, path: &str, variables: &str, silent: bool) -> SetOutcome {
-        let found = values(target, path, variables, silent)?.unwrap_or_default();
-        Ok(Box::new(found.into_iter().map(|value| Ok(vec![json(value)]))))
+    #[sql(1179 jsonb_path_query_tz(JSONB, TEXT, JSONB, BOOL) -> JSONB, Stable, names(NAMES), defaults(DEFAULTS))]
+    #[sql(4006 jsonb_path_query(JSONB, TEXT, JSONB, BOOL) -> JSONB, Immutable, names(NAMES), defaults(DEFAULTS))]
+    fn query(found: Selection) -> SetOutcome {
+        Ok(Box::new(found.checked()?.into_iter().map(|value| Ok(vec![json(value)]))))
     }
 
-    #[sql(4007 jsonb_path_query_array(JSONB, TEXT, JSONB, BOOL) -> JSONB, Immutable,
-        names(&["target", "path", "vars", "silent"]), defaults(&["{}", "false"]))]
-    fn query_array(target: &str, path: &str, variables: &str, silent: bool) -> Outcome {
-        let found = values(target, path, variables, silent)?.unwrap_or_default();
-        Ok(json(canonical(&format!("[{}]", found.join(", ")))?))
+    #[sql(1180 jsonb_path_query_array_tz(JSONB, TEXT, JSONB, BOOL) -> JSONB, Stable, names(NAMES), defaults(DEFAULTS))]
+    #[sql(4007 jsonb_path_query_array(JSONB, TEXT, JSONB, BOOL) -> JSONB, Immutable, names(NAMES), defaults(DEFAULTS))]
+    fn query_array(found: Selection) -> Outcome {
+        Ok(json(canonical(&format!("[{}]", found.checked()?.join(", ")))?))
     }
 
-    #[sql(4008 jsonb_path_query_first(JSONB, TEXT, JSONB, BOOL) -> JSONB, Immutable,
-        names(&["target", "path", "vars", "silent"]), defaults(&["{}", "false"]))]
-    fn query_first(target: &str, path: &str, variables: &str, silent: bool) -> Outcome {
-        let first =
-            values(target, path, variables, silent)?.and_then(|found| found.into_iter().next());
-        Ok(first.map_or(Datum::Null, json))
+    #[sql(2023 jsonb_path_query_first_tz(JSONB, TEXT, JSONB, BOOL) -> JSONB, Stable, names(NAMES), defaults(DEFAULTS))]
+    #[sql(4008 jsonb_path_query_first(JSONB, TEXT, JSONB, BOOL) -> JSONB, Immutable, names(NAMES), defaults(DEFAULTS))]
+    fn query_first(found: Selection) -> Outcome {
+        Ok(found.checked()?.into_iter().next().map_or(Datum::Null, json))
     }
 
-    #[sql(4005 jsonb_path_exists(JSONB, TEXT, JSONB, BOOL) -> BOOL, Immutable,
-        names(&["target", "path", "vars", "silent"]), defaults(&["{}", "false"]))]
-    fn exists(target: &str, path: &str, variables: &str, silent: bool) -> Outcome {
-        let found = values(target, path, variables, silent)?;
-        Ok(found.map_or(Datum::Null, |found| Datum::Bool(!found.is_empty())))
-    }
-
+    /// In lax mode, an error after the first value does not count.
+    #[sql(1177 jsonb_path_exists_tz(JSONB, TEXT, JSONB, BOOL) -> BOOL, Stable, names(NAMES), defaults(DEFAULTS))]
+    #[sql(4005 jsonb_path_exists(JSONB, TEXT, JSONB, BOOL) -> BOOL, Immutable, names(NAMES), defaults(DEFAULTS))]
     #[sql(4010 jsonb_path_exists_opr(JSONB, TEXT) -> BOOL as "@?", Immutable)]
-    fn exists_operator(target: &str, path: &str) -> Outcome {
-        exists(target, path, "{}", true)
-    }
-
-    #[sql(4011 jsonb_path_match_opr(JSONB, TEXT) -> BOOL as "@@", Immutable)]
-    fn matches_operator(target: &str, path: &str) -> Outcome {
-        matches(target, path, "{}", true)
+    fn exists(found: Selection) -> Outcome {
+        if found.error.is_none() || !found.is_strict && !found.values.is_empty() {
+            return Ok(Datum::Bool(!found.values.is_empty()));
+        }
+        found.checked().map(|_| Datum::Null)
     }
 );
 
@@ -68,13 +59,35 @@ fn json(text: String) -> Datum {
     Datum::Json(text.into())
 }
 
-/// Returns the values that a path selects. Returns `None` if an error of the data is suppressed.
-fn values(
-    target: &str,
-    path: &str,
-    variables: &str,
-    silent: bool,
-) -> Result<Option<Vec<String>>, SqlError> {
-    let found = PathRun::new(&parse(path)?, target, variables).all();
-    if silent { caught(found) } else { found.map(Some) }
+/// The values that a path selects, up to the first error of the data.
+struct Selection {
+    values: Vec<String>,
+    error: Option<SqlError>,
+    is_silent: bool,
+    is_strict: bool,
+}
+
+impl Selection {
+    fn checked(self) -> Result<Vec<String>, SqlError> {
+        self.error.filter(|_| !self.is_silent).map_or(Ok(self.values), Err)
+    }
+}
+
+impl FromArguments<'_> for Selection {
+    fn take(arguments: &mut Arguments<'_>) -> Result<Self, SqlError> {
+        let (target, path) = (arguments.take::<&str>()?, parse(arguments.take::<&str>()?)?);
+        let variables = arguments.take::<Option<&str>>()?.unwrap_or("{}");
+        if kind(variables) != JsonKind::Object {
+            let detail =
+                "Jsonpath parameters should be encoded as key-value pairs of \"vars\" object.";
+            return Err(invalid("\"vars\" argument is not an object").detail(detail));
+        }
+        let is_silent = arguments.take::<Option<bool>>()?.unwrap_or(true);
+        let session =
+            (arguments.function.volatility == Volatility::Stable).then_some(arguments.context);
+        let mut values = Vec::new();
+        let outcome = PathRun::new(&path, target, variables, session).all(&mut values);
+        caught(outcome.clone())?;
+        Ok(Self { values, error: outcome.err(), is_silent, is_strict: path.strict })
+    }
 }

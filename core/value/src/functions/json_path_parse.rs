@@ -2,16 +2,18 @@
 //!
 //! # Source
 //!
-//! PostgreSQL 15, "The SQL/JSON Path Language"; `jsonpath_gram.y`. The methods `datetime` and `keyvalue` are not
-//! supported.
+//! PostgreSQL 15, "The SQL/JSON Path Language"; `jsonpath_gram.y`.
 
-use crate::expr::CompareOp;
-use crate::types::json::quote;
+use crate::expr::{CompareOp, with_regex};
+use crate::types::bounds::Allowance;
+use crate::types::json::{escape_error, quote};
 use crate::types::numeric::Numeric;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::escape::{EscapeFault, unicode_escape};
+use shardforge_base::stack;
 
-/// Maximum nesting depth of brackets in a path.
-const DEPTH_MAX: usize = 32;
+/// Maximum nesting depth of brackets in a path. Its printed form can have a pair for each operator.
+const DEPTH_MAX: usize = OPERATORS_MAX + 32;
 /// Maximum number of operators in a path. A chain of operators is as deep as it is long.
 const OPERATORS_MAX: usize = 200;
 
@@ -46,8 +48,8 @@ pub(crate) enum PathExpr {
     IsUnknown(Box<PathExpr>),
     Exists(Box<PathExpr>),
     StartsWith(Box<[PathExpr; 2]>),
-    /// `like_regex`: the pattern, and whether case does not matter.
-    Matches(Box<PathExpr>, String, bool),
+    /// `like_regex`: the pattern and the flags.
+    Matches(Box<PathExpr>, String, String),
 }
 
 /// A step from a value to others.
@@ -67,12 +69,18 @@ pub(crate) enum PathStep {
     Filter(PathExpr),
     /// `.name()`
     Method(String),
+    /// `.datetime(template)`
+    Datetime(Option<String>),
 }
 
 struct Parser<'a> {
     rest: &'a str,
     depth: usize,
     operators: usize,
+    /// The numbers of open filters and subscripts.
+    filters: usize,
+    subscripts: usize,
+    allowance: Allowance,
 }
 
 /// Parses a path.
@@ -85,7 +93,14 @@ pub(crate) fn parse(text: &str) -> Result<JsonPath, SqlError> {
         let message = format!("invalid input syntax for type jsonpath: \"{text}\"");
         return Err(SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, message));
     }
-    let mut parser = Parser { rest: text, depth: 0, operators: 0 };
+    let mut parser = Parser {
+        rest: text,
+        depth: 0,
+        operators: 0,
+        filters: 0,
+        subscripts: 0,
+        allowance: Allowance::begin(),
+    };
     let strict = parser.word("strict");
     if !strict {
         parser.word("lax");
@@ -104,7 +119,33 @@ fn too_deep() -> SqlError {
 }
 
 fn is_name(c: char) -> bool {
-    c.is_alphanumeric() || c == '_' || !c.is_ascii()
+    !c.is_ascii_whitespace() && !"?%$.[]{}()|&!=<>@#,*:-+/\"".contains(c)
+}
+
+fn syntax(message: impl Into<String>) -> SqlError {
+    SqlError::new(sqlstate::SYNTAX_ERROR, message)
+}
+
+fn near(what: &str, token: &str) -> SqlError {
+    syntax(format!("{what} at or near \"{token}\" of jsonpath input"))
+}
+
+/// Whether a text matches a pattern with the flags of XQuery.
+pub(super) fn like_regex(text: &str, pattern: &str, flags: &str) -> Result<bool, SqlError> {
+    let option = match ['q', 'x', 's', 'm'].map(|flag| flags.contains(flag)) {
+        [true, ..] => 'q',
+        [_, true, ..] => {
+            let message = "XQuery \"x\" flag (expanded regular expressions) is not implemented";
+            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+        }
+        [.., false, false] => 'p',
+        [.., false, true] => 'n',
+        [.., true, false] => 's',
+        [.., true, true] => 'w',
+    };
+    with_regex(&format!("(?{option}){pattern}"), flags.contains('i'), |search| {
+        search.is_match(text)
+    })
 }
 
 impl Parser<'_> {
@@ -154,6 +195,8 @@ impl Parser<'_> {
 
     /// Parses an expression or a condition.
     fn any(&mut self) -> Result<PathExpr, SqlError> {
+        stack::check()?;
+        self.allowance.spend(1)?;
         self.depth += 1;
         if DEPTH_MAX < self.depth {
             return Err(too_deep());
@@ -200,7 +243,15 @@ impl Parser<'_> {
         if self.word("like_regex") {
             let pattern = self.string()?;
             let flags = if self.word("flag") { self.string()? } else { String::new() };
-            return Ok(PathExpr::Matches(Box::new(left), pattern, flags.contains('i')));
+            if let Some(c) = flags.chars().find(|c| !"ismxq".contains(*c)) {
+                let detail =
+                    format!("Unrecognized flag character \"{c}\" in LIKE_REGEX predicate.");
+                return Err(syntax("invalid input syntax for type jsonpath").detail(detail));
+            }
+            let flags: String = "ismxq".chars().filter(|c| flags.contains(*c)).collect();
+            like_regex("", &pattern, &flags)?;
+            self.allowance.check(0)?;
+            return Ok(PathExpr::Matches(Box::new(left), pattern, flags));
         }
         if self.word("is") {
             let is_unknown = self.word("unknown");
@@ -249,7 +300,12 @@ impl Parser<'_> {
         }
         let mut expr = self.value()?;
         while let Some(negative) = signs.pop() {
-            expr = PathExpr::Sign(negative, Box::new(expr));
+            expr = match &expr {
+                PathExpr::Literal(text) if let Ok(number) = Numeric::parse(text) => {
+                    PathExpr::Literal(if negative { number.negate() } else { number }.to_string())
+                }
+                _ => PathExpr::Sign(negative, Box::new(expr)), // no constant number
+            };
         }
         Ok(expr)
     }
@@ -259,6 +315,7 @@ impl Parser<'_> {
         let base = self.base()?;
         let mut steps = Vec::new();
         while let Some(step) = self.step()? {
+            self.allowance.spend(1)?;
             steps.push(step);
         }
         Ok(if steps.is_empty() { base } else { PathExpr::Steps(Box::new(base), steps) })
@@ -268,12 +325,14 @@ impl Parser<'_> {
         if self.sign("$") {
             return Ok(match self.rest.chars().next() {
                 Some('"') => PathExpr::Variable(self.string()?),
-                Some(c) if is_name(c) => PathExpr::Variable(self.name()),
+                Some(c) if is_name(c) => PathExpr::Variable(self.characters(is_name)?),
                 _ => PathExpr::Root,
             });
         }
         if self.sign("@") {
-            return Ok(PathExpr::Current);
+            return (0 < self.filters)
+                .then_some(PathExpr::Current)
+                .ok_or_else(|| syntax("@ is not allowed in root expressions"));
         }
         if self.operator("!")? {
             return Ok(PathExpr::Not(Box::new(self.base()?)));
@@ -284,7 +343,9 @@ impl Parser<'_> {
             return Ok(expr);
         }
         if self.word("last") {
-            return Ok(PathExpr::Last);
+            return (0 < self.subscripts)
+                .then_some(PathExpr::Last)
+                .ok_or_else(|| syntax("LAST is allowed only in array subscripts"));
         }
         if self.word("exists") {
             self.need("(")?;
@@ -307,9 +368,9 @@ impl Parser<'_> {
 
     fn number(&mut self) -> Result<PathExpr, SqlError> {
         let digits = |text: &str| text.bytes().take_while(u8::is_ascii_digit).count();
-        let mut end = digits(self.rest);
+        let mut end = if self.rest.starts_with('0') { 1 } else { digits(self.rest) };
         if let Some(fraction) = self.rest[end..].strip_prefix('.')
-            && 0 < digits(fraction)
+            && 0 < end + digits(fraction)
         {
             end += 1 + digits(fraction);
         }
@@ -322,56 +383,75 @@ impl Parser<'_> {
                 end += 1 + exponent.len() - unsigned.len() + digits(unsigned);
             }
         }
-        let number = Numeric::parse(&self.rest[..end])?;
+        if self.rest[end..].starts_with(is_name) {
+            return Err(near(
+                "trailing junk after numeric literal",
+                &self.rest[..self.rest.ceil_char_boundary(end + 1)],
+            ));
+        }
+        let number = Numeric::parse(&self.rest[..end])?.to_string();
+        self.allowance.spend(number.len() as u64 / 8)?;
         self.rest = &self.rest[end..];
-        Ok(PathExpr::Literal(number.to_string()))
-    }
-
-    fn name(&mut self) -> String {
-        let end = self.rest.find(|c| !is_name(c)).unwrap_or(self.rest.len());
-        let name = self.rest[..end].to_owned();
-        self.rest = &self.rest[end..];
-        name
+        Ok(PathExpr::Literal(number))
     }
 
     /// Parses a string in double quotes.
     fn string(&mut self) -> Result<String, SqlError> {
         self.need("\"")?;
+        let text = self.characters(|c| c != '"')?;
+        self.need("\"").map(|()| text)
+    }
+
+    /// Reads escapes and the characters of a class.
+    fn characters(&mut self, class: fn(char) -> bool) -> Result<String, SqlError> {
         let mut out = String::new();
-        let mut chars = self.rest.char_indices();
-        while let Some((at, c)) = chars.next() {
-            let escaped = match c {
-                '"' => {
-                    self.rest = &self.rest[at + 1..];
-                    return Ok(out);
-                }
-                '\\' => chars.next().map(|(_, c)| c),
-                _ => {
-                    out.push(c);
-                    continue;
-                }
-            };
-            out.push(match escaped {
-                Some('n') => '\n',
-                Some('t') => '\t',
-                Some('r') => '\r',
-                Some('b') => '\u{8}',
-                Some('f') => '\u{c}',
-                Some('u' | 'x') => {
-                    return Err(SqlError::unsupported("a character code in a jsonpath string"));
-                }
-                Some(other) => other,
-                None => break,
+        loop {
+            let mut chars = self.rest.chars();
+            out.push(match chars.next().filter(|c| class(*c)) {
+                None => return Ok(out),
+                Some('\\') => match chars
+                    .next()
+                    .ok_or_else(|| near("unexpected end after backslash", "\\"))?
+                {
+                    'u' | 'x' => {
+                        out.push(self.code()?);
+                        continue;
+                    }
+                    c => "bfnrtv".find(c).map_or(c, |at| b"\x08\x0c\n\r\t\x0b"[at].into()),
+                },
+                Some(c) => c,
             });
+            self.rest = chars.as_str();
         }
-        self.rest = "";
-        Err(self.unexpected())
+    }
+
+    /// Reads `\xNN`, `\uNNNN` or `\u{N…}`.
+    fn code(&mut self) -> Result<char, SqlError> {
+        let text = self.rest;
+        let braced = text
+            .strip_prefix(r"\u{")
+            .and_then(|digits| digits.bytes().take(7).position(|byte| byte == b'}'));
+        let forms = [(r"\u{", braced.unwrap_or(0)), (r"\u", 4), (r"\x", 2)];
+        let found = unicode_escape(&mut self.rest, &forms).map_err(|(fault, _)| {
+            let token = &text[..2 + text[2..].bytes().take_while(u8::is_ascii_hexdigit).count()];
+            match fault {
+                EscapeFault::Digits if text.starts_with(r"\x") => {
+                    near("invalid hex character sequence", token)
+                }
+                EscapeFault::Digits => near("invalid unicode sequence", token),
+                EscapeFault::Code(_) | EscapeFault::Pair(_) => escape_error(fault, "jsonpath"),
+            }
+        })?;
+        self.rest = &self.rest[usize::from(braced.is_some())..];
+        Ok(found)
     }
 
     fn step(&mut self) -> Result<Option<PathStep>, SqlError> {
         if self.sign("?") {
             self.need("(")?;
+            self.filters += 1;
             let condition = self.any()?;
+            self.filters -= 1;
             self.need(")")?;
             return Ok(Some(PathStep::Filter(condition)));
         }
@@ -381,6 +461,7 @@ impl Parser<'_> {
                 return Ok(Some(PathStep::AnyElement));
             }
             let mut ranges = Vec::new();
+            self.subscripts += 1;
             loop {
                 let from = self.any()?;
                 let to = if self.word("to") { Some(self.any()?) } else { None };
@@ -390,6 +471,7 @@ impl Parser<'_> {
                 }
             }
             self.need("]")?;
+            self.subscripts -= 1;
             return Ok(Some(PathStep::Elements(ranges)));
         }
         if !self.sign(".") {
@@ -408,15 +490,20 @@ impl Parser<'_> {
         if !self.rest.starts_with(is_name) {
             return Err(self.unexpected());
         }
-        let name = self.name();
+        let name = self.characters(is_name)?;
         if !self.sign("(") {
             return Ok(Some(PathStep::Member(name)));
         }
         match name.as_str() {
-            "type" | "size" | "double" | "ceiling" | "floor" | "abs" => {
+            "type" | "size" | "double" | "ceiling" | "floor" | "abs" | "keyvalue" => {
                 self.need(")").map(|()| Some(PathStep::Method(name)))
             }
-            _ => Err(SqlError::unsupported(format!("the jsonpath method {name}()"))),
+            "datetime" if self.sign(")") => Ok(Some(PathStep::Datetime(None))),
+            "datetime" => {
+                let template = self.string()?;
+                self.need(")").map(|()| Some(PathStep::Datetime(Some(template))))
+            }
+            _ => Err(near("syntax error", "(")),
         }
     }
 

@@ -4,10 +4,12 @@
 //!
 //! PostgreSQL 15, "The SQL/JSON Path Language"; `jsonpath_exec.c`.
 
+use std::cell::Cell;
 use std::cmp::Ordering;
 
-use super::json_path_parse::{JsonPath, PathExpr, PathStep};
-use crate::expr::{CompareOp, with_regex};
+use super::json_path_parse::{JsonPath, PathExpr, PathStep, like_regex};
+use super::json_path_time::{compare_times, time_item, time_of};
+use crate::expr::{CompareOp, EvalContext};
 use crate::types::bounds::Allowance;
 use crate::types::json::{JsonKind, kind, parts, scalar_text};
 use crate::types::numeric::Numeric;
@@ -43,6 +45,10 @@ pub(super) struct PathRun<'a> {
     root: &'a str,
     variables: &'a str,
     allowance: Allowance,
+    /// The session, if its time zone may be used.
+    session: Option<&'a EvalContext<'a>>,
+    /// The number of objects that `.keyvalue()` has read.
+    objects: Cell<u64>,
 }
 
 /// The values of `@` and `last`.
@@ -56,13 +62,30 @@ struct Here<'a> {
 
 impl<'a> PathRun<'a> {
     /// Prepares the evaluation over a JSON text. `variables` is an object with the values of `$name`.
-    pub(super) fn new(path: &'a JsonPath, root: &'a str, variables: &'a str) -> Self {
-        Self { path, root, variables, allowance: Allowance::begin() }
+    pub(super) fn new(
+        path: &'a JsonPath,
+        root: &'a str,
+        variables: &'a str,
+        session: Option<&'a EvalContext<'a>>,
+    ) -> Self {
+        Self {
+            session,
+            objects: Cell::new(0),
+            path,
+            root,
+            variables,
+            allowance: Allowance::begin(),
+        }
     }
 
-    /// Returns all values as JSON text.
-    pub(super) fn all(&self) -> Result<Vec<String>, SqlError> {
-        self.items(&self.path.root, Here { current: self.root, last: None, is_descendant: false })
+    /// Adds all values as JSON text. After an error, `out` has the values before it.
+    pub(super) fn all(&self, out: &mut Vec<String>) -> Result<(), SqlError> {
+        let here = Here { current: self.root, last: None, is_descendant: false };
+        let outcome = self.collect(&self.path.root, here, out);
+        for item in out {
+            item.truncate(time_of(item).map_or(item.len(), |(json, _)| json.len()));
+        }
+        outcome
     }
 
     fn push(&self, out: &mut Vec<String>, item: &str) -> Result<(), SqlError> {
@@ -73,10 +96,20 @@ impl<'a> PathRun<'a> {
 
     fn items(&self, expr: &PathExpr, here: Here<'_>) -> Result<Vec<String>, SqlError> {
         let mut out = Vec::new();
+        self.collect(expr, here, &mut out).map(|()| out)
+    }
+
+    fn collect(
+        &self,
+        expr: &PathExpr,
+        here: Here<'_>,
+        out: &mut Vec<String>,
+    ) -> Result<(), SqlError> {
+        shardforge_base::stack::check()?;
         match expr {
-            PathExpr::Root => self.push(&mut out, self.root)?,
-            PathExpr::Current => self.push(&mut out, here.current)?,
-            PathExpr::Literal(text) => self.push(&mut out, text)?,
+            PathExpr::Root => self.push(out, self.root)?,
+            PathExpr::Current => self.push(out, here.current)?,
+            PathExpr::Literal(text) => self.push(out, text)?,
             PathExpr::Last => match here.last {
                 Some(last) => out.push(last.to_string()),
                 None => {
@@ -91,11 +124,9 @@ impl<'a> PathRun<'a> {
                     let message = format!("could not find jsonpath variable \"{name}\"");
                     return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
                 };
-                self.push(&mut out, value)?;
+                self.push(out, value)?;
             }
-            PathExpr::Steps(base, steps) => {
-                out = self.steps(self.items(base, here)?, steps, here)?
-            }
+            PathExpr::Steps(base, steps) => self.steps(base, steps, here, out)?,
             PathExpr::Arithmetic(op, operands) => {
                 let left = self.number(
                     &operands[0],
@@ -128,30 +159,32 @@ impl<'a> PathRun<'a> {
                 None => "null".to_owned(),
             }),
         }
-        Ok(out)
+        Ok(())
     }
 
+    /// The values before an error pass the later steps, too.
     fn steps(
         &self,
-        mut out: Vec<String>,
+        base: &PathExpr,
         steps: &[PathStep],
         mut here: Here<'_>,
-    ) -> Result<Vec<String>, SqlError> {
+        out: &mut Vec<String>,
+    ) -> Result<(), SqlError> {
+        let mut outcome = self.collect(base, here, out);
         for step in steps {
-            let mut next = Vec::new();
-            for item in &out {
-                match self.step(item, step, here, true, &mut next) {
-                    Err(error)
-                        if here.is_descendant
-                            && [ARRAY_NOT_FOUND, MEMBER_NOT_FOUND, OBJECT_NOT_FOUND]
-                                .contains(&error.state.as_str()) => {}
-                    result => result?,
+            self.allowance.spend(1)?;
+            for item in std::mem::take(out) {
+                let Err(error) = self.step(&item, step, here, true, out) else { continue };
+                let is_structural = [ARRAY_NOT_FOUND, MEMBER_NOT_FOUND, OBJECT_NOT_FOUND]
+                    .contains(&error.state.as_str());
+                if !(here.is_descendant && is_structural) {
+                    outcome = Err(error);
+                    break;
                 }
             }
             here.is_descendant |= matches!(step, PathStep::AnyLevel(..));
-            out = next;
         }
-        Ok(out)
+        outcome
     }
 
     /// Replaces arrays by their elements, in lax mode.
@@ -198,7 +231,10 @@ impl<'a> PathRun<'a> {
         let applies_to_arrays = match step {
             PathStep::AnyElement | PathStep::Elements(_) | PathStep::AnyLevel(..) => true,
             PathStep::Method(name) => matches!(name.as_str(), "type" | "size"),
-            PathStep::Member(_) | PathStep::AnyMember | PathStep::Filter(_) => false,
+            PathStep::Member(_)
+            | PathStep::AnyMember
+            | PathStep::Datetime(_)
+            | PathStep::Filter(_) => false,
         };
         if kind == JsonKind::Array && unwrap && !strict && !applies_to_arrays {
             for (_, part) in parts(item).into_iter().flatten() {
@@ -248,7 +284,9 @@ impl<'a> PathRun<'a> {
                     _ => Ok(()), // false or unknown
                 }
             }
+            PathStep::Method(name) if name == "keyvalue" => self.pairs(item, out),
             PathStep::Method(name) => self.method(item, name, out),
+            PathStep::Datetime(template) => self.push(out, &datetime(item, template.as_deref())?),
         }
     }
 
@@ -294,7 +332,11 @@ impl<'a> PathRun<'a> {
             _ => None, // several values or none
         };
         match number {
-            Some(number) => number.trunc(0)?.to_integer("integer"),
+            Some(number) => {
+                number.trunc(0)?.to_integer::<i32>("integer").map(i64::from).or_else(|_| {
+                    fail(INVALID_SUBSCRIPT, "jsonpath array subscript is out of integer range")
+                })
+            }
             None => {
                 fail(INVALID_SUBSCRIPT, "jsonpath array subscript is not a single numeric value")
             }
@@ -322,10 +364,26 @@ impl<'a> PathRun<'a> {
         Ok(())
     }
 
+    /// Adds the values of `.keyvalue()`.
+    fn pairs(&self, item: &str, out: &mut Vec<String>) -> Result<(), SqlError> {
+        if kind(item) != JsonKind::Object {
+            return fail(
+                OBJECT_NOT_FOUND,
+                "jsonpath item method .keyvalue() can only be applied to an object",
+            );
+        }
+        let id = self.objects.replace(self.objects.get() + 1);
+        parts(item).into_iter().flatten().try_for_each(|(key, value)| {
+            let key = key.map_or("", |key| key.inner);
+            self.push(out, &format!(r#"{{"id": {id}, "key": "{key}", "value": {value}}}"#))
+        })
+    }
+
     fn method(&self, item: &str, name: &str, out: &mut Vec<String>) -> Result<(), SqlError> {
         let kind = kind(item);
         if name == "type" {
-            out.push(format!("\"{}\"", kind.name()));
+            let name = time_of(item).map_or_else(|| kind.name().to_owned(), |(_, ty)| ty.name());
+            out.push(format!("\"{name}\""));
             return Ok(());
         }
         if name == "size" {
@@ -360,6 +418,10 @@ impl<'a> PathRun<'a> {
             "abs" => number.abs(),
             "floor" => number.floor()?,
             "ceiling" => number.ceil()?,
+            _ if number.to_f64().is_infinite() => {
+                let message = "numeric argument of jsonpath item method .double() is out of range for type double precision";
+                return fail(NON_NUMERIC, message);
+            }
             _ => number, // `double`
         };
         out.push(number.to_string());
@@ -387,12 +449,14 @@ impl<'a> PathRun<'a> {
             PathExpr::Not(operand) => self.test(operand, here)?.map(|value| !value),
             PathExpr::IsUnknown(operand) => Some(self.test(operand, here)?.is_none()),
             PathExpr::Exists(operand) => {
-                caught(self.items(operand, here))?.map(|items| !items.is_empty())
+                let mut found = Vec::new();
+                let is_complete = caught(self.collect(operand, here, &mut found))?.is_some();
+                (is_complete || !self.path.strict && !found.is_empty()).then_some(!found.is_empty())
             }
             PathExpr::Compare(op, sides) => {
                 let Some(right) = caught(self.operand(&sides[1], here))? else { return Ok(None) };
                 self.any(&sides[0], here, |left| {
-                    right.iter().map(|right| compare(*op, left, right)).collect()
+                    right.iter().map(|right| compare(*op, left, right, self.session)).collect()
                 })?
             }
             PathExpr::StartsWith(sides) => {
@@ -406,9 +470,9 @@ impl<'a> PathRun<'a> {
                     start.iter().map(begins).collect()
                 })?
             }
-            PathExpr::Matches(operand, pattern, fold) => self.any(operand, here, |text| {
+            PathExpr::Matches(operand, pattern, flags) => self.any(operand, here, |text| {
                 let Some(text) = string(text)? else { return Ok(vec![None]) };
-                let found = with_regex(pattern, *fold, |search| search.is_match(&text))?;
+                let found = like_regex(&text, pattern, flags)?;
                 Ok(vec![Some(found)])
             })?,
             value => match caught(self.items(value, here))?.as_deref() {
@@ -453,8 +517,17 @@ fn numeric(item: &str) -> Result<Option<Numeric>, SqlError> {
 
 fn string(item: &str) -> Result<Option<String>, SqlError> {
     match kind(item) {
-        JsonKind::String => Ok(scalar_text(item)?.map(|text| text.into_owned())),
+        JsonKind::String if time_of(item).is_none() => {
+            Ok(scalar_text(item)?.map(|text| text.into_owned()))
+        }
         _ => Ok(None), // not a string
+    }
+}
+
+fn datetime(item: &str, template: Option<&str>) -> Result<String, SqlError> {
+    match string(item)? {
+        Some(text) => time_item(&text, template),
+        None => fail("22031", "jsonpath item method .datetime() can only be applied to a string"),
     }
 }
 
@@ -469,7 +542,12 @@ fn arithmetic(op: char, left: &Numeric, right: &Numeric) -> Result<Numeric, SqlE
 }
 
 /// Compares two values. `None` means that they are not comparable.
-fn compare(op: CompareOp, left: &str, right: &str) -> Result<Option<bool>, SqlError> {
+fn compare(
+    op: CompareOp,
+    left: &str,
+    right: &str,
+    session: Option<&EvalContext<'_>>,
+) -> Result<Option<bool>, SqlError> {
     let kinds = (kind(left), kind(right));
     let order = match kinds {
         (JsonKind::Null, JsonKind::Null) => Ordering::Equal,
@@ -477,6 +555,9 @@ fn compare(op: CompareOp, left: &str, right: &str) -> Result<Option<bool>, SqlEr
         (JsonKind::Null, _) | (_, JsonKind::Null) => return Ok(Some(op == CompareOp::Ne)),
         (JsonKind::Bool, JsonKind::Bool) => (left == "true").cmp(&(right == "true")),
         (JsonKind::Number, JsonKind::Number) => Numeric::parse(left)?.cmp(&Numeric::parse(right)?),
+        _ if time_of(left).or(time_of(right)).is_some() => {
+            return Ok(compare_times(left, right, session)?.map(|order| op.holds(order)));
+        }
         (JsonKind::String, JsonKind::String) => string(left)?.cmp(&string(right)?),
         _ => return Ok(None), // different types, arrays or objects
     };

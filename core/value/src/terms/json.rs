@@ -84,7 +84,10 @@ fn selected(expr: &PathExpr, current: Option<u64>) -> (Option<u64>, TermQuery) {
             PathStep::Member(key) => path = path.map(|path| below(path, key)),
             PathStep::Filter(test) => parts.push(predicate(test, path)),
             PathStep::AnyElement | PathStep::Elements(_) => {}
-            PathStep::AnyMember | PathStep::AnyLevel(..) | PathStep::Method(_) => path = None,
+            PathStep::AnyMember
+            | PathStep::AnyLevel(..)
+            | PathStep::Method(_)
+            | PathStep::Datetime(_) => path = None,
         }
     }
     (path, TermQuery::all(parts))

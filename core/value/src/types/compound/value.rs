@@ -8,6 +8,7 @@ use crate::codec::binary::{read_binary, read_text};
 use crate::codec::text::{ParseContext, RenderOptions};
 use crate::datum::Datum;
 use crate::expr::EvalContext;
+use crate::functions::json_path_print::normal_path;
 use crate::search::configuration::TextConfiguration;
 use crate::types::DataType;
 use crate::types::datetime::Zone;
@@ -82,9 +83,8 @@ impl CompoundType {
         context: &ParseContext<'_>,
     ) -> Result<Datum, SqlError> {
         match self.oid {
-            oid::REFCURSOR | oid::XML | oid::JSONPATH => {
-                Ok(Compound::datum(self.oid, vec![Datum::text(text)]))
-            }
+            oid::REFCURSOR | oid::XML => Ok(Compound::datum(self.oid, vec![Datum::text(text)])),
+            oid::JSONPATH => Ok(Compound::datum(self.oid, vec![Datum::text(&normal_path(text)?)])),
             oid::CITEXT => Ok(simple::citext(text)),
             oid::BIT | oid::VARBIT => simple::parse_bits(self, text, explicit),
             oid::MONEY => simple::parse_money(text),

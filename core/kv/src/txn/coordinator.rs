@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::buffer::Share;
-use super::error::TxnError;
+use super::error::{READ_CHANGED, TxnError};
 use super::references::Purpose;
 use super::router::{Repeat, SLICE, SendError};
 
@@ -187,7 +187,7 @@ impl Transaction {
             // A commit at or below a version that it has locked would be pushed.
             attempt.at = self.commit_timestamp(locked.next(), attempt.catalog).await?;
         } else if !self.holds_until(attempt.at).await? {
-            return Err(TxnError::Serialization("a row that was read changed"));
+            return Err(TxnError::Serialization(READ_CHANGED));
         }
         for _ in 0..TRIES_MAX {
             attempt.deadline = self.commit_deadline();
@@ -370,7 +370,7 @@ impl Transaction {
             return Err(TxnError::Serialization("the catalog changed after locks were lost"));
         }
         if !self.holds_until(grant.first).await? {
-            return Err(TxnError::Serialization("a row that was read changed"));
+            return Err(TxnError::Serialization(READ_CHANGED));
         }
         Ok(grant.first)
     }

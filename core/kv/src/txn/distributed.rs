@@ -26,7 +26,7 @@ use futures_util::future::join_all;
 
 use super::buffer::Share;
 use super::coordinator::{TRIES_MAX, UNLOCKED_WAIT, duplicate, pushed_too_often};
-use super::error::TxnError;
+use super::error::{READ_CHANGED, TxnError};
 use super::router::{BYTES_PER_MS, Repeat, SendError};
 use super::source::TxnSource;
 use super::transaction::{Transaction, unexpected};
@@ -85,7 +85,7 @@ impl Transaction {
         if attempt.catalog || attempt.at <= locked {
             attempt.at = self.commit_timestamp(locked.next(), attempt.catalog).await?;
         } else if !self.holds_until(attempt.at).await? {
-            return Err(TxnError::Serialization("a row that was read changed"));
+            return Err(TxnError::Serialization(READ_CHANGED));
         }
         for _ in 0..TRIES_MAX {
             let refusals = self.prepare(&mut attempt).await?;

@@ -4,6 +4,9 @@ use crate::replica::error::ReplicaError;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::Key;
 
+/// The cause of a conflict between a read and the write of another transaction.
+pub(super) const READ_CHANGED: &str = "a row that was read changed";
+
 /// Why an operation of a transaction failed. [`from_failure`] maps each error to an SQLSTATE.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum TxnError {
@@ -87,6 +90,14 @@ impl TxnError {
 /// the constraint.
 pub fn from_failure(failure: &TxnError) -> SqlError {
     match failure {
+        TxnError::Serialization(READ_CHANGED) => {
+            let message =
+                "could not serialize access due to read/write dependencies among transactions";
+            let error = SqlError::new(sqlstate::SERIALIZATION_FAILURE, message);
+            error
+                .detail(capitalised(READ_CHANGED))
+                .hint("The transaction might succeed if retried.")
+        }
         TxnError::Serialization(why) => SqlError::serialization(&capitalised(why)),
         TxnError::Changed => {
             let message = "could not serialize access due to concurrent update";

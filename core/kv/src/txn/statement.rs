@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::command::ReadPoint;
-use super::error::TxnError;
+use super::error::{READ_CHANGED, TxnError};
 use super::router::{Repeat, SendError};
 use super::source::TxnSource;
 use super::successors::rerouted;
@@ -289,7 +289,7 @@ impl Transaction {
             || self.refresh(self.read_timestamp()).await?
         {
             true => Ok(()),
-            false => Err(TxnError::Serialization("a row that was read changed")),
+            false => Err(TxnError::Serialization(READ_CHANGED)),
         }
     }
 

@@ -20,7 +20,7 @@ use super::ahead::ReadAhead;
 
 use super::buffer::Buffer;
 use super::edits::RowEdit;
-use super::error::TxnError;
+use super::error::{READ_CHANGED, TxnError};
 use super::merged_scan::ScanCursor;
 use super::reads::{LockedTables, Reads};
 use super::references::Purpose;
@@ -370,7 +370,7 @@ impl Transaction {
         if !self.refresh_but(grant.first, locked).await? {
             return Err(match self.options.isolation {
                 Isolation::Serializable | Isolation::RepeatableRead => {
-                    TxnError::Serialization("a row that was read changed")
+                    TxnError::Serialization(READ_CHANGED)
                 }
                 Isolation::ReadCommitted => TxnError::Changed,
             });

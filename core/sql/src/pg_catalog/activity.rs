@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use super::functions::Outcome;
 use super::line::Line;
 use super::rows::Source;
 use crate::context::activity::SessionView;
 use crate::context::blocking::blockers;
+use crate::context::execution::ExecContext;
 use crate::context::wire::moment_micros;
 use shardforge_base::id::TableId;
 use shardforge_base::key::Key;
@@ -33,6 +35,15 @@ fn address(host: &str) -> Datum {
     let context = EvalContext::new(&zone);
     parse_text(&DataType::compound(oid::INET), host.trim_matches(['[', ']']), &context.moment())
         .unwrap_or(Datum::Null)
+}
+
+/// Returns the address (0) or the port (1) of the session's client, or null if it has none.
+pub(super) fn own_client(context: &ExecContext, part: usize) -> Outcome {
+    let clients = context.services.clients.borrow();
+    let own = clients.get(&context.facts.info.backend_pid.cast_unsigned());
+    let text = own.map(|own| own.activity.client.borrow().clone()).unwrap_or_default();
+    let (host, port) = text.rsplit_once(':').unwrap_or_default();
+    Ok(if part == 0 { address(host) } else { port.parse().map_or(Datum::Null, Datum::Int4) })
 }
 
 pub(super) async fn activity(source: &Source<'_>) -> Vec<Row> {

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use super::partitions::{ancestors, constraint_text, partition_key_text, partition_of, root, tree};
 use super::privileges::Inquired::*;
 use super::{
-    comments, counters, definition, names, paths, privileges, properties, references, routines,
-    server, signatures, statistics, telemetry, views,
+    activity, comments, counters, definition, description, names, paths, privileges, properties,
+    references, routines, server, signatures, statistics, telemetry, views,
 };
 use crate::context::address;
 use crate::context::execution::ExecContext;
@@ -52,6 +52,8 @@ implementations! {
     pg_jit_available(315) => server::never();
     pg_encoding_to_char(1597) => server::encoding_name(_);
     pg_char_to_encoding(1264) => server::encoding_number(_);
+    inet_client_addr(2196) => activity::own_client(0);
+    inet_client_port(2197) => activity::own_client(1);
     pg_trigger_depth(3163) => server::trigger_depth();
     txid_current(2943) => server::transaction_number();
     txid_current_if_assigned(3348) => server::assigned_transaction_number();
@@ -83,6 +85,7 @@ implementations! {
     shobj_description(1993) => comments::description(_, _, 0);
     col_description(1216) => comments::description(_, None, _);
 
+    pg_describe_object(3537) => description::describe(_, _, _);
     pg_get_userbyid(1642) => user_name(_);
     pg_get_expr(1716 | 2509) => shown_expression(_, _, _);
     pg_get_indexdef(1643 | 2507) => index_definition(_, _, _);
@@ -122,6 +125,7 @@ implementations! {
     pg_table_size(2997) => statistics::relation_size(_, _);
     pg_indexes_size(2998) => statistics::indexes_size(_);
     pg_total_relation_size(2286) => statistics::total_size(_);
+    pg_tablespace_size(2322 | 2323) => statistics::tablespace_size(_);
     pg_database_size(2168 | 2324) => statistics::database_size(_);
 
     acldefault(3943) => privileges::default_acl(_, _);
@@ -151,17 +155,13 @@ implementations! {
     pg_stat_get_dead_tuples(2879) => null();
 
     // The queries of tools contain these functions, mostly over tables without rows.
-    inet_client_addr(2196) => unsupported(_);
-    inet_client_port(2197) => unsupported(_);
     inet_server_addr(2198) => unsupported(_);
     inet_server_port(2199) => unsupported(_);
     pg_column_size(1269) => unsupported(_);
     pg_conf_load_time(2034) => unsupported(_);
-    pg_describe_object(3537) => unsupported(_);
     pg_filenode_relation(3454) => unsupported(_);
     pg_get_ruledef(1573 | 2504) => unsupported(_);
     pg_relation_filepath(3034) => unsupported(_);
-    pg_tablespace_size(2322 | 2323) => unsupported(_);
     pg_ts_config_is_visible(3758) => unsupported(_);
     pg_ts_dict_is_visible(3757) => unsupported(_);
     pg_ts_parser_is_visible(3756) => unsupported(_);

@@ -11,6 +11,7 @@ mod defined;
 mod definition;
 mod depend;
 mod derived;
+mod description;
 mod fixed;
 mod functions;
 mod information;

@@ -74,6 +74,19 @@ pub(super) fn database_size(context: &ExecContext, database: &Datum) -> Outcome 
     Ok(Datum::Int8((pages * PAGE_BYTES) as i64))
 }
 
+/// All relations are in `pg_default`.
+pub(super) fn tablespace_size(context: &ExecContext, tablespace: &Datum) -> Outcome {
+    const DEFAULT: u32 = 1663;
+    let (catalog, oid) = (context.catalog()?, find(context, Inquired::Tablespace, tablespace)?);
+    if super::properties::is_listed(context, "pg_tablespace", oid)?.is_null() {
+        return Ok(Datum::Null);
+    }
+    let all =
+        catalog.databases().filter(|_| oid == DEFAULT).flat_map(|own| catalog.relations(own.oid));
+    let pages: f64 = all.map(|own| rows_and_pages(context, own).1).sum();
+    Ok(Datum::Int8((pages * PAGE_BYTES) as i64))
+}
+
 /// Converts pages of a relation to bytes. Returns null if there is no such relation.
 fn size(context: &ExecContext, oid: u32, pages: impl FnOnce(&Relation) -> f64) -> Outcome {
     let catalog = context.catalog()?;

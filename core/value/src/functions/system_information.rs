@@ -90,7 +90,7 @@ declarations! {
     #[sql(1403 current_schemas(BOOL) -> NAME_ARRAY, Stable)]
     #[sql(1081 format_type(OID, INT4) -> TEXT, Stable, lax)]
     #[sql(1039 getdatabaseencoding() -> NAME, Stable)]
-    #[sql(2196 inet_client_addr() -> TEXT, Stable, lax)]
+    #[sql(2196 inet_client_addr() -> INET, Stable, lax)]
     #[sql(2197 inet_client_port() -> INT4, Stable, lax)]
     #[sql(2198 inet_server_addr() -> TEXT, Stable, lax)]
     #[sql(2199 inet_server_port() -> INT4, Stable, lax)]

@@ -1,0 +1,80 @@
+//! `pg_describe_object`: the words for an object that `pg_depend` names by its class and its OID.
+
+use super::functions::Outcome;
+use super::relations::default_oid;
+use super::{names, views};
+use crate::context::execution::ExecContext;
+use shardforge_base::error::SqlError;
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::security::kind_of;
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_value::datum::Datum;
+use shardforge_value::types::DataType;
+use shardforge_value::types::type_table::oid::{REGCOLLATION, REGOPERATOR, REGPROCEDURE};
+
+/// Returns null if there is no such object. Fails with 0A000 for a class without descriptions.
+pub(super) fn describe(context: &ExecContext, class: u32, oid: u32, column: i64) -> Outcome {
+    let (catalog, database) = (context.catalog()?, context.facts.database.oid);
+    let named = |word: &str, ty: DataType| {
+        names::name_of(context, &ty, oid).map(|name| format!("{word} {name}"))
+    };
+    let whole = |oid: u32| relation(context, &catalog, oid, 0);
+    let text = match views::by_oid(class).map_or("", |view| view.name) {
+        _ if class == 0 => None,
+        "pg_class" => relation(context, &catalog, oid, column),
+        "pg_type" => named("type", DataType::Regtype),
+        "pg_proc" => named("function", DataType::Reg(REGPROCEDURE)),
+        "pg_operator" => named("operator", DataType::Reg(REGOPERATOR)),
+        "pg_collation" => named("collation", DataType::Reg(REGCOLLATION)),
+        "pg_authid" => catalog.security.roles.get(&oid).map(|own| format!("role {}", own.name)),
+        "pg_namespace" | "pg_database" => {
+            catalog.secured(database, oid).map(|own| format!("{} {}", own.word, own.name))
+        }
+        "pg_extension" => catalog
+            .extensions(database)
+            .find(|own| own.oid == oid)
+            .map(|own| format!("extension {}", own.name)),
+        "pg_rewrite" => whole(oid).map(|view| format!("rule _RETURN on {view}")),
+        "pg_attrdef" => catalog.tables(database).find_map(|table| {
+            let own = table.columns.iter().find(|own| default_oid(table, own.id) == oid)?;
+            Some(format!("default value for column {} of {}", own.name, whole(table.oid)?))
+        }),
+        "pg_constraint" | "pg_trigger" | "pg_policy" => {
+            catalog.tables(database).find_map(|table| {
+                let (word, name) = part(&catalog, table, oid)?;
+                Some(format!("{word} {name} on {}", whole(table.oid)?))
+            })
+        }
+        _ => return Err(SqlError::unsupported(format!("a description for the class {class}"))),
+    };
+    Ok(text.as_deref().map_or(Datum::Null, Datum::text))
+}
+
+fn relation(context: &ExecContext, catalog: &Catalog, oid: u32, column: i64) -> Option<String> {
+    let system = |view| if super::system::is_table(view) { "table" } else { "view" };
+    let word = catalog.relation_by_oid(oid).map(kind_of).or(views::by_oid(oid).map(system))?;
+    let whole = format!("{word} {}", names::name_of(context, &DataType::Regclass, oid)?);
+    if column == 0 {
+        return Some(whole);
+    }
+    let (_, name) =
+        catalog.column_names(oid).into_iter().find(|(own, _)| i64::from(*own) == column)?;
+    Some(format!("column {name} of {whole}"))
+}
+
+/// Returns the kind and the name of a constraint, a trigger or a policy of a table.
+fn part<'a>(
+    catalog: &'a Catalog,
+    table: &'a TableDescriptor,
+    oid: u32,
+) -> Option<(&'static str, &'a String)> {
+    let protection = catalog.security.protections.get(&(table.database, table.oid, None));
+    let policies = protection.into_iter().flat_map(|own| &own.policies);
+    policies
+        .map(|own| (own.oid, "policy", &own.name))
+        .chain(table.triggers.iter().map(|own| (own.oid, "trigger", &own.name)))
+        .chain(table.indexes.iter().map(|own| (own.oid, "constraint", &own.name)))
+        .chain(table.checks.iter().map(|own| (own.oid, "constraint", &own.name)))
+        .chain(table.foreign_keys.iter().map(|own| (own.oid, "constraint", &own.name)))
+        .find_map(|(own, word, name)| (own == oid).then_some((word, name)))
+}

@@ -10,8 +10,9 @@ use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_parser::ast::{Name, ObjectName};
-use shardforge_planner::bind::deparse::split_name;
+use shardforge_planner::bind::deparse::{identifier, split_name};
 use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::PG_CATALOG;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::functions::{self, FunctionDef, FunctionId};
@@ -89,7 +90,19 @@ pub(super) fn operators(source: &Source<'_>) -> Vec<Row> {
     OPERATORS.iter().map(line).collect()
 }
 
-pub(super) fn operator_is_visible(_: &ExecContext, oid: u32) -> Outcome {
+/// Returns the left and the right type of an operator of a user.
+fn operands(own: &RoutineDescriptor) -> Vec<u32> {
+    own.signature().map(DataType::oid).fold([0, 0], |[_, left], right| [left, right]).to_vec()
+}
+
+pub(super) fn operator_is_visible(context: &ExecContext, oid: u32) -> Outcome {
+    if let Some(own) = context.catalog()?.routine(oid).filter(|own| own.kind() == "operator") {
+        let name = ObjectName { parts: vec![Name::new(&own.name, true, 0)] };
+        let first = candidates(context, &name, true)?
+            .into_iter()
+            .find(|(_, types)| *types == operands(own));
+        return Ok(Datum::Bool(first.is_some_and(|(found, _)| found == oid)));
+    }
     Ok(BuiltInOperator::by_oid(oid).map_or(Datum::Null, |_| Datum::Bool(true)))
 }
 
@@ -147,8 +160,17 @@ fn candidates(
     found.retain(|(oid, _)| {
         schema.is_none_or(|own| own == PG_CATALOG || scope.extension_schema(*oid) == Some(own))
     });
-    let routines = scope.routines(name).into_iter().filter(|_| !is_operator);
-    found.extend(routines.map(|own| (own.oid, own.signature().map(DataType::oid).collect())));
+    if is_operator {
+        for searched in schema.map_or_else(|| scope.path.to_vec(), |own| vec![own.to_owned()]) {
+            let named = catalog
+                .operators(scope.database)
+                .filter(|own| own.name == text && own.schema == searched);
+            found.extend(named.map(|own| (own.oid, operands(own))));
+        }
+    } else {
+        let routines = scope.routines(name).into_iter();
+        found.extend(routines.map(|own| (own.oid, own.signature().map(DataType::oid).collect())));
+    }
     Ok(found)
 }
 
@@ -215,6 +237,10 @@ pub(super) fn shown(context: &ExecContext, ty: u32, number: u32) -> Option<Strin
             names::name_of(context, &DataType::Regproc, number)?,
             built_in_types(number).unwrap_or_default().0,
         )
+    } else if let Some(own) = context.catalog().ok()?.routine(number) {
+        let is_visible = operator_is_visible(context, number).ok()?.as_bool()?;
+        let schema = if is_visible { String::new() } else { identifier(&own.schema) + "." };
+        (format!("{schema}{}", own.name), operands(own))
     } else {
         BuiltInOperator::by_oid(number).map(|own| (own.name.to_owned(), own.operands().to_vec()))?
     };

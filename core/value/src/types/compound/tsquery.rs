@@ -211,6 +211,7 @@ pub(super) fn send(query: &Compound, out: &mut Vec<u8>) {
 }
 
 /// The positions at which matches of a part of a phrase end.
+#[derive(Default)]
 struct Matches {
     ends: BTreeSet<u32>,
     /// It matches at all other positions instead.
@@ -365,11 +366,16 @@ impl TextQuery {
                 .or(right)
                 .filter(|known| !known.is_any() && !matches!(self, Self::Or(_))));
         };
+        // An operand without a match has no width.
+        if !(matches!(self, Self::Or(_)) || left.is_any() && right.is_any()) {
+            return Ok(Some(Matches::default()));
+        }
+        let [before, after] = [left, right].map(|own| if own.is_any() { own.width } else { 0 });
         let (width, shift) = match self {
-            Self::Phrase(_, distance) => (left.width + u32::from(*distance) + right.width, 0),
-            _ => (left.width.max(right.width), left.width.saturating_sub(right.width)),
+            Self::Phrase(_, distance) => (before + u32::from(*distance) + after, 0),
+            _ => (before.max(after), before.saturating_sub(after)),
         };
-        let lefts: BTreeSet<u32> = left.ends.iter().map(|at| at + width - left.width).collect();
+        let lefts: BTreeSet<u32> = left.ends.iter().map(|at| at + width - before).collect();
         let rights: BTreeSet<u32> = right.ends.iter().map(|at| at + shift).collect();
         allowance.spend((lefts.len() + rights.len()) as u64)?;
         let holds = |a: bool, b: bool| {

@@ -96,11 +96,16 @@ pub(super) fn parse(text: &str) -> Result<Lexemes, SqlError> {
         || SqlError::new(sqlstate::SYNTAX_ERROR, format!("syntax error in tsvector: \"{text}\""));
     let (mut rest, mut lexemes) = (text.trim_start(), Lexemes::new());
     while !rest.is_empty() {
-        let word = take_quoted(&mut rest, '\'', |c| c == ':' || c.is_whitespace());
+        let is_quoted = rest.starts_with('\'');
+        let word = take_quoted(&mut rest, '\'', |c| is_quoted || c == ':' || c.is_whitespace());
         let positions =
             lexemes.entry(word.filter(|word| !word.is_empty()).ok_or_else(wrong)?).or_default();
+        if !rest.starts_with(':') {
+            rest = rest.trim_start();
+            continue;
+        }
         let (list, after) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
-        for item in list.strip_prefix(':').into_iter().flat_map(|list| list.split(',')) {
+        for item in list[1..].split(',') {
             let letters = item.trim_start_matches(|c: char| c.is_ascii_digit());
             let weight = match letters.trim_start_matches(['d', 'D']).as_bytes() {
                 [] => 0,

@@ -12,7 +12,7 @@ thread_local! {
 
 /// The functions that have changed for all arguments, and those that now ignore the case of a `citext`.
 const CHANGED: &str = "to_tsvector to_tsquery plainto_tsquery phraseto_tsquery websearch_to_tsquery ts_headline ts_rank ts_rank_cd unaccent word_similarity show_trgm";
-const CHANGED_FOR_CITEXT: &str = "regexp_match regexp_matches regexp_replace regexp_split_to_array regexp_split_to_table replace split_part strpos translate";
+const CHANGED_FOR_CITEXT: &str = "regexp_match regexp_matches regexp_replace regexp_split_to_array regexp_split_to_table replace similar split_part strpos translate";
 
 /// Whether the results of the functions with this name have changed. `has_citext` is set if an argument may have that type.
 pub fn has_changed(function: &str, has_citext: bool) -> bool {

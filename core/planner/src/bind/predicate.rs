@@ -147,7 +147,7 @@ impl Binder<'_> {
         let expr = Box::new(self.matched(value)?);
         if kind == LikeKind::SimilarTo {
             let pattern = Box::new(similar_to(pattern, escape));
-            return Ok(Expr::Regex { expr, pattern, negated, case_insensitive: false });
+            return Ok(Expr::Regex { expr, pattern, negated, case_insensitive: ignores_case });
         }
         let (pattern, escape) = (Box::new(pattern), escape.map(Box::new));
         let case_insensitive = ignores_case || kind == LikeKind::ILike;

@@ -26,6 +26,17 @@ fn out_of_range(type_name: &str) -> SqlError {
     SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message)
 }
 
+/// Casts a value to `text`, and that to its type.
+fn cast_as_text(
+    datum: &Datum,
+    (from, to): (&DataType, &DataType),
+    explicit: bool,
+    context: &EvalContext<'_>,
+) -> Result<Datum, SqlError> {
+    let text = cast(datum, from, &DataType::Text, explicit, context)?;
+    cast(&text, &DataType::Text, to, explicit, context)
+}
+
 /// Returns the OID of the function of an extension that computes a cast.
 fn cast_function(from: &DataType, to: &DataType) -> Option<u32> {
     match (from.oid(), to.oid()) {
@@ -68,10 +79,11 @@ pub fn cast(
         (Datum::Record(record), DataType::Row(ty)) => {
             return cast_record(record, ty, explicit, context);
         }
-        (Datum::Array(_) | Datum::Compound(_), _)
-            if let Some(function) = cast_function(from, to) =>
-        {
-            return call_id(function, std::slice::from_ref(datum), context);
+        (_, DataType::Compound(_)) if (from.oid() == oid::CITEXT) != (to.oid() == oid::CITEXT) => {
+            Some(cast_as_text(datum, (from, to), explicit, context)?)
+        }
+        (Datum::Array(_) | Datum::Compound(_), _) if let Some(id) = cast_function(from, to) => {
+            return call_id(id, std::slice::from_ref(datum), context);
         }
         (_, DataType::Compound(ty)) => cast_into(datum, *ty, explicit, context)?,
         (Datum::Compound(value), _) => {

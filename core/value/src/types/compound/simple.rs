@@ -143,7 +143,7 @@ pub(crate) fn cast_into(
         }
         (.., oid::VECTOR) => embedding::cast(value, to.length, context)?,
         (Datum::Compound(same), ..) if same.oid == to.oid => value.clone(),
-        (Datum::Compound(address), _, oid::INET | oid::CIDR) if address.oid != oid::CITEXT => {
+        (Datum::Compound(address), _, oid::INET | oid::CIDR) => {
             InetAddress::of(address).datum(to.oid)
         }
         (Datum::Compound(own), _, to) if is_geometric(own.oid) && is_geometric(to) => {
@@ -167,9 +167,6 @@ pub(crate) fn cast_into(
         (Datum::Timestamptz(i64::MIN | i64::MAX), _, oid::TIMETZ) => Datum::Null,
         (Datum::Timestamptz(time), _, oid::TIMETZ) => {
             timetz(zone.to_local(*time).rem_euclid(DAY_MICROS), -zone.offset_at(*time))
-        }
-        (.., oid::CITEXT) => {
-            citext(&value.to_text(&value.natural_type(), &context.render_options()))
         }
         _ => return Ok(None),
     }))

@@ -1,7 +1,13 @@
 /* The role v owns the schemas app and hidden. The role m owns the schema m. Each line is one message. */
 
 -- Setup. The values qzjxkvwq and 738291046 are only where m may not read them.
-create extension citext; create extension hstore; create role v password 'SCRAM-SHA-256$4096:qzjxkvwq$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA='; create role m login
+create extension citext; create extension hstore;
+create extension ltree;
+create extension pg_trgm;
+create extension pgcrypto;
+create extension unaccent;
+create extension "uuid-ossp";
+create extension vector; create role v password 'SCRAM-SHA-256$4096:qzjxkvwq$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA='; create role m login
 create schema app authorization v; create schema hidden authorization v; create schema m authorization m; grant usage on schema app to m; grant usage on schema m to v; grant create on database postgres to m
 set role v; create domain app.short as varchar(20) check (length(value) < 9); create sequence app.counter; create sequence app.tickets; select setval('app.counter', 738291046), setval('app.tickets', 738291046000000)
 create table app.shown (id int primary key, n numeric, s text check (length(s) < 9), b bool, d timestamptz, j jsonb, l int[]); create unique index on app.shown (lower(s::varchar))

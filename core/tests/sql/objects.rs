@@ -113,3 +113,26 @@ fn a_statement_with_valid_syntax_gets_no_syntax_error() {
         assert!(replies.starts_with(expected), "{sql}: {replies}");
     }
 }
+
+/// These answers differ from PostgreSQL's. With OpenSSL 3 it has no Blowfish, so that case is the cipher's first published test vector.
+#[test]
+fn extensions_have_their_documented_limits() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(&client, "create extension pgcrypto; create extension vector; create table t (s text default gen_salt('bf'), e vector(2))");
+    for (sql, expected) in [
+        (
+            "select encode(encrypt(int8send(0), int8send(0), 'bf-ecb/pad:none'), 'hex')",
+            "4ef997456198dd78",
+        ),
+        ("select crypt('a', gen_salt('bf', 31))", "ERROR 54001"),
+        ("select crypt('a', 'xy')", "ERROR 0A000"),
+        ("select pgp_sym_encrypt('a', 'b')", "ERROR 0A000"),
+        ("create index on t using hnsw (e vector_l2_ops) with (m = 16)", "ERROR 0A000"),
+        ("drop extension pgcrypto", "ERROR 2BP01"),
+        ("drop extension vector cascade", "ERROR 2BP01"),
+    ] {
+        let replies = world.query(&client, sql);
+        assert!(replies.contains(expected), "{sql}: {replies}");
+    }
+}

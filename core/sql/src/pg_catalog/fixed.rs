@@ -5,6 +5,7 @@
 
 use super::rows::Source;
 use shardforge_base::auth::principal::SUPERUSER_OID;
+use shardforge_planner::catalog::lookup::CatalogScope;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::functions::{self, Volatility};
 use shardforge_value::types::type_table::{CASTS, oid};
@@ -295,8 +296,10 @@ pub(super) fn functions(source: &Source<'_>) -> Vec<Row> {
             .set("proargtypes", Datum::array(DataType::Oid, args.collect()))
             .text("prosrc", name)
     };
-    let listed =
-        functions::all().iter().filter(|def| !def.internal && source.wants("oid", def.oid));
+    let scope = CatalogScope { catalog: &source.catalog, database: source.database, path: &[] };
+    let listed = functions::all().iter().filter(|def| {
+        !def.internal && source.wants("oid", def.oid) && scope.has_built_in(def.oid, None)
+    });
     let registered = listed.map(|def| {
         let volatility = match def.volatility {
             Volatility::Immutable => "i",

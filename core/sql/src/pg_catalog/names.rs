@@ -300,7 +300,7 @@ pub(super) fn find_type(context: &ExecContext, name: &str) -> Result<Option<u32>
     let oid = oid.or_else(|| {
         TYPES.iter().find(|row| row.typname == name.name.name().text).map(|row| row.oid)
     });
-    Ok(oid.filter(|oid| extension_of(*oid).is_none() || scope.extension_schema(*oid).is_some()))
+    Ok(oid.filter(|oid| scope.has_built_in(*oid, None)))
 }
 
 pub(crate) fn scope<'a>(context: &'a ExecContext, catalog: &'a Catalog) -> CatalogScope<'a> {

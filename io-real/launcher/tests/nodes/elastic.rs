@@ -165,6 +165,7 @@ mod long {
     fn a_large_shard_splits() {
         let nodes = &three_zones("sharding.max_shard_size = '100GB'").nodes;
         let (rows, filler) = (12_500 * scale(20), ["gen_random_bytes(1000)"; 4].join(" || "));
+        nodes[0].psql("create extension pgcrypto");
         nodes[0].psql("create table ballast (id int primary key, filler bytea)");
         for first in (1..rows).step_by(2_500) {
             let series = format!("generate_series({first}, {})", first + 2_499);

@@ -62,5 +62,5 @@ pub use statement::{
     EarlierState, Explain, Insert, InsertSource, IsolationLevel, Overriding, Prepare, Setting,
     SettingScope, Statement, TransactionModes, Update, Vacuum,
 };
-pub use tuning::{ColumnSetting, TableSetting};
+pub use tuning::{ColumnSetting, StatisticsAction, StatisticsStatement, TableSetting};
 pub use window::{FrameBound, FrameExclusion, FrameUnit, Window, WindowFrame};

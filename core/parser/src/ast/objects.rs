@@ -84,6 +84,8 @@ pub enum LikePart {
     Storage,
     /// `COMPRESSION`
     Compression,
+    /// `STATISTICS`
+    Statistics,
 }
 
 /// `CREATE [TEMPORARY] TABLE name [(columns)] AS query`, `SELECT … INTO name …`

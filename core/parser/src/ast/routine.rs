@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 /// One of these statements.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ObjectStatement {
+    /// A statement for extended statistics.
+    Statistics(super::StatisticsStatement),
     /// `CLUSTER [table [USING index]]`
     Cluster(Option<ObjectName>, Option<Name>),
     /// `CREATE FUNCTION` and `CREATE PROCEDURE`
@@ -111,6 +113,11 @@ impl ObjectStatement {
             Self::Reindex { concurrently: true, .. } => "REINDEX CONCURRENTLY",
             Self::Reindex { .. } => "REINDEX",
             Self::Cluster(..) => "CLUSTER",
+            Self::Statistics(own) => match own.action {
+                super::StatisticsAction::Create(..) => "CREATE STATISTICS",
+                super::StatisticsAction::Drop => "DROP STATISTICS",
+                _ => "ALTER STATISTICS",
+            },
             Self::Refresh { .. } => "REFRESH MATERIALIZED VIEW",
             Self::SetDefault { role: None, .. } => "ALTER DATABASE",
             Self::SetDefault { .. } => "ALTER ROLE",

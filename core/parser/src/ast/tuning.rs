@@ -1,6 +1,6 @@
 //! Syntax trees of the settings of tables and columns.
 
-use super::{Name, StorageOption};
+use super::{Name, ObjectChange, ObjectName, StorageOption};
 
 /// An action of ALTER TABLE that changes a setting.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -30,4 +30,28 @@ pub enum ColumnSetting {
     Set(Vec<StorageOption>),
     /// `RESET (…)`
     Reset(Vec<StorageOption>),
+}
+
+/// CREATE, ALTER or DROP STATISTICS.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StatisticsStatement {
+    /// The objects. Only DROP has several.
+    pub names: Vec<ObjectName>,
+    /// `IF [NOT] EXISTS`
+    pub skips: bool,
+    /// What happens to them.
+    pub action: StatisticsAction,
+}
+
+/// What a statement does with extended statistics.
+#[derive(Clone, Debug, PartialEq)]
+pub enum StatisticsAction {
+    /// CREATE, with the kinds, the columns and the table.
+    Create(Vec<Name>, Vec<Name>, ObjectName),
+    /// `SET STATISTICS`
+    Target(i64),
+    /// Another form of ALTER.
+    Change(ObjectChange),
+    /// DROP
+    Drop,
 }

@@ -33,6 +33,27 @@ pub struct TableTuning {
     pub clustered: Option<u32>,
     /// `pg_class.relreplident` unless it is the default, with the OID of its index or 0.
     pub replica: Option<(char, u32)>,
+    /// `CREATE STATISTICS`
+    pub statistics: Vec<StatisticsObject>,
+}
+
+/// The kinds of extended statistics, with their letters in `pg_statistic_ext`.
+pub const STATISTICS_KINDS: [(&str, &str); 3] =
+    [("ndistinct", "d"), ("dependencies", "f"), ("mcv", "m")];
+
+/// Extended statistics. They have the schema and the owner of their table.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct StatisticsObject {
+    /// Its number.
+    pub oid: u32,
+    /// Its name.
+    pub name: String,
+    /// Ids of its columns, in ascending order.
+    pub columns: Vec<u16>,
+    /// Which of [`STATISTICS_KINDS`] it has.
+    pub kinds: [bool; 3],
+    /// `SET STATISTICS`
+    pub target: Option<i32>,
 }
 
 /// The settings of a column. `None` stands for the default.

@@ -391,6 +391,7 @@ impl<'a> Draft<'a> {
             taken.push(add_key(self.catalog, &mut self.table, draft, &taken)?);
         }
         self.copy_indexes(&taken).await?;
+        super::statistics::name_copies(&mut self.table, self.context).await?;
         super::partition_rules::check_table(&self.table)?;
         let context = self.context;
         context.open.change_catalog()?;

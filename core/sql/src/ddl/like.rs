@@ -134,6 +134,17 @@ impl Draft<'_> {
                 }
             }
         }
+        for mut own in from
+            .tuning
+            .statistics
+            .iter()
+            .filter(|_| like.including.contains(&LikePart::Statistics))
+            .cloned()
+        {
+            own.columns.iter_mut().for_each(|id| *id = from.id_in(&self.table, *id));
+            own.columns.sort_unstable();
+            self.table.tuning.statistics.push(own);
+        }
         if like.including.contains(&LikePart::Comments) {
             for comment in self.catalog.comments_on(from.oid) {
                 let is_it = |column: &ColumnDescriptor| u32::from(column.id) + 1 == comment.part;

@@ -54,6 +54,7 @@ mod routine_rules;
 mod sample;
 mod schema;
 mod sequence;
+mod statistics;
 mod system;
 mod table_as;
 pub(crate) mod table_job;

@@ -179,6 +179,7 @@ impl Permit<'_> {
             }
             ObjectStatement::AlterSystem(_) => self.attribute(|_| false, "run ALTER SYSTEM"),
             ObjectStatement::Do(_) => Ok(()),
+            ObjectStatement::Statistics(_) => Ok(()), // authorized when its table is found
             ObjectStatement::Cluster(table, _) => table.iter().try_for_each(|name| self.own(name)),
             ObjectStatement::Reindex { kind, name, .. } => self.own_object(*kind, name),
             ObjectStatement::Security(statement) => self.security(statement),

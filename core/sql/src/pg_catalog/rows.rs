@@ -115,6 +115,7 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "pg_proc") => [fixed::functions(source), super::routines::routines(source)].concat(),
         (_, "pg_rewrite") => super::depend::rules(source),
         (_, "pg_stat_user_indexes" | "pg_stat_all_indexes") => counters::indexes(source),
+        (_, "pg_statistic_ext") => super::tuning::statistics(source),
         (_, "pg_inherits") => super::partitions::inherits(source),
         (_, "pg_partitioned_table") => super::partitions::partitioned(source),
         (_, "pg_trigger") => super::routines::triggers(source),

@@ -1,12 +1,17 @@
 //! The settings of tables, columns and indexes in the system views.
 
 use super::line::Line;
+use super::rows::Source;
 use super::types::layout;
+use crate::context::execution::ExecContext;
+use shardforge_base::error::SqlError;
 use shardforge_planner::bind::deparse::{identifier, quoted};
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_planner::catalog::tuning::{ColumnTuning, collation_name};
+use shardforge_planner::catalog::tuning::{STATISTICS_KINDS, StatisticsObject};
 use shardforge_value::datum::Datum;
+use shardforge_value::datum::Row;
 use shardforge_value::types::DataType;
 
 /// Returns parameters as an array, or NULL without any. Those of TOAST tables belong to no relation here.
@@ -49,6 +54,61 @@ pub(super) fn of_key(table: &TableDescriptor, index: &IndexDescriptor, at: usize
         .or(column.collation)
         .or(Some(layout(index.key_type(table, key)).2));
     ColumnTuning { statistics: own.statistics.get(&at).copied(), collation, ..column }
+}
+
+fn kinds(own: &StatisticsObject) -> impl Iterator<Item = (&'static str, &'static str)> {
+    STATISTICS_KINDS.into_iter().zip(own.kinds).filter_map(|(kind, is_on)| is_on.then_some(kind))
+}
+
+/// `pg_statistic_ext`
+pub(super) fn statistics(source: &Source<'_>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for table in source.catalog.tables(source.database) {
+        for own in &table.tuning.statistics {
+            let keys = own.columns.iter().map(|id| Datum::Int2(*id as i16 + 1));
+            let letters = kinds(own).map(|kind| Datum::text(kind.1));
+            let line = source
+                .line()
+                .oid("oid", own.oid)
+                .oid("stxrelid", table.oid)
+                .text("stxname", &own.name)
+                .oid("stxnamespace", source.namespace(&table.schema))
+                .oid("stxowner", table.owner)
+                .int4("stxstattarget", own.target.unwrap_or(-1))
+                .set("stxkeys", Datum::array(DataType::Int2, keys.collect()))
+                .set("stxkind", Datum::array(DataType::InternalChar, letters.collect()));
+            rows.push(line.done());
+        }
+    }
+    rows
+}
+
+/// `pg_get_statisticsobjdef`, or only its columns.
+pub(super) fn statistics_text(
+    context: &ExecContext,
+    oid: u32,
+    is_whole: bool,
+) -> Result<Datum, SqlError> {
+    let catalog = context.catalog()?;
+    let found = catalog.tables(context.facts.database.oid).find_map(|table| {
+        Some((table, table.tuning.statistics.iter().find(|own| own.oid == oid)?))
+    });
+    let Some((table, own)) = found else { return Ok(Datum::Null) };
+    let columns = Vec::from_iter(
+        own.columns.iter().filter_map(|id| Some(identifier(&table.column_by_id(*id)?.name))),
+    )
+    .join(", ");
+    if !is_whole {
+        return Ok(Datum::text(&columns));
+    }
+    let listed = if own.kinds == [true; 3] {
+        String::new()
+    } else {
+        format!(" ({})", Vec::from_iter(kinds(own).map(|kind| kind.0)).join(", "))
+    };
+    let from = super::names::relation_name(context, &catalog, &Relation::Table(table.clone()));
+    let (schema, name) = (identifier(&table.schema), identifier(&own.name));
+    Ok(Datum::text(&format!("CREATE STATISTICS {schema}.{name}{listed} ON {columns} FROM {from}")))
 }
 
 impl Line {

@@ -13,6 +13,7 @@ const ALL: &[LikePart] = &[
     LikePart::Indexes,
     LikePart::Storage,
     LikePart::Compression,
+    LikePart::Statistics,
 ];
 
 /// Parses `LIKE table [INCLUDING | EXCLUDING …]`. `before` columns of the statement come before it.
@@ -35,7 +36,7 @@ pub(super) fn like(cursor: &mut Cursor, before: usize) -> Result<TableLike, SqlE
             Some("indexes") => &[LikePart::Indexes],
             Some("storage") => &[LikePart::Storage],
             Some("compression") => &[LikePart::Compression],
-            Some("statistics") => &[], // no table has extended statistics
+            Some("statistics") => &[LikePart::Statistics],
             _ => return Err(cursor.unexpected()),
         };
         cursor.skip(1);

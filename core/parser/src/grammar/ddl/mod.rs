@@ -15,6 +15,7 @@ mod routine;
 mod security;
 mod sequence;
 mod statement;
+mod statistics;
 mod table_as;
 mod trigger;
 mod tuning;

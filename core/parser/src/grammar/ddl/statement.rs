@@ -13,6 +13,8 @@ pub(crate) fn statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         routine::call(cursor)
     } else if let Some(statement) = super::security::statement(cursor)? {
         Ok(Statement::Object(Box::new(ObjectStatement::Security(statement))))
+    } else if let Some(statement) = super::statistics::statement(cursor)? {
+        Ok(Statement::Object(Box::new(ObjectStatement::Statistics(statement))))
     } else if let Some(statement) = routine::statement(cursor)? {
         Ok(Statement::Object(Box::new(statement)))
     } else if cursor.eat("create") {

@@ -210,7 +210,12 @@ fn check_computed(expr: &ast::Expr, bound: &Expr, table: &TableDescriptor) -> Re
     for reference in expr.column_references() {
         let Some(name) = reference.last() else { continue };
         let used = table.columns.iter().find(|column| column.name == name.text);
-        if used.is_some_and(|used| used.is_computed()) {
+        if used.is_none() && name.text == table.name {
+            let message = "cannot use whole-row variable in column generation expression";
+            return Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message)
+                .at(reference[0].position)
+                .detail("This would cause the generated column to depend on its own value."));
+        } else if used.is_some_and(|used| used.is_computed()) {
             let message =
                 format!("cannot use generated column \"{name}\" in column generation expression");
             return Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message)

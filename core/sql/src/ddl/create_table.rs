@@ -157,6 +157,7 @@ impl<'a> Draft<'a> {
 
     /// Adds a column. Its sequences, keys and checks are only collected.
     pub(super) async fn column(&mut self, column: &ColumnDefinition) -> Result<(), SqlError> {
+        super::merge_columns::check_name(&column.name.text)?;
         let (at, id) = self.place_column(&column.name.text)?;
         let ordinal = at as u16;
         let (ty, serial) = column_type(&column.ty, self.context).await?;

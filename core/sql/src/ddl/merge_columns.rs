@@ -43,6 +43,17 @@ fn merge(own: &mut ColumnDescriptor, other: &ColumnDescriptor, what: &str) -> Re
     Ok(())
 }
 
+/// Fails with 42701 for the name of a system column.
+pub(super) fn check_name(name: &str) -> Result<(), SqlError> {
+    if ["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"].contains(&name) {
+        return Err(SqlError::new(
+            sqlstate::DUPLICATE_COLUMN,
+            format!("column name \"{name}\" conflicts with a system column name"),
+        ));
+    }
+    Ok(())
+}
+
 impl Draft<'_> {
     /// Adds the columns and CHECK constraints of a locked parent.
     pub(super) async fn inherit(&mut self, parent: &TableDescriptor) -> Result<(), SqlError> {
@@ -110,12 +121,6 @@ impl Draft<'_> {
                 sqlstate::DUPLICATE_COLUMN,
                 format!("column \"{name}\" specified more than once"),
             )),
-            None if ["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"].contains(&name) => {
-                Err(SqlError::new(
-                    sqlstate::DUPLICATE_COLUMN,
-                    format!("column name \"{name}\" conflicts with a system column name"),
-                ))
-            }
             None if limit::COLUMNS_MAX <= usize::from(table.next_column()) => Err(SqlError::new(
                 sqlstate::TOO_MANY_COLUMNS,
                 format!("tables can have at most {} columns", limit::COLUMNS_MAX),

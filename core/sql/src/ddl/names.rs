@@ -211,7 +211,7 @@ pub(crate) fn table(
 /// Returns the error 42P01.
 pub(super) fn undefined(name: &ObjectName) -> SqlError {
     let message = format!("relation \"{name}\" does not exist");
-    SqlError::new(sqlstate::UNDEFINED_TABLE, message).at(name.position())
+    SqlError::new(sqlstate::UNDEFINED_TABLE, message)
 }
 
 /// Sends the notice of a statement with IF EXISTS that has found no relation.

@@ -273,34 +273,55 @@ pub(super) async fn attach_index(
     };
     let ((parent, at), (part, own)) = (lock(name).await?, lock(copy).await?);
     let (wanted, index) = (&parent.indexes[at], &part.indexes[own]);
-    let refused = |state| {
+    let refused = |state, detail: String| {
         Err(SqlError::new(
             state,
             format!(
                 "cannot attach index \"{}\" as a partition of index \"{}\"",
                 index.name, wanted.name
             ),
-        ))
+        )
+        .detail(detail))
     };
     if part.index_copy(wanted.oid) != Some(own) {
-        if part
-            .parent
-            .as_ref()
-            .is_none_or(|link| link.oid != parent.oid || link.copies.contains_key(&wanted.oid))
-            || part.original_of(index.oid).is_some()
-        {
-            return refused(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE);
+        let unready = sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
+        if part.parent.as_ref().is_none_or(|link| link.oid != parent.oid) {
+            return refused(
+                unready,
+                format!(
+                    "Index \"{}\" is not an index on any partition of table \"{}\".",
+                    index.name, parent.name
+                ),
+            );
+        } else if part.index_copy(wanted.oid).is_some() {
+            return refused(
+                unready,
+                format!("Another index is already attached for partition \"{}\".", part.name),
+            );
+        } else if part.original_of(index.oid).is_some() {
+            return refused(
+                unready,
+                format!("Index \"{}\" is already attached to another index.", index.name),
+            );
         } else if !partition_rules::is_same_index(
             [(&part, index), (&parent, wanted)],
             &PlanFacts::of(context).await?,
         ) {
-            return refused(sqlstate::INVALID_OBJECT_DEFINITION);
+            return refused(
+                sqlstate::INVALID_OBJECT_DEFINITION,
+                "The index definitions do not match.".into(),
+            );
         }
         let mut change = TableChange::new(context, lock_again(part.oid, context).await?);
         change.new.parent.iter_mut().for_each(|link| link.copies.extend([(wanted.oid, index.oid)]));
         change.finish().await?;
     }
-    let mut next = Some((parent.oid, wanted.oid));
+    validate_index(parent.oid, wanted.oid, context).await
+}
+
+/// Makes an index valid if all partitions have a valid copy, and then the indexes above it.
+async fn validate_index(table: u32, index: u32, context: &ExecContext) -> Result<(), SqlError> {
+    let mut next = Some((table, index));
     while let Some((table, oid)) = next {
         let (mut change, catalog) = (
             TableChange::new(context, lock_again(table, context).await?),

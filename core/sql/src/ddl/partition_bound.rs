@@ -68,6 +68,7 @@ pub(super) async fn bound(
     let wrong = |message: String| SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message);
     let facts = PlanFacts::of(context).await?;
     let value = async |expr: &Expr, key: &IndexColumn| {
+        check_constant(expr)?;
         let (ty, name) = (own.key.key_type(table, key.column), own.key.key_name(table, key.column));
         let precision =
             table.columns.get(usize::from(key.column)).and_then(|column| column.rules.precision);
@@ -78,11 +79,11 @@ pub(super) async fn bound(
         );
         Evaluator::of(context).value(&value, &[]).await.map(|value| value.without_padding())
     };
-    let end = async |written: &[RangeEnd<Box<Expr>>]| {
+    let end = async |written: &[RangeEnd<Box<Expr>>], word: &str| {
         if written.len() != own.key.columns.len() {
-            return Err(wrong(
-                "FROM and TO must specify exactly one value per partitioning column".into(),
-            ));
+            return Err(wrong(format!(
+                "{word} must specify exactly one value per partitioning column"
+            )));
         }
         let mut all = Vec::new();
         for (end, key) in written.iter().zip(&own.key.columns) {
@@ -99,7 +100,7 @@ pub(super) async fn bound(
             PartitionBound::Default
         }
         (PartitionBound::Range(low, high), PartitionStrategy::Range) => {
-            PartitionBound::Range(end(low).await?, end(high).await?)
+            PartitionBound::Range(end(low, "FROM").await?, end(high, "TO").await?)
         }
         (PartitionBound::Hash(modulus, remainder), PartitionStrategy::Hash)
             if remainder < modulus =>
@@ -116,14 +117,37 @@ pub(super) async fn bound(
             }
             PartitionBound::List(all)
         }
-        (_, strategy) => {
-            return Err(wrong(format!(
-                "invalid bound specification for a {} partition",
-                strategy.word()
-            )));
-        }
+        (_, strategy) => return Err(wrong(mismatch(written, strategy))),
     };
     check_free(own, (name, &bound), context).await.map(|()| bound)
+}
+
+fn check_constant(expr: &Expr) -> Result<(), SqlError> {
+    let column = expr.column_references().first().and_then(|names| Some(names.first()?.position));
+    let (message, position) = match (expr.subquery_position(), column) {
+        (Some(position), _) => ("cannot use subquery in partition bound", position),
+        (None, Some(position)) => {
+            ("cannot use column reference in partition bound expression", position)
+        }
+        (None, None) => return Ok(()),
+    };
+    Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(position))
+}
+
+/// Returns why a table cannot have a bound.
+fn mismatch(bound: &PartitionBound<Box<Expr>>, strategy: PartitionStrategy) -> String {
+    match (bound, strategy) {
+        (PartitionBound::Default, _) => {
+            "a hash-partitioned table may not have a default partition".into()
+        }
+        (PartitionBound::Hash(0, _), PartitionStrategy::Hash) => {
+            "modulus for hash partition must be an integer value greater than zero".into()
+        }
+        (PartitionBound::Hash(..), PartitionStrategy::Hash) => {
+            "remainder for hash partition must be less than modulus".into()
+        }
+        _ => format!("invalid bound specification for a {} partition", strategy.word()),
+    }
 }
 
 fn check_end(end: &[RangeEnd<Datum>]) -> Result<(), SqlError> {
@@ -183,9 +207,12 @@ async fn check_free(
                 .table_by_oid(other.oid)
                 .map(|own| own.name.clone())
                 .unwrap_or_default();
-            return Err(invalid(format!(
-                "partition \"{name}\" would overlap partition \"{other}\""
-            )));
+            let problem = if *bound == PartitionBound::Default {
+                "conflicts with existing default"
+            } else {
+                "would overlap"
+            };
+            return Err(invalid(format!("partition \"{name}\" {problem} partition \"{other}\"")));
         }
     }
     Ok(())

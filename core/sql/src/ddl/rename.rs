@@ -170,6 +170,7 @@ pub(super) fn rename_column(
         let message = format!("column \"{to}\" of relation \"{}\" already exists", table.name);
         return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
     }
+    super::merge_columns::check_name(to)?;
     table.columns[ordinal].name = to.to_owned();
     Ok(())
 }

@@ -30,6 +30,9 @@ pub(super) async fn truncate(
             return Err(SqlError::new(
                 sqlstate::WRONG_OBJECT_TYPE,
                 "cannot truncate only a partitioned table",
+            )
+            .hint(
+                "Do not specify the ONLY keyword, or use TRUNCATE ONLY on the partitions directly.",
             ));
         }
         if locked.value.materialized.is_some() {

@@ -44,6 +44,7 @@ pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
             Relation::Index(table, at) => line
                 .text("relkind", if table.routing().is_some() { "I" } else { "i" })
                 .bool("relispartition", table.original_of(relation.oid()).is_some())
+                .bool("relhassubclass", !table.partitions().is_empty())
                 .text("relreplident", "n")
                 .oid("relowner", table.owner)
                 .oid(

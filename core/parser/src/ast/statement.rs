@@ -416,8 +416,8 @@ pub struct Explain {
     pub timing: bool,
     /// `SUMMARY`: prints the total time.
     pub summary: Option<bool>,
-    /// `FORMAT JSON`
-    pub json: bool,
+    /// `FORMAT`
+    pub format: ExplainFormat,
     /// The statement to explain.
     pub statement: Statement,
 }
@@ -444,4 +444,17 @@ pub struct Prepare {
     pub types: Vec<TypeName>,
     /// The statement.
     pub statement: Statement,
+}
+
+/// The format of the result of EXPLAIN.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum ExplainFormat {
+    /// One row for each line.
+    Text,
+    /// `JSON`
+    Json,
+    /// `XML`
+    Xml,
+    /// `YAML`
+    Yaml,
 }

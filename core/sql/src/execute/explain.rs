@@ -10,9 +10,13 @@ use shardforge_base::budget;
 use shardforge_base::error::SqlError;
 use shardforge_base::time::Mono;
 use shardforge_parser::ast::Explain;
+use shardforge_parser::ast::ExplainFormat;
 use shardforge_planner::optimize;
 use shardforge_planner::plan::{ActualRows, PhysicalPlan};
 use shardforge_value::datum::Datum;
+use shardforge_value::types::DataType;
+use shardforge_value::types::compound::Compound;
+use shardforge_value::types::type_table::oid;
 
 /// Returns the values of the result of EXPLAIN. With ANALYZE the plan is executed first. Its planning began at `began`.
 pub(crate) async fn explain(
@@ -48,14 +52,27 @@ pub(crate) async fn explain(
         .chain(times);
     budget::bounded(|| {
         let plan = optimize::explain(&planned.plan, wanted.costs);
-        if wanted.json {
-            return Ok(vec![Datum::Json(
-                plan.json(totals.map(|(name, value, _)| (name.to_owned(), value)).collect()).into(),
-            )]);
+        if wanted.format != ExplainFormat::Text {
+            let totals = totals.map(|(name, value, _)| (name.to_owned(), value)).collect();
+            let text = plan.document(wanted.format, totals);
+            return Ok(vec![match wanted.format {
+                ExplainFormat::Json => Datum::Json(text.into()),
+                ExplainFormat::Xml => Compound::datum(oid::XML, vec![Datum::text(&text)]),
+                ExplainFormat::Text | ExplainFormat::Yaml => Datum::text(&text),
+            }]);
         }
         let totals = totals.map(|(name, value, unit)| format!("{name}: {value} {unit}"));
         Ok(plan.text().into_iter().chain(totals).map(|line| Datum::text(&line)).collect())
     })
+}
+
+/// Returns the type of the values of EXPLAIN.
+pub(crate) fn result_type(wanted: &Explain) -> DataType {
+    match wanted.format {
+        ExplainFormat::Json => DataType::Json,
+        ExplainFormat::Xml => DataType::compound(oid::XML),
+        ExplainFormat::Text | ExplainFormat::Yaml => DataType::Text,
+    }
 }
 
 fn add_counters(plan: &mut PhysicalPlan, timing: bool) {

@@ -255,7 +255,7 @@ impl Session {
                     Box::pin(self.inner_plan(&wanted.statement, request, open)).await?;
                 let lines = explain::explain(wanted, plan, began, &context).await?;
                 self.send_table(
-                    &[plan_field(wanted.json)],
+                    &[plain("QUERY PLAN", explain::result_type(wanted))],
                     lines.into_iter().map(|line| vec![line]).collect(),
                     formats,
                 )?;
@@ -344,7 +344,7 @@ impl Session {
                 prepared.fields = Some(text_fields(&[&Settings::spelling(name)]).into());
             }
             Some(Statement::Explain(wanted)) => {
-                prepared.fields = Some([plan_field(wanted.json)].into());
+                prepared.fields = Some([plain("QUERY PLAN", explain::result_type(wanted))].into());
             }
             Some(Statement::Fetch(fetch)) if !fetch.is_move => {
                 let cursor = self.portals.get(&fetch.name.text);
@@ -482,8 +482,4 @@ impl Session {
 
 fn text_fields(names: &[&str]) -> Vec<Field> {
     names.iter().map(|name| plain(name, DataType::Text)).collect()
-}
-
-fn plan_field(is_json: bool) -> Field {
-    plain("QUERY PLAN", if is_json { DataType::Json } else { DataType::Text })
 }

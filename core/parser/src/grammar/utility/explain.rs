@@ -1,6 +1,6 @@
 //! Parses EXPLAIN.
 
-use crate::ast::{Explain, Statement};
+use crate::ast::{Explain, ExplainFormat, Statement};
 use crate::cursor::Cursor;
 use crate::grammar;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -14,7 +14,7 @@ pub(super) fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         costs: true,
         timing: true,
         summary: None,
-        json: false,
+        format: ExplainFormat::Text,
         statement: Statement::Checkpoint,
     };
     let options =
@@ -55,14 +55,18 @@ fn option(cursor: &mut Cursor, explain: &mut Explain) -> Result<(), SqlError> {
         Some(_) => cursor.option_value()?.to_ascii_lowercase(),
     };
     if name == "format" {
-        return match value.as_str() {
-            "text" => Ok(()),
-            "json" => {
-                explain.json = true;
-                Ok(())
+        explain.format = match value.as_str() {
+            "text" => ExplainFormat::Text,
+            "json" => ExplainFormat::Json,
+            "xml" => ExplainFormat::Xml,
+            "yaml" => ExplainFormat::Yaml,
+            _ => {
+                let message =
+                    format!("unrecognized value for EXPLAIN option \"format\": \"{value}\"");
+                return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message).at(position));
             }
-            _ => Err(SqlError::unsupported(format!("EXPLAIN format {value}")).at(position)),
         };
+        return Ok(());
     }
     let on = match value.as_str() {
         "" | "true" | "on" | "1" => true,

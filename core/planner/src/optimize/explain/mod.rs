@@ -1,5 +1,6 @@
 //! The output of EXPLAIN, as text and as JSON.
 
+mod document;
 mod names;
 mod operators;
 mod output;

@@ -1,10 +1,11 @@
-//! The lines of EXPLAIN, and their two formats.
+//! The lines of EXPLAIN, and their formats.
 
 use std::sync::atomic::Ordering;
 
+use super::document::{Member, Members, document};
 use crate::plan::ActualRows;
 use shardforge_base::budget;
-use shardforge_value::types::json::quote;
+use shardforge_parser::ast::ExplainFormat;
 
 /// The description of a plan.
 #[derive(Debug)]
@@ -34,37 +35,8 @@ pub(super) struct ExplainNode {
     pub(super) actual: Option<ActualRows>,
 }
 
-/// The members of a JSON object: names, and values as JSON.
-type Members = Vec<(String, String)>;
-
-/// The names of internal functions begin with a zero byte.
-fn string(text: &str) -> String {
-    let mut out = String::new();
-    quote(&mut out, &text.replace('\0', ""));
-    out
-}
-
-/// Returns an array of objects whose opening bracket is in a line with this indentation.
-fn objects(all: &[Members], indent: usize) -> String {
-    let pad = " ".repeat(indent);
-    format!(
-        "[\n{pad}  {}\n{pad}]",
-        all.iter()
-            .map(|own| object(own, indent + 2))
-            .collect::<Vec<_>>()
-            .join(&format!(",\n{pad}  "))
-    )
-}
-
-fn object(members: &Members, indent: usize) -> String {
-    let pad = " ".repeat(indent);
-    let lines = members
-        .iter()
-        .map(|(name, value)| format!("{pad}  \"{name}\": {value}"))
-        .collect::<Vec<_>>()
-        .join(",\n");
-    budget::build(lines.len());
-    format!("{{\n{lines}\n{pad}}}")
+fn string(text: &str) -> Member {
+    Member::Text(text.to_owned())
 }
 
 impl ExplainNode {
@@ -129,10 +101,21 @@ impl ExplainNode {
     fn members(&self) -> Members {
         let mut all: Vec<_> =
             self.properties.iter().map(|(name, value)| (*name, string(value))).collect();
-        all.insert(1, ("Parallel Aware", self.title.starts_with("Parallel").to_string()));
-        all.extend(self.numbers().concat().into_iter().map(|(name, _, value)| (name, value)));
+        all.insert(
+            1,
+            ("Parallel Aware", Member::Plain(self.title.starts_with("Parallel").to_string())),
+        );
+        all.extend(
+            self.numbers()
+                .concat()
+                .into_iter()
+                .map(|(name, _, value)| (name, Member::Plain(value))),
+        );
         all.extend(self.requests().into_iter().flat_map(|(shards, trips)| {
-            [("Shards", shards.to_string()), ("Round Trips", trips.to_string())]
+            [
+                ("Shards", Member::Plain(shards.to_string())),
+                ("Round Trips", Member::Plain(trips.to_string())),
+            ]
         }));
         all.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
@@ -185,23 +168,20 @@ impl Explanation {
         out.iter().map(|line| line.replace('\0', "")).collect()
     }
 
-    /// Returns the document of `FORMAT JSON`. `totals` are further members beside the plan, with their values as JSON.
-    pub fn json(&self, totals: Vec<(String, String)>) -> String {
+    /// Returns the document of a format other than text. `totals` are further numbers beside the plan.
+    pub fn document(&self, format: ExplainFormat, totals: Vec<(String, String)>) -> String {
         // The changes in WITH come first, and belong below the statement.
         let last = self.lines.iter().rposition(|line| matches!(line, (0, ExplainLine::Node(_))));
         let (mut changes, mut statement) = self.lines.split_at(last.unwrap_or(0));
-        let changes = std::iter::from_fn(|| node_members(&mut changes, 8, Vec::new())).collect();
-        let plan = object(&node_members(&mut statement, 4, changes).unwrap_or_default(), 4);
-        objects(&[[vec![("Plan".to_owned(), plan)], totals].concat()], 0)
+        let changes = std::iter::from_fn(|| node_members(&mut changes, Vec::new())).collect();
+        let plan = Member::Object(node_members(&mut statement, changes).unwrap_or_default());
+        let totals = totals.into_iter().map(|(name, value)| (name, Member::Plain(value)));
+        document([("Plan".to_owned(), plan)].into_iter().chain(totals).collect(), format)
     }
 }
 
 /// Takes the first node and all that belongs to it from the lines. `plans` are its first children.
-fn node_members(
-    lines: &mut &[(usize, ExplainLine)],
-    indent: usize,
-    mut plans: Vec<Members>,
-) -> Option<Members> {
+fn node_members(lines: &mut &[(usize, ExplainLine)], mut plans: Vec<Members>) -> Option<Members> {
     budget::step();
     let (depth, ExplainLine::Node(node)) = lines.split_off_first()? else { return None };
     let (mut members, mut heading, mut sides) =
@@ -210,7 +190,7 @@ fn node_members(
         match line {
             ExplainLine::Node(_) if own == depth => break,
             ExplainLine::Node(_) => {
-                let mut child = node_members(lines, indent + 4, Vec::new())?;
+                let mut child = node_members(lines, Vec::new())?;
                 let relation = match heading.take() {
                     Some(name) => {
                         child.insert(1, ("Subplan Name".to_owned(), string(name)));
@@ -231,7 +211,7 @@ fn node_members(
                     (
                         name.to_owned(),
                         if name.ends_with(" Key") {
-                            format!("[{}]", string(value))
+                            Member::Keys(value.to_owned())
                         } else {
                             string(value)
                         },
@@ -241,6 +221,8 @@ fn node_members(
         }
         *lines = &lines[1..];
     }
-    members.extend((!plans.is_empty()).then(|| ("Plans".to_owned(), objects(&plans, indent + 2))));
+    members.extend((!plans.is_empty()).then(|| {
+        ("Plans".to_owned(), Member::Plans(plans.into_iter().map(Member::Object).collect()))
+    }));
     Some(members)
 }

@@ -1,0 +1,105 @@
+//! Writes the description of a plan as JSON, YAML or XML, in PostgreSQL's layouts.
+
+use shardforge_base::budget;
+use shardforge_parser::ast::ExplainFormat;
+use shardforge_value::types::json::quote;
+
+/// The members of an object, with their names.
+pub(super) type Members = Vec<(String, Member)>;
+
+/// A value in a document.
+#[derive(Clone)]
+pub(super) enum Member {
+    /// A number or a truth value.
+    Plain(String),
+    Text(String),
+    /// A list with one text.
+    Keys(String),
+    Object(Members),
+    Plans(Vec<Member>),
+}
+
+/// Returns the document for the members of a statement.
+pub(super) fn document(members: Members, format: ExplainFormat) -> String {
+    let query = Member::Object(members);
+    match format {
+        ExplainFormat::Xml => format!(
+            "<explain xmlns=\"http://www.postgresql.org/2009/explain\">\n{}</explain>",
+            query.xml("Query", "  ")
+        ),
+        ExplainFormat::Yaml => Member::Plans(vec![query]).yaml("").trim_start().to_owned(),
+        ExplainFormat::Json | ExplainFormat::Text => Member::Plans(vec![query]).json(""),
+    }
+}
+
+/// Each method gets the indentation of the value.
+impl Member {
+    fn json(&self, pad: &str) -> String {
+        let inner = deeper(pad);
+        let lines =
+            |all: Vec<String>| format!("\n{inner}{}\n{pad}", all.join(&format!(",\n{inner}")));
+        charged(match self {
+            Self::Plain(text) => text.clone(),
+            Self::Text(text) => quoted(text),
+            Self::Keys(text) => format!("[{}]", quoted(text)),
+            Self::Object(all) => {
+                let all = all.iter().map(|(name, own)| format!("\"{name}\": {}", own.json(&inner)));
+                format!("{{{}}}", lines(all.collect()))
+            }
+            Self::Plans(all) => {
+                format!("[{}]", lines(all.iter().map(|own| own.json(&inner)).collect()))
+            }
+        })
+    }
+
+    fn yaml(&self, pad: &str) -> String {
+        let inner = deeper(pad);
+        charged(match self {
+            Self::Plain(_) | Self::Text(_) => self.json(pad),
+            Self::Keys(text) => format!("\n{pad}- {}", quoted(text)),
+            Self::Object(all) => all
+                .iter()
+                .map(|(name, own)| format!("\n{pad}{name}: {}", own.yaml(&inner)))
+                .collect(),
+            Self::Plans(all) => all
+                .iter()
+                .map(|own| format!("\n{pad}- {}", own.yaml(&inner).trim_start()))
+                .collect(),
+        })
+    }
+
+    fn xml(&self, name: &str, pad: &str) -> String {
+        let (tag, inner) =
+            (name.replace(|own: char| !own.is_ascii_alphanumeric(), "-"), deeper(pad));
+        let lines = |all: String| format!("\n{all}{pad}");
+        let content = match self {
+            Self::Plain(text) | Self::Text(text) => text
+                .replace('&', "&amp;")
+                .replace('<', "&lt;")
+                .replace('>', "&gt;")
+                .replace('\0', ""),
+            Self::Keys(text) => lines(Self::Text(text.clone()).xml("Item", &inner)),
+            Self::Object(all) => {
+                lines(all.iter().map(|(name, own)| own.xml(name, &inner)).collect())
+            }
+            Self::Plans(all) => lines(all.iter().map(|own| own.xml("Plan", &inner)).collect()),
+        };
+        charged(format!("{pad}<{tag}>{content}</{tag}>\n"))
+    }
+}
+
+fn deeper(pad: &str) -> String {
+    charged(format!("{pad}  "))
+}
+
+fn charged(text: String) -> String {
+    budget::build(text.len());
+    text
+}
+
+/// The names of internal functions begin with a zero byte.
+fn quoted(text: &str) -> String {
+    let mut out = String::new();
+    quote(&mut out, &text.replace('\0', ""));
+    out
+}

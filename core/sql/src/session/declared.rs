@@ -177,6 +177,9 @@ impl Declared {
         } else {
             distance
         };
+        if 0 < target && target == self.position && self.scroll == Scroll::No {
+            return Err(forward_only());
+        }
         Ok(if self.go_to(target).await? { self.current() } else { None })
     }
 

@@ -184,7 +184,7 @@ fn unsupported_features_are_errors_with_a_position() {
         ("select f(variadic a)", Some(10)),
         ("select 'a'\n'b'", Some(12)),
         ("select 'a'||/* c */'b'", Some(11)),
-        ("with recursive r as (select 1) cycle a set b using c table r", Some(32)),
+        ("delete from t where current of c", Some(15)),
         ("create rule v", Some(8)),
         ("copy t from '/etc/passwd'", Some(13)),
     ] {

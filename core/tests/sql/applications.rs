@@ -69,7 +69,7 @@ fn statements_that_would_damage_data_or_block_the_node_are_refused() {
     for (sql, state) in [
         ("drop function f cascade", "0A000"),
         (&nested, "54001"),
-        ("select 1 limit (select 1) + 1", "0A000"),
+        ("select xmax from t", "0A000"),
         ("truncate only p", "42809"),
         ("alter table p alter k type int using k + 1", "42P16"),
         ("alter table p attach partition own default", "42809"),

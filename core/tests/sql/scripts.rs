@@ -483,6 +483,21 @@ fn table_settings() {
 }
 
 #[test]
+fn row_addresses() {
+    run(include_str!("../slt/row_addresses.slt"));
+}
+
+#[test]
+fn query_clauses() {
+    run(include_str!("../slt/query_clauses.slt"));
+}
+
+#[test]
+fn view_changes() {
+    run(include_str!("../slt/view_changes.slt"));
+}
+
+#[test]
 fn adopted_keys() {
     run(include_str!("../slt/adopted_keys.slt"));
 }

@@ -88,6 +88,7 @@ impl Binder<'_> {
     pub(super) fn sort_value(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
         let value = self.collatable(expr)?;
         let value = self.decided(value)?;
+        self.check_sortable(&value.ty, "ordering", expr.position)?;
         self.collation_key(value)
     }
 

@@ -155,6 +155,9 @@ impl Binder<'_> {
             let item = equal.clone().find(is_alias).or_else(|| equal.next());
             (key, item)
         };
+        if let Some(at) = item {
+            self.check_sortable(&items.values[at].ty, "equality", expr.position)?;
+        }
         let (mut aggregated, mut windowed) = (false, false);
         key.walk(&mut |part| {
             let Expr::Column(at) = part else { return };

@@ -128,6 +128,27 @@ impl Binder<'_> {
         }
     }
 
+    /// Fails with 42883 if a type lacks the `kind` of operator: `ordering` or `equality`. Earlier programs stored definitions
+    /// without this check.
+    pub(super) fn check_sortable(
+        &self,
+        ty: &DataType,
+        kind: &str,
+        position: u32,
+    ) -> Result<(), SqlError> {
+        // PostgreSQL compares the fields of a row without a name only as far as it must.
+        let is_unnamed = matches!(ty, DataType::Row(row) if row.oid == 0);
+        if ty.is_sortable() || is_unnamed || self.resolver.is_stored() {
+            return Ok(());
+        }
+        let message = format!("could not identify an {kind} operator for type {}", ty.base_name());
+        let mut error = SqlError::new(sqlstate::UNDEFINED_FUNCTION, message);
+        if kind == "ordering" {
+            error = error.hint("Use an explicit ordering operator or modify the query.");
+        }
+        Err(if position == 0 { error } else { error.at(position) })
+    }
+
     /// Casts both operands of a comparison to one type.
     pub(super) fn comparable(
         &mut self,

@@ -147,6 +147,9 @@ impl Binder<'_> {
         for (l, r) in left.fields.iter().zip(&right.fields) {
             let ty = types::common([&l.ty, &r.ty].into_iter())
                 .map_err(|(one, other)| super::special::no_common_type(word, &one, &other, 0))?;
+            if !operation.all || word != "UNION" {
+                self.check_sortable(&ty, "equality", 0)?;
+            }
             fields.push(Field { name: l.name.clone(), ty, table_oid: 0, column: 0 });
         }
         // The last operator of a chain removes all duplicates.

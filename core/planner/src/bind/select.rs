@@ -83,10 +83,7 @@ impl Binder<'_> {
             None => None,
         };
         let order = self.order_values(&query.order_by, &items)?;
-        let distinct_on = match &select.distinct {
-            Distinct::On(keys) => Some(self.distinct_keys(keys, &items)?),
-            Distinct::No | Distinct::All => None,
-        };
+        let distinct_on = self.distinct_on(&select.distinct, &items)?;
         let mut parts = SelectClauses { items, having, order, distinct_on };
         repeats::unite(self.level(), (select, query), &mut keys, &mut parts);
         let groups = self.level().groups() || !select.group_by.is_empty() || parts.having.is_some();
@@ -240,6 +237,9 @@ impl Binder<'_> {
     /// PostgreSQL.
     pub(super) fn group_key(&mut self, expr: &ast::Expr, items: &Items) -> Result<Expr, SqlError> {
         let bound = self.within(Clause::GroupBy, |binder| binder.value(expr));
+        if let Ok(key) = &bound {
+            self.check_sortable(&key.ty, "equality", expr.position)?;
+        }
         match (&bound, &expr.kind) {
             (Err(error), ExprKind::Column(names))
                 if error.state == sqlstate::UNDEFINED_COLUMN && names.len() == 1 =>
@@ -271,6 +271,7 @@ impl Binder<'_> {
         if let ExprKind::Literal(_) = &expr.kind
             && let Some(at) = ordinal(expr, items.values.len(), clause)?
         {
+            self.check_sortable(&items.fields[at].ty, "ordering", expr.position)?;
             return Ok(items.key_at(at));
         }
         if let ExprKind::Column(names) = &expr.kind
@@ -285,11 +286,28 @@ impl Binder<'_> {
                     let state = sqlstate::AMBIGUOUS_COLUMN;
                     return Err(SqlError::new(state, message).at(expr.position));
                 }
+                self.check_sortable(&items.fields[first].ty, "ordering", expr.position)?;
                 return Ok(items.key_at(first));
             }
         }
         budget::search(items.values.len());
         Ok(items.key(self.within(Clause::OrderBy, |binder| binder.sort_value(expr))?.expr))
+    }
+
+    /// Returns the keys of DISTINCT ON. For DISTINCT it checks the types of the items.
+    fn distinct_on(
+        &mut self,
+        distinct: &Distinct,
+        items: &Items,
+    ) -> Result<Option<Vec<OutputKey>>, SqlError> {
+        match distinct {
+            Distinct::On(keys) => self.distinct_keys(keys, items).map(Some),
+            Distinct::All => {
+                let check = |own: &Typed| self.check_sortable(&own.ty, "equality", own.position);
+                items.values.iter().try_for_each(check).map(|()| None)
+            }
+            Distinct::No => Ok(None),
+        }
     }
 
     fn distinct_keys(

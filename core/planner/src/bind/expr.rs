@@ -293,7 +293,8 @@ impl Binder<'_> {
         let at =
             if matches!(operand.kind, ExprKind::Literal(_)) { operand.position } else { position };
         if from == DataType::Unknown && matches!(value.expr, Expr::Param(_)) {
-            return self.coerce(value, &to);
+            let cast = self.try_coerce(value, &to, CastContext::Explicit)?;
+            return cast.ok_or_else(|| cannot_cast(&from, &to, position));
         }
         if let Some(cast) = self.cast_for(&from, &to, CastContext::Explicit) {
             return self.defined_cast(cast, value, &to, CastContext::Explicit);

@@ -2,7 +2,7 @@
 
 use std::f64::consts::PI;
 
-use shardforge_base::error::{SqlError, SqlState};
+use shardforge_base::error::{SqlError, SqlState, sqlstate};
 
 use super::registry::{Outcome, beyond, int};
 use crate::datum::{Array, Datum};
@@ -284,6 +284,18 @@ functions!(
 
     #[sql(3218 width_bucket(ANYELEMENT, ANYARRAY) -> INT4, Immutable)]
     fn width_bucket_array(value: &Datum, bounds: &Array) -> Outcome {
+        if !bounds.lengths.is_empty() {
+            return Err(SqlError::new(
+                sqlstate::ARRAY_SUBSCRIPT_ERROR,
+                "thresholds must be one-dimensional array",
+            ));
+        }
+        if bounds.items.iter().any(Datum::is_null) {
+            return Err(SqlError::new(
+                sqlstate::NULL_VALUE_NOT_ALLOWED,
+                "thresholds array must not contain NULLs",
+            ));
+        }
         Ok(int(bounds.items.partition_point(|bound| bound <= value)))
     }
 

@@ -36,9 +36,7 @@ impl Binder<'_> {
         }
         let mut value = self.value(inner)?;
         if let Some(element) = value.ty.element() {
-            let is_argument = matches!(value.expr, Expr::Param(_))
-                && super::naming::column_name(inner) == "tg_argv";
-            let base = i32::from(matches!(value.ty, DataType::Array(_)) && !is_argument);
+            let base = i32::from(matches!(value.ty, DataType::Array(_)));
             if DIMENSIONS_MAX < brackets.len() {
                 return Err(too_many_dimensions());
             }

@@ -10,6 +10,7 @@ mod build;
 mod bulk;
 pub(crate) mod columnar;
 mod conflict;
+pub(crate) mod constraint_modes;
 pub(crate) mod constraints;
 pub mod copy;
 mod counted;

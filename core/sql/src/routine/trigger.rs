@@ -11,7 +11,7 @@ use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::bind::{Names, StoredKind, bind_stored};
 use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
 use shardforge_planner::catalog::routine::transition_variable;
-use shardforge_value::datum::Datum;
+use shardforge_value::datum::{Array, Datum};
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::Record;
 
@@ -72,17 +72,20 @@ pub(super) async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<Dat
         &table.name,
         &table.schema,
     ];
-    let arguments = Datum::array(
-        DataType::Text,
-        trigger.arguments.iter().map(|text| Datum::text(text)).collect(),
-    );
-    let others = texts.into_iter().map(Datum::text).chain([
-        Datum::Oid(table.oid),
-        Datum::Int4(trigger.arguments.len() as i32),
-        arguments,
-    ]);
+    let items: Vec<_> = trigger.arguments.iter().map(|text| Datum::text(text)).collect();
+    let arguments = match items.is_empty() {
+        true => Datum::Null,
+        false => {
+            Datum::Array(Arc::new(Array { lows: [0].into(), ..Array::flat(DataType::Text, items) }))
+        }
+    };
+    let others = texts
+        .into_iter()
+        .map(Datum::text)
+        .chain([Datum::Oid(table.oid), Datum::Int4(trigger.arguments.len() as i32)]);
     let mut values = rows(due);
     values.extend(others.map(|value| (value.clone(), value.natural_type())));
+    values.push((arguments, DataType::array_of(DataType::Text)));
     let mut names = Vec::new();
     for (name, rows) in
         trigger.clauses.tables.iter().zip(due.tables.iter().flat_map(|own| own.iter()))

@@ -10,6 +10,7 @@ use super::frame::{CallFrame, ResultRows};
 use crate::context::execution::ExecContext;
 use crate::context::routines::TransactionControl;
 use crate::ddl;
+use crate::execute::constraint_modes::set_constraints;
 use crate::execute::explain::explain;
 use crate::execute::planned::{self, PlanFacts, Planned};
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
@@ -37,6 +38,10 @@ impl CallFrame {
             Statement::Set(setting) => context.change_setting(setting.clone())?,
             Statement::Notify { channel, payload } => {
                 context.open.notifications().borrow_mut().notify(&channel.text, payload)?
+            }
+            Statement::SetConstraints { names, deferred } => {
+                check_writable(statement, context)?;
+                set_constraints(names, *deferred, context).await?
             }
             Statement::Show(name) if name != "all" => {
                 return Ok(column(name, vec![Datum::text(&context.settings().show(name)?)]));

@@ -12,12 +12,10 @@ use crate::context::modes::{level_name, level_of};
 use crate::context::references::ConstraintModes;
 use crate::context::settings::{Scope, Settings, SettingsView};
 use crate::context::transaction::OpenTransaction;
+use crate::execute::constraint_modes::set_constraints;
 use crate::execute::foreign_key;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{ObjectName, TransactionModes};
-use shardforge_planner::catalog::descriptor::TableDescriptor;
-use shardforge_planner::catalog::foreign_key::ForeignKeyDescriptor;
-use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 
 impl Session {
     pub(super) fn begin(&mut self, requested: &TransactionModes) -> Result<(), SqlError> {
@@ -107,7 +105,7 @@ impl Session {
         self.settings.view(self.transactions.modes().unwrap_or_else(|| self.default_modes()))
     }
 
-    /// SET CONSTRAINTS. Only foreign keys can be deferred. The others are always checked at once.
+    /// SET CONSTRAINTS.
     pub(super) async fn set_constraints(
         &mut self,
         names: &[ObjectName],
@@ -118,71 +116,9 @@ impl Session {
             let message = "SET CONSTRAINTS can only be used in transaction blocks";
             self.warn(sqlstate::NO_ACTIVE_SQL_TRANSACTION, message);
         }
-        let (catalog, path) = (open.catalog().await?, self.search_path());
-        let set_with_copies = |oid: u32| {
-            let mut level = vec![oid];
-            while !level.is_empty() {
-                level
-                    .iter()
-                    .for_each(|oid| open.constraint_modes().borrow_mut().set(*oid, deferred));
-                let copies = catalog
-                    .tables(self.database.oid)
-                    .flat_map(|own| &own.parent)
-                    .flat_map(|link| &link.copies);
-                level = copies
-                    .filter(|(original, _)| level.contains(*original))
-                    .map(|(_, copy)| *copy)
-                    .collect();
-            }
-        };
-        for name in names {
-            let schema = name.schema().map(|schema| schema.text.as_str());
-            let text = &name.name().text;
-            let tables = catalog
-                .tables(self.database.oid)
-                .filter(|own| schema.map_or(path.contains(&own.schema), |name| own.schema == name));
-            let triggers =
-                tables.flat_map(|own| catalog.partition_tree(own)).flat_map(|own| &own.triggers);
-            let mut is_trigger = false;
-            for own in triggers.filter(|own| own.clauses.is_constraint && own.name == *text) {
-                if deferred && own.clauses.deferred.is_none() {
-                    return Err(not_deferrable(text));
-                }
-                open.constraint_modes().borrow_mut().set(own.oid, deferred);
-                is_trigger = true;
-            }
-            if let Some(key) = foreign_key(&catalog, self.database.oid, (&path, schema), text) {
-                if !key.deferrable {
-                    return Err(not_deferrable(text));
-                }
-                set_with_copies(key.oid);
-                continue;
-            }
-            if is_trigger {
-                continue;
-            }
-            let found = catalog.relation(self.database.oid, &path, schema, text);
-            if !found.and_then(Relation::index).is_some_and(|index| index.constraint) {
-                let message = format!("constraint \"{text}\" does not exist");
-                return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
-            }
-            if let Some(index) =
-                found.and_then(Relation::index).filter(|index| index.options.deferred.is_some())
-            {
-                set_with_copies(index.oid);
-            } else if deferred {
-                return Err(not_deferrable(text));
-            }
-        }
-        if names.is_empty() {
-            open.constraint_modes().borrow_mut().set_all(deferred);
-        }
-        if !deferred {
-            let context = self.context(open, &Rc::from([]));
-            let modes = open.constraint_modes().borrow().clone();
-            let result = foreign_key::settle_deferred(&context, &modes).await;
-            self.conclude(&context).and(result)?;
-        }
+        let context = self.context(open, &Rc::from([]));
+        let result = set_constraints(names, deferred, &context).await;
+        self.conclude(&context).and(result)?;
         Ok("SET CONSTRAINTS".to_owned())
     }
 
@@ -203,24 +139,4 @@ impl Session {
         let result = Self::guarded(&inbox, expiry, work).await;
         self.conclude(&context).and(result)
     }
-}
-
-/// Returns the foreign key with this name in a schema, or in one of the search path.
-fn foreign_key<'a>(
-    catalog: &'a Catalog,
-    database: u32,
-    (path, schema): (&[String], Option<&str>),
-    name: &str,
-) -> Option<&'a ForeignKeyDescriptor> {
-    let is_searched = |table: &TableDescriptor| match schema {
-        Some(schema) => table.schema == schema,
-        None => path.contains(&table.schema),
-    };
-    let tables = catalog.tables(database).filter(|table| is_searched(table));
-    tables.flat_map(|table| &table.foreign_keys).find(|key| key.name == name)
-}
-
-fn not_deferrable(name: &str) -> SqlError {
-    let message = format!("constraint \"{name}\" is not deferrable");
-    SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message)
 }

@@ -156,7 +156,7 @@ def scripts_and_formats():
         assert "UTF-8" in sql(input="drop table t\0;", code=1)[1]
         # The body is one statement, whether or not the node supports it.
         atomic = "create function f() returns int language sql begin atomic select case when true then 1 end; select 2; end; select 77;"
-        assert subprocess.run([BIN, "sql", "--url", node.url, "--keep-going", "--format", "values"], input=atomic, capture_output=True, text=True).stdout == "77\n"
+        assert subprocess.run([BIN, "sql", "--url", node.url, "--keep-going", "--format", "values"], input=atomic, capture_output=True, text=True).stdout.replace("CREATE FUNCTION\n", "") == "77\n"
 
         assert sql("-c", "\\copy (select n from generate_series(10, 40009) n) to 'a b.csv' csv header")[0] == "COPY 40000\n"
         assert sql("-c", "\\copy t (id) from 'a b.csv' with (format csv, header)")[0] == "COPY 40000\n"

@@ -181,7 +181,6 @@ fn syntax_errors_have_postgresqls_text_and_position() {
 fn unsupported_features_are_errors_with_a_position() {
     for (text, position) in [
         ("load 'x'", Some(1)),
-        ("select f(variadic a)", Some(10)),
         ("select 'a'\n'b'", Some(12)),
         ("select 'a'||/* c */'b'", Some(11)),
         ("delete from t where current of c", Some(15)),

@@ -33,8 +33,11 @@ impl Binder<'_> {
         {
             return Ok(value);
         }
-        let built_in =
-            if is_procedure { &[] } else { self.built_ins_named(&call.name, !is_built_in) };
+        let built_in = if is_procedure && !routines.is_empty() {
+            &[]
+        } else {
+            self.built_ins_named(&call.name, !routines.is_empty())
+        };
         let given = if is_built_in {
             arranged(built_in, &call.args, position)?
         } else {
@@ -92,7 +95,10 @@ impl Binder<'_> {
         is_procedure: bool,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        if let Some(own) = chosen.routine.as_deref().filter(|_| !is_procedure)
+        if chosen.routine.as_ref().is_some_and(|own| own.options.is_procedure) != is_procedure {
+            return Err(wrong_kind(call, &types_of(&args), is_procedure).at(position));
+        }
+        if let Some(own) = chosen.routine.as_deref()
             && let RoutineForm::Aggregate(steps, _) = &own.form
         {
             return self.defined_aggregate(call, (own, &**steps), args, captures, position);
@@ -101,9 +107,7 @@ impl Binder<'_> {
         match (&call.over, chosen.function.aggregate(), chosen.routine.clone()) {
             (Some(over), ..) => self.window_call(call, over, chosen, args, position),
             (None, Some(kind), _) => self.aggregate(call, kind, chosen, args, captures, position),
-            (None, None, Some(own)) if own.options.is_procedure != is_procedure => {
-                Err(wrong_kind(call, &types_of(&args), is_procedure).at(position))
-            }
+
             (None, None, Some(own)) => self.routine_call(call, &own, args, position),
             (None, None, None) if call.variadic && chosen.function.variadic => {
                 self.spread_call(chosen, args, position)

@@ -36,7 +36,10 @@ impl Spelling<'_> {
             literals.extend(literal.positions.iter().map(|at| (*at, (key, &literal.value))));
         }
         let relation = |name: &ObjectName| {
-            let oid = resolved.routines.get(&(name.position(), String::new()))?;
+            let oid = resolved
+                .routines
+                .get(&(name.position(), String::new()))
+                .filter(|oid| **oid != 0)?;
             Some(Datum::Oid(*oid).to_text(&DataType::Regclass, &self.options))
         };
         respelled(&stored.text, tables, |part| match part {

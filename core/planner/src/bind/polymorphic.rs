@@ -38,6 +38,7 @@ fn family(ty: &DataType) -> Option<(usize, Shape)> {
         oid::ANYCOMPATIBLENONARRAY => (1, Shape::NonArray),
         oid::ANYCOMPATIBLEARRAY => (1, Shape::Array),
         oid::ANYCOMPATIBLERANGE => (1, Shape::Range),
+        oid::ANYCOMPATIBLEMULTIRANGE => (1, Shape::Multirange),
         _ => return None,
     })
 }
@@ -73,7 +74,7 @@ pub fn check_determined(
     }
     let needed = match (group, shape) {
         (0, Shape::Range | Shape::Multirange) => "anyrange or anymultirange",
-        (_, Shape::Range) => "anycompatiblerange or anycompatiblemultirange",
+        (_, Shape::Range | Shape::Multirange) => "anycompatiblerange or anycompatiblemultirange",
         (0, _) => "anyelement, anyarray, anynonarray, anyenum, anyrange, or anymultirange",
         _ => {
             "anycompatible, anycompatiblearray, anycompatiblenonarray, anycompatiblerange, or anycompatiblemultirange"

@@ -286,11 +286,16 @@ impl Binder<'_> {
             })
         };
         let variable = names[parts..].iter().try_fold(whole, field);
-        if precedence == NamePrecedence::Variable {
+        // In a resolved body, a column that is added later does not hide a parameter.
+        let key = ObjectName { parts: vec![Name { text: String::new(), position }] };
+        if precedence == NamePrecedence::Variable || self.resolved_routine(&key).is_some() {
             return variable;
         }
         match self.column(names, position) {
-            Err(_) => variable,
+            Err(_) if !self.resolver.is_stored() => {
+                self.record_routine(&key, 0);
+                variable
+            }
             Ok(_) if variable.is_ok() && precedence == NamePrecedence::Neither => {
                 Err(SqlError::new(
                     sqlstate::AMBIGUOUS_COLUMN,

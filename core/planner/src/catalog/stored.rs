@@ -43,7 +43,7 @@ pub struct Resolutions {
     /// By the OID of a table and the name of a field of its rows: the id of the column.
     pub fields: BTreeMap<(u32, String), u16>,
     /// By the position and the name of a call: the OID of the user-defined routine. In the body of a routine, a relation has an
-    /// entry with an empty name.
+    /// entry with an empty name. So has a parameter, with the OID 0.
     pub routines: BTreeMap<(u32, String), u32>,
     /// By the parts of a name: the OID of the user-defined type, and whether the name is that of its arrays.
     pub types: BTreeMap<Vec<String>, (u32, bool)>,

@@ -140,20 +140,7 @@ pub(super) async fn call(
     if routine.options.strict && args.iter().any(Datum::is_null) {
         return Ok(Datum::Null);
     }
-    let types =
-        args.get(routine.signature().count()).and_then(|last| last.natural_type().element());
-    let actual = |at: usize| match &types {
-        Some(DataType::Row(all)) => all.fields.get(at).map(|(_, ty)| ty.clone()),
-        _ => None,
-    };
-    let (mut args, mut values) = (args.into_iter(), Vec::new());
-    for (at, own) in routine.parameters.iter().enumerate() {
-        if routine.options.is_plpgsql || own.mode.is_input() {
-            let value = own.mode.is_input().then(|| args.next()).flatten().unwrap_or(Datum::Null);
-            values.push((value, actual(at).unwrap_or_else(|| own.ty.clone())));
-        }
-    }
-    let returns = actual(routine.parameters.len()).unwrap_or_else(|| routine.result());
+    let (values, returns) = typed_values(routine, args);
     let compiled = CompiledCode::cached(&catalog, (oid, 0), async || {
         parsed(routine, Vec::new(), context).await
     })
@@ -181,6 +168,28 @@ pub(super) async fn call(
         frame.restricted = Some(Rc::clone(routine));
     }
     frame.run(context).await
+}
+
+/// Returns the first values of the variables for the parameters, and the type of the result. A further argument has the actual
+/// types of a polymorphic routine.
+fn typed_values(
+    routine: &RoutineDescriptor,
+    args: Vec<Datum>,
+) -> (Vec<(Datum, DataType)>, DataType) {
+    let types =
+        args.get(routine.signature().count()).and_then(|last| last.natural_type().element());
+    let actual = |at: usize| match &types {
+        Some(DataType::Row(all)) => all.fields.get(at).map(|(_, ty)| ty.clone()),
+        _ => None,
+    };
+    let (mut args, mut values) = (args.into_iter(), Vec::new());
+    for (at, own) in routine.parameters.iter().enumerate() {
+        if routine.options.is_plpgsql || own.mode.is_input() {
+            let value = own.mode.is_input().then(|| args.next()).flatten().unwrap_or(Datum::Null);
+            values.push((value, actual(at).unwrap_or_else(|| own.ty.clone())));
+        }
+    }
+    (values, actual(routine.parameters.len()).unwrap_or_else(|| routine.result()))
 }
 
 /// Applies the domains of a routine's result, or of its output parameters, to its value or to each row of its set.

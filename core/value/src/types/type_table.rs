@@ -83,6 +83,7 @@ pub mod oid {
     pub const ANYRANGE: u32 = 3831;
     pub const REFCURSOR: u32 = 1790;
     pub const ANYCOMPATIBLE: u32 = 5077;
+    pub const ANYCOMPATIBLEMULTIRANGE: u32 = 4538;
     pub const ANYCOMPATIBLEARRAY: u32 = 5078;
     pub const ANYCOMPATIBLENONARRAY: u32 = 5079;
     pub const ANYCOMPATIBLERANGE: u32 = 5080;
@@ -235,6 +236,7 @@ pub const TYPES: &[TypeRow] = &[
     row(4535, 6155, "datemultirange", "datemultirange", -1, b'R', false),
     row(4536, 6157, "int8multirange", "int8multirange", -1, b'R', false),
     row(4537, 0, "anymultirange", "anymultirange", -1, b'P', false),
+    row(4538, 0, "anycompatiblemultirange", "anycompatiblemultirange", -1, b'P', false),
     row(5069, 271, "xid8", "xid8", 8, b'U', false),
     row(5077, 0, "anycompatible", "anycompatible", 4, b'P', false),
     row(5078, 0, "anycompatiblearray", "anycompatiblearray", -1, b'P', false),

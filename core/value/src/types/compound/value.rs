@@ -42,7 +42,8 @@ impl CompoundType {
         let ty = Self { oid, length: None };
         (matches!(
             oid,
-            oid::ANYRANGE | oid::ANYMULTIRANGE | oid::ANYCOMPATIBLE..=oid::ANYCOMPATIBLERANGE
+            oid::ANYRANGE | oid::ANYMULTIRANGE | oid::ANYCOMPATIBLEMULTIRANGE | oid::ANYCOMPATIBLE
+                ..=oid::ANYCOMPATIBLERANGE
         ) || !ty.parts().is_empty())
         .then_some(ty)
     }

@@ -320,6 +320,26 @@ fn routines() {
 }
 
 #[test]
+fn routine_calls() {
+    run(include_str!("../slt/routine_calls.slt"));
+}
+
+#[test]
+fn procedures() {
+    run(include_str!("../slt/procedures.slt"));
+}
+
+#[test]
+fn trigger_clauses() {
+    run(include_str!("../slt/trigger_clauses.slt"));
+}
+
+#[test]
+fn defined_routines() {
+    run(include_str!("../slt/defined_routines.slt"));
+}
+
+#[test]
 fn triggers() {
     run(include_str!("../slt/triggers.slt"));
 }

@@ -518,6 +518,21 @@ fn view_changes() {
 }
 
 #[test]
+fn datetime_forms() {
+    run(include_str!("../slt/datetime_forms.slt"));
+}
+
+#[test]
+fn string_forms() {
+    run(include_str!("../slt/string_forms.slt"));
+}
+
+#[test]
+fn json_forms() {
+    run(include_str!("../slt/json_forms.slt"));
+}
+
+#[test]
 fn adopted_keys() {
     run(include_str!("../slt/adopted_keys.slt"));
 }

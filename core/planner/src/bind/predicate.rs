@@ -140,7 +140,15 @@ impl Binder<'_> {
         escape: Option<&ast::Expr>,
         negated: bool,
     ) -> Result<Expr, SqlError> {
-        let value = self.textual(operand)?;
+        let value = self.expr(operand)?;
+        if value.ty == DataType::Bytea && kind == LikeKind::Like {
+            if let Some(escape) = escape {
+                return Err(SqlError::unsupported("ESCAPE for bytea").at(escape.position));
+            }
+            let (op, pattern) = (if negated { "!~~" } else { "~~" }, self.expr(pattern)?);
+            return Ok(self.binary_typed(op, value, pattern, operand.position)?.expr);
+        }
+        let value = Self::textual(value)?;
         let ignores_case = value.ty.oid() == oid::CITEXT;
         let pattern = self.text(pattern)?;
         let escape = escape.map(|escape| self.text(escape)).transpose()?;
@@ -156,12 +164,11 @@ impl Binder<'_> {
 
     /// Binds a pattern, or its escape character.
     fn text(&mut self, expr: &ast::Expr) -> Result<Expr, SqlError> {
-        let value = self.textual(expr)?;
+        let value = Self::textual(self.expr(expr)?)?;
         Ok(self.coerce(value, &DataType::Text)?.expr)
     }
 
-    fn textual(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
-        let value = self.expr(expr)?;
+    fn textual(value: Typed) -> Result<Typed, SqlError> {
         if !is_textual(&value.ty) {
             let message = format!("operator does not exist: {} ~~ unknown", value.ty.base_name());
             return Err(SqlError::new(sqlstate::UNDEFINED_FUNCTION, message)

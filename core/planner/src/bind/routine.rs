@@ -93,6 +93,12 @@ impl Binder<'_> {
         routines: &[&Rc<RoutineDescriptor>],
         types: &[DataType],
     ) -> Choice {
+        // A built-in function hides a variadic one with the same types.
+        if let Some(at) = all.iter().position(|own| own.function.variadic)
+            && all.iter().any(|own| !own.function.variadic && own.args == all[at].args)
+        {
+            all.remove(at);
+        }
         let (mut ranked, mut tied) = (Vec::new(), Vec::new());
         for own in routines {
             let Some(places) = places(own, call) else { continue };

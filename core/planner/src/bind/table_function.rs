@@ -188,6 +188,20 @@ impl Binder<'_> {
 /// Changes a call of `json_to_record` or `json_to_recordset` into one of `json_populate_record` or
 /// `json_populate_recordset` for rows of type `ty`. Other calls do not change.
 fn populate(call: &mut SetCall, ty: &DataType) {
+    let (function, args) = match &mut call.args[..] {
+        [Expr::Call { function, args, .. }] if call.function.is_none() => {
+            (Some(*function), &mut args[..])
+        }
+        args => (call.function, args),
+    };
+    // With a first argument of type `record`, only the list determines the fields.
+    if function
+        .and_then(functions::by_id)
+        .is_some_and(|def| def.hook == Some(BindHook::PopulateRecord))
+        && let [Expr::Const(Datum::Null, _), _, empty] = args
+    {
+        *empty = Expr::constant(Datum::array(ty.clone(), Vec::new()));
+    }
     let is_set = match hook_of(call) {
         Some(BindHook::ToRecord) => false,
         Some(BindHook::ToRecords) => true,

@@ -61,6 +61,11 @@ fn of_value(value: &Datum) -> u64 {
 }
 
 fn lookup3(bytes: &[u8]) -> u64 {
+    seeded_hash(bytes, SEED)
+}
+
+/// Returns the hash of `hashtextextended`.
+pub(crate) fn seeded_hash(bytes: &[u8], seed: u64) -> u64 {
     work::charge_bytes(bytes.len());
     let mut state = [0x9e37_79b9_u32.wrapping_add(bytes.len() as u32).wrapping_add(3_923_095); 3];
     let words =
@@ -69,8 +74,8 @@ fn lookup3(bytes: &[u8]) -> u64 {
         std::array::from_fn(|at| state[at].wrapping_add(words[at]))
     };
     let (blocks, rest) = bytes.as_chunks();
-    for block in [[(SEED >> 32) as u32, SEED as u32, 0]].into_iter().chain(blocks.iter().map(words))
-    {
+    let first = (seed != 0).then_some([(seed >> 32) as u32, seed as u32, 0]);
+    for block in first.into_iter().chain(blocks.iter().map(words)) {
         state = add(state, block);
         for (round, bits) in [4, 6, 8, 16, 19, 4].into_iter().enumerate() {
             let [x, y, z] = [0, 1, 2].map(|at| (round + at) % 3);

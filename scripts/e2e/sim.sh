@@ -26,6 +26,7 @@ script() {
     expect "$1" "$2" --scenario calm.toml --clients 2 --sql schema.sql -f s.sql -D given=7
 }
 
+expect 2 'lists the workloads' --extras unknown
 expect 3 'a lost update' --sql schema.sql -f buy.sql@9 -f audit.sql@1 --seeds 5
 mv out first
 read -ra replay < <(sed -n 's/^To replay it: shardforge sim //p' first)

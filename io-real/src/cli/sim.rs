@@ -11,6 +11,7 @@ use sim_tests::page::Shown;
 use sim_tests::scenario::{self, Depth, Run};
 
 use super::exit::{Exit, fail};
+use sim_tests::optional_workloads::Extras;
 use super::explain::unreadable;
 
 /// The largest schema, script or scenario.
@@ -57,6 +58,13 @@ pub(super) struct Sim {
     /// Nodes of the cluster.
     #[arg(long, value_name = "N", value_parser = node_count)]
     nodes: Option<u32>,
+    /// The further workloads of each seed, such as `online,partitions`, or `none`. Without it the seed draws them.
+    #[arg(long, value_name = "NAMES", conflicts_with_all = ["scenario", "sql"], value_parser = workload_names)]
+    extras: Option<String>,
+}
+
+fn workload_names(text: &str) -> Result<String, &'static str> {
+    Extras::parse(text).map(|_| text.to_owned()).ok_or("docs/SIMULATION.md lists the workloads")
 }
 
 fn variable(text: &str) -> Result<(String, String), &'static str> {
@@ -125,7 +133,8 @@ impl Sim {
         let mut flags = vec![("--seed", seed.to_string())];
         flags.extend(self.scenario.clone().map(|name| ("--scenario", name)));
         flags.extend(self.nodes.map(|count| ("--nodes", count.to_string())));
-        if let Some(sql) = &self.sql {
+        flags.extend(self.extras.clone().map(|names| ("--extras", names)));
+if let Some(sql) = &self.sql {
             flags.push(("--clients", self.clients.to_string()));
             flags.push(("--sql", sql.display().to_string()));
         }
@@ -161,9 +170,9 @@ impl Sim {
         let (named, application) = (self.named()?, self.application()?);
         let base = if named.is_some() || application.is_some() { Run::plain } else { Run::of };
         let (nodes, recording) = (self.nodes, self.html.is_some());
-        let run =
-            Run { named, application, nodes, recording, ..base(self.seed, Depth::Everything) };
-        for done in 1..=self.seeds {
+        let mut run = Run { named, application, nodes, recording, ..base(self.seed, Depth::Everything) };
+        run.extras = self.extras.as_deref().and_then(Extras::parse).unwrap_or(run.extras);
+for done in 1..=self.seeds {
             let seed = self.seed.wrapping_add(u64::from(done - 1));
             let shown = self.show(&Run { seed, ..run.clone() })?;
             let is_last = done == self.seeds || shown.failure.is_some();

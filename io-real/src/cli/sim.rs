@@ -11,8 +11,8 @@ use sim_tests::page::Shown;
 use sim_tests::scenario::{self, Depth, Run};
 
 use super::exit::{Exit, fail};
-use sim_tests::optional_workloads::Extras;
 use super::explain::unreadable;
+use sim_tests::optional_workloads::Extras;
 
 /// The largest schema, script or scenario.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -134,7 +134,7 @@ impl Sim {
         flags.extend(self.scenario.clone().map(|name| ("--scenario", name)));
         flags.extend(self.nodes.map(|count| ("--nodes", count.to_string())));
         flags.extend(self.extras.clone().map(|names| ("--extras", names)));
-if let Some(sql) = &self.sql {
+        if let Some(sql) = &self.sql {
             flags.push(("--clients", self.clients.to_string()));
             flags.push(("--sql", sql.display().to_string()));
         }
@@ -170,9 +170,10 @@ if let Some(sql) = &self.sql {
         let (named, application) = (self.named()?, self.application()?);
         let base = if named.is_some() || application.is_some() { Run::plain } else { Run::of };
         let (nodes, recording) = (self.nodes, self.html.is_some());
-        let mut run = Run { named, application, nodes, recording, ..base(self.seed, Depth::Everything) };
+        let mut run =
+            Run { named, application, nodes, recording, ..base(self.seed, Depth::Everything) };
         run.extras = self.extras.as_deref().and_then(Extras::parse).unwrap_or(run.extras);
-for done in 1..=self.seeds {
+        for done in 1..=self.seeds {
             let seed = self.seed.wrapping_add(u64::from(done - 1));
             let shown = self.show(&Run { seed, ..run.clone() })?;
             let is_last = done == self.seeds || shown.failure.is_some();

@@ -22,15 +22,15 @@ pub(super) fn describe(
     table: &Rc<TableDescriptor>,
     context: &ExecContext,
 ) -> Result<(Vec<IndexColumn>, IndexOptions), SqlError> {
+    if create.method.as_ref().is_some_and(|name| name.text == "hnsw" || name.text == "ivfflat") {
+        return Err(SqlError::unsupported("an approximate index")
+            .hint("Without it, a search is exact and reads all rows."));
+    }
     let mut options =
         key_options(table, create.method.as_ref().map_or("btree", |name| &name.text), &create.key)?;
     options.method =
         create.method.as_ref().map(|name| name.text.clone()).filter(|name| name != "btree");
     if let Some(method) = &options.method {
-        if method == "hnsw" || method == "ivfflat" {
-            return Err(SqlError::unsupported("an approximate index")
-                .hint("Without it, a search is exact and reads all rows."));
-        }
         if !ACCESS_METHODS.iter().any(|(_, name)| name == method) {
             let message = format!("access method \"{method}\" does not exist");
             return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));

@@ -59,17 +59,7 @@ impl DataType {
             "anyelement" => Self::AnyElement,
             "anyarray" => Self::AnyArray,
             "timetz" => return time_of(Self::compound(oid::TIMETZ), name, modifiers),
-            "vector" if modifiers.iter().any(|own| !(1..=DIMENSIONS_MAX as i64).contains(own)) => {
-                return Err(invalid(format!(
-                    "dimensions for type vector must be between 1 and {DIMENSIONS_MAX}"
-                )));
-            }
-            "vector" => {
-                return Ok(Self::Compound(CompoundType {
-                    oid: oid::VECTOR,
-                    length: length_of(name, modifiers)?,
-                }));
-            }
+            "vector" => return vector_of(modifiers),
             name @ ("bit" | "varbit") => {
                 let oid = if name == "bit" { oid::BIT } else { oid::VARBIT };
                 let length = length_of(name, modifiers)?;
@@ -103,6 +93,18 @@ fn length_of(name: &str, modifiers: &[i64]) -> Result<Option<u32>, SqlError> {
         [n] => Ok(u32::try_from(*n).ok()),
         _ => Err(invalid("invalid type modifier".to_owned())),
     }
+}
+
+fn vector_of(modifiers: &[i64]) -> Result<DataType, SqlError> {
+    if modifiers.iter().any(|own| !(1..=DIMENSIONS_MAX as i64).contains(own)) {
+        return Err(invalid(format!(
+            "dimensions for type vector must be between 1 and {DIMENSIONS_MAX}"
+        )));
+    }
+    Ok(DataType::Compound(CompoundType {
+        oid: oid::VECTOR,
+        length: length_of("vector", modifiers)?,
+    }))
 }
 
 fn float_of(modifiers: &[i64]) -> Result<DataType, SqlError> {

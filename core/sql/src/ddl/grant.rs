@@ -97,7 +97,7 @@ fn objects(
                 .map(|own| (own.schema(), own.oid()));
             let routines = catalog
                 .routines(here)
-                .filter(|own| word == "routine" || word == own.kind())
+                .filter(|own| includes(word, own.kind()))
                 .map(|own| (own.schema.as_str(), own.oid));
             let within = relations
                 .chain(routines)
@@ -135,6 +135,11 @@ fn objects(
         }
     };
     Ok(oids?.into_iter().filter_map(|oid| catalog.secured(here, oid)).collect())
+}
+
+/// Whether ALL FUNCTIONS, PROCEDURES or ROUTINES includes a kind of routines.
+fn includes(word: &str, kind: &str) -> bool {
+    word == "routine" || word == kind || (word, kind) == ("function", "aggregate")
 }
 
 /// The privileges of a statement by column.

@@ -447,8 +447,12 @@ impl<'a> TableWriter<'a> {
                 && !self.context.is_replica()
                 && !own.skips_references
         }) {
+            let is_update = new.is_some();
             let new =
                 new.filter(|(part, _)| catalog.ancestors(part).any(|above| above.oid == table.oid));
+            if is_update && new.is_none() && table.oid != own.oid {
+                return Err(routing::referenced_above(&table.name, &self.named().descriptor.name));
+            }
             let changes_key = |(part, new): (&TableDescriptor, &[Datum])| {
                 let unique = table.indexes.iter().filter(|index| index.unique || index.primary);
                 let mut keys = unique.flat_map(|index| index.ordinals(table));

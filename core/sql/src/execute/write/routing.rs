@@ -197,3 +197,14 @@ impl TableWriter<'_> {
         self.insert_checked(new).await
     }
 }
+
+/// Returns the error for a row that leaves a referenced table below `root`. Its foreign keys would treat the row as deleted.
+pub(super) fn referenced_above(table: &str, root: &str) -> SqlError {
+    let message = "cannot move tuple across partitions when a non-root ancestor of the source partition is directly referenced in a foreign key";
+    let detail = format!(
+        "A foreign key points to ancestor \"{table}\" but not the root ancestor \"{root}\"."
+    );
+    SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+        .detail(detail)
+        .hint(format!("Consider defining the foreign key on table \"{root}\"."))
+}

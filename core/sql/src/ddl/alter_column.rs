@@ -6,7 +6,7 @@ use super::change::{TableChange, owned_sequences};
 use super::create_table::Draft;
 use super::definition::resolve_again;
 use super::domain::default_of;
-use super::{default, foreign_key, lock, sequence};
+use super::{default, foreign_key, lock, sequence, tuning};
 use crate::execute::planned::{self, PlanFacts};
 use crate::protocol::NoticeSeverity;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -31,15 +31,7 @@ pub(super) async fn alter(
         ColumnChange::Type { ty, using, collation } => {
             change.check_no_partition_key(ordinal, "alter")?;
             set_type(change, ordinal, ty, using.as_ref()).await?;
-            let own = &mut change.new.columns[ordinal];
-            (own.tuning.collation, own.tuning.storage, own.tuning.compression) = (None, None, None);
-            if let Some(name) = collation.clone() {
-                super::tuning::set_column(
-                    own,
-                    &ast::ColumnSetting::Collation(name),
-                    change.context,
-                )?;
-            }
+            tuning::retype(&mut change.new.columns[ordinal], collation.as_ref(), change.context)?;
         }
         ColumnChange::Default(expr) => {
             check_plain(change, &column, false)?;
@@ -52,7 +44,7 @@ pub(super) async fn alter(
                 default_of(column.rules, &*change.context.open.catalog().await?);
         }
         ColumnChange::Setting(own) => {
-            super::tuning::set_column(&mut change.new.columns[ordinal], own, change.context)?
+            tuning::set_column(&mut change.new.columns[ordinal], own, change.context)?
         }
         ColumnChange::NotNull => {
             if column.nullable {
@@ -84,11 +76,8 @@ pub(super) async fn alter(
         ColumnChange::DropIdentity { if_exists } => {
             if !is_identity {
                 let state = sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
-                return skip(
-                    change,
-                    identity_problem(change, &column, state, "is not an"),
-                    *if_exists,
-                );
+                let problem = identity_problem(change, &column, state, "is not an");
+                return skip(change, problem, *if_exists);
             }
             change.remove_sequences(ordinal, false).await?;
             let column = &mut change.new.columns[ordinal];

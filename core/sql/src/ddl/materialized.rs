@@ -42,6 +42,7 @@ pub(super) async fn create(
         .zip(0..)
         .map(|(field, id)| ColumnDescriptor::new(id, &field.name, field.ty.clone()))
         .collect();
+    super::tuning::set_parameters(&mut draft.table, &create.options)?;
     draft.table.materialized = Some(MaterializedView {
         view: ViewDescriptor { oid: draft.table.oid, ..view },
         is_populated: with_data,

@@ -101,6 +101,18 @@ pub(super) fn set_column(
     Ok(())
 }
 
+/// Gives a column the settings of its new type.
+pub(super) fn retype(
+    column: &mut ColumnDescriptor,
+    collation: Option<&Name>,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let own = &mut column.tuning;
+    (own.collation, own.storage, own.compression) = (None, None, None);
+    collation
+        .map_or(Ok(()), |name| set_column(column, &ColumnSetting::Collation(name.clone()), context))
+}
+
 pub(super) async fn set_table(
     table: &mut TableDescriptor,
     setting: &TableSetting,

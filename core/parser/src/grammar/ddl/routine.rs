@@ -109,18 +109,17 @@ fn materialized(cursor: &mut Cursor) -> Result<ObjectStatement, SqlError> {
     cursor.expect("view")?;
     let (if_not_exists, name) = (cursor.if_not_exists(), cursor.object_name()?);
     let columns = cursor.column_names()?;
-    cursor.refuse(&["USING", "WITH", "TABLESPACE"])?;
+    if cursor.eat("using") {
+        super::tuning::access_method(cursor)?;
+    }
+    let options = if cursor.eat("with") { cursor.storage_options()? } else { Vec::new() };
+    if cursor.eat("tablespace") {
+        super::tuning::tablespace(cursor)?;
+    }
     cursor.expect("as")?;
     let (query, position) = object::query_text(cursor)?;
-    let view = CreateView {
-        options: Vec::new(),
-        name,
-        columns,
-        or_replace: false,
-        temporary: false,
-        query,
-        position,
-    };
+    let view =
+        CreateView { options, name, columns, or_replace: false, temporary: false, query, position };
     Ok(ObjectStatement::CreateMaterialized { view, if_not_exists, with_data: with_data(cursor) })
 }
 

@@ -217,7 +217,7 @@ const PAIRS: &[Pair] = &[
     (
         &["alter table t rename to v"],
         "alter table t add column d int",
-        "ERROR 42P01: relation \"t\" does not exist @13\n",
+        "ERROR 42P01: relation \"t\" does not exist\n",
         &[("select count(*) from v", "2\nSELECT 1\n")],
     ),
     (&["drop index i"], "drop index i", "ERROR 42704: index \"i\" does not exist\n", &[]),
@@ -234,11 +234,11 @@ const PAIRS: &[Pair] = &[
         "Notice 00000: table \"t\" does not exist, skipping\nDROP TABLE\n",
         &[],
     ),
-    (&["drop table t"], "truncate t", "ERROR 42P01: relation \"t\" does not exist @10\n", &[]),
+    (&["drop table t"], "truncate t", "ERROR 42P01: relation \"t\" does not exist\n", &[]),
     (
         &["drop table t"],
         "create index j on t (c)",
-        "ERROR 42P01: relation \"t\" does not exist @19\n",
+        "ERROR 42P01: relation \"t\" does not exist\n",
         &[],
     ),
     (

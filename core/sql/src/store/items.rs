@@ -253,6 +253,8 @@ fn table_items(table: &TableDescriptor, names: &ItemNames<'_>, with_parts: bool)
     let whole = names
         .item(word, table.database, &[&table.schema, &table.name], Some(table.owner))
         .value("storage", &table.id)
+        .value("parents", &table.inheritance.parents)
+        .value("settings", &(&table.tuning, table.of_type))
         .value("checks of foreign keys", &table.skips_references)
         .value("query", &table.materialized.as_ref().map(|own| &own.view.query));
     let of = whole.object.clone();

@@ -9,7 +9,7 @@ use super::tree::Expr;
 use crate::datum::Datum;
 use crate::types::bounds::{ArrayBuilder, check_array};
 use crate::types::dimensions::stacked;
-use crate::types::geometry::shape::Shape;
+use crate::types::geometry::shape::Figure;
 use crate::types::record::{Record, fields_bytes};
 
 impl<'a> Evaluation<'a> {
@@ -28,7 +28,7 @@ impl<'a> Evaluation<'a> {
             Expr::Subscript { array, index, base } => {
                 let (array, index) = (self.value(array, depth)?, self.value(index, depth)?);
                 if let Datum::Compound(own) = &*array {
-                    let part = || Shape::of(own)?.part(index.as_i64()?.try_into().ok()?);
+                    let part = || Figure::of(own)?.part(index.as_i64()?.try_into().ok()?);
                     return Ok(Cow::Owned(part().unwrap_or_default()));
                 }
                 let Datum::Array(array) = &*array else {

@@ -9,7 +9,7 @@ use crate::types::compound::Compound;
 use crate::types::compound::multirange::RangeSet;
 use crate::types::compound::network::InetAddress;
 use crate::types::compound::range::RangeValue;
-use crate::types::geometry::shape::Shape;
+use crate::types::geometry::shape::Figure;
 use crate::types::interval::Interval;
 use crate::types::numeric::Numeric;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -141,7 +141,7 @@ from_datum! {
     &'a Array { Datum::Array(value) => value }
     &'a Compound { Datum::Compound(value) => value }
     InetAddress { Datum::Compound(value) => Self::of(value) }
-    Shape { Datum::Compound(value) => Self::of(value)? }
+    Figure { Datum::Compound(value) => Self::of(value)? }
     RangeSet { Datum::Compound(value) => Self::of(value) }
     RangeValue { Datum::Compound(value) => Self::of(value) }
 }

@@ -7,18 +7,18 @@ use super::registry::{FunctionDef, Outcome, beyond, int, invalid};
 use crate::datum::Datum;
 use crate::types::bounds::{Allowance, check_size};
 use crate::types::geometry::format::SAME_POINTS;
-use crate::types::geometry::plane::{Line, Point, Rectangle, Segment};
-use crate::types::geometry::shape::Shape;
+use crate::types::geometry::plane::{Equation, Point, Rectangle, Segment};
+use crate::types::geometry::shape::Figure;
 
 functions!(
     #[sql(1440 point(FLOAT8, FLOAT8) -> POINT, Immutable)]
     fn point(x: f64, y: f64) -> Outcome {
-        Ok(Shape::Point(Point(x, y)).datum())
+        Ok(Figure::Point(Point(x, y)).datum())
     }
 
     #[sql(993 lseg(POINT, POINT) -> LSEG, Immutable)]
     fn segment(a: Point, b: Point) -> Outcome {
-        Ok(Shape::Segment(Segment(a, b)).datum())
+        Ok(Figure::Segment(Segment(a, b)).datum())
     }
 
     #[sql(1493 line(POINT, POINT) -> LINE, Immutable)]
@@ -26,23 +26,23 @@ functions!(
         if a.is_same(b) {
             return Err(invalid(SAME_POINTS));
         }
-        Ok(Shape::Line(Segment(a, b).line()).datum())
+        Ok(Figure::Line(Segment(a, b).line()).datum())
     }
 
     #[sql(1421 box(POINT, POINT) -> BOX, Immutable)]
     #[sql(4067 bound_box(BOX, BOX) -> BOX, Immutable)]
-    fn bounds(a: Shape, b: Shape) -> Outcome {
-        Ok(Shape::Box(a.bounds().joined(b.bounds())).datum())
+    fn bounds(a: Figure, b: Figure) -> Outcome {
+        Ok(Figure::Box(a.bounds().joined(b.bounds())).datum())
     }
 
     #[sql(1473 circle(POINT, FLOAT8) -> CIRCLE, Immutable)]
     fn circle(center: Point, radius: f64) -> Outcome {
-        Ok(Shape::Circle(center, radius).datum())
+        Ok(Figure::Circle(center, radius).datum())
     }
 
     #[sql(1475 polygon(INT4, CIRCLE) -> POLYGON, Immutable)]
     fn polygon(corners: i64, circle: Circle) -> Outcome {
-        Shape::regular(corners, circle.0, circle.1).map(Shape::datum)
+        Figure::regular(corners, circle.0, circle.1).map(Figure::datum)
     }
 
     #[sql(138 box_center(BOX) -> POINT as "@@", Immutable)]
@@ -66,32 +66,34 @@ functions!(
     #[sql(1543 center(CIRCLE) -> POINT, Immutable)]
     #[sql(1544 polygon(CIRCLE) -> POLYGON, Immutable)]
     #[sql(4091 box(POINT) -> BOX, Immutable)]
-    fn converted(shape: Shape, function: &FunctionDef) -> Outcome {
-        shape.converted(function.returns).map(Shape::datum)
+    fn converted(shape: Figure, function: &FunctionDef) -> Outcome {
+        shape.converted(function.returns).map(Figure::datum)
     }
 
     #[sql(1433 pclose(PATH) -> PATH, Immutable)]
-    fn closed(path: Shape) -> Outcome {
-        Ok(Shape::Path(path.points(), true).datum())
+    fn closed(path: Figure) -> Outcome {
+        Ok(Figure::Path(path.points(), true).datum())
     }
 
     #[sql(1434 popen(PATH) -> PATH, Immutable)]
-    fn opened(path: Shape) -> Outcome {
-        Ok(Shape::Path(path.points(), false).datum())
+    fn opened(path: Figure) -> Outcome {
+        Ok(Figure::Path(path.points(), false).datum())
     }
 
     #[sql(1435 path_add(PATH, PATH) -> PATH as "+", Immutable)]
-    fn concatenated(a: Shape, b: Shape) -> Outcome {
-        let (Shape::Path(a, false), Shape::Path(b, false)) = (a, b) else { return Ok(Datum::Null) };
+    fn concatenated(a: Figure, b: Figure) -> Outcome {
+        let (Figure::Path(a, false), Figure::Path(b, false)) = (a, b) else {
+            return Ok(Datum::Null);
+        };
         check_size((a.len() + b.len()) * size_of::<Point>())?;
-        Ok(Shape::Path([a, b].concat(), false).datum())
+        Ok(Figure::Path([a, b].concat(), false).datum())
     }
 
     #[sql(1432 path_npoints(PATH) -> INT4 as "#", Immutable)]
     #[sql(1445 poly_npoints(POLYGON) -> INT4 as "#", Immutable)]
     #[sql(1545 npoints(PATH) -> INT4, Immutable)]
     #[sql(1556 npoints(POLYGON) -> INT4, Immutable)]
-    fn count(shape: Shape) -> Outcome {
+    fn count(shape: Figure) -> Outcome {
         Ok(int(shape.points().len()))
     }
 
@@ -99,15 +101,15 @@ functions!(
     #[sql(1487 lseg_length(LSEG) -> FLOAT8 as "@-@", Immutable)]
     #[sql(1530 length(LSEG) -> FLOAT8, Immutable)]
     #[sql(1531 length(PATH) -> FLOAT8, Immutable)]
-    fn length(shape: Shape) -> Outcome {
+    fn length(shape: Figure) -> Outcome {
         Ok(Datum::Float8(shape.length()))
     }
 
     #[sql(975 area(BOX) -> FLOAT8, Immutable)]
     #[sql(979 area(PATH) -> FLOAT8, Immutable)]
     #[sql(1468 area(CIRCLE) -> FLOAT8, Immutable)]
-    fn area(shape: Shape) -> Outcome {
-        Ok(if let Shape::Path(_, false) = shape {
+    fn area(shape: Figure) -> Outcome {
+        Ok(if let Figure::Path(_, false) = shape {
             Datum::Null
         } else {
             Datum::Float8(shape.area())
@@ -175,10 +177,10 @@ functions!(
     #[sql(961 close_pl(POINT, LINE) -> POINT as "##", Immutable)]
     #[sql(1488 close_ls(LINE, LSEG) -> POINT as "##", Immutable)]
     #[sql(1489 close_lseg(LSEG, LSEG) -> POINT as "##", Immutable)]
-    fn closest(to: Shape, on: Shape) -> Outcome {
+    fn closest(to: Figure, on: Figure) -> Outcome {
         let is_parallel = match (&to, &on) {
-            (Shape::Line(a), Shape::Segment(b)) => a.slope() == b.slopes().0,
-            (Shape::Segment(a), Shape::Segment(b)) => a.slopes().0 == b.slopes().0,
+            (Figure::Line(a), Figure::Segment(b)) => a.slope() == b.slopes().0,
+            (Figure::Segment(a), Figure::Segment(b)) => a.slopes().0 == b.slopes().0,
             _ => false, // one has no direction
         };
         point_or_null(
@@ -192,21 +194,21 @@ functions!(
     }
 
     #[sql(1494 line_interpt(LINE, LINE) -> POINT as "#", Immutable)]
-    fn line_crossing(a: Line, b: Line) -> Outcome {
+    fn line_crossing(a: Equation, b: Equation) -> Outcome {
         point_or_null(a.crossing(b))
     }
 
     #[sql(980 box_intersect(BOX, BOX) -> BOX as "#", Immutable)]
     fn intersection(a: Rectangle, b: Rectangle) -> Outcome {
         let (high, low) = (Rectangle::new(a.high, b.high).low, Rectangle::new(a.low, b.low).high);
-        Ok(if a.overlaps(b) { Shape::Box(Rectangle { high, low }).datum() } else { Datum::Null })
+        Ok(if a.overlaps(b) { Figure::Box(Rectangle { high, low }).datum() } else { Datum::Null })
     }
 
     #[sql(1146 circle_add_pt(CIRCLE, POINT) -> CIRCLE as "+", Immutable)]
     #[sql(1422 box_add(BOX, POINT) -> BOX as "+", Immutable)]
     #[sql(1436 path_add_pt(PATH, POINT) -> PATH as "+", Immutable)]
     #[sql(1441 point_add(POINT, POINT) -> POINT as "+", Immutable)]
-    fn plus(shape: Shape, by: Point) -> Outcome {
+    fn plus(shape: Figure, by: Point) -> Outcome {
         transformed(shape, |own| Ok(Point(sum(own.0, by.0)?, sum(own.1, by.1)?)), Ok)
     }
 
@@ -214,7 +216,7 @@ functions!(
     #[sql(1423 box_sub(BOX, POINT) -> BOX as "-", Immutable)]
     #[sql(1437 path_sub_pt(PATH, POINT) -> PATH as "-", Immutable)]
     #[sql(1442 point_sub(POINT, POINT) -> POINT as "-", Immutable)]
-    fn minus(shape: Shape, by: Point) -> Outcome {
+    fn minus(shape: Figure, by: Point) -> Outcome {
         plus(shape, Point(-by.0, -by.1))
     }
 
@@ -222,7 +224,7 @@ functions!(
     #[sql(1424 box_mul(BOX, POINT) -> BOX as "*", Immutable)]
     #[sql(1438 path_mul_pt(PATH, POINT) -> PATH as "*", Immutable)]
     #[sql(1443 point_mul(POINT, POINT) -> POINT as "*", Immutable)]
-    fn times(shape: Shape, by: Point) -> Outcome {
+    fn times(shape: Figure, by: Point) -> Outcome {
         transformed(
             shape,
             |own| complex_product(own, by),
@@ -234,7 +236,7 @@ functions!(
     #[sql(1425 box_div(BOX, POINT) -> BOX as "/", Immutable)]
     #[sql(1439 path_div_pt(PATH, POINT) -> PATH as "/", Immutable)]
     #[sql(1444 point_div(POINT, POINT) -> POINT as "/", Immutable)]
-    fn divided(shape: Shape, by: Point) -> Outcome {
+    fn divided(shape: Figure, by: Point) -> Outcome {
         let square = sum(product(by.0, by.0)?, product(by.1, by.1)?)?;
         let moved = |own| {
             let Point(x, y) = complex_product(own, Point(by.0, -by.1))?;
@@ -245,20 +247,20 @@ functions!(
 );
 
 fn point_or_null(point: Option<Point>) -> Outcome {
-    Ok(point.map_or(Datum::Null, |own| Shape::Point(own).datum()))
+    Ok(point.map_or(Datum::Null, |own| Figure::Point(own).datum()))
 }
 
 fn transformed(
-    shape: Shape,
+    shape: Figure,
     moved: impl Fn(Point) -> Result<Point, SqlError>,
     scaled: impl Fn(f64) -> Result<f64, SqlError>,
 ) -> Outcome {
     let points = shape.points().into_iter().map(moved).collect::<Result<Vec<_>, _>>()?;
-    Ok(Shape::datum(match (shape, points.as_slice()) {
-        (Shape::Point(_), [own]) => Shape::Point(*own),
-        (Shape::Box(_), [a, b]) => Shape::Box(Rectangle::new(*a, *b)),
-        (Shape::Circle(_, radius), [center]) => Shape::Circle(*center, scaled(radius)?),
-        (path, _) => Shape::Path(points, matches!(path, Shape::Path(_, true))),
+    Ok(Figure::datum(match (shape, points.as_slice()) {
+        (Figure::Point(_), [own]) => Figure::Point(*own),
+        (Figure::Box(_), [a, b]) => Figure::Box(Rectangle::new(*a, *b)),
+        (Figure::Circle(_, radius), [center]) => Figure::Circle(*center, scaled(radius)?),
+        (path, _) => Figure::Path(points, matches!(path, Figure::Path(_, true))),
     }))
 }
 
@@ -295,7 +297,7 @@ fn checked(result: f64, a: f64, b: f64) -> Result<f64, SqlError> {
 }
 
 /// Two arguments. The work for all pairs of their points is charged.
-pub(super) struct Pair(pub(super) Shape, pub(super) Shape);
+pub(super) struct Pair(pub(super) Figure, pub(super) Figure);
 
 impl<'a> FromArguments<'a> for Pair {
     fn take(arguments: &mut Arguments<'a>) -> Result<Self, SqlError> {
@@ -311,7 +313,7 @@ macro_rules! from_shape {
     ($($ty:ty { $pattern:pat => $converted:expr })*) => {$(
         impl FromDatum<'_> for $ty {
             fn from_datum(value: &Datum) -> Option<Self> {
-                let Some($pattern) = Shape::of(value.get().ok()?) else { return None };
+                let Some($pattern) = Figure::of(value.get().ok()?) else { return None };
                 Some($converted)
             }
         }
@@ -319,9 +321,9 @@ macro_rules! from_shape {
 }
 
 from_shape! {
-    Point { Shape::Point(own) => own }
-    Segment { Shape::Segment(own) => own }
-    Line { Shape::Line(own) => own }
-    Rectangle { Shape::Box(own) => own }
-    Circle { Shape::Circle(center, radius) => Self(center, radius) }
+    Point { Figure::Point(own) => own }
+    Segment { Figure::Segment(own) => own }
+    Equation { Figure::Line(own) => own }
+    Rectangle { Figure::Box(own) => own }
+    Circle { Figure::Circle(center, radius) => Self(center, radius) }
 }

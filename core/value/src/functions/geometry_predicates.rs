@@ -3,8 +3,8 @@
 use super::geometry::Pair;
 use super::registry::Outcome;
 use crate::datum::Datum;
-use crate::types::geometry::plane::{Line, Point, Segment, TOLERANCE, is_near, is_zero};
-use crate::types::geometry::shape::Shape;
+use crate::types::geometry::plane::{Equation, Point, Segment, TOLERANCE, is_near, is_zero};
+use crate::types::geometry::shape::Figure;
 
 functions!(
     #[sql(187 box_contain(BOX, BOX) -> BOOL as "@>", Immutable)]
@@ -58,19 +58,19 @@ functions!(
 
     #[sql(988 point_ne(POINT, POINT) -> BOOL as "<>", Immutable)]
     #[sql(1482 lseg_ne(LSEG, LSEG) -> BOOL as "<>", Immutable)]
-    fn different(a: Shape, b: Shape) -> Outcome {
+    fn different(a: Figure, b: Figure) -> Outcome {
         Ok(Datum::Bool(!a.is_same(&b)))
     }
 
     #[sql(128 box_eq(BOX, BOX) -> BOOL as "=", Immutable)]
     #[sql(984 path_n_eq(PATH, PATH) -> BOOL as "=", Immutable)]
     #[sql(1462 circle_eq(CIRCLE, CIRCLE) -> BOOL as "=", Immutable)]
-    fn equal_size(a: Shape, b: Shape) -> Outcome {
+    fn equal_size(a: Figure, b: Figure) -> Outcome {
         Ok(Datum::Bool(is_near(size(&a), size(&b))))
     }
 
     #[sql(1463 circle_ne(CIRCLE, CIRCLE) -> BOOL as "<>", Immutable)]
-    fn unequal_size(a: Shape, b: Shape) -> Outcome {
+    fn unequal_size(a: Figure, b: Figure) -> Outcome {
         Ok(Datum::Bool(TOLERANCE < (size(&a) - size(&b)).abs()))
     }
 
@@ -78,7 +78,7 @@ functions!(
     #[sql(982 path_n_lt(PATH, PATH) -> BOOL as "<", Immutable)]
     #[sql(1464 circle_lt(CIRCLE, CIRCLE) -> BOOL as "<", Immutable)]
     #[sql(1483 lseg_lt(LSEG, LSEG) -> BOOL as "<", Immutable)]
-    fn smaller(a: Shape, b: Shape) -> Outcome {
+    fn smaller(a: Figure, b: Figure) -> Outcome {
         Ok(Datum::Bool(size(&a) + TOLERANCE < size(&b)))
     }
 
@@ -86,7 +86,7 @@ functions!(
     #[sql(983 path_n_gt(PATH, PATH) -> BOOL as ">", Immutable)]
     #[sql(1465 circle_gt(CIRCLE, CIRCLE) -> BOOL as ">", Immutable)]
     #[sql(1485 lseg_gt(LSEG, LSEG) -> BOOL as ">", Immutable)]
-    fn larger(a: Shape, b: Shape) -> Outcome {
+    fn larger(a: Figure, b: Figure) -> Outcome {
         smaller(b, a)
     }
 
@@ -94,7 +94,7 @@ functions!(
     #[sql(985 path_n_le(PATH, PATH) -> BOOL as "<=", Immutable)]
     #[sql(1466 circle_le(CIRCLE, CIRCLE) -> BOOL as "<=", Immutable)]
     #[sql(1484 lseg_le(LSEG, LSEG) -> BOOL as "<=", Immutable)]
-    fn not_larger(a: Shape, b: Shape) -> Outcome {
+    fn not_larger(a: Figure, b: Figure) -> Outcome {
         Ok(Datum::Bool(size(&a) <= size(&b) + TOLERANCE))
     }
 
@@ -102,7 +102,7 @@ functions!(
     #[sql(986 path_n_ge(PATH, PATH) -> BOOL as ">=", Immutable)]
     #[sql(1467 circle_ge(CIRCLE, CIRCLE) -> BOOL as ">=", Immutable)]
     #[sql(1486 lseg_ge(LSEG, LSEG) -> BOOL as ">=", Immutable)]
-    fn not_smaller(a: Shape, b: Shape) -> Outcome {
+    fn not_smaller(a: Figure, b: Figure) -> Outcome {
         not_larger(b, a)
     }
 
@@ -110,7 +110,7 @@ functions!(
     #[sql(188 box_left(BOX, BOX) -> BOOL as "<<", Immutable)]
     #[sql(341 poly_left(POLYGON, POLYGON) -> BOOL as "<<", Immutable)]
     #[sql(1454 circle_left(CIRCLE, CIRCLE) -> BOOL as "<<", Immutable)]
-    fn left(a: Shape, b: Shape) -> Outcome {
+    fn left(a: Figure, b: Figure) -> Outcome {
         Ok(Datum::Bool(a.bounds().high.0 + tolerance(&a) < b.bounds().low.0))
     }
 
@@ -118,7 +118,7 @@ functions!(
     #[sql(191 box_right(BOX, BOX) -> BOOL as ">>", Immutable)]
     #[sql(344 poly_right(POLYGON, POLYGON) -> BOOL as ">>", Immutable)]
     #[sql(1457 circle_right(CIRCLE, CIRCLE) -> BOOL as ">>", Immutable)]
-    fn right(a: Shape, b: Shape) -> Outcome {
+    fn right(a: Figure, b: Figure) -> Outcome {
         left(b, a)
     }
 
@@ -126,7 +126,7 @@ functions!(
     #[sql(1460 circle_below(CIRCLE, CIRCLE) -> BOOL as "<<|", Immutable)]
     #[sql(2562 box_below(BOX, BOX) -> BOOL as "<<|", Immutable)]
     #[sql(2566 poly_below(POLYGON, POLYGON) -> BOOL as "<<|", Immutable)]
-    fn below(a: Shape, b: Shape) -> Outcome {
+    fn below(a: Figure, b: Figure) -> Outcome {
         Ok(Datum::Bool(a.bounds().high.1 + tolerance(&a) < b.bounds().low.1))
     }
 
@@ -134,45 +134,45 @@ functions!(
     #[sql(1461 circle_above(CIRCLE, CIRCLE) -> BOOL as "|>>", Immutable)]
     #[sql(2565 box_above(BOX, BOX) -> BOOL as "|>>", Immutable)]
     #[sql(2569 poly_above(POLYGON, POLYGON) -> BOOL as "|>>", Immutable)]
-    fn above(a: Shape, b: Shape) -> Outcome {
+    fn above(a: Figure, b: Figure) -> Outcome {
         below(b, a)
     }
 
     #[sql(189 box_overleft(BOX, BOX) -> BOOL as "&<", Immutable)]
     #[sql(342 poly_overleft(POLYGON, POLYGON) -> BOOL as "&<", Immutable)]
     #[sql(1455 circle_overleft(CIRCLE, CIRCLE) -> BOOL as "&<", Immutable)]
-    fn not_right(a: Shape, b: Shape) -> Outcome {
+    fn not_right(a: Figure, b: Figure) -> Outcome {
         Ok(Datum::Bool(a.bounds().high.0 <= b.bounds().high.0 + tolerance(&a)))
     }
 
     #[sql(190 box_overright(BOX, BOX) -> BOOL as "&>", Immutable)]
     #[sql(343 poly_overright(POLYGON, POLYGON) -> BOOL as "&>", Immutable)]
     #[sql(1456 circle_overright(CIRCLE, CIRCLE) -> BOOL as "&>", Immutable)]
-    fn not_left(a: Shape, b: Shape) -> Outcome {
+    fn not_left(a: Figure, b: Figure) -> Outcome {
         Ok(Datum::Bool(b.bounds().low.0 <= a.bounds().low.0 + tolerance(&a)))
     }
 
     #[sql(2563 box_overbelow(BOX, BOX) -> BOOL as "&<|", Immutable)]
     #[sql(2567 poly_overbelow(POLYGON, POLYGON) -> BOOL as "&<|", Immutable)]
     #[sql(2587 circle_overbelow(CIRCLE, CIRCLE) -> BOOL as "&<|", Immutable)]
-    fn not_above(a: Shape, b: Shape) -> Outcome {
+    fn not_above(a: Figure, b: Figure) -> Outcome {
         Ok(Datum::Bool(a.bounds().high.1 <= b.bounds().high.1 + tolerance(&a)))
     }
 
     #[sql(2564 box_overabove(BOX, BOX) -> BOOL as "|&>", Immutable)]
     #[sql(2568 poly_overabove(POLYGON, POLYGON) -> BOOL as "|&>", Immutable)]
     #[sql(2588 circle_overabove(CIRCLE, CIRCLE) -> BOOL as "|&>", Immutable)]
-    fn not_below(a: Shape, b: Shape) -> Outcome {
+    fn not_below(a: Figure, b: Figure) -> Outcome {
         Ok(Datum::Bool(b.bounds().low.1 <= a.bounds().low.1 + tolerance(&a)))
     }
 
     #[sql(116 box_below_eq(BOX, BOX) -> BOOL as "<^", Immutable)]
-    fn below_or_touching(a: Shape, b: Shape) -> Outcome {
+    fn below_or_touching(a: Figure, b: Figure) -> Outcome {
         Ok(Datum::Bool(a.bounds().high.1 <= b.bounds().low.1 + TOLERANCE))
     }
 
     #[sql(115 box_above_eq(BOX, BOX) -> BOOL as ">^", Immutable)]
-    fn above_or_touching(a: Shape, b: Shape) -> Outcome {
+    fn above_or_touching(a: Figure, b: Figure) -> Outcome {
         below_or_touching(b, a)
     }
 
@@ -202,13 +202,13 @@ functions!(
 
     #[sql(1414 isvertical(LINE) -> BOOL, Immutable)]
     #[sql(1498 line_vertical(LINE) -> BOOL as "?|", Immutable)]
-    fn vertical_line(own: Line) -> Outcome {
+    fn vertical_line(own: Equation) -> Outcome {
         Ok(Datum::Bool(is_zero(own.0[1])))
     }
 
     #[sql(1415 ishorizontal(LINE) -> BOOL, Immutable)]
     #[sql(1499 line_horizontal(LINE) -> BOOL as "?-", Immutable)]
-    fn horizontal_line(own: Line) -> Outcome {
+    fn horizontal_line(own: Equation) -> Outcome {
         Ok(Datum::Bool(is_zero(own.0[0])))
     }
 
@@ -226,38 +226,38 @@ functions!(
 
     #[sql(1412 isparallel(LINE, LINE) -> BOOL, Immutable)]
     #[sql(1496 line_parallel(LINE, LINE) -> BOOL as "?||", Immutable)]
-    fn parallel_lines(a: Line, b: Line) -> Outcome {
+    fn parallel_lines(a: Equation, b: Equation) -> Outcome {
         Ok(Datum::Bool(a.crossing(b).is_none()))
     }
 
     #[sql(1413 isperp(LINE, LINE) -> BOOL, Immutable)]
     #[sql(1497 line_perp(LINE, LINE) -> BOOL as "?-|", Immutable)]
-    fn perpendicular_lines(Line(a): Line, Line(b): Line) -> Outcome {
+    fn perpendicular_lines(Equation(a): Equation, Equation(b): Equation) -> Outcome {
         let are_axes = is_zero(a[0]) && is_zero(b[1]) || is_zero(a[1]) && is_zero(b[0]);
         Ok(Datum::Bool(are_axes || is_near(a[0] * b[0] / (a[1] * b[1]), -1.0)))
     }
 
     #[sql(1430 isclosed(PATH) -> BOOL, Immutable)]
-    fn is_closed(path: Shape) -> Outcome {
-        Ok(Datum::Bool(matches!(path, Shape::Path(_, true))))
+    fn is_closed(path: Figure) -> Outcome {
+        Ok(Datum::Bool(matches!(path, Figure::Path(_, true))))
     }
 
     #[sql(1431 isopen(PATH) -> BOOL, Immutable)]
-    fn is_open(path: Shape) -> Outcome {
-        Ok(Datum::Bool(matches!(path, Shape::Path(_, false))))
+    fn is_open(path: Figure) -> Outcome {
+        Ok(Datum::Bool(matches!(path, Figure::Path(_, false))))
     }
 );
 
 /// Returns the number that `<` compares.
-fn size(shape: &Shape) -> f64 {
+fn size(shape: &Figure) -> f64 {
     match shape {
-        Shape::Path(points, _) => points.len() as f64,
-        Shape::Segment(own) => own.length(),
+        Figure::Path(points, _) => points.len() as f64,
+        Figure::Segment(own) => own.length(),
         box_or_circle => box_or_circle.area(),
     }
 }
 
 /// The positions of polygons are compared exactly.
-fn tolerance(shape: &Shape) -> f64 {
-    if let Shape::Polygon(_) = shape { 0.0 } else { TOLERANCE }
+fn tolerance(shape: &Figure) -> f64 {
+    if let Figure::Polygon(_) = shape { 0.0 } else { TOLERANCE }
 }

@@ -12,7 +12,7 @@ use crate::types::DataType;
 use crate::types::bounds::check_size;
 use crate::types::datetime::{parse_zoned_time, write_time};
 use crate::types::geometry::format::is_geometric;
-use crate::types::geometry::shape::Shape;
+use crate::types::geometry::shape::Figure;
 use crate::types::numeric::Numeric;
 use crate::types::type_table::oid;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
@@ -147,7 +147,7 @@ pub(crate) fn cast_into(
             InetAddress::of(address).datum(to.oid)
         }
         (Datum::Compound(own), _, to) if is_geometric(own.oid) && is_geometric(to) => {
-            value.get::<Shape>()?.converted(to)?.datum()
+            value.get::<Figure>()?.converted(to)?.datum()
         }
         (Datum::Compound(own), _, to) if member_oid(to) == Some(own.oid) => {
             RangeSet::of(own).datum()?

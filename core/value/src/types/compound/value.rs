@@ -13,7 +13,7 @@ use crate::search::configuration::TextConfiguration;
 use crate::types::DataType;
 use crate::types::datetime::Zone;
 use crate::types::geometry::format::is_geometric;
-use crate::types::geometry::shape::Shape;
+use crate::types::geometry::shape::Figure;
 use crate::types::type_table::oid;
 use shardforge_base::error::{SqlError, sqlstate};
 use std::sync::Arc;
@@ -95,7 +95,7 @@ impl CompoundType {
             oid::XID8 => Ok(position::parse_xid(text)),
             oid::MACADDR => network::parse_mac(text),
             oid::MACADDR8 => network::parse_long_mac(text),
-            ty if is_geometric(ty) => Shape::parse(ty, text),
+            ty if is_geometric(ty) => Figure::parse(ty, text),
             oid::INET | oid::CIDR => network::parse(self.oid, text),
             oid::VECTOR => embedding::parse(text, self.length),
             oid::HSTORE => hstore::parse(text),
@@ -135,7 +135,7 @@ impl CompoundType {
             }
             (oid::TIMETZ, _) => simple::receive_timetz(bytes),
             (oid::TID, _) => position::receive_tid(bytes),
-            (ty, _) if is_geometric(ty) => Shape::receive(ty, bytes),
+            (ty, _) if is_geometric(ty) => Figure::receive(ty, bytes),
             (oid::MACADDR, _) if bytes.len() != 6 => None,
             (oid::MACADDR | oid::MACADDR8, _) => network::mac(self.oid, bytes),
             (oid::INET | oid::CIDR, _) => {
@@ -198,7 +198,7 @@ impl Compound {
             (oid::TIMETZ, _) => simple::write_timetz(self, out),
             (oid::TID, _) => out.push_str(&format!("({},{})", self.number(0), self.number(1))),
             (ty, _) if is_geometric(ty) => {
-                out.extend(Shape::of(self).map(|own| own.text(options.style.extra_float_digits)))
+                out.extend(Figure::of(self).map(|own| own.text(options.style.extra_float_digits)))
             }
             (oid::XID8, _) => out.push_str(&position::of(self).to_string()),
             (oid::MACADDR | oid::MACADDR8, [Datum::Bytea(bytes)]) => {

@@ -1,7 +1,7 @@
 //! Text and binary formats of the geometric types.
 
-use super::plane::{Line, Point, Rectangle, Segment, is_zero};
-use super::shape::Shape;
+use super::plane::{Equation, Point, Rectangle, Segment, is_zero};
+use super::shape::Figure;
 use crate::codec::text::invalid;
 use crate::datum::Datum;
 use crate::types::bounds::check_size;
@@ -18,7 +18,7 @@ pub(crate) const fn is_geometric(ty: u32) -> bool {
     matches!(ty, oid::POINT..=oid::POLYGON | oid::LINE | oid::CIRCLE)
 }
 
-impl Shape {
+impl Figure {
     /// Returns `None` for a value of another type.
     pub(crate) fn of(value: &Compound) -> Option<Self> {
         let [Datum::Bytea(bytes)] = value.parts.as_slice() else { return None };
@@ -48,7 +48,7 @@ impl Shape {
             (oid::POINT, [a], []) => Self::Point(*a),
             (oid::LSEG, [a, b], []) => Self::Segment(Segment(*a, *b)),
             (oid::BOX, [a, b], []) => Self::Box(Rectangle::new(*a, *b)),
-            (oid::LINE, [Point(a, b)], [c]) => Self::Line(Line([*a, *b, *c])),
+            (oid::LINE, [Point(a, b)], [c]) => Self::Line(Equation([*a, *b, *c])),
             (oid::CIRCLE, [center], [radius]) => Self::Circle(*center, *radius),
             (oid::PATH, [_, ..], []) => Self::Path(points, is_closed),
             (oid::POLYGON, [_, ..], []) => Self::Polygon(points),
@@ -58,7 +58,7 @@ impl Shape {
 
     fn is_valid(&self) -> bool {
         match *self {
-            Self::Line(Line([a, b, _])) => !is_zero(a) || !is_zero(b),
+            Self::Line(Equation([a, b, _])) => !is_zero(a) || !is_zero(b),
             Self::Circle(_, radius) => 0.0 <= radius || radius.is_nan(),
             _ => true, // any points are allowed
         }

@@ -68,9 +68,9 @@ impl Point {
 
 /// The coefficients of Ax + By + C = 0.
 #[derive(Clone, Copy)]
-pub(crate) struct Line(pub(crate) [f64; 3]);
+pub(crate) struct Equation(pub(crate) [f64; 3]);
 
-impl Line {
+impl Equation {
     fn through(Point(x, y): Point, slope: f64) -> Self {
         Self(match slope.abs() {
             f64::INFINITY => [-1.0, 0.0, x],
@@ -143,8 +143,8 @@ impl Segment {
         }
     }
 
-    pub(crate) fn line(self) -> Line {
-        Line::through(self.0, self.slopes().0)
+    pub(crate) fn line(self) -> Equation {
+        Equation::through(self.0, self.slopes().0)
     }
 
     pub(crate) fn has(self, point: Point) -> bool {
@@ -152,7 +152,7 @@ impl Segment {
     }
 
     /// Returns the only common point. Near an end it is exactly that end.
-    pub(crate) fn line_crossing(self, line: Line) -> Option<Point> {
+    pub(crate) fn line_crossing(self, line: Equation) -> Option<Point> {
         let point = self.line().crossing(line).filter(|point| self.has(*point))?;
         Some([self.0, self.1].into_iter().find(|end| end.is_same(point)).unwrap_or(point))
     }
@@ -161,14 +161,14 @@ impl Segment {
         self.line_crossing(segment.line()).filter(|point| segment.has(*point))
     }
 
-    pub(crate) fn nearest_to_line(self, line: Line) -> Nearest {
+    pub(crate) fn nearest_to_line(self, line: Equation) -> Nearest {
         let [first, second] = [self.0, self.1].map(|end| (end, line.nearest(end).1));
         self.line_crossing(line)
             .map_or(if first.1 < second.1 { first } else { second }, |point| (point, 0.0))
     }
 
     pub(crate) fn nearest(self, to: Point) -> Nearest {
-        let (point, _) = self.nearest_to_line(Line::through(to, self.slopes().1));
+        let (point, _) = self.nearest_to_line(Equation::through(to, self.slopes().1));
         (point, point.distance(to))
     }
 

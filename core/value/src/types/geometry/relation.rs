@@ -1,11 +1,11 @@
 //! Containment, intersection and distance of two shapes. The caller charges the work for all pairs of their points.
 
 use super::plane::{Nearest, Point, Rectangle, Segment, TOLERANCE, are_near, is_zero, least};
-use super::shape::Shape;
+use super::shape::Figure;
 use crate::types::bounds::Allowance;
 use shardforge_base::error::SqlError;
 
-impl Shape {
+impl Figure {
     /// Whether a point is inside of it or on its outline.
     fn has(&self, point: Point) -> bool {
         match self {
@@ -107,7 +107,7 @@ impl Shape {
     }
 }
 
-fn edge_pairs(a: &Shape, b: &Shape) -> impl Iterator<Item = (Segment, Segment)> {
+fn edge_pairs(a: &Figure, b: &Figure) -> impl Iterator<Item = (Segment, Segment)> {
     let (a, b) = (a.edges(), b.edges());
     (0..a.len() * b.len()).map(move |at| (a[at / b.len()], b[at % b.len()]))
 }
@@ -127,7 +127,7 @@ fn surrounds(edges: &[Segment], point: Point) -> bool {
 }
 
 /// Whether all edges of a shape are within an outline. The outline cuts each edge into pieces, and one point decides for a piece.
-fn encloses(outline: &[Segment], inner: &Shape) -> Result<bool, SqlError> {
+fn encloses(outline: &[Segment], inner: &Figure) -> Result<bool, SqlError> {
     let allowance = Allowance::begin();
     for edge in inner.edges() {
         let mut cuts = Vec::from_iter(outline.iter().filter_map(|own| edge.crossing(*own)));

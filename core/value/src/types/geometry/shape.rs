@@ -2,7 +2,7 @@
 
 use std::f64::consts::{PI, SQRT_2, TAU};
 
-use super::plane::{Line, Point, Rectangle, Segment, is_zero};
+use super::plane::{Equation, Point, Rectangle, Segment, is_zero};
 use crate::types::bounds::check_size;
 use crate::types::type_table::oid;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -12,10 +12,10 @@ use shardforge_base::work;
 const CIRCLE_CORNERS: i64 = 12;
 
 /// A geometric value. A path and a polygon have at least one point.
-pub(crate) enum Shape {
+pub(crate) enum Figure {
     Point(Point),
     Segment(Segment),
-    Line(Line),
+    Line(Equation),
     Box(Rectangle),
     /// The points, and whether the path is closed.
     Path(Vec<Point>, bool),
@@ -24,7 +24,7 @@ pub(crate) enum Shape {
     Circle(Point, f64),
 }
 
-impl Shape {
+impl Figure {
     /// Returns the points of its formats.
     pub(crate) fn points(&self) -> Vec<Point> {
         match self {

@@ -8,9 +8,9 @@ use shardforge_value::types::DataType;
 use std::rc::Rc;
 
 /// The words of the statements that change rows or may do so.
-const WRITING: [&str; 15] = [
+const WRITING: [&str; 17] = [
     "insert", "update", "delete", "merge", "execute", "perform", "call", "truncate", "create",
-    "alter", "drop", "refresh", "commit", "rollback", "do",
+    "alter", "drop", "refresh", "commit", "rollback", "do", "grant", "revoke",
 ];
 
 /// The catalog of one database with a search path.

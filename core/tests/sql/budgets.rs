@@ -395,7 +395,7 @@ fn a_call_that_is_refused_charges_no_more_than_its_allowance() {
 fn a_regular_expression_that_is_refused_is_charged() {
     let (mut world, client) = start();
     let before = work::total();
-    assert_fails(&mut world, &client, "select random()::text ~ '(a{255}){255}{255}'", "54000");
+    assert_fails(&mut world, &client, "select random()::text ~ '((a{255}){255}){255}'", "54000");
     assert!(10_000 < work::total() - before);
 }
 
@@ -460,7 +460,7 @@ fn no_call_has_an_array_of_arrays_as_its_type() {
 #[test]
 fn planning_computes_only_a_few_expensive_constants() {
     let (mut world, client) = start();
-    for constant in ["log(1e9#)", "('a' ~* 'a{255}{255}')::int"] {
+    for constant in ["log(1e9#)", "('a' ~* '(a{255}){255}')::int"] {
         let sql =
             format!("select coalesce(n, {}) from (values (1)) v(n)", repeated(constant, ",", 500));
         let run = || assert_eq!(world.query(&client, &sql), "1\nSELECT 1\n");

@@ -102,7 +102,7 @@ fn a_statement_with_valid_syntax_gets_no_syntax_error() {
         "create table t (a int generated always as identity); create type p as (a int, b int)",
     );
     for (sql, expected) in [
-        ("select jsonb_path_query('1', '$.datetime(\"HH24\")')", "ERROR 0A000"),
+        ("select jsonb_path_query('1', '$.datetime(\"HH24\")')", "ERROR 22031"),
         ("select * from coalesce(row(1)) as (a int)", "ERROR 0A000"),
         ("select * from unnest(array[row(1, 2)]) q (a int, b int)", "ERROR 0A000"),
         ("select * from json_populate_recordset(row(0), '[]') q (a int)", "ERROR 0A000"),

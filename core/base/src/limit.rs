@@ -93,7 +93,7 @@ pub const EXPRESSION_MEMORY_MAX: usize = 128 << 20;
 /// Units of work (see `base::work`) of one function call, if its cost depends on the values of its arguments. About
 /// 0.1 s.
 pub const CALL_UNITS_MAX: u64 = 1_000_000;
-/// The cost of a bcrypt hash, as a logarithm. Applications often use this one. It takes about 0.25 s, without a pause.
+/// The cost of a bcrypt hash, as a logarithm. Applications often use this one. It takes about 0.25 s on a worker.
 pub const BCRYPT_COST_MAX: u32 = 12;
 /// Units of work that one row may take on a worker, or in another place that cannot pause. About 2 s.
 pub const ROW_UNITS_MAX: u64 = 20_000_000;

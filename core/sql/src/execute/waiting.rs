@@ -10,7 +10,7 @@ use crate::context::sequence::{self, SequenceCall};
 use shardforge_base::error::SqlError;
 use shardforge_kv::txn::advisory::AdvisoryKind;
 use shardforge_value::datum::{Datum, Row};
-use shardforge_value::functions::FunctionId;
+use shardforge_value::functions::{FunctionId, crypt};
 
 /// Maximum duration of `pg_sleep`.
 const SLEEP_SECONDS_MAX: f64 = 86_400.0 * 365.0;
@@ -20,6 +20,7 @@ const SLEEP_SECONDS_MAX: f64 = 86_400.0 * 365.0;
 pub(crate) enum WaitingCall {
     Routine,
     Sleep,
+    Crypt,
     Blockers,
     Sequence(SequenceCall),
     Advisory(AdvisoryCall),
@@ -27,7 +28,7 @@ pub(crate) enum WaitingCall {
 }
 
 /// Returns what the function with this OID does, or `None` if it never waits. A function here must be declared as a
-/// volatile function of the session, unless it calls a routine.
+/// volatile function of the session, unless it calls a routine or is `crypt`.
 pub(crate) fn implementation(oid: u32) -> Option<WaitingCall> {
     let session = |shared| AdvisoryKind { shared, in_transaction: false };
     let transaction = |shared| AdvisoryKind { shared, in_transaction: true };
@@ -62,6 +63,7 @@ pub(crate) fn implementation(oid: u32) -> Option<WaitingCall> {
         _ if FunctionId(oid) == FunctionId::SEQUENCE_STATE => {
             WaitingCall::Sequence(SequenceCall::State)
         }
+        _ if FunctionId(oid) == FunctionId::CRYPT => WaitingCall::Crypt,
         _ if FunctionId(oid).is_routine() => WaitingCall::Routine,
         _ => return None,
     })
@@ -84,6 +86,9 @@ impl WaitingCall {
                 context.holding(held_bytes, routines.call(oid.unwrap_or(0), args, context)).await
             }
             Self::Blockers => Box::pin(blocking::processes(&args, context)).await,
+            Self::Crypt => {
+                context.services.compute(move || crypt(args[0].get()?, args[1].get()?)).await
+            }
             Self::Sleep => Ok(sleep(&args, context).await),
             Self::Sequence(call) => sequence::perform(context, call, &args).await,
             Self::Advisory(call) => Box::pin(advisory::perform(context, call, &args)).await,

@@ -194,7 +194,8 @@ impl<'a> Evaluation<'a> {
 
 /// Whether a call may wait, or must not be repeated.
 pub(super) fn has_effect(def: &FunctionDef) -> bool {
-    def.volatility == Volatility::Volatile || FunctionId(def.oid).is_routine()
+    let id = FunctionId(def.oid);
+    def.volatility == Volatility::Volatile || id.is_routine() || id == FunctionId::CRYPT
 }
 
 /// Returns the size of a value in bytes, or 0 if it is small.

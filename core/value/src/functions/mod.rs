@@ -82,6 +82,7 @@ pub(crate) use digest::md5_hex;
 
 pub use arguments::{Arguments, FromArguments, FromDatum};
 pub use hook::BindHook;
+pub use password::crypt;
 pub(crate) use registry::call_id;
 pub use registry::{
     FunctionDef, FunctionId, Implementation, NativeFn, OperatorDef, SetFn, SetRows, Volatility,

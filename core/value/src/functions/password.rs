@@ -10,7 +10,7 @@ use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_base::{limit, work};
 
 use super::digest::random_bytes;
-use super::registry::{Outcome, invalid, text};
+use super::registry::{Implementation, Outcome, invalid, text};
 use crate::expr::EvalContext;
 use crate::types::bounds::Allowance;
 
@@ -19,23 +19,12 @@ const BCRYPT_DIGITS: &[u8; 64] =
 const MD5_DIGITS: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 const BCRYPT_ROUND_UNITS: u64 = 600;
 
-functions!(
+declarations! {
     #[sql(15000 crypt(TEXT, TEXT) -> TEXT, Immutable)]
-    fn crypt(password: &str, salt: &str) -> Outcome {
-        match salt.as_bytes() {
-            [b'$', b'2', b'x', b'$', ..] if !password.is_ascii() => Err(SqlError::unsupported(
-                "a hash of the kind $2x$ for a password that is not ASCII",
-            )),
-            [b'$', b'2', b'a' | b'x', b'$', ..] => bcrypt(password, salt),
-            [b'$', b'2', b'$', ..] => {
-                Err(SqlError::new(SqlState::new("39000"), "crypt(3) returned NULL"))
-            }
-            [b'$', b'1', b'$', ..] => md5_crypt(password.as_bytes(), &salt[3..]),
-            [] | [_] => Err(invalid("invalid salt")),
-            _ => Err(no_des()), // any other two characters are a salt for DES
-        }
-    }
+    => Implementation::Session;
+}
 
+functions!(
     #[sql(15001 gen_salt(TEXT) -> TEXT, Volatile)]
     #[sql(15002 gen_salt(TEXT, INT4) -> TEXT, Volatile)]
     fn gen_salt(kind: &str, cost: Option<i64>, context: &EvalContext<'_>) -> Outcome {
@@ -49,6 +38,26 @@ functions!(
         }
     }
 );
+
+/// Returns the result of `crypt`. It takes long, so the executor calls it on a worker.
+///
+/// # Errors
+///
+/// 22023 or 39000 for an invalid salt, 0A000 for DES, 54001 if the cost is too high.
+pub fn crypt(password: &str, salt: &str) -> Outcome {
+    match salt.as_bytes() {
+        [b'$', b'2', b'x', b'$', ..] if !password.is_ascii() => {
+            Err(SqlError::unsupported("a hash of the kind $2x$ for a password that is not ASCII"))
+        }
+        [b'$', b'2', b'a' | b'x', b'$', ..] => bcrypt(password, salt),
+        [b'$', b'2', b'$', ..] => {
+            Err(SqlError::new(SqlState::new("39000"), "crypt(3) returned NULL"))
+        }
+        [b'$', b'1', b'$', ..] => md5_crypt(password.as_bytes(), &salt[3..]),
+        [] | [_] => Err(invalid("invalid salt")),
+        _ => Err(no_des()), // any other two characters are a salt for DES
+    }
+}
 
 fn no_des() -> SqlError {
     SqlError::unsupported("a password hash with DES").hint("Use gen_salt('bf').")

@@ -35,6 +35,8 @@ impl FunctionId {
     pub const ROW_ADDRESS: Self = Self(9289);
     /// `current_setting(text)`.
     pub const CURRENT_SETTING: Self = Self(2077);
+    /// `crypt` of `pgcrypto`. The evaluation waits while a worker computes it.
+    pub const CRYPT: Self = Self(15000);
     /// `json_populate_record`.
     pub const FROM_JSON: Self = Self(3960);
     /// `json_populate_recordset`.
@@ -188,6 +190,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::network::FUNCTIONS,
     super::number_format::FUNCTIONS,
     super::password::FUNCTIONS,
+    super::password::DECLARATIONS,
     super::pattern_matching::FUNCTIONS,
     super::privileges::FUNCTIONS,
     super::privileges::DECLARATIONS,

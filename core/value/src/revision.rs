@@ -11,13 +11,14 @@ thread_local! {
 }
 
 /// The functions that have changed for all arguments, and those that now ignore the case of a `citext`.
-const CHANGED: &str = "to_tsvector to_tsquery plainto_tsquery phraseto_tsquery websearch_to_tsquery ts_headline ts_rank ts_rank_cd unaccent word_similarity show_trgm";
-const CHANGED_FOR_CITEXT: &str = "regexp_match regexp_matches regexp_replace regexp_split_to_array regexp_split_to_table replace similar split_part strpos translate";
+const CHANGED: &str = "to_tsvector to_tsquery plainto_tsquery phraseto_tsquery websearch_to_tsquery ts_headline ts_rank ts_rank_cd unaccent word_similarity show_trgm substring power pow cosd sind";
+const CHANGED_FOR_CITEXT: &str = "replace similar split_part strpos translate";
 
 /// Whether the results of the functions with this name have changed. `has_citext` is set if an argument may have that type.
 pub fn has_changed(function: &str, has_citext: bool) -> bool {
     let is_in = |names: &str| names.split(' ').any(|name| name == function);
-    is_in(CHANGED) || has_citext && is_in(CHANGED_FOR_CITEXT)
+    let is_of_family = function.starts_with("regexp_") || function.starts_with("jsonb_path_");
+    is_of_family || is_in(CHANGED) || has_citext && is_in(CHANGED_FOR_CITEXT)
 }
 
 /// Runs code with the first revision of all functions if `is_first` is set, and otherwise with the present one.

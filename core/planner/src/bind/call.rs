@@ -33,11 +33,9 @@ impl Binder<'_> {
         {
             return Ok(value);
         }
-        let built_in = if is_procedure && !routines.is_empty() {
-            &[]
-        } else {
-            self.built_ins_named(&call.name, !routines.is_empty())
-        };
+        let has_routines = !routines.is_empty();
+        let built_in = self.built_ins_named(&call.name, has_routines);
+        let built_in = if is_procedure && has_routines { &[] } else { built_in };
         let given = if is_built_in {
             arranged(built_in, &call.args, position)?
         } else {

@@ -10,7 +10,7 @@ use super::frame::{CallFrame, CompiledCode, ResultRows, SitePlan, TypedValue};
 use super::simple::SimpleExpr;
 use crate::context::execution::ExecContext;
 
-use super::utility::{check_writable, create_table_as};
+use super::utility::{check_writable, create_table_as, has_own_query};
 use crate::execute::cursor::{Cursor, Fetched};
 use crate::execute::planned;
 use crate::execute::planned::{PlanFacts, Planned};
@@ -241,9 +241,7 @@ impl CallFrame {
                 let (context, writes) =
                     (Rc::new(self.context.child(Rc::clone(&values))), open.txn.write_count());
                 context.nesting.control.set(control.clone());
-                if statement.properties().runner != Runner::Plan
-                    && !matches!(statement, Statement::CreateTableAs(_))
-                {
+                if statement.properties().runner != Runner::Plan && !has_own_query(statement) {
                     let result = Box::pin(self.utility(statement, plan, keep, &context)).await;
                     return self.context.absorb(&context).and(result);
                 }

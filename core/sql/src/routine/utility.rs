@@ -14,7 +14,9 @@ use crate::execute::constraint_modes::set_constraints;
 use crate::execute::explain::explain;
 use crate::execute::planned::{self, PlanFacts, Planned};
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
-use shardforge_parser::ast::{CreateTableAs, Expr, Name, Runner, Setting, SettingScope, Statement};
+use shardforge_parser::ast::{
+    CreateTableAs, Expr, Name, Runner, SetBody, Setting, SettingScope, Statement,
+};
 use shardforge_planner::bind::rules_in;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
@@ -29,6 +31,12 @@ impl CallFrame {
         context: &Rc<ExecContext>,
     ) -> Result<ResultRows, SqlError> {
         let properties = statement.properties();
+        if let Statement::CreateTableAs(create) = statement
+            && let Some(named) = prepared_source(create)
+        {
+            let create: &CreateTableAs = create;
+            return self.execute_prepared(named, Some(create), keep, context).await;
+        }
         match statement {
             Statement::Reset(Some(name)) => context.change_setting(Setting {
                 name: name.clone(),
@@ -52,7 +60,7 @@ impl CallFrame {
                 return Ok(column("QUERY PLAN", explain(wanted, planned, began, context).await?));
             }
             Statement::Execute { name, args } => {
-                return self.execute_prepared(name, args, keep, context).await;
+                return self.execute_prepared((name, args), None, keep, context).await;
             }
             _ if !properties.in_block => {
                 let message = format!("{} cannot be executed from a function", properties.tag);
@@ -74,8 +82,8 @@ impl CallFrame {
     /// Runs a statement that PREPARE has created. It gets a new plan, for the role of the routine.
     async fn execute_prepared(
         &self,
-        name: &Name,
-        args: &[Expr],
+        (name, args): (&Name, &[Expr]),
+        into: Option<&CreateTableAs>,
         keep: usize,
         context: &Rc<ExecContext>,
     ) -> Result<ResultRows, SqlError> {
@@ -108,7 +116,19 @@ impl CallFrame {
         let types: Vec<_> = line.parameters.iter().cloned().map(Some).collect();
         let plan =
             |facts: &PlanFacts| planned::plan(&prepare.statement, &types, facts).map(Rc::new);
-        self.statement(&prepare.statement, values.into(), &plan, keep)
+        let statement = match (into, &prepare.statement) {
+            (None, own) => own.clone(),
+            (Some(create), Statement::Query(query)) => Statement::CreateTableAs(
+                CreateTableAs { query: (**query).clone(), ..create.clone() }.into(),
+            ),
+            (Some(_), _) => {
+                return Err(SqlError::new(
+                    sqlstate::WRONG_OBJECT_TYPE,
+                    "prepared statement is not a SELECT",
+                ));
+            }
+        };
+        self.statement(&statement, values.into(), &plan, keep)
             .await
             .map_err(SqlError::without_position)
     }
@@ -174,4 +194,15 @@ pub(super) fn check_writable(statement: &Statement, context: &ExecContext) -> Re
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
     }
     Ok(())
+}
+
+/// Returns the name and the arguments in CREATE TABLE AS EXECUTE.
+fn prepared_source(create: &CreateTableAs) -> Option<(&Name, &[Expr])> {
+    let SetBody::Change(inner) = &create.query.body else { return None };
+    if let Statement::Execute { name, args } = &**inner { Some((name, &args[..])) } else { None }
+}
+
+/// Whether a statement is CREATE TABLE AS with a query.
+pub(super) fn has_own_query(statement: &Statement) -> bool {
+    matches!(statement, Statement::CreateTableAs(create) if prepared_source(create).is_none())
 }

@@ -245,10 +245,7 @@ impl Described for TableDescriptor {
             .for_each(|(at, own)| all.field("column tuning", at, &mut own.tuning));
         all.field("inheritance", 0, &mut self.inheritance);
         self.parent.iter_mut().for_each(|link| all.field("reordered", 0, &mut link.is_reordered));
-        all.feature(
-            "deferrable primary key",
-            self.declared_key().is_some_and(|key| key.options.deferred.is_some()),
-        );
+        all.feature("deferrable primary key", self.declared_key().is_some_and(|key| !key.unique));
         let key = self.partitioning.iter_mut().map(|own| &mut own.key);
         for (at, index) in self.indexes.iter_mut().chain(key).enumerate() {
             all.field("index tuning", at, &mut index.options.tuning);

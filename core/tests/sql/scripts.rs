@@ -533,6 +533,11 @@ fn json_forms() {
 }
 
 #[test]
+fn copy_privileges() {
+    run(include_str!("../slt/copy_privileges.slt"));
+}
+
+#[test]
 fn adopted_keys() {
     run(include_str!("../slt/adopted_keys.slt"));
 }

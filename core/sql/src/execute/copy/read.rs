@@ -18,9 +18,11 @@ use crate::execute::planned::{self, DefaultValues};
 use crate::execute::trigger;
 use crate::execute::write::TableWriter;
 use crate::store::table_access::TableAccess;
+use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, CopyFormat, CopyOptions, Name, TriggerKind};
 use shardforge_planner::bind::{StoredKind, bind_written};
+use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::counters::RowEvent;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::Field;
@@ -65,7 +67,7 @@ impl<'a> CopyIn<'a> {
             &Vec::from_iter(columns.iter().map(|at| &*table.columns[*at].name)),
         )?;
         let filter =
-            copy.filter.as_ref().map(|own| bind_filter(own, &table, &facts)).transpose()?;
+            copy.filter.as_ref().map(|own| bind_filter(own, &table, &facts, context)).transpose()?;
         let absent = (0..table.columns.len()).filter(|at| !columns.contains(at));
         let defaults = planned::default_values(&table, absent, &facts, context)?;
         let access = Rc::new(TableAccess::new(Rc::clone(&table)));
@@ -395,17 +397,23 @@ pub(crate) fn options_for(copy: &ast::Copy, fields: &[&str]) -> Result<CopyOptio
     Ok(options)
 }
 
-/// Binds WHERE. It is evaluated before triggers run and columns are computed.
+/// Binds WHERE, which needs SELECT on its columns. It is evaluated before triggers run and columns are computed.
 fn bind_filter(
     filter: &ast::Expr,
     table: &Rc<TableDescriptor>,
     facts: &PlanFacts,
+    context: &Rc<ExecContext>,
 ) -> Result<Expr, SqlError> {
     let refused = |message: &str| SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message);
     if let Some(position) = filter.subquery_position() {
         return Err(refused("cannot use subquery in COPY FROM WHERE condition").at(position));
     }
     let (bound, _) = bind_written(filter, StoredKind::Predicate(table), facts)?;
+    let catalog = context.catalog()?;
+    for at in bound.columns() {
+        let read = Operation::Column(privilege::SELECT, table.columns[at].id as i16 + 1);
+        context.authorize(&catalog, read, table.oid)?;
+    }
     let computed =
         bound.columns().into_iter().map(|at| &table.columns[at]).find(|own| own.is_computed());
     let Some(column) = computed else { return Ok(bound) };

@@ -538,6 +538,11 @@ fn copy_privileges() {
 }
 
 #[test]
+fn empty_parents() {
+    run(include_str!("../slt/empty_parents.slt"));
+}
+
+#[test]
 fn adopted_keys() {
     run(include_str!("../slt/adopted_keys.slt"));
 }

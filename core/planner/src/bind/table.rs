@@ -81,6 +81,10 @@ impl Binder<'_> {
         mut scope: Scope,
         lock: Option<RowLock>,
     ) -> Result<LogicalPlan, SqlError> {
+        // The entry of a relation without columns identifies the relation, too.
+        for own in scope.columns.iter_mut().filter(|own| own.index == ScopeColumn::NOWHERE) {
+            own.table_oid = relation.oid();
+        }
         let mut filter = self.protect_scan(&relation, lock.is_some())?;
         let source = match relation {
             Relation::Sequence(oid) => {

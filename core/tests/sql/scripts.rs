@@ -543,6 +543,11 @@ fn empty_parents() {
 }
 
 #[test]
+fn expanded_rows() {
+    run(include_str!("../slt/expanded_rows.slt"));
+}
+
+#[test]
 fn adopted_keys() {
     run(include_str!("../slt/adopted_keys.slt"));
 }

@@ -64,7 +64,8 @@ impl Binder<'_> {
             let message = format!("type {} is not composite", value.ty);
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
         };
-        Ok(ty.fields.iter().map(|(name, _)| name.clone()).zip(parts(&value)).collect())
+        let fields = self.expanded_names(ty).into_iter().zip(parts(&value));
+        Ok(fields.filter_map(|(name, field)| Some((name?, field))).collect())
     }
 
     /// Returns the composite value whose fields an item of a select list stands for.

@@ -30,6 +30,7 @@ use shardforge_parser::TableMention;
 use shardforge_parser::ast::{self, ObjectName, TableAlias};
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
+use shardforge_value::types::record::RowType;
 use shardforge_value::types::type_table::oid;
 
 /// Length that each use of a view adds to that of its query, in bytes.
@@ -235,9 +236,8 @@ impl Binder<'_> {
         let types = bound.fields.iter().map(|field| family(&field.ty));
         if !types.eq(view.columns.iter().map(|column| family(&column.ty))) {
             let message = format!("the columns of view \"{}\" have changed", view.name);
-            return Err(
-                SqlError::new(sqlstate::INTERNAL_ERROR, message).hint("Create the view again.")
-            );
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .hint("Create the view again."));
         }
         let stored = bound.fields.iter().zip(&view.columns);
         let fields: Vec<Field> = stored
@@ -326,6 +326,29 @@ impl Binder<'_> {
         };
         let mention = TableMention { name: name.clone(), alias: alias.cloned() };
         mentions.tables.insert(name.position(), (mention, table));
+    }
+
+    /// Returns the name of each field in `(row).*`. In a view, a column that its table got later has none.
+    pub(super) fn expanded_names(&mut self, row: &RowType) -> Vec<Option<String>> {
+        let table = self.names.scope().and_then(|scope| scope.catalog.table_by_oid(row.oid));
+        let all = (row.oid, String::new());
+        match (&mut self.resolver, table) {
+            (NameResolver::New { resolved, .. }, Some(table)) if self.views.mentions.is_some() => {
+                resolved.fields.insert(all, u16::MAX);
+                for column in &table.columns {
+                    resolved.fields.insert((row.oid, column.name.clone()), column.id);
+                    self.views.note_field(row.oid, column.id);
+                }
+            }
+            (NameResolver::Stored(resolved), Some(table)) if resolved.fields.contains_key(&all) => {
+                let own = resolved.fields.iter().filter(|((oid, _), _)| *oid == row.oid);
+                let mut names: BTreeMap<u16, String> =
+                    own.map(|((_, name), id)| (*id, name.clone())).collect();
+                return table.columns.iter().map(|column| names.remove(&column.id)).collect();
+            }
+            _ => {} // the fields are the present ones
+        }
+        row.fields.iter().map(|(name, _)| Some(name.clone())).collect()
     }
 
     /// Binds the operand of `(operand).field`. A new view does not depend on the other columns of a table's whole row.

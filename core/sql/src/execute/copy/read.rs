@@ -66,8 +66,11 @@ impl<'a> CopyIn<'a> {
             copy,
             &Vec::from_iter(columns.iter().map(|at| &*table.columns[*at].name)),
         )?;
-        let filter =
-            copy.filter.as_ref().map(|own| bind_filter(own, &table, &facts, context)).transpose()?;
+        let filter = copy
+            .filter
+            .as_ref()
+            .map(|own| bind_filter(own, &table, &facts, context))
+            .transpose()?;
         let absent = (0..table.columns.len()).filter(|at| !columns.contains(at));
         let defaults = planned::default_values(&table, absent, &facts, context)?;
         let access = Rc::new(TableAccess::new(Rc::clone(&table)));

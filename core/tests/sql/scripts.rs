@@ -375,6 +375,11 @@ fn compound() {
 }
 
 #[test]
+fn merge_triggers() {
+    run(include_str!("../slt/merge_triggers.slt"));
+}
+
+#[test]
 fn jsonb_keys() {
     run(include_str!("../slt/jsonb_keys.slt"));
 }

@@ -136,6 +136,10 @@ async fn perform(
     run: &PlanState,
 ) -> Result<(), SqlError> {
     let target = plan.source.first..plan.source.first + plan.source.table.columns.len();
+    // A trigger with UPDATE OF fires if any action of the statement sets its column.
+    let updates = plan.actions.iter().filter(|action| action.event == Some(TriggerKind::UPDATE));
+    let assigned: BTreeSet<usize> =
+        updates.flat_map(|action| &action.values).map(|(at, _)| *at).collect();
     let matched = chosen
         .actions
         .into_iter()
@@ -153,9 +157,7 @@ async fn perform(
                 }
             }
             Some(old)
-                if writer
-                    .complete_update(old, &mut new, action.values.iter().map(|(at, _)| *at))
-                    .await? =>
+                if writer.complete_update(old, &mut new, assigned.iter().copied()).await? =>
             {
                 writer.update(old, &new).await?
             }

@@ -380,6 +380,11 @@ fn merge_triggers() {
 }
 
 #[test]
+fn domain_defaults() {
+    run(include_str!("../slt/domain_defaults.slt"));
+}
+
+#[test]
 fn jsonb_keys() {
     run(include_str!("../slt/jsonb_keys.slt"));
 }

@@ -75,6 +75,9 @@ pub struct ColumnDescriptor {
     /// Its settings.
     #[serde(skip)]
     pub tuning: ColumnTuning,
+    /// Set if its own default equals that of its domain. Without it, an equal default is a copy that follows the domain.
+    #[serde(skip)]
+    pub repeats_default: bool,
 }
 
 impl ColumnDescriptor {
@@ -91,6 +94,7 @@ impl ColumnDescriptor {
             missing: None,
             rules: TypeRules::default(),
             tuning: ColumnTuning::default(),
+            repeats_default: false,
         }
     }
 

@@ -6,6 +6,7 @@
 pub mod authorize;
 pub mod counters;
 pub mod descriptor;
+pub mod domain_default;
 mod first_table;
 mod first_view;
 pub mod foreign_key;

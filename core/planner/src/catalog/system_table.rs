@@ -239,10 +239,10 @@ impl Described for TableDescriptor {
         self.triggers.iter_mut().enumerate().for_each(|(at, own)| own.properties(at, all));
         all.field("tuning", 0, &mut self.tuning);
         all.field("of type", 0, &mut self.of_type);
-        self.columns
-            .iter_mut()
-            .enumerate()
-            .for_each(|(at, own)| all.field("column tuning", at, &mut own.tuning));
+        for (at, column) in self.columns.iter_mut().enumerate() {
+            all.field("column tuning", at, &mut column.tuning);
+            all.field("repeats default", at, &mut column.repeats_default);
+        }
         all.field("inheritance", 0, &mut self.inheritance);
         self.parent.iter_mut().for_each(|link| all.field("reordered", 0, &mut link.is_reordered));
         all.feature("deferrable primary key", self.declared_key().is_some_and(|key| !key.unique));

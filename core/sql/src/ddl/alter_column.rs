@@ -5,7 +5,6 @@ use std::rc::Rc;
 use super::change::{TableChange, owned_sequences};
 use super::create_table::Draft;
 use super::definition::resolve_again;
-use super::domain::default_of;
 use super::{default, foreign_key, lock, sequence, tuning};
 use crate::execute::planned::{self, PlanFacts};
 use crate::protocol::NoticeSeverity;
@@ -13,6 +12,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, ColumnChange, SequenceOptions, TypeName};
 use shardforge_planner::bind::{StoredKind, bind_conversion, bind_default, rules_in};
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use shardforge_planner::catalog::domain_default::default_of;
 use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::datum::Datum;
@@ -37,11 +37,13 @@ pub(super) async fn alter(
             check_plain(change, &column, false)?;
             let text = default::of_column(expr, &column, change.context).await?;
             change.new.columns[ordinal].default = text;
+            let of_domain = default_of(column.rules, &*change.context.open.catalog().await?);
+            change.new.columns[ordinal].keep_default(of_domain.as_ref());
         }
         ColumnChange::DropDefault => {
             check_plain(change, &column, true)?;
-            change.new.columns[ordinal].default =
-                default_of(column.rules, &*change.context.open.catalog().await?);
+            let catalog = change.context.open.catalog().await?;
+            change.new.columns[ordinal].reset_default(&catalog);
         }
         ColumnChange::Setting(own) => {
             tuning::set_column(&mut change.new.columns[ordinal], own, change.context)?
@@ -255,8 +257,10 @@ async fn set_type(
     let rules = rules_in(name, &facts);
     let keeps_rules = rules == column.rules || rules == TypeRules::default();
     change.new.columns[ordinal].rules = rules;
-    if column.default == default_of(column.rules, &facts.catalog) {
-        change.new.columns[ordinal].default = default_of(rules, &facts.catalog);
+    if column.follows_domain(&facts.catalog) {
+        change.new.columns[ordinal].reset_default(&facts.catalog);
+    } else {
+        change.new.columns[ordinal].keep_default(default_of(rules, &facts.catalog).as_ref());
     }
     if !(keeps_bytes(&column.ty, &to) && is_plain && keeps_rules) {
         change.converts = true;

@@ -54,11 +54,12 @@ pub(super) async fn alter(
                 (Some(true), _) => return Err(in_use(name, &table.value, at)),
                 (Some(false), _) => verify(&table.value, at, &demand, context).await?,
             }
-            if column.rules.domain == Some(oid)
-                && column.generated.is_none()
-                && column.default == old.default
-            {
-                column.default.clone_from(&new.default);
+            if column.rules.domain == Some(oid) && column.generated.is_none() {
+                if column.default == old.default && !column.repeats_default {
+                    column.default.clone_from(&new.default);
+                } else {
+                    column.keep_default(new.default.as_ref());
+                }
             }
         }
         rows::replace(&context.open.txn, &table, &next).await?;

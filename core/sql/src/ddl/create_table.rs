@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use super::check::CheckDraft;
-use super::domain::default_of;
 use super::foreign_key::{self, ReferenceDraft};
 use super::index::key_options;
 use super::{comment, default, definition, names, sequence, temporary};
@@ -22,6 +21,7 @@ use shardforge_planner::catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, Generated, IndexColumn, IndexDescriptor, SequenceDescriptor,
     TableDescriptor,
 };
+use shardforge_planner::catalog::domain_default::default_of;
 use shardforge_planner::catalog::index::IndexOptions;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::stored::StoredSql;
@@ -175,6 +175,7 @@ impl<'a> Draft<'a> {
             described.default =
                 Some(self.owned_sequence(&described, &SequenceOptions::default()).await?);
         }
+        described.rules = rules_in(&column.ty, &pg_catalog::scope(self.context, self.catalog));
         let mut may_be_null = column.constraints.iter().map(|constraint| &constraint.kind);
         let may_be_null = may_be_null.any(|kind| *kind == ColumnConstraintKind::Null);
         for constraint in &column.constraints {
@@ -188,14 +189,15 @@ impl<'a> Draft<'a> {
                 return Err(declared(what, &self.table.name, &column.name.text, constraint));
             }
         }
-        described.rules = rules_in(&column.ty, &pg_catalog::scope(self.context, self.catalog));
         let has_default = described.default.is_some()
             || column
                 .constraints
                 .iter()
                 .any(|own| matches!(own.kind, ColumnConstraintKind::Default(_)));
-        if !has_default {
-            described.default = default_of(described.rules, self.catalog);
+        if has_default {
+            described.keep_default(default_of(described.rules, self.catalog).as_ref());
+        } else {
+            described.reset_default(self.catalog);
         }
         self.put_column(at, described, has_default)
     }

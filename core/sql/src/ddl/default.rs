@@ -19,9 +19,9 @@ pub(super) async fn of_column(
     column: &ColumnDescriptor,
     context: &ExecContext,
 ) -> Result<Option<StoredSql>, SqlError> {
-    // With a modifier, PostgreSQL stores the conversion of NULL.
+    // With a modifier, PostgreSQL stores the conversion of NULL. A stored NULL also hides the default of a domain.
     let has_modifier = matches!(column.ty, DataType::Varchar(Some(_)) | DataType::Char(Some(_)));
-    if is_null(&source.expr) && !has_modifier {
+    if is_null(&source.expr) && !has_modifier && column.rules.domain.is_none() {
         return Ok(None);
     }
     stored(source, column, context).await.map(Some)

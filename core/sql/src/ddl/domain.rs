@@ -7,11 +7,10 @@ use crate::execute::planned::PlanFacts;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{ColumnConstraintKind, ColumnDefinition, Name, ObjectName, TypeName};
 use shardforge_planner::bind::{resolve_type, rules_in};
+use shardforge_planner::catalog::domain_default::default_of;
 use shardforge_planner::catalog::objects::{
     DomainDefinition, TypeDescriptor, TypeRules, TypeShape,
 };
-use shardforge_planner::catalog::snapshot::Catalog;
-use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_value::types::DataType;
 use shardforge_value::types::enums::EnumType;
 use shardforge_value::types::record::check_nesting;
@@ -67,17 +66,6 @@ pub(super) async fn create(
         context,
     )
     .await
-}
-
-/// Returns the default of a domain.
-pub(super) fn default_of(rules: TypeRules, catalog: &Catalog) -> Option<StoredSql> {
-    let own = &catalog.type_by_oid(rules.domain?)?.descriptor;
-    match &own.shape {
-        TypeShape::Domain(domain) if rules.domain == Some(own.definition.oid) => {
-            domain.default.clone()
-        }
-        _ => None,
-    }
 }
 
 fn storable(name: &TypeName, facts: &PlanFacts) -> Result<DataType, SqlError> {

@@ -2,7 +2,6 @@
 
 use super::change::owned_sequences;
 use super::create_table::{Draft, next_index};
-use super::domain::default_of;
 use super::names;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -90,7 +89,8 @@ impl Draft<'_> {
         let part = if from.is_computed() { LikePart::Generated } else { LikePart::Defaults };
         let has_default = like.including.contains(&part) && column.default.is_some();
         if !has_default {
-            (column.default, column.generated) = (default_of(from.rules, self.catalog), None);
+            column.generated = None;
+            column.reset_default(self.catalog);
         }
         self.put_column(at, column, has_default).map(|()| at)
     }

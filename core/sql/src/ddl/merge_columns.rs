@@ -172,6 +172,7 @@ impl Draft<'_> {
                 None => specifies("default"),
             });
         } else if has_default {
+            own.repeats_default = column.repeats_default;
             (own.default, own.generated) = (column.default, column.generated);
             self.ambiguous.retain(|other| *other != at);
         }

@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use super::create_table::Draft;
-use super::domain::default_of;
 use super::lock::BINDS_MAX;
 use super::{names, temporary};
 use crate::context::execution::ExecContext;
@@ -19,6 +18,7 @@ use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{CreateTableAs, Query, Statement};
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
+use shardforge_planner::catalog::domain_default::default_of;
 use shardforge_planner::catalog::objects::TableLineage;
 use shardforge_planner::catalog::system_table::Described;
 use shardforge_planner::plan::Field;

@@ -335,6 +335,9 @@ pub(super) fn default(
     pretty: bool,
 ) -> Option<String> {
     let text = column.default.as_ref()?;
+    if context.catalog().is_ok_and(|catalog| column.follows_domain(&catalog)) {
+        return None;
+    }
     if !column.is_computed() {
         let text = expression(context, text);
         return Some(if pretty { without_parentheses(&text).to_owned() } else { text });

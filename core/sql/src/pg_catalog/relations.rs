@@ -144,7 +144,8 @@ pub(super) fn attributes(source: &Source<'_>) -> Vec<Row> {
                         name: &column.name,
                         ty: &column.ty,
                         not_null: !column.nullable,
-                        has_default: has_stored_default(column),
+                        has_default: has_stored_default(column)
+                            && !column.follows_domain(&source.catalog),
                         generated: column.generated,
                     };
                     let (ty, modifier) = super::types::declared(&column.ty, column.rules);

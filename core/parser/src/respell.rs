@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use sqlparser::tokenizer::Token;
 
-use crate::ast::{ObjectName, TableAlias};
+use crate::ast::{ExprKind, ObjectName, TableAlias, column_name};
 use crate::cursor::{Cursor, Origin, read_text};
 use crate::lexer::{Scan, string_of, tokenize};
 use shardforge_base::error::SqlError;
@@ -67,6 +67,8 @@ struct Bracket {
     has_select: bool,
     /// The tokens belong to a select list or to FROM.
     is_list: bool,
+    /// The first token of the present item of that list, until the name of the item has been examined.
+    item: Option<usize>,
     /// The former name of the function whose arguments the parentheses contain, if its call begins an item of a list.
     former_name: Option<String>,
 }
@@ -97,8 +99,16 @@ fn copy(
         copied = to;
     };
     let (mut brackets, mut former_name) = (vec![Bracket::default()], None);
-    while !cursor.at_end() {
+    let mut aliases = BTreeMap::<usize, String>::new();
+    loop {
         let first = cursor.index();
+        if let Some(alias) = aliases.remove(&first) {
+            let end = scan.places[first - 1].bytes.end;
+            put(end, end, &format!(" AS {alias}"));
+        }
+        if cursor.at_end() {
+            break;
+        }
         let (bytes, before) = (scan.places[first].bytes.clone(), scan.raw(first.wrapping_sub(1)));
         let follows = |word: &str| before.eq_ignore_ascii_case(word);
         if let Some((end, new)) = tables.get(&scan.position(first)) {
@@ -136,11 +146,36 @@ fn copy(
         let old = quote_ident(&name.name().text);
         let begins_item = is_list && (follows(",") || LIST_WORDS.into_iter().any(follows));
         let is_same = new == old || new.ends_with(&format!(".{old}"));
+        if !is_same && matches!(part, TextPart::Type(_) | TextPart::Function(_)) {
+            aliases.extend(item_alias(cursor, &mut brackets));
+        }
         former_name =
             (matches!(part, TextPart::Function(_)) && begins_item && !is_same).then_some(old);
     }
     put(text.len(), text.len(), "");
     out
+}
+
+/// Returns the token after the present item of a select list, and the name of its column. Returns `None` unless a type or
+/// an inner call can give the item its name.
+fn item_alias(cursor: &mut Cursor, brackets: &mut [Bracket]) -> Option<(usize, String)> {
+    let start = brackets.iter_mut().rfind(|own| own.is_list)?.item.take()?;
+    let present = cursor.index();
+    cursor.seek(start);
+    let (item, end) = (cursor.expr(), cursor.index());
+    cursor.seek(present);
+    let item = item.ok()?;
+    let is_derived = matches!(
+        item.kind,
+        ExprKind::Cast { .. } | ExprKind::Case { .. } | ExprKind::Subscript { .. }
+    );
+    (is_derived && present <= end && ends_item(cursor.scan, end))
+        .then(|| (end, quote_ident(&column_name(&item))))
+}
+
+/// Whether the token `at` can follow an item of a list that has no alias.
+fn ends_item(scan: &Scan, at: usize) -> bool {
+    ["", ",", ")"].iter().chain(&END_WORDS).any(|word| scan.raw(at).eq_ignore_ascii_case(word))
 }
 
 /// Reads a name. Skips one token if there is none. Of `name.*` only the name is read.
@@ -174,15 +209,17 @@ fn track(
         words.iter().any(|word| scan.raw(at).eq_ignore_ascii_case(word))
     };
     let before = at.wrapping_sub(1);
-    if is(at, &["("]) {
+    if is(before, &["select", "distinct", ","]) {
+        brackets.last_mut()?.item = Some(at);
+    }
+    if is(at, &["(", "["]) {
         brackets.push(Bracket {
             is_cast: is(before, &["cast"]),
             former_name,
             ..Bracket::default()
         });
-    } else if is(at, &[")"]) && 1 < brackets.len() {
-        let ends_item = is(at + 1, &["", ",", ")"]) || is(at + 1, &END_WORDS);
-        return brackets.pop()?.former_name.filter(|_| ends_item);
+    } else if is(at, &[")", "]"]) && 1 < brackets.len() {
+        return brackets.pop()?.former_name.filter(|_| ends_item(scan, at + 1));
     } else if is(at, &["select", "from", "join"]) {
         let own = brackets.last_mut()?;
         own.has_select |= is(at, &["select"]);

@@ -385,6 +385,11 @@ fn domain_defaults() {
 }
 
 #[test]
+fn renamed_casts() {
+    run(include_str!("../slt/renamed_casts.slt"));
+}
+
+#[test]
 fn jsonb_keys() {
     run(include_str!("../slt/jsonb_keys.slt"));
 }

@@ -12,6 +12,7 @@ mod expr;
 mod lock;
 mod merge;
 mod name;
+mod naming;
 mod objects;
 mod parts;
 mod properties;
@@ -36,6 +37,7 @@ pub use expr::{CaseBranch, Expr, ExprKind, FunctionCall, GroupingKind, LikeKind,
 pub use lock::{LockTables, TableLockMode};
 pub use merge::{MergeClause, MergeStatement, MergeVerb};
 pub use name::{INTERVAL_FIELDS, Name, ObjectName, TypeName};
+pub use naming::column_name;
 pub use objects::{
     AlterObject, Comment, CommentTarget, CreateEnum, CreateExtension, CreateSchema, CreateTableAs,
     CreateView, LikePart, ObjectChange, OnCommit, PartitionBound, PartitionStrategy, RangeEnd,

@@ -34,7 +34,6 @@ mod literal;
 mod local;
 mod merge;
 mod names;
-mod naming;
 mod operator;
 mod output;
 mod polymorphic;

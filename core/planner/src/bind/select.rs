@@ -3,7 +3,6 @@
 use super::apply::conjuncts;
 use super::binder::{Binder, BoundQuery, Clause, Typed};
 use super::grouping::GroupKeys;
-use super::naming;
 use super::output::SelectClauses;
 use super::query::{check_width, ordinal};
 use super::repeats;
@@ -185,7 +184,7 @@ impl Binder<'_> {
                     let value = self.within(clause, |binder| binder.expr(expr))?;
                     let name = match alias {
                         Some(alias) => alias.text.clone(),
-                        None => naming::column_name(expr),
+                        None => shardforge_parser::ast::column_name(expr),
                     };
                     out.fields.push(self.field(name, &value));
                     out.values.push(value);

@@ -1,9 +1,9 @@
 //! Names of result columns.
 
-use shardforge_parser::ast::{Expr, ExprKind};
+use super::{Expr, ExprKind, SelectItem, SetBody};
 
 /// Returns the name that PostgreSQL gives a column without an alias (`FigureColname`).
-pub(super) fn column_name(expr: &Expr) -> String {
+pub fn column_name(expr: &Expr) -> String {
     figure(expr).0.unwrap_or_else(|| "?column?".to_owned())
 }
 
@@ -33,13 +33,9 @@ fn figure(expr: &Expr) -> (Option<String>, u8) {
         ExprKind::ArrayQuery(_) | ExprKind::Array(_) => strong("array"),
         ExprKind::Row(_) => strong("row"),
         ExprKind::ScalarQuery(query) => match &query.body {
-            shardforge_parser::ast::SetBody::Select(select) => match select.items.first() {
-                Some(shardforge_parser::ast::SelectItem::Expr { alias: Some(alias), .. }) => {
-                    strong(&alias.text)
-                }
-                Some(shardforge_parser::ast::SelectItem::Expr { expr, alias: None }) => {
-                    figure(expr)
-                }
+            SetBody::Select(select) => match select.items.first() {
+                Some(SelectItem::Expr { alias: Some(alias), .. }) => strong(&alias.text),
+                Some(SelectItem::Expr { expr, alias: None }) => figure(expr),
                 _ => (None, 0),
             },
             _ => (None, 0),

@@ -71,8 +71,10 @@ fn unsupported_statements_fail_with_0a000() {
     for sql in [
         "create table part (a int[]) partition by hash (a)",
         "create extension postgis",
+        "create table j (k jsonb[] unique)",
+        "create table j (k jsonb[]); create unique index on j (k)",
         "select 1 between symmetric 3 and 0",
-        "select point '(1,2)'",
+        "create rule r as on insert to t do nothing",
         "set client_encoding = 'latin1'",
         "create table e (a int) with (shard_key = b)",
     ] {

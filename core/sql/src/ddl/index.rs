@@ -41,6 +41,11 @@ pub(super) fn describe(
         }
     }
     let columns = describe_keys(&create.columns, table, &mut options, context)?;
+    if create.unique {
+        let plain =
+            columns.iter().filter_map(|key| Some(&table.columns.get(usize::from(key.column))?.ty));
+        plain.chain(options.expressions.iter().map(|(_, ty)| ty)).try_for_each(check_unique)?;
+    }
     if let Some(source) = &create.predicate {
         let (stored, (bound, _)) = resolve(source, StoredKind::Predicate(table), context)?;
         check_expression(source, (&bound, true), table)?;
@@ -251,11 +256,31 @@ pub(super) fn check_type(ty: &DataType) -> Result<(), SqlError> {
     Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message).hint("You must specify an operator class for the index or define a default operator class for the data type."))
 }
 
+fn check_unique(ty: &DataType) -> Result<(), SqlError> {
+    if has_inner_json(ty) {
+        return Err(SqlError::unsupported(format!("a unique key of type {ty}")));
+    }
+    Ok(())
+}
+
+/// Whether an element or a field is `jsonb`. Equal values of such a type can have different keys.
+fn has_inner_json(ty: &DataType) -> bool {
+    let contains = |part: &DataType| *part == DataType::Jsonb || has_inner_json(part);
+    match ty {
+        DataType::Array(element) => contains(element),
+        DataType::Row(row) => row.types().any(contains),
+        _ => false, // has no parts
+    }
+}
+
 /// Checks that the types of the keys have an order, and the operators of an exclusion constraint.
 pub(super) fn check_keys(table: &TableDescriptor, index: &IndexDescriptor) -> Result<(), SqlError> {
     for (at, key) in index.columns.iter().enumerate() {
         let ty = index.key_type(table, key.column);
         check_type(ty)?;
+        if index.unique || index.constraint {
+            check_unique(ty)?;
+        }
         match index.options.operators.get(at).map(String::as_str) {
             None | Some("=" | "<>") => {}
             Some("&&" | "-|-") if range::subtype(ty.oid()).is_some() => {}

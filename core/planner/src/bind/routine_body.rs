@@ -20,7 +20,7 @@ use shardforge_value::types::DataType;
 pub fn define_statement(
     statement: &Statement,
     routine: &Rc<RoutineDescriptor>,
-    body: Option<&mut StoredSql>,
+    mut body: Option<&mut StoredSql>,
     definer: Definer<'_>,
 ) -> Result<Vec<DataType>, SqlError> {
     let mut binder = Binder::new(definer.names, &[]);
@@ -29,16 +29,15 @@ pub fn define_statement(
         routine,
         (0..routine.signature().count()).map(Expr::Param).collect(),
     ));
-    let resolved = body.map(|body| {
+    if let Some(body) = &mut body {
         binder.resolver = NameResolver::New {
             resolved: std::mem::take(&mut body.resolved),
             definer,
             has_table: false,
         };
-        body
-    });
+    }
     let ((_, fields), _) = binder.nested(|binder| binder.statement(statement))?;
-    if let Some((body, call)) = resolved.zip(binder.inlined) {
+    if let Some((body, call)) = body.zip(binder.inlined) {
         binder.resolver.finish(body);
         body.resolved
             .routines

@@ -42,8 +42,7 @@ pub(super) async fn alter(
         }
         ColumnChange::DropDefault => {
             check_plain(change, &column, true)?;
-            let catalog = change.context.open.catalog().await?;
-            change.new.columns[ordinal].reset_default(&catalog);
+            change.new.columns[ordinal].reset_default(&*change.context.open.catalog().await?);
         }
         ColumnChange::Setting(own) => {
             tuning::set_column(&mut change.new.columns[ordinal], own, change.context)?

@@ -126,9 +126,9 @@ impl Request {
             [least, most, ..] if most <= least => {
                 return Err(invalid("MinWords should be less than MaxWords"));
             }
-            [..=0, ..] => return Err(invalid("MinWords should be positive")),
-            [_, _, ..=-1, _] => return Err(invalid("ShortWord should be >= 0")),
-            [.., ..=-1] => return Err(invalid("MaxFragments should be >= 0")),
+            [i32::MIN..=0, ..] => return Err(invalid("MinWords should be positive")),
+            [_, _, i32::MIN..=-1, _] => return Err(invalid("ShortWord should be >= 0")),
+            [.., i32::MIN..=-1] => return Err(invalid("MaxFragments should be >= 0")),
             _ => {} // valid
         }
         let [words_min, words_max, short_bytes, fragments_max] =

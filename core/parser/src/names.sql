@@ -18,7 +18,7 @@ alter table zzz rename zzz to zzz
 drop table zzz, zzz.zzz
 truncate zzz
 lock zzz
-vacuum zzz (zzz)
+vacuum analyze zzz (zzz)
 create index zzz on zzz (zzz, zzz desc) include (zzz)
 create view zzz (zzz) as select zzz
 create sequence zzz owned by zzz.zzz

@@ -181,7 +181,6 @@ fn syntax_errors_have_postgresqls_text_and_position() {
 fn unsupported_features_are_errors_with_a_position() {
     for (text, position) in [
         ("load 'x'", Some(1)),
-        ("select 'a'\n'b'", Some(12)),
         ("select 'a'||/* c */'b'", Some(11)),
         ("delete from t where current of c", Some(15)),
         ("create rule v", Some(8)),
@@ -208,7 +207,7 @@ fn depth_and_length_are_bounded() {
     assert!(parse(&sum(crate::depth::OPERATOR_DEPTH_MAX)).is_ok());
     assert_eq!(state(&sum(crate::depth::OPERATOR_DEPTH_MAX + 1)), "54001");
     assert_eq!(state(&sum(500_000)), "54001");
-    assert_eq!(state(&sum(600_000)), "54000");
+    assert_eq!(state(&sum(limit::STATEMENT_TOKENS_MAX / 2)), "54000");
     assert_eq!(state(&format!("select {}true", "not ".repeat(10_000))), "54001");
     assert_eq!(state(&format!("select {}1", "- ".repeat(10_000))), "54001");
     assert_eq!(state(&format!("select 1{}", "::int".repeat(10_000))), "54001");

@@ -84,6 +84,9 @@ impl Binder<'_> {
         // The entry of a relation without columns identifies the relation, too.
         for own in scope.columns.iter_mut().filter(|own| own.index == ScopeColumn::NOWHERE) {
             own.table_oid = relation.oid();
+            if let Relation::Table(_) = relation {
+                own.origin = ColumnOrigin::Row;
+            }
         }
         let mut filter = self.protect_scan(&relation, lock.is_some())?;
         let source = match relation {

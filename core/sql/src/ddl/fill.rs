@@ -128,7 +128,7 @@ async fn converted(
     old: &[Datum],
 ) -> Result<Row, SqlError> {
     let mut row = Evaluator::of(context).values(values.iter(), old).await?;
-    constraints::compute(target, context, &mut row).await?;
+    constraints::compute(target, context, &mut row, None).await?;
     Ok(row)
 }
 

@@ -76,7 +76,9 @@ fn set(
         return Err(SqlError::unsupported(format!("{name} as the setting of a routine")));
     }
     authorize_change(name, context.authority(&*context.catalog()?))?;
-    if !is_role(name) {
+    if is_role(name) {
+        context.settings().with_role(name, value.as_deref(), &*context.catalog()?)?;
+    } else {
         context.settings().changed(name, value.as_deref())?;
     }
     let all = &mut options.clauses.settings;

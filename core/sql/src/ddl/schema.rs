@@ -76,6 +76,16 @@ pub(super) async fn context_of(
         );
         return Err(SqlError::new(INVALID_SCHEMA_DEFINITION, message));
     }
+    // The table of an index or a trigger must be an element, too.
+    if let (Statement::CreateIndex(_) | Statement::Object(_), Some(table)) =
+        (element, name.map(|own| &own.name().text))
+        && catalog.relation(context.facts.database.oid, &[], Some(&schema), table).is_none()
+    {
+        return Err(SqlError::new(
+            sqlstate::UNDEFINED_TABLE,
+            format!("relation \"{schema}.{table}\" does not exist"),
+        ));
+    }
     inner.facts.search_path =
         [schema].into_iter().chain(inner.facts.search_path.iter().cloned()).collect();
     Ok(inner)

@@ -14,6 +14,7 @@ use shardforge_planner::catalog::descriptor::{IndexColumn, IndexDescriptor};
 use shardforge_planner::catalog::index::FIRST_EXPRESSION;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
+use shardforge_value::expr::is_identical;
 use shardforge_value::functions::FunctionId;
 use shardforge_value::revision;
 use shardforge_value::terms::Term;
@@ -85,15 +86,24 @@ pub(super) fn may_read_tables(expr: &Expr) -> bool {
     found
 }
 
-/// Sets the computed columns of a row.
+/// Sets the computed columns of a row, and checks its domains. `update` has the old row and the assigned columns. A value that an
+/// UPDATE leaves alone is not checked, because its domain may have a constraint that is NOT VALID.
 pub(crate) async fn compute(
     access: &TableAccess,
     context: &ExecContext,
     row: &mut [Datum],
+    update: Option<(&[Datum], &[usize])>,
 ) -> Result<(), SqlError> {
     let rules = rules(access, context)?;
     let mut memory = RowMemory::default();
     for (at, expr) in rules.restricted.iter().chain(&rules.computed) {
+        if let Some((old, assigned)) = update
+            && !access.descriptor.columns[*at].is_computed()
+            && !assigned.contains(at)
+            && is_identical(&old[*at], &row[*at])
+        {
+            continue;
+        }
         let value = Evaluator::of(context).value(expr, row).await?;
         memory.add(std::slice::from_ref(&value))?;
         row[*at] = value;

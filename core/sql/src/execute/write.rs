@@ -161,7 +161,7 @@ impl<'a> TableWriter<'a> {
         if !self.fire(TriggerKind::BEFORE | TriggerKind::INSERT, None, Some(row)).await? {
             return Ok(false);
         }
-        constraints::compute(&self.access, self.context, row).await.map(|()| true)
+        constraints::compute(&self.access, self.context, row, None).await.map(|()| true)
     }
 
     /// The same for a changed row. `assigned` are the ordinals of the columns that the statement sets.
@@ -180,6 +180,8 @@ impl<'a> TableWriter<'a> {
             // A BEFORE trigger does not see the computed columns of the new row.
             let computed = &constraints::rules(&self.access, self.context)?.computed;
             computed.iter().for_each(|(at, _)| row[*at] = Datum::Null);
+        } else if !constraints::rules(&self.access, self.context)?.restricted.is_empty() {
+            self.assigned = assigned.collect();
         }
         if !self.is_first_change(old)
             || !self
@@ -189,7 +191,8 @@ impl<'a> TableWriter<'a> {
         {
             return Ok(false);
         }
-        constraints::compute(&self.access, self.context, row).await.map(|()| true)
+        let update = Some((&old.values[..], &self.assigned[..]));
+        constraints::compute(&self.access, self.context, row, update).await.map(|()| true)
     }
 
     async fn fire(

@@ -4,6 +4,7 @@ use crate::context::execution::ExecContext;
 use crate::execute::evaluator::Evaluator;
 use crate::execute::planned::PlanFacts;
 use shardforge_base::error::SqlError;
+use shardforge_base::error::sqlstate;
 use shardforge_planner::bind::bind_function;
 use shardforge_planner::catalog::routine_form::AggregateSteps;
 use shardforge_value::datum::Datum;
@@ -43,7 +44,10 @@ pub(super) async fn compute(
             let first = row.values.first().filter(|_| {
                 types.get(1) == types.first() || types.iter().take(2).all(DataType::is_string)
             });
-            state = first.cloned().unwrap_or(Datum::Null);
+            let message = "the aggregate needs to have compatible input type and transition type";
+            state = first
+                .cloned()
+                .ok_or_else(|| SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message))?;
             continue;
         }
         let values = Vec::from_iter(std::iter::once(state).chain(row.values.iter().cloned()));

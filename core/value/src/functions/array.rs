@@ -3,6 +3,7 @@
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_base::work;
 
+use super::registry::beyond;
 use super::registry::{Outcome, SetOutcome, int, text};
 use super::series::column;
 use super::string_format::shown;
@@ -50,6 +51,9 @@ functions!(
 
     #[sql(379 array_prepend(ANYELEMENT, ANYARRAY) -> ANYARRAY as "||", Immutable, lax)]
     fn prepend(item: &Datum, array: &Datum) -> Outcome {
+        if array.lower_bounds() == [i32::MIN] {
+            return Err(beyond("integer out of range"));
+        }
         let element = element(array).unwrap_or_else(|| item.natural_type());
         joined(element, &[std::slice::from_ref(item), flat(array)?], &[], array.lower_bounds())
     }

@@ -136,7 +136,7 @@ impl TableWriter<'_> {
         if !self.fire(TriggerKind::BEFORE | TriggerKind::INSERT, None, Some(row)).await? {
             return Ok(false);
         }
-        constraints::compute(&self.access, self.context, row).await?;
+        constraints::compute(&self.access, self.context, row, None).await?;
         let table = &self.access.descriptor;
         if !table.triggers.is_empty()
             && let Err(error) =

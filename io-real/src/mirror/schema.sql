@@ -15,13 +15,29 @@ FROM pg_type t LEFT JOIN pg_enum e ON e.enumtypid = t.oid WHERE t.typtype = 'e' 
 
 SELECT 'object', oid, concat('CREATE DOMAIN ', format_type(oid, NULL), ' AS ', format_type(typbasetype, typtypmod),
     ' DEFAULT ' || typdefault, CASE WHEN typnotnull THEN ' NOT NULL' END,
-    (SELECT string_agg(format(' CONSTRAINT %I %s', k.conname, pg_get_constraintdef(k.oid)), '' ORDER BY k.oid) FROM pg_constraint k WHERE k.contypid = t.oid))
+    (SELECT string_agg(format(' CONSTRAINT %I %s', k.conname, pg_get_constraintdef(k.oid)), '' ORDER BY k.oid) FROM pg_constraint k WHERE k.contypid = t.oid AND k.convalidated))
 FROM pg_type t WHERE typtype = 'd' AND 16384 <= oid;
+
+SELECT 'last', oid, format('ALTER DOMAIN %s ADD CONSTRAINT %I %s', format_type(contypid, NULL), conname, pg_get_constraintdef(oid))
+FROM pg_constraint WHERE contypid <> 0 AND NOT convalidated ORDER BY oid;
 
 -- A routine with SECURITY DEFINER gets the privileges of the role that runs the file, so no other role may call it.
 SELECT 'object', p.oid, concat(pg_get_functiondef(p.oid), CASE WHEN p.prosecdef THEN
     format(E';\nREVOKE ALL ON ROUTINE %I.%I(%s) FROM PUBLIC', n.nspname, p.proname, pg_get_function_identity_arguments(p.oid)) END)
-FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace WHERE 16384 <= p.oid AND left(n.nspname, 3) <> 'pg_';
+FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace WHERE 16384 <= p.oid AND left(n.nspname, 3) <> 'pg_' AND p.prokind <> 'a';
+
+SELECT 'object', p.oid, concat(format('CREATE AGGREGATE %I.%I(%s) (SFUNC = %s, STYPE = %s', n.nspname, p.proname,
+        coalesce(nullif(pg_get_function_identity_arguments(p.oid), ''), '*'), a.aggtransfn::text, format_type(a.aggtranstype, NULL)),
+    ', FINALFUNC = ' || nullif(a.aggfinalfn::text, '-'), CASE WHEN a.aggfinalextra THEN ', FINALFUNC_EXTRA' END, ', INITCOND = ' || quote_literal(a.agginitval), ')')
+FROM pg_aggregate a JOIN pg_proc p ON p.oid = a.aggfnoid JOIN pg_namespace n ON n.oid = p.pronamespace WHERE 16384 <= p.oid AND left(n.nspname, 3) <> 'pg_';
+
+SELECT 'object', o.oid, format('CREATE OPERATOR %I.%s (FUNCTION = %s, %sRIGHTARG = %s)', n.nspname, o.oprname, o.oprcode::text,
+    'LEFTARG = ' || format_type(nullif(o.oprleft, 0), NULL) || ', ', format_type(o.oprright, NULL))
+FROM pg_operator o JOIN pg_namespace n ON n.oid = o.oprnamespace WHERE 16384 <= o.oid AND left(n.nspname, 3) <> 'pg_';
+
+SELECT 'object', oid, format('CREATE CAST (%s AS %s) WITH %s%s', format_type(castsource, NULL), format_type(casttarget, NULL),
+    CASE castfunc WHEN 0 THEN 'INOUT' ELSE 'FUNCTION ' || castfunc::regprocedure::text END, CASE castcontext WHEN 'i' THEN ' AS IMPLICIT' WHEN 'a' THEN ' AS ASSIGNMENT' END)
+FROM pg_cast WHERE 16384 <= oid;
 
 -- The sequence of an identity column is a part of its table.
 SELECT CASE WHEN a.attrelid IS NULL THEN 'object' ELSE 'last' END, c.oid, concat(
@@ -51,6 +67,9 @@ SELECT 'object', c.oid, format(CASE c.relkind WHEN 'v' THEN E'CREATE VIEW %s%s A
 FROM pg_class c LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND 0 < a.attnum
 WHERE c.relkind IN ('v', 'm') AND 16384 <= c.oid AND c.relpersistence <> 't' GROUP BY c.oid, c.relkind;
 
+SELECT 'last', oid, format('ALTER VIEW %s SET (%s)', oid::regclass, array_to_string(reloptions, ', '))
+FROM pg_class WHERE relkind = 'v' AND reloptions IS NOT NULL AND relpersistence <> 't' ORDER BY oid;
+
 SELECT 'last', d.adrelid, format('ALTER TABLE %s ALTER COLUMN %I SET DEFAULT %s', c.oid::regclass, a.attname, pg_get_expr(d.adbin, d.adrelid))
 FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum JOIN pg_class c ON c.oid = d.adrelid
 WHERE a.attgenerated <> 's' AND c.relpersistence <> 't' ORDER BY c.oid, a.attnum;
@@ -72,15 +91,18 @@ FROM pg_constraint k JOIN pg_class c ON c.oid = k.conrelid
 WHERE 16384 <= c.oid AND c.relpersistence <> 't' AND k.contype <> 't' ORDER BY k.contype = 'f', k.oid;
 
 SELECT 'last', t.oid, concat(pg_get_triggerdef(t.oid),
-    CASE t.tgenabled WHEN 'D' THEN format(E';\nALTER TABLE %s DISABLE TRIGGER %I', c.oid::regclass, t.tgname) END)
+    CASE WHEN t.tgenabled <> 'O' THEN format(E';\nALTER TABLE %s %s TRIGGER %I', c.oid::regclass,
+        CASE t.tgenabled WHEN 'D' THEN 'DISABLE' WHEN 'R' THEN 'ENABLE REPLICA' ELSE 'ENABLE ALWAYS' END, t.tgname) END)
 FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
 WHERE NOT t.tgisinternal AND c.relpersistence <> 't' AND t.tgparentid = 0 ORDER BY t.oid;
 
 -- A partition has its indexes and constraints by now, so they keep their names. It gets the triggers of its table.
-SELECT 'last', c.oid, format('ALTER TABLE %s ATTACH PARTITION %s %s', i.inhparent::regclass, c.oid::regclass, pg_get_expr(c.relpartbound, c.oid))
-FROM pg_class c JOIN pg_inherits i ON i.inhrelid = c.oid WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't' ORDER BY c.oid;
+SELECT 'last', c.oid, format(CASE WHEN c.relispartition THEN 'ALTER TABLE %s ATTACH PARTITION %s %s' ELSE 'ALTER TABLE %2$s INHERIT %1$s' END,
+    i.inhparent::regclass, c.oid::regclass, pg_get_expr(c.relpartbound, c.oid))
+FROM pg_class c JOIN pg_inherits i ON i.inhrelid = c.oid WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't' ORDER BY c.oid, i.inhseqno;
 
-SELECT 'last', t.oid, format('ALTER TABLE ONLY %s %s TRIGGER %I', c.oid::regclass, CASE t.tgenabled WHEN 'D' THEN 'DISABLE' ELSE 'ENABLE' END, t.tgname)
+SELECT 'last', t.oid, format('ALTER TABLE ONLY %s %s TRIGGER %I', c.oid::regclass,
+    CASE t.tgenabled WHEN 'D' THEN 'DISABLE' WHEN 'R' THEN 'ENABLE REPLICA' WHEN 'A' THEN 'ENABLE ALWAYS' ELSE 'ENABLE' END, t.tgname)
 FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid WHERE NOT t.tgisinternal AND c.relpersistence <> 't' AND t.tgparentid <> 0 ORDER BY t.oid;
 
 SELECT 'last', oid, format('ALTER TABLE %s %s', oid::regclass, concat_ws(', ',
@@ -91,9 +113,9 @@ SELECT 'last', 0, concat(format('CREATE POLICY %I ON %I.%I AS %s FOR %s TO %s', 
     (SELECT string_agg(quote_ident(name), ', ') FROM unnest(roles) name)), ' USING ' || qual, ' WITH CHECK ' || with_check)
 FROM pg_policies WHERE left(schemaname, 3) <> 'pg_' ORDER BY schemaname, tablename, policyname;
 
--- The numbers are those of pg_type, pg_proc, pg_class, pg_rewrite, pg_constraint and pg_attrdef.
+-- The numbers are those of pg_type, pg_proc, pg_class, pg_cast, pg_operator, pg_rewrite, pg_constraint and pg_attrdef.
 SELECT 'uses', objid, refobjid FROM pg_depend
-WHERE deptype = 'n' AND classid IN (1247, 1255, 1259, 2618)
+WHERE deptype = 'n' AND classid IN (1247, 1255, 1259, 2605, 2617, 2618)
 UNION SELECT 'uses', k.contypid, u.refobjid FROM pg_depend u JOIN pg_constraint k ON k.oid = u.objid WHERE u.classid = 2606 AND 16384 <= k.contypid
 UNION SELECT 'uses', d.oid, CASE b.typelem WHEN 0 THEN b.oid ELSE b.typelem END FROM pg_type d JOIN pg_type b ON b.oid = d.typbasetype
 UNION SELECT 'uses', a.attrelid, u.refobjid

@@ -555,13 +555,13 @@ fn spread_numeric(
     population: bool,
     root: bool,
 ) -> Result<Datum, SqlError> {
-    if !sum.is_finite() || !squares.is_finite() {
-        return Ok(Datum::Numeric(Numeric::nan()));
-    }
     let n = Numeric::from(count);
     let divisor = if population { count } else { count - 1 };
     if divisor == 0 {
         return Ok(Datum::Null);
+    }
+    if !sum.is_finite() || !squares.is_finite() {
+        return Ok(Datum::Numeric(Numeric::nan()));
     }
     let numerator = n.mul(squares)?.sub(&sum.mul(sum)?)?;
     if numerator.is_negative() || numerator.is_zero() {

@@ -8,9 +8,11 @@ use shardforge_value::types::DataType;
 use std::rc::Rc;
 
 /// The words of the statements that change rows or may do so.
-const WRITING: [&str; 17] = [
+#[rustfmt::skip]
+const WRITING: [&str; 25] = [
     "insert", "update", "delete", "merge", "execute", "perform", "call", "truncate", "create",
     "alter", "drop", "refresh", "commit", "rollback", "do", "grant", "revoke",
+    "analyze", "analyse", "cluster", "comment", "constraints", "lock", "reassign", "reindex",
 ];
 
 /// The catalog of one database with a search path.

@@ -1,6 +1,5 @@
 //! CREATE INDEX, and the replacement of a table's descriptor.
 
-use super::create_table;
 use super::fill::{self, Filling};
 use super::index_job;
 use super::inherit::{self, Recursion};
@@ -124,7 +123,7 @@ pub(super) fn added_id(context: &ExecContext, table: &mut TableDescriptor, oid: 
     let fresh = IndexId(oid);
     debug_assert!(table.indexes.iter().all(|index| index.id != fresh), "an oid was used twice");
     // B61: the id comes from the descriptor's counter, which a rollback resets.
-    bug!(context.services.config.faults, 61, create_table::next_index(table), fresh)
+    bug!(context.services.config.faults, 61, super::create_table::next_index(table), fresh)
 }
 
 /// Replaces the descriptor of a locked table. Its partitions follow.

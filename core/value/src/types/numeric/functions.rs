@@ -344,7 +344,7 @@ fn power_real(base: &Var, exponent: &Var) -> Result<Var, SqlError> {
     }
     let weight = (rough * LOG10_E) as i32;
     let scale = pick_scale(SIGNIFICANT_MIN - weight, &[base.dscale, exponent.dscale]);
-    let work = (scale + weight - ln_weight + GUARD).max(0);
+    let work = ((scale + weight).max(0) - ln_weight + GUARD).max(0);
     base.ln(work).mul_to(exponent, work).exp(scale)
 }
 

@@ -1,14 +1,14 @@
 #!/usr/bin/env python3
 """Runs PostgreSQL's regression files with psql, and counts the statements whose output is the expected one.
 
-    scripts/launcher.sh 1 scripts/conformance/regression.py [--update]      all files; fails if a count of counts.txt falls
-    scripts/launcher.sh 1 scripts/conformance/regression.py --show test_setup join hstore/hstore
+    scripts/e2e/conformance.sh [--update]      all files; fails if a count of counts.txt falls
+    scripts/e2e/conformance.sh --show test_setup join hstore/hstore
 
 PGHOST, PGPORT and PGUSER name the server. The files create roles, so use a server that can be deleted afterwards.
 Most files need the tables of `test_setup`. A name with a slash is a file of an extension.
 
 The whole output counts: rows, headers, messages, details, hints, positions and contexts. EXPLAIN is not counted, and the rows
-of a statement without ORDER BY may have any order. COPY with a file of the server is sent as psql's \\copy.
+of a statement without an outer ORDER BY may have any order. COPY with a file of the server is sent as psql's \\copy.
 """
 
 import argparse
@@ -107,11 +107,18 @@ def run(folder, name, database, timeout):
             yield text, expected[at], actual[at] if at < len(actual) else ["(not reached)"]
 
 
+def is_ordered(text):
+    """Whether a statement fetches from a cursor, or has ORDER BY outside of parentheses."""
+    while (outer := re.sub(r"\([^()]*\)", " ", text)) != text:
+        text = outer
+    return re.search(r"(?i)^fetch\b|\border\s+by\b", text)
+
+
 def count(results, show):
     """Returns the numbers of equal statements and of all statements."""
     equal = total = 0
     for text, expected, actual in results:
-        is_equal = expected == actual or not re.search(r"(?i)\border\s+by\b", text) and sorted(expected) == sorted(actual)
+        is_equal = expected == actual or not is_ordered(text) and sorted(expected) == sorted(actual)
         equal, total = equal + is_equal, total + 1
         if show and not is_equal:
             changes = list(difflib.unified_diff(expected[:500], actual[:500], n=0))[2:]

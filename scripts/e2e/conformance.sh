@@ -2,4 +2,5 @@
 # Runs PostgreSQL's regression files against the server in SHARDFORGE_BIN. Fails if fewer statements are equal than are recorded.
 set -euo pipefail
 
-scripts/launcher.sh 1 scripts/conformance/regression.py
+export SHARDFORGE_SQL_MAX_PREPARED_TRANSACTIONS=2 # as pg_regress
+scripts/launcher.sh 1 scripts/conformance/regression.py "$@"

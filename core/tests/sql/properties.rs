@@ -23,3 +23,18 @@ fn a_descriptor_with_properties_needs_the_cluster_version() {
         assert_eq!(world.query(&client, "insert into t values (1)"), "INSERT 0 1\n");
     }
 }
+
+#[test]
+fn settings_without_effect_do_not_fail_during_an_upgrade() {
+    let mut world =
+        World::with(CoreConfig { version_max: ClusterVersion::JOBS, ..CoreConfig::default() });
+    let client = world.client();
+    for sql in [
+        "create unlogged table t (a serial, b text collate \"C\") with (fillfactor = 90)",
+        "create index on t (a) with (fillfactor = 90)",
+        "create function f() returns int language sql cost 5 as 'select 1'",
+    ] {
+        let answer = world.query(&client, sql);
+        assert!(answer.contains("not stored") && !answer.contains("ERROR"), "{answer}");
+    }
+}

@@ -141,6 +141,7 @@ pub(super) async fn replace_with(
     new: &TableDescriptor,
     how: &Recursion,
 ) -> Result<(), SqlError> {
+    let new = &*super::tuning::storable(new, context);
     let has_heirs = context.open.catalog().await?.heirs(new.oid).next().is_some();
     rows::replace(&context.open.txn, old, new).await?;
     context.open.catalog_changed();

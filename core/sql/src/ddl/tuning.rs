@@ -1,5 +1,6 @@
 //! Changes the settings of tables, columns and indexes.
 
+use std::borrow::Cow;
 use std::rc::Rc;
 
 use super::change::{TableChange, owned_sequences};
@@ -10,6 +11,7 @@ use crate::context::temporary::is_temporary;
 use crate::pg_catalog::layout;
 use crate::protocol::NoticeSeverity;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::{
     AlterTable, AlterTableAction, ColumnSetting, Name, ObjectName, StorageOption, TableSetting,
 };
@@ -329,4 +331,35 @@ pub(super) async fn alter_index(
         }
     }
     change.finish().await
+}
+
+/// Whether the cluster can store settings. During an upgrade it omits them, as the previous program does.
+pub(super) fn are_stored(context: &ExecContext) -> bool {
+    ClusterVersion::PROPERTIES <= context.services.config.node_services.cluster_version()
+}
+
+/// Tells the client that settings were omitted.
+pub(super) fn warn_omitted(context: &ExecContext) {
+    let warning = SqlError::new(
+        sqlstate::WARNING,
+        "settings without effect are not stored during an upgrade",
+    );
+    context.notice(NoticeSeverity::Warning, warning.hint("Run `shardforge cluster finalize`."));
+}
+
+/// Returns a table without the settings that the cluster cannot store yet.
+pub(super) fn storable<'t>(
+    table: &'t TableDescriptor,
+    context: &ExecContext,
+) -> Cow<'t, TableDescriptor> {
+    if are_stored(context) {
+        return Cow::Borrowed(table);
+    }
+    let mut plain = TableDescriptor { tuning: Default::default(), ..table.clone() };
+    plain.columns.iter_mut().for_each(|own| own.tuning = Default::default());
+    plain.indexes.iter_mut().for_each(|own| own.options.tuning = Default::default());
+    if plain != *table {
+        warn_omitted(context);
+    }
+    Cow::Owned(plain)
 }

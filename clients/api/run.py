@@ -91,7 +91,7 @@ def http_transactions(root):
     [last] = root("stream", {"cursor": first["cursor"], "max_rows": 2})
     assert (first["data"]["rows"], last["data"]["rows"], last["has_more"]) == ([[1], [2]], [[3]], False)
     root.rows("create table counter as select 0 as n")
-    increment = {"statements": statements("table counter", "select pg_sleep(0.05)", "update counter set n = n + 1")}
+    increment = {"options": {"isolation": "serializable"}, "statements": statements("table counter", "select pg_sleep(0.05)", "update counter set n = n + 1")}
     seen = [call.result()["results"][0]["rows"] for call in [later(root, "batch", increment) for _ in range(4)]]
     assert sorted(seen) == [[[n]] for n in range(4)], seen
     root.rows("alter table counter rename n to renamed")

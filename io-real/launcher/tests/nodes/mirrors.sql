@@ -29,11 +29,11 @@ create function fire() returns trigger language plpgsql as $$ begin return new; 
 create trigger fired before update of t on early for each row when (old.id < 3) execute function fire();
 alter table early enable row level security; create policy own on early for select using (0 < id);
 create function guarded(a int, out b int) language sql security definer set search_path = "it's", public as 'select 1';
-create table empty ()
+create table empty ();
 create table animal (legs int); create table bird (legs int, wings int) inherits (animal);
 create function longer(text, text) returns text language sql as 'select greatest($1, $2)';
 create aggregate longest(text) (sfunc = longer, stype = text, initcond = '');
 create operator <+> (function = longer, leftarg = text, rightarg = text);
 create type grade as enum ('1'); create cast (grade as int) with inout;
-create domain small as int; alter domain small add check (value < 9) not valid;
+create domain digit_only as int; alter domain digit_only add check (value < 9) not valid;
 create view walkers with (security_barrier) as select legs from animal where 0 < legs with check option;

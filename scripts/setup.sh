@@ -61,6 +61,7 @@ server|has_libclang|libclang-dev|bindgen needs it to read RocksDB's C header
 server|has psql|postgresql-client|psql, to connect to a node
 test|has_postgres|postgresql-15|PostgreSQL, for comparison in the benchmarks
 test|has_pgbench|postgresql-15|pgbench runs against a node in the end-to-end tests
+test|has bzip2|bzip2|unpacks the regression files of PostgreSQL
 test|has sysbench|sysbench|sysbench runs against a node in the end-to-end tests
 test|has strace|strace|counts fdatasync calls of a commit
 test|has valgrind|valgrind|counts the instructions of typical operations

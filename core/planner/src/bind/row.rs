@@ -275,7 +275,12 @@ impl Binder<'_> {
     /// Binds `row IS [NOT] NULL`. It is true if all fields are null, or if none is.
     pub(super) fn row_is_null(&mut self, row: &Typed, negated: bool, position: u32) -> Typed {
         let test = |field: Typed| Expr::IsNull { expr: Box::new(field.expr), negated };
-        boolean(Expr::And(parts(row).into_iter().map(test).collect()), position)
+        let mut tested = parts(row);
+        // Without fields, only the row itself shows that it is NULL.
+        if negated && tested.is_empty() {
+            tested.push(row.clone());
+        }
+        boolean(Expr::And(tested.into_iter().map(test).collect()), position)
     }
 
     /// Changes a query with several columns into one whose column contains rows, for a comparison with the row `left`.

@@ -97,16 +97,34 @@ pub(crate) async fn compute(
     let rules = rules(access, context)?;
     let mut memory = RowMemory::default();
     for (at, expr) in rules.restricted.iter().chain(&rules.computed) {
-        if let Some((old, assigned)) = update
-            && !access.descriptor.columns[*at].is_computed()
-            && !assigned.contains(at)
-            && is_identical(&old[*at], &row[*at])
-        {
+        if !access.descriptor.columns[*at].is_computed() && is_untouched(*at, row, update) {
             continue;
         }
         let value = Evaluator::of(context).value(expr, row).await?;
         memory.add(std::slice::from_ref(&value))?;
         row[*at] = value;
+    }
+    Ok(())
+}
+
+fn is_untouched(at: usize, row: &[Datum], update: Option<(&[Datum], &[usize])>) -> bool {
+    update
+        .is_some_and(|(old, assigned)| !assigned.contains(&at) && is_identical(&old[at], &row[at]))
+}
+
+/// Checks the domains of a row and rounds its times, if a BEFORE trigger will see it. `update` is as for [`compute`].
+pub(super) async fn restrict_for_triggers(
+    access: &TableAccess,
+    context: &ExecContext,
+    row: &mut [Datum],
+    update: Option<(&[Datum], &[usize])>,
+) -> Result<(), SqlError> {
+    if access.descriptor.triggers.iter().any(|own| own.kind.has(TriggerKind::BEFORE)) {
+        for (at, expr) in &rules(access, context)?.restricted {
+            if !is_untouched(*at, row, update) {
+                row[*at] = Evaluator::of(context).value(expr, row).await?;
+            }
+        }
     }
     Ok(())
 }

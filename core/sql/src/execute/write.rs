@@ -199,10 +199,15 @@ impl<'a> TableWriter<'a> {
         &self,
         kind: u8,
         old: Option<&[Datum]>,
-        new: Option<&mut [Datum]>,
+        mut new: Option<&mut [Datum]>,
     ) -> Result<bool, SqlError> {
         if self.access.descriptor.triggers.is_empty() {
             return Ok(true);
+        }
+        if let Some(row) = new.as_deref_mut().filter(|_| kind & TriggerKind::BEFORE != 0) {
+            let update = old.map(|old| (old, &self.assigned[..]));
+            Box::pin(constraints::restrict_for_triggers(&self.access, self.context, row, update))
+                .await?;
         }
         trigger::fire(
             &self.access.descriptor,

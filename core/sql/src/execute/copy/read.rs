@@ -413,6 +413,12 @@ fn bind_filter(
     }
     let (bound, _) = bind_written(filter, StoredKind::Predicate(table), facts)?;
     let catalog = context.catalog()?;
+    // A system column can be a constant by now. It needs the privilege for the whole table.
+    let is_system =
+        |name: &ast::Name| table.ordinal(&name.text).is_none() && name.text != table.name;
+    if filter.column_references().iter().filter_map(|names| names.last()).any(is_system) {
+        context.authorize(&catalog, Operation::Whole(privilege::SELECT), table.oid)?;
+    }
     for at in bound.columns() {
         let read = Operation::Column(privilege::SELECT, table.columns[at].id as i16 + 1);
         context.authorize(&catalog, read, table.oid)?;

@@ -17,13 +17,13 @@ const MARKER: u8 = 0xff;
 
 /// Writes or reads the properties of one descriptor.
 #[derive(Debug, Default)]
-pub struct Properties {
+pub struct PropertyVisitor {
     values: BTreeMap<(String, usize), Vec<u8>>,
     is_reading: bool,
     error: Option<CodecError>,
 }
 
-impl Properties {
+impl PropertyVisitor {
     /// Stores or restores a field with `#[serde(skip)]`. `part` is the position of the column, index or other part that has
     /// the field, or 0. The name and the type of a released property never change.
     pub fn field<T>(&mut self, name: &str, part: usize, value: &mut T)

@@ -1,6 +1,6 @@
 //! Descriptors of functions, procedures and triggers.
 
-use super::property::Properties;
+use super::property::PropertyVisitor;
 use super::routine_form::RoutineForm;
 use super::snapshot::Catalog;
 use super::stored::{Resolutions, StoredSql, decode_resolved, resolutions};
@@ -142,7 +142,7 @@ impl Described for RoutineDescriptor {
         Self::TABLE.key_in(self.database, &[&self.schema, &self.name, &types.join(",")])
     }
 
-    fn properties(&mut self, all: &mut Properties) {
+    fn properties(&mut self, all: &mut PropertyVisitor) {
         all.field("clauses", 0, &mut self.options.clauses);
         all.field("form", 0, &mut self.form);
         all.field("resolved", 0, &mut self.resolved);
@@ -200,7 +200,7 @@ impl TriggerDescriptor {
         if self.enabled { self.clauses.mode.unwrap_or('O') } else { 'D' }
     }
 
-    pub(super) fn properties(&mut self, at: usize, all: &mut Properties) {
+    pub(super) fn properties(&mut self, at: usize, all: &mut PropertyVisitor) {
         all.field("trigger clauses", at, &mut self.clauses);
         all.field("built-in trigger", at, &mut (self.function < super::descriptor::FIRST_USER_OID));
     }

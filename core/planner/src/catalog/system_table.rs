@@ -18,7 +18,7 @@ use super::objects::{
     TypeDescriptor, ViewDescriptor,
 };
 use super::partition::Partitioning;
-use super::property::Properties;
+use super::property::PropertyVisitor;
 use super::stored::Resolutions;
 use super::stored::{decode_resolved, resolutions};
 use shardforge_base::auth::principal::Principal;
@@ -153,7 +153,7 @@ pub trait Described: Clone + Serialize + DeserializeOwned {
     fn key(&self) -> Key;
 
     /// Lists the fields that are stored under a name.
-    fn properties(&mut self, _all: &mut Properties) {}
+    fn properties(&mut self, _all: &mut PropertyVisitor) {}
 
     /// Whether it uses a data type in a way that programs before cluster version 10 would misread.
     fn has_new_types(&self) -> bool {
@@ -162,7 +162,7 @@ pub trait Described: Clone + Serialize + DeserializeOwned {
 
     /// Encodes it as a row.
     fn encode(&self) -> Bytes {
-        let mut all = Properties::default();
+        let mut all = PropertyVisitor::default();
         self.clone().properties(&mut all);
         all.feature("types", self.has_new_types());
         all.join(self.encode_fields())
@@ -179,7 +179,7 @@ pub trait Described: Clone + Serialize + DeserializeOwned {
     ///
     /// [`CodecError`] if the bytes are not a descriptor of this kind.
     fn decode(row: &[u8]) -> Result<Self, CodecError> {
-        let Some((mut all, fields)) = Properties::split(row)? else {
+        let Some((mut all, fields)) = PropertyVisitor::split(row)? else {
             return Self::decode_fields(row);
         };
         let mut descriptor = Self::decode_fields(&fields)?;
@@ -202,7 +202,7 @@ impl Described for DatabaseDescriptor {
     const TABLE: SystemTable = SystemTable::Databases;
     const FORMAT: Format = format::DATABASE;
 
-    fn properties(&mut self, all: &mut Properties) {
+    fn properties(&mut self, all: &mut PropertyVisitor) {
         all.field("locales", 0, &mut self.locales);
         all.field("connection limit", 0, &mut self.connection_limit);
         all.field("closed", 0, &mut self.is_closed);
@@ -234,7 +234,7 @@ impl Described for TableDescriptor {
         Self::TABLE.key(&self.oid.to_be_bytes())
     }
 
-    fn properties(&mut self, all: &mut Properties) {
+    fn properties(&mut self, all: &mut PropertyVisitor) {
         all.field("skips references", 0, &mut self.skips_references);
         self.triggers.iter_mut().enumerate().for_each(|(at, own)| own.properties(at, all));
         all.field("tuning", 0, &mut self.tuning);
@@ -354,7 +354,7 @@ impl Described for SequenceDescriptor {
     const TABLE: SystemTable = SystemTable::Sequences;
     const FORMAT: Format = format::SEQUENCE;
 
-    fn properties(&mut self, all: &mut Properties) {
+    fn properties(&mut self, all: &mut PropertyVisitor) {
         all.field("unlogged", 0, &mut self.is_unlogged);
     }
     fn key(&self) -> Key {
@@ -441,7 +441,7 @@ impl Described for ViewDescriptor {
         self.columns.iter().any(|own| own.ty.is_new())
     }
 
-    fn properties(&mut self, all: &mut Properties) {
+    fn properties(&mut self, all: &mut PropertyVisitor) {
         self.settings.properties(all);
     }
     fn key(&self) -> Key {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::property::Properties;
+use super::property::PropertyVisitor;
 use super::routine::TriggerDescriptor;
 use super::stored::StoredSql;
 use shardforge_parser::ast::TriggerKind;
@@ -43,7 +43,7 @@ impl ViewSettings {
         self.triggers.iter().any(|own| own.kind.has(TriggerKind::INSTEAD) && own.kind.has(event))
     }
 
-    pub(super) fn properties(&mut self, all: &mut Properties) {
+    pub(super) fn properties(&mut self, all: &mut PropertyVisitor) {
         all.field("options", 0, &mut self.options);
         all.field("triggers", 0, &mut self.triggers);
         let mut defaults = Vec::from_iter(

@@ -338,7 +338,7 @@ pub(super) fn are_stored(context: &ExecContext) -> bool {
     ClusterVersion::PROPERTIES <= context.services.config.node_services.cluster_version()
 }
 
-/// Tells the client that settings were omitted.
+/// Sends a warning that settings were omitted.
 pub(super) fn warn_omitted(context: &ExecContext) {
     let warning = SqlError::new(
         sqlstate::WARNING,

@@ -28,7 +28,7 @@ use regex_syntax::hir::{Hir, HirKind};
 
 use super::classes::{self, Refusal};
 use super::regex_backtrack::{Backtracker, Goal, Program, Slots, group};
-use super::regex_pattern::{GroupRole, Source, invalid, too_complex, translate};
+use super::regex_pattern::{GroupRole, RegexSource, invalid, too_complex, translate};
 use crate::types::bounds::Allowance;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
@@ -242,7 +242,7 @@ impl Expression {
 }
 
 fn program_of(
-    source: Source,
+    source: RegexSource,
     is_folded: bool,
     units: &mut u64,
 ) -> Result<(Program, Hir), SqlError> {

@@ -32,7 +32,7 @@ pub(super) enum GroupRole {
 
 /// A converted pattern. Braces occur only in its quantifiers.
 #[derive(Default)]
-pub(super) struct Source {
+pub(super) struct RegexSource {
     pub(super) text: String,
     /// The roles of the groups, without the whole match.
     pub(super) roles: Vec<GroupRole>,
@@ -40,8 +40,8 @@ pub(super) struct Source {
 
 #[derive(Default)]
 pub(super) struct Translation {
-    pub(super) main: Source,
-    pub(super) lookarounds: Vec<Source>,
+    pub(super) main: RegexSource,
+    pub(super) lookarounds: Vec<RegexSource>,
     pub(super) is_folded: bool,
     /// Whether the shortest match is wanted, and not the longest.
     pub(super) is_shortest: bool,

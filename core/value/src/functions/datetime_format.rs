@@ -2,7 +2,7 @@
 
 use shardforge_base::error::{SqlError, sqlstate};
 
-use super::datetime_template::{Item, Pattern, ROMAN_MONTHS, items, ordinal};
+use super::datetime_template::{Pattern, ROMAN_MONTHS, TemplateItem, items, ordinal};
 use super::registry::{Outcome, text};
 use crate::datum::{DAY_MICROS, Datum};
 use crate::expr::EvalContext;
@@ -34,8 +34,8 @@ functions!(
         let mut out = String::new();
         for item in items(template) {
             match item {
-                Item::Plain(c) | Item::Quoted(c) => out.push(c),
-                Item::Field(pattern) => {
+                TemplateItem::Plain(c) | TemplateItem::Quoted(c) => out.push(c),
+                TemplateItem::Field(pattern) => {
                     // One letter can lead to a whole word.
                     allowance.spend(2)?;
                     check_size(out.len())?;

@@ -6,7 +6,7 @@
 
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 
-use super::datetime_template::{Item, Pattern, ROMAN_MONTHS, items};
+use super::datetime_template::{Pattern, ROMAN_MONTHS, TemplateItem, items};
 use super::registry::Outcome;
 use crate::datum::{DAY_MICROS, Datum};
 use crate::expr::EvalContext;
@@ -168,23 +168,23 @@ impl Reader<'_> {
     }
 
     fn read(&mut self, template: &str) -> Result<(), SqlError> {
-        let is_odd = |item: &Item<'_>| matches!(item, Item::Plain(c) if !"-./,':; ".contains(*c));
+        let is_odd = |item: &TemplateItem<'_>| matches!(item, TemplateItem::Plain(c) if !"-./,':; ".contains(*c));
         if self.is_strict
-            && let Some(Item::Plain(c)) = items(template).find(is_odd)
+            && let Some(TemplateItem::Plain(c)) = items(template).find(is_odd)
         {
             return Err(malformed(format!("invalid datetime format separator: \"{c}\"")));
         }
         let mut all = items(template).peekable();
-        if !matches!(all.peek(), Some(Item::Field(Pattern { name: "FX", .. }))) {
+        if !matches!(all.peek(), Some(TemplateItem::Field(Pattern { name: "FX", .. }))) {
             self.skip_blanks();
         }
         while let Some(item) = all.next_if(|_| !self.rest.is_empty()) {
             match item {
-                Item::Field(Pattern { name: "FX", .. }) => self.is_fixed = true,
-                Item::Field(pattern) => {
+                TemplateItem::Field(Pattern { name: "FX", .. }) => self.is_fixed = true,
+                TemplateItem::Field(pattern) => {
                     let precedes_digit = all.peek().is_some_and(|next| match next {
-                        Item::Field(next) => numeric(next.name).is_some(),
-                        Item::Plain(c) | Item::Quoted(c) => c.is_ascii_digit(),
+                        TemplateItem::Field(next) => numeric(next.name).is_some(),
+                        TemplateItem::Plain(c) | TemplateItem::Quoted(c) => c.is_ascii_digit(),
                     });
                     let is_plain = pattern.prefix.is_empty() && pattern.suffix.is_empty();
                     self.skip_blanks();
@@ -192,19 +192,26 @@ impl Reader<'_> {
                     (self.skipped, self.follows_minus) = (0, false);
                     self.skip_blanks();
                 }
-                Item::Plain(c) | Item::Quoted(c) if self.is_strict && !self.rest.starts_with(c) => {
-                    let what =
-                        if matches!(item, Item::Plain(_)) { "separator" } else { "character" };
+                TemplateItem::Plain(c) | TemplateItem::Quoted(c)
+                    if self.is_strict && !self.rest.starts_with(c) =>
+                {
+                    let what = if matches!(item, TemplateItem::Plain(_)) {
+                        "separator"
+                    } else {
+                        "character"
+                    };
                     return Err(malformed(format!("unmatched format {what} \"{c}\"")));
                 }
                 _ if self.is_fixed => self.advance(1),
-                Item::Plain(c) if is_separator(c) && self.rest.starts_with(is_separator) => {
+                TemplateItem::Plain(c)
+                    if is_separator(c) && self.rest.starts_with(is_separator) =>
+                {
                     self.follows_minus = self.rest.starts_with('-');
                     self.advance(1);
                 }
-                Item::Plain(c) if is_separator(c) => self.skipped -= 1,
+                TemplateItem::Plain(c) if is_separator(c) => self.skipped -= 1,
                 _ if 0 < self.skipped => self.skipped -= 1,
-                Item::Plain(_) | Item::Quoted(_) => self.advance(1),
+                TemplateItem::Plain(_) | TemplateItem::Quoted(_) => self.advance(1),
             }
         }
         if self.is_strict && all.next().is_some() {

@@ -10,7 +10,7 @@ pub(super) const ROMAN_MONTHS: [&str; 12] =
 
 /// A part of a template.
 #[derive(Clone, Copy)]
-pub(super) enum Item<'a> {
+pub(super) enum TemplateItem<'a> {
     Field(Pattern<'a>),
     /// A character outside of double quotes.
     Plain(char),
@@ -55,15 +55,19 @@ fn patterns(first: char) -> &'static [&'static str] {
 }
 
 /// Returns the parts of a template.
-pub(super) fn items(mut rest: &str) -> impl Iterator<Item = Item<'_>> {
+pub(super) fn items(mut rest: &str) -> impl Iterator<Item = TemplateItem<'_>> {
     let mut is_quoted = false;
     std::iter::from_fn(move || {
         loop {
             if !is_quoted && let Some(found) = pattern(&mut rest) {
-                return Some(Item::Field(found));
+                return Some(TemplateItem::Field(found));
             }
             if let Some(c) = literal(&mut rest, &mut is_quoted) {
-                return Some(if is_quoted { Item::Quoted(c) } else { Item::Plain(c) });
+                return Some(if is_quoted {
+                    TemplateItem::Quoted(c)
+                } else {
+                    TemplateItem::Plain(c)
+                });
             }
             if rest.is_empty() {
                 return None;

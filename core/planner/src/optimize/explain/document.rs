@@ -5,35 +5,35 @@ use shardforge_parser::ast::ExplainFormat;
 use shardforge_value::types::json::quote;
 
 /// The members of an object, with their names.
-pub(super) type Members = Vec<(String, Member)>;
+pub(super) type Members = Vec<(String, PlanMember)>;
 
 /// A value in a document.
 #[derive(Clone)]
-pub(super) enum Member {
+pub(super) enum PlanMember {
     /// A number or a truth value.
     Plain(String),
     Text(String),
     /// A list with one text.
     Keys(String),
     Object(Members),
-    Plans(Vec<Member>),
+    Plans(Vec<PlanMember>),
 }
 
 /// Returns the document for the members of a statement.
 pub(super) fn document(members: Members, format: ExplainFormat) -> String {
-    let query = Member::Object(members);
+    let query = PlanMember::Object(members);
     match format {
         ExplainFormat::Xml => format!(
             "<explain xmlns=\"http://www.postgresql.org/2009/explain\">\n{}</explain>",
             query.xml("Query", "  ")
         ),
-        ExplainFormat::Yaml => Member::Plans(vec![query]).yaml("").trim_start().to_owned(),
-        ExplainFormat::Json | ExplainFormat::Text => Member::Plans(vec![query]).json(""),
+        ExplainFormat::Yaml => PlanMember::Plans(vec![query]).yaml("").trim_start().to_owned(),
+        ExplainFormat::Json | ExplainFormat::Text => PlanMember::Plans(vec![query]).json(""),
     }
 }
 
 /// Each method gets the indentation of the value.
-impl Member {
+impl PlanMember {
     fn json(&self, pad: &str) -> String {
         let inner = deeper(pad);
         let lines =

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::document::{Member, Members, document};
+use super::document::{Members, PlanMember, document};
 use crate::plan::ActualRows;
 use shardforge_base::budget;
 use shardforge_parser::ast::ExplainFormat;
@@ -35,8 +35,8 @@ pub(super) struct ExplainNode {
     pub(super) actual: Option<ActualRows>,
 }
 
-fn string(text: &str) -> Member {
-    Member::Text(text.to_owned())
+fn string(text: &str) -> PlanMember {
+    PlanMember::Text(text.to_owned())
 }
 
 impl ExplainNode {
@@ -103,18 +103,18 @@ impl ExplainNode {
             self.properties.iter().map(|(name, value)| (*name, string(value))).collect();
         all.insert(
             1,
-            ("Parallel Aware", Member::Plain(self.title.starts_with("Parallel").to_string())),
+            ("Parallel Aware", PlanMember::Plain(self.title.starts_with("Parallel").to_string())),
         );
         all.extend(
             self.numbers()
                 .concat()
                 .into_iter()
-                .map(|(name, _, value)| (name, Member::Plain(value))),
+                .map(|(name, _, value)| (name, PlanMember::Plain(value))),
         );
         all.extend(self.requests().into_iter().flat_map(|(shards, trips)| {
             [
-                ("Shards", Member::Plain(shards.to_string())),
-                ("Round Trips", Member::Plain(trips.to_string())),
+                ("Shards", PlanMember::Plain(shards.to_string())),
+                ("Round Trips", PlanMember::Plain(trips.to_string())),
             ]
         }));
         all.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
@@ -174,8 +174,8 @@ impl Explanation {
         let last = self.lines.iter().rposition(|line| matches!(line, (0, ExplainLine::Node(_))));
         let (mut changes, mut statement) = self.lines.split_at(last.unwrap_or(0));
         let changes = std::iter::from_fn(|| node_members(&mut changes, Vec::new())).collect();
-        let plan = Member::Object(node_members(&mut statement, changes).unwrap_or_default());
-        let totals = totals.into_iter().map(|(name, value)| (name, Member::Plain(value)));
+        let plan = PlanMember::Object(node_members(&mut statement, changes).unwrap_or_default());
+        let totals = totals.into_iter().map(|(name, value)| (name, PlanMember::Plain(value)));
         document([("Plan".to_owned(), plan)].into_iter().chain(totals).collect(), format)
     }
 }
@@ -199,7 +199,7 @@ fn node_members(lines: &mut &[(usize, ExplainLine)], mut plans: Vec<Members>) ->
                     None => sides
                         .next()
                         .filter(|_| !matches!(&*node.title, "Append" | "BitmapOr" | "BitmapAnd"))
-                        .unwrap_or("Member"),
+                        .unwrap_or("PlanMember"),
                 };
                 child.insert(1, ("Parent Relationship".to_owned(), string(relation)));
                 plans.push(child);
@@ -211,7 +211,7 @@ fn node_members(lines: &mut &[(usize, ExplainLine)], mut plans: Vec<Members>) ->
                     (
                         name.to_owned(),
                         if name.ends_with(" Key") {
-                            Member::Keys(value.to_owned())
+                            PlanMember::Keys(value.to_owned())
                         } else {
                             string(value)
                         },
@@ -222,7 +222,7 @@ fn node_members(lines: &mut &[(usize, ExplainLine)], mut plans: Vec<Members>) ->
         *lines = &lines[1..];
     }
     members.extend((!plans.is_empty()).then(|| {
-        ("Plans".to_owned(), Member::Plans(plans.into_iter().map(Member::Object).collect()))
+        ("Plans".to_owned(), PlanMember::Plans(plans.into_iter().map(PlanMember::Object).collect()))
     }));
     Some(members)
 }

@@ -7,7 +7,7 @@
 use shardforge_base::error::{SqlError, sqlstate};
 
 use super::fields::canonical;
-use super::token::{Fault, Form, clock, decimal, ensure, integer, run, tokens};
+use super::token::{DatetimeFault, Form, clock, decimal, ensure, integer, run, tokens};
 use crate::codec::style::IntervalFormat;
 use crate::datum::DAY_MICROS;
 use crate::types::interval::Interval;
@@ -73,8 +73,8 @@ struct Sums([i128; 4]);
 
 impl Sums {
     /// Adds a number of units. Its fraction carries over to smaller units. Returns the bit of the unit.
-    fn add(&mut self, whole: i128, fraction: f64, unit: &str) -> Result<u16, Fault> {
-        let at = UNITS.iter().position(|known| known.0 == unit).ok_or(Fault::Syntax)?;
+    fn add(&mut self, whole: i128, fraction: f64, unit: &str) -> Result<u16, DatetimeFault> {
+        let at = UNITS.iter().position(|known| known.0 == unit).ok_or(DatetimeFault::Syntax)?;
         let (_, sum, factor) = UNITS[at];
         self.0[sum] += whole * i128::from(factor);
         let part = fraction * if sum == MONTHS { 30.0 } else { factor as f64 };
@@ -90,9 +90,9 @@ impl Sums {
         self.check().map(|()| 1 << at)
     }
 
-    fn check(&self) -> Result<(), Fault> {
+    fn check(&self) -> Result<(), DatetimeFault> {
         let fits = self.0[..MICROS].iter().all(|sum| i32::try_from(*sum).is_ok());
-        ensure(fits && i64::try_from(self.0[MICROS]).is_ok(), Fault::Field)
+        ensure(fits && i64::try_from(self.0[MICROS]).is_ok(), DatetimeFault::Field)
     }
 
     /// Reads the tokens from the right, because a unit follows its number.
@@ -101,7 +101,7 @@ impl Sums {
         text: &str,
         format: IntervalFormat,
         fields: Option<[&str; 2]>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), DatetimeFault> {
         let all = tokens(text, |word| matches!(word, "y" | "mon" | "d" | "h" | "m" | "s"))?;
         let negates_all = format == IntervalFormat::SqlStandard
             && matches!(all[..], [(Form::Signed(-1), _), ..])
@@ -111,7 +111,10 @@ impl Sums {
         for &(form, text) in all.iter().rev() {
             if form == Form::Word {
                 (unit, is_past) = (canonical(text), is_past || text == "ago");
-                ensure(text == "ago" || UNITS.iter().any(|known| known.0 == unit), Fault::Syntax)?;
+                ensure(
+                    text == "ago" || UNITS.iter().any(|known| known.0 == unit),
+                    DatetimeFault::Syntax,
+                )?;
                 continue;
             }
             let sign: i128 = if negates_all || form == Form::Signed(-1) { -1 } else { 1 };
@@ -123,7 +126,7 @@ impl Sums {
             } else {
                 self.add_number(sign, text, &unit)?
             };
-            ensure(seen & units == 0, Fault::Syntax)?;
+            ensure(seen & units == 0, DatetimeFault::Syntax)?;
             seen |= units;
             if units == CLOCK_UNITS || unit == "hour" {
                 unit = "day".into();
@@ -132,14 +135,14 @@ impl Sums {
         if is_past {
             self.0 = self.0.map(|sum| -sum);
         }
-        ensure(seen != 0, Fault::Syntax).and(self.check())
+        ensure(seen != 0, DatetimeFault::Syntax).and(self.check())
     }
 
     /// Adds a decimal number or `years-months`. Returns the bits of its units.
-    fn add_number(&mut self, sign: i128, text: &str, unit: &str) -> Result<u16, Fault> {
+    fn add_number(&mut self, sign: i128, text: &str, unit: &str) -> Result<u16, DatetimeFault> {
         if let Some((years, months)) = text.split_once('-') {
             let (years, months) = (i128::from(integer(years)?), i128::from(integer(months)?));
-            ensure(months < 12, Fault::Field)?;
+            ensure(months < 12, DatetimeFault::Field)?;
             return self.add(sign * (years * 12 + months), 0.0, "month");
         }
         let (digits, fraction) = decimal(text)?;
@@ -149,8 +152,8 @@ impl Sums {
         Ok(if unit == "second" && Some(0.0) < fraction { SECOND_UNITS } else { bit })
     }
 
-    fn read_iso(&mut self, text: &str) -> Result<(), Fault> {
-        ensure(!text.is_empty(), Fault::Syntax)?;
+    fn read_iso(&mut self, text: &str) -> Result<(), DatetimeFault> {
+        ensure(!text.is_empty(), DatetimeFault::Syntax)?;
         let (date, time) = text.split_once('T').unwrap_or((text, ""));
         self.read_iso_part(date, &["year", "month", "day", "week"], '-', 8)?;
         self.read_iso_part(time, &["hour", "minute", "second"], ':', 6)
@@ -163,7 +166,7 @@ impl Sums {
         units: &[&str],
         separator: char,
         packed: usize,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), DatetimeFault> {
         let (has_initials, mut places) = (text.ends_with(char::is_alphabetic), units[..3].iter());
         let unsigned = text.trim_start_matches('-');
         if run(unsigned, 0, u8::is_ascii_digit, b"") == packed
@@ -179,8 +182,8 @@ impl Sums {
             if let [b'e' | b'E', b'+' | b'-' | b'0'..=b'9', ..] = text.as_bytes()[len..] {
                 len = run(text, len + 2, u8::is_ascii_digit, b"");
             }
-            let value: f64 = text[..len].parse().map_err(|_| Fault::Syntax)?;
-            ensure(value.abs() <= 1e15, Fault::Field)?;
+            let value: f64 = text[..len].parse().map_err(|_| DatetimeFault::Syntax)?;
+            ensure(value.abs() <= 1e15, DatetimeFault::Field)?;
             let mut rest = text[len..].chars();
             let unit = match rest.next() {
                 Some(initial @ 'A'..='Z') if has_initials => {
@@ -190,7 +193,7 @@ impl Sums {
                     places.next().filter(|_| !has_initials && next.is_none_or(|c| c == separator))
                 }
             };
-            self.add(value as i128, value.fract(), unit.ok_or(Fault::Syntax)?)?;
+            self.add(value as i128, value.fract(), unit.ok_or(DatetimeFault::Syntax)?)?;
             text = rest.as_str();
         }
         Ok(())

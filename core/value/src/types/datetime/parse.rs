@@ -8,7 +8,7 @@ use super::calendar::{
     timestamp_in_range,
 };
 use super::token::{
-    Fault, Form, clock, decimal, ensure, integer, micros_of, offset_seconds, tokens,
+    DatetimeFault, Form, clock, decimal, ensure, integer, micros_of, offset_seconds, tokens,
 };
 use super::zone::Zone;
 use crate::codec::style::{DateOrder, TextStyle};
@@ -70,14 +70,14 @@ struct Fields {
     order: DateOrder,
 }
 
-fn set<T>(field: &mut Option<T>, value: T) -> Result<(), Fault> {
-    ensure(field.replace(value).is_none(), Fault::Syntax)
+fn set<T>(field: &mut Option<T>, value: T) -> Result<(), DatetimeFault> {
+    ensure(field.replace(value).is_none(), DatetimeFault::Syntax)
 }
 
 /// Returns an integer that fits into 32 bits.
-fn small(digits: &str) -> Result<i64, Fault> {
-    ensure(!digits.is_empty(), Fault::Syntax)?;
-    integer(digits).and_then(|value| ensure(value < 1 << 31, Fault::Field).map(|()| value))
+fn small(digits: &str) -> Result<i64, DatetimeFault> {
+    ensure(!digits.is_empty(), DatetimeFault::Syntax)?;
+    integer(digits).and_then(|value| ensure(value < 1 << 31, DatetimeFault::Field).map(|()| value))
 }
 
 /// Returns the number of a month or weekday, from 1.
@@ -101,7 +101,7 @@ fn is_keyword(word: &str) -> bool {
 }
 
 impl Fields {
-    fn read(text: &str, is_time: bool, moment: Moment<'_>) -> Result<Self, Fault> {
+    fn read(text: &str, is_time: bool, moment: Moment<'_>) -> Result<Self, DatetimeFault> {
         let lower = text.to_ascii_lowercase();
         let all = tokens(&lower, is_keyword)?;
         let mut fields = Self { is_time, order: moment.style.order, ..Self::default() };
@@ -112,7 +112,7 @@ impl Fields {
                 if is_time { at == 0 && is_dated } else { fields.month.and(fields.day).is_none() };
             match form {
                 Form::Word if is_label(text) => {
-                    fields.labelled(text, rest.next().ok_or(Fault::Syntax)?.1)?
+                    fields.labelled(text, rest.next().ok_or(DatetimeFault::Syntax)?.1)?
                 }
                 Form::Word => fields.word(text, moment)?,
                 Form::Signed(-1) if text == "infinity" => set(&mut fields.constant, i64::MIN)?,
@@ -120,7 +120,7 @@ impl Fields {
                 Form::Clock => fields.set_time(clock(text, false)?)?,
                 Form::Joined if takes_date => fields.date(text)?,
                 Form::Joined if text.starts_with(char::is_alphabetic) => {
-                    fields.set_zone(Zone::parse(text).map_err(Fault::Zone)?)?
+                    fields.set_zone(Zone::parse(text).map_err(DatetimeFault::Zone)?)?
                 }
                 Form::Joined => fields.labelled("t", (form, text))?,
                 Form::Number if takes_date && fields.date_parts() == 0 && text.contains('.') => {
@@ -136,39 +136,42 @@ impl Fields {
         [self.year, self.month, self.day].iter().flatten().count()
     }
 
-    fn set_date(&mut self, (year, month, day): (i64, i64, i64)) -> Result<(), Fault> {
+    fn set_date(&mut self, (year, month, day): (i64, i64, i64)) -> Result<(), DatetimeFault> {
         set(&mut self.year, year).and(set(&mut self.month, month)).and(set(&mut self.day, day))
     }
 
-    fn set_days(&mut self, days: i64) -> Result<(), Fault> {
+    fn set_days(&mut self, days: i64) -> Result<(), DatetimeFault> {
         self.is_computed = true;
         self.set_date(civil_from_days(days))
     }
 
-    fn set_time(&mut self, parts: [i64; 4]) -> Result<(), Fault> {
+    fn set_time(&mut self, parts: [i64; 4]) -> Result<(), DatetimeFault> {
         self.micros = parts[3];
         self.time.iter_mut().zip(parts).try_for_each(|(field, value)| set(field, value))
     }
 
-    fn set_zone(&mut self, zone: Zone) -> Result<(), Fault> {
+    fn set_zone(&mut self, zone: Zone) -> Result<(), DatetimeFault> {
         self.zone = Some(zone);
         set(&mut self.offset, 0)
     }
 
     /// Reads a date such as `1999-01-08`, `8/jan/99` or `1999.008`.
-    fn date(&mut self, text: &str) -> Result<(), Fault> {
+    fn date(&mut self, text: &str) -> Result<(), DatetimeFault> {
         let parts =
             text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|part| !part.is_empty());
         let is_name = |part: &&str| part.starts_with(char::is_alphabetic);
         for name in parts.clone().filter(is_name) {
-            set(&mut self.month, numbered(&MONTHS, name).ok_or(Fault::Syntax)?)?;
+            set(&mut self.month, numbered(&MONTHS, name).ok_or(DatetimeFault::Syntax)?)?;
             self.has_month_name = true;
         }
         parts.filter(|part| !is_name(part)).try_for_each(|part| self.date_number(part))?;
-        ensure(self.date_parts() == 3 && self.time[0].or(self.weekday).is_none(), Fault::Syntax)
+        ensure(
+            self.date_parts() == 3 && self.time[0].or(self.weekday).is_none(),
+            DatetimeFault::Syntax,
+        )
     }
 
-    fn single_number(&mut self, text: &str) -> Result<(), Fault> {
+    fn single_number(&mut self, text: &str) -> Result<(), DatetimeFault> {
         if self.is_time || self.date_parts() == 3 || text.contains('.') {
             return self.packed_time(text);
         }
@@ -181,15 +184,15 @@ impl Fields {
     }
 
     /// Reads `hhmm` or `hhmmss`, with an optional fraction.
-    fn packed_time(&mut self, text: &str) -> Result<(), Fault> {
+    fn packed_time(&mut self, text: &str) -> Result<(), DatetimeFault> {
         let (digits, fraction) = decimal(text)?;
-        ensure(matches!(digits.len(), 4 | 6), Fault::Syntax)?;
+        ensure(matches!(digits.len(), 4 | 6), DatetimeFault::Syntax)?;
         let (hour, minute) = (integer(&digits[..2])?, integer(&digits[2..4])?);
         self.set_time([hour, minute, integer(&digits[4..])?, micros_of(fraction)])
     }
 
     /// Assigns a number to the next part of the date.
-    fn date_number(&mut self, digits: &str) -> Result<(), Fault> {
+    fn date_number(&mut self, digits: &str) -> Result<(), DatetimeFault> {
         let (value, is_long) = (small(digits)?, 2 < digits.len());
         let may_be_year = is_long || self.order == DateOrder::Ymd;
         if self.year.is_none() {
@@ -216,15 +219,19 @@ impl Fields {
     }
 
     /// Reads the token after a label, as in `t0405-08`, `j2451187.5` and `y2001`.
-    fn labelled(&mut self, label: &str, (form, mut text): (Form, &str)) -> Result<(), Fault> {
-        ensure(label != "t" || self.is_time || self.date_parts() == 3, Fault::Syntax)?;
+    fn labelled(
+        &mut self,
+        label: &str,
+        (form, mut text): (Form, &str),
+    ) -> Result<(), DatetimeFault> {
+        ensure(label != "t" || self.is_time || self.date_parts() == 3, DatetimeFault::Syntax)?;
         match (form, text.split_once('-')) {
             (Form::Clock, _) if label == "t" => return self.set_time(clock(text, false)?),
             (Form::Joined, Some((number, offset))) => {
                 set(&mut self.offset, -offset_seconds(offset)?)?;
                 text = number;
             }
-            _ => ensure(form == Form::Number, Fault::Syntax)?,
+            _ => ensure(form == Form::Number, DatetimeFault::Syntax)?,
         }
         let (digits, fraction) = decimal(text)?;
         match label {
@@ -245,7 +252,7 @@ impl Fields {
         }
     }
 
-    fn word(&mut self, word: &str, moment: Moment<'_>) -> Result<(), Fault> {
+    fn word(&mut self, word: &str, moment: Moment<'_>) -> Result<(), DatetimeFault> {
         let now = || moment.zone.to_local(moment.now);
         match word {
             "infinity" => set(&mut self.constant, i64::MAX),
@@ -274,45 +281,45 @@ impl Fields {
                 }
                 set(&mut self.month, month)
             }
-            _ => self.set_zone(Zone::parse(word).map_err(|_| Fault::Syntax)?),
+            _ => self.set_zone(Zone::parse(word).map_err(|_| DatetimeFault::Syntax)?),
         }
     }
 
     /// Returns the number of days since 2000-01-01.
-    fn days(&self) -> Result<i64, Fault> {
+    fn days(&self) -> Result<i64, DatetimeFault> {
         let year = match (self.year.unwrap_or(1), self.before_christ == Some(true)) {
             (year, _) if self.is_computed => year,
             (year @ ..70, false) if self.has_short_year => year + 2_000,
             (year, false) if self.has_short_year => year + 1_900,
-            (0, _) => return Err(Fault::Field),
+            (0, _) => return Err(DatetimeFault::Field),
             (year, true) => 1 - year,
             (year, false) => year,
         };
         let (month, day) = (self.month.unwrap_or(1), self.day.unwrap_or(1));
         if !self.is_ordinal {
-            ensure((1..=12).contains(&month) && (1..=31).contains(&day), Fault::Order)?;
-            ensure(self.date_parts() == 3, Fault::Syntax)?;
-            ensure(day <= days_in_month(year, month), Fault::Field)?;
+            ensure((1..=12).contains(&month) && (1..=31).contains(&day), DatetimeFault::Order)?;
+            ensure(self.date_parts() == 3, DatetimeFault::Syntax)?;
+            ensure(day <= days_in_month(year, month), DatetimeFault::Field)?;
         }
         Ok(days_from_civil(year, month, day))
     }
 
     /// Returns the microseconds since midnight. Second 60 and hour 24 must not pass the end of the day.
-    fn time_of_day(&self) -> Result<i64, Fault> {
+    fn time_of_day(&self) -> Result<i64, DatetimeFault> {
         let [hour, minute, second] = self.time.map(Option::unwrap_or_default);
         let last_hour = if self.afternoon.is_some() { 12 } else { 24 };
-        ensure(hour <= last_hour && minute < 60 && second <= 60, Fault::Field)?;
+        ensure(hour <= last_hour && minute < 60 && second <= 60, DatetimeFault::Field)?;
         let hour = self.afternoon.map_or(hour, |is_late| hour % 12 + 12 * i64::from(is_late));
         let micros = ((hour * 60 + minute) * 60 + second) * SECOND + self.micros;
-        ensure(micros <= DAY, Fault::Field).map(|()| micros)
+        ensure(micros <= DAY, DatetimeFault::Field).map(|()| micros)
     }
 
     /// Returns the offset at a local time. Uses the session's time zone if the text has none.
-    fn offset_at(&self, days: i64, time: i64, session: &Zone) -> Result<i64, Fault> {
+    fn offset_at(&self, days: i64, time: i64, session: &Zone) -> Result<i64, DatetimeFault> {
         if let (Some(seconds), None) = (self.offset, &self.zone) {
             return Ok(seconds + self.daylight.unwrap_or(0));
         }
-        ensure(self.daylight.is_none(), Fault::Syntax)?;
+        ensure(self.daylight.is_none(), DatetimeFault::Syntax)?;
         let local = days.saturating_mul(DAY).saturating_add(time);
         Ok(self.zone.as_ref().unwrap_or(session).offset_for_local(local).into())
     }
@@ -330,7 +337,7 @@ pub fn parse_date(text: &str, moment: Moment<'_>) -> Result<i32, SqlError> {
     {
         return Ok((date.duration_since(jiff::civil::date(2000, 1, 1)).as_hours() / 24) as i32);
     }
-    let fail = |fault: Fault| fault.error(text, "date");
+    let fail = |fault: DatetimeFault| fault.error(text, "date");
     let fields = Fields::read(text, false, moment).map_err(fail)?;
     let days = match fields.constant {
         Some(i64::MAX) => return Ok(i32::MAX),
@@ -355,16 +362,16 @@ pub(crate) fn parse_zoned_time(text: &str, moment: Moment<'_>) -> Result<(i64, i
     zoned_time(text, moment).map_err(|fault| fault.error(text, "time with time zone"))
 }
 
-fn zoned_time(text: &str, moment: Moment<'_>) -> Result<(i64, i32), Fault> {
+fn zoned_time(text: &str, moment: Moment<'_>) -> Result<(i64, i32), DatetimeFault> {
     let fields = Fields::read(text, true, moment)?;
     let days = if fields.date_parts() == 0 {
-        ensure(!fields.zone.as_ref().is_some_and(Zone::has_changes), Fault::Syntax)?;
+        ensure(!fields.zone.as_ref().is_some_and(Zone::has_changes), DatetimeFault::Syntax)?;
         moment.zone.to_local(moment.now).div_euclid(DAY)
     } else {
         fields.days()?
     };
     let time = fields.time_of_day()?;
-    ensure(!fields.time.contains(&None) && fields.constant.is_none(), Fault::Syntax)?;
+    ensure(!fields.time.contains(&None) && fields.constant.is_none(), DatetimeFault::Syntax)?;
     Ok((time, fields.offset_at(days, time, moment.zone)? as i32))
 }
 
@@ -388,7 +395,7 @@ pub fn parse_timestamptz(text: &str, moment: Moment<'_>) -> Result<i64, SqlError
 
 fn timestamp(text: &str, is_zoned: bool, moment: Moment<'_>) -> Result<i64, SqlError> {
     let name = if is_zoned { "timestamp with time zone" } else { "timestamp" };
-    let fail = |fault: Fault| fault.error(text, name);
+    let fail = |fault: DatetimeFault| fault.error(text, name);
     let fields = Fields::read(text, false, moment).map_err(fail)?;
     if let Some(micros) = fields.constant {
         return Ok(micros);

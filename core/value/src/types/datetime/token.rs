@@ -12,7 +12,7 @@ const TEXT_BYTES_MAX: usize = 512;
 
 /// Why a text is not valid.
 #[derive(Debug)]
-pub(super) enum Fault {
+pub(super) enum DatetimeFault {
     Syntax,
     /// A field such as the hour is out of range.
     Field,
@@ -22,7 +22,7 @@ pub(super) enum Fault {
     Zone(SqlError),
 }
 
-impl Fault {
+impl DatetimeFault {
     pub(super) fn error(self, text: &str, type_name: &str) -> SqlError {
         let beyond = |state, what: &str| {
             SqlError::new(SqlState::new(state), format!("{what} out of range: \"{text}\""))
@@ -43,7 +43,7 @@ impl Fault {
 }
 
 /// Returns a fault unless a condition holds.
-pub(super) fn ensure(holds: bool, fault: Fault) -> Result<(), Fault> {
+pub(super) fn ensure(holds: bool, fault: DatetimeFault) -> Result<(), DatetimeFault> {
     if holds { Ok(()) } else { Err(fault) }
 }
 
@@ -65,9 +65,9 @@ pub(super) enum Form {
 pub(super) fn tokens(
     text: &str,
     is_keyword: fn(&str) -> bool,
-) -> Result<SmallVec<[(Form, &str); 8]>, Fault> {
+) -> Result<SmallVec<[(Form, &str); 8]>, DatetimeFault> {
     let (mut all, mut rest) = (SmallVec::new(), text.trim_ascii());
-    ensure(rest.len() <= TEXT_BYTES_MAX && rest.is_ascii(), Fault::Syntax)?;
+    ensure(rest.len() <= TEXT_BYTES_MAX && rest.is_ascii(), DatetimeFault::Syntax)?;
     while let Some(first) = rest.bytes().next() {
         let (form, len) = match first {
             b'0'..=b'9' => numeric(rest),
@@ -84,18 +84,18 @@ pub(super) fn tokens(
             }
             b'+' | b'-' => {
                 rest = rest[1..].trim_ascii_start();
-                ensure(rest.starts_with(char::is_alphanumeric), Fault::Syntax)?;
+                ensure(rest.starts_with(char::is_alphanumeric), DatetimeFault::Syntax)?;
                 let letters = run(rest, 0, u8::is_ascii_alphabetic, b"");
                 let len = letters.max(run(rest, 0, u8::is_ascii_digit, b":.-"));
                 (Form::Signed(if first == b'-' { -1 } else { 1 }), len)
             }
             _ => {
-                ensure(matches!(first, b'\t'..=b'\r' | b' '..=b'~'), Fault::Syntax)?;
+                ensure(matches!(first, b'\t'..=b'\r' | b' '..=b'~'), DatetimeFault::Syntax)?;
                 rest = &rest[1..];
                 continue;
             }
         };
-        ensure(all.len() < TOKENS_MAX, Fault::Syntax)?;
+        ensure(all.len() < TOKENS_MAX, DatetimeFault::Syntax)?;
         all.push((form, &rest[..len]));
         rest = &rest[len..];
     }
@@ -125,23 +125,23 @@ pub(super) fn run(text: &str, from: usize, class: impl Fn(&u8) -> bool, signs: &
 }
 
 /// Returns the value of a text that consists of digits. That of an empty text is 0.
-pub(super) fn integer(digits: &str) -> Result<i64, Fault> {
+pub(super) fn integer(digits: &str) -> Result<i64, DatetimeFault> {
     digits.bytes().try_fold(0i64, |value, digit| {
-        ensure(digit.is_ascii_digit(), Fault::Syntax)?;
+        ensure(digit.is_ascii_digit(), DatetimeFault::Syntax)?;
         value
             .checked_mul(10)
             .and_then(|tens| tens.checked_add((digit - b'0').into()))
-            .ok_or(Fault::Field)
+            .ok_or(DatetimeFault::Field)
     })
 }
 
 /// Splits a number into the text before its point, and its fraction if it has a point.
-pub(super) fn decimal(text: &str) -> Result<(&str, Option<f64>), Fault> {
+pub(super) fn decimal(text: &str) -> Result<(&str, Option<f64>), DatetimeFault> {
     let (whole, fraction) = text.split_at(text.find('.').unwrap_or(text.len()));
     match fraction {
         "" => Ok((whole, None)),
         "." => Ok((whole, Some(0.0))),
-        _ => Ok((whole, Some(fraction.parse().map_err(|_| Fault::Syntax)?))),
+        _ => Ok((whole, Some(fraction.parse().map_err(|_| DatetimeFault::Syntax)?))),
     }
 }
 
@@ -151,26 +151,26 @@ pub(super) fn micros_of(fraction: Option<f64>) -> i64 {
 }
 
 /// Returns hours, minutes, seconds and microseconds. Two numbers are minutes and seconds if they have a fraction, or with `is_short`.
-pub(super) fn clock(text: &str, is_short: bool) -> Result<[i64; 4], Fault> {
+pub(super) fn clock(text: &str, is_short: bool) -> Result<[i64; 4], DatetimeFault> {
     let (whole, fraction) = decimal(text)?;
-    let (first, rest) = whole.split_once(':').ok_or(Fault::Syntax)?;
+    let (first, rest) = whole.split_once(':').ok_or(DatetimeFault::Syntax)?;
     let [hour, minute, second] = match rest.split_once(':') {
         Some((second, third)) => [first, second, third],
         None if is_short || fraction.is_some() => ["", first, rest],
         None => [first, rest, ""],
     };
     let all = [integer(hour)?, integer(minute)?, integer(second)?, micros_of(fraction)];
-    ensure(all[1] < 60 && all[2] <= 60, Fault::Field).map(|()| all)
+    ensure(all[1] < 60 && all[2] <= 60, DatetimeFault::Field).map(|()| all)
 }
 
 /// Returns the seconds of an offset without its sign, such as `02`, `0330` or `7:52:58`.
-pub(super) fn offset_seconds(text: &str) -> Result<i64, Fault> {
+pub(super) fn offset_seconds(text: &str) -> Result<i64, DatetimeFault> {
     let mut parts = text.splitn(3, ':').map(integer);
     let mut next = || parts.next().unwrap_or(Ok(0));
     let (mut hours, mut minutes, seconds) = (next()?, next()?, next()?);
     if 2 < text.len() && !text.contains(':') {
         (hours, minutes) = (hours / 100, hours % 100);
     }
-    ensure(hours < 16 && minutes < 60 && seconds < 60, Fault::Displacement)?;
+    ensure(hours < 16 && minutes < 60 && seconds < 60, DatetimeFault::Displacement)?;
     Ok((hours * 60 + minutes) * 60 + seconds)
 }

@@ -21,7 +21,7 @@ use jiff::tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase};
 use super::abbreviation;
 use super::calendar::civil_from_days;
 use super::interval_parse::parse_interval;
-use super::token::{Fault, offset_seconds};
+use super::token::{DatetimeFault, offset_seconds};
 use shardforge_base::error::{SqlError, sqlstate};
 
 const SECOND: i64 = 1_000_000;
@@ -186,7 +186,7 @@ impl Zone {
         match name.strip_prefix(['+', '-']).map(offset_seconds) {
             Some(Ok(seconds)) if name.starts_with('-') => Ok(Self::fixed(-seconds as i32)),
             Some(Ok(seconds)) => Ok(Self::fixed(seconds as i32)),
-            Some(Err(Fault::Displacement)) => {
+            Some(Err(DatetimeFault::Displacement)) => {
                 Err(invalid(format!("numeric time zone \"{name}\" out of range")))
             }
             None if name.starts_with(|c: char| c.is_ascii_digit()) => {

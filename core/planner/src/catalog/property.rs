@@ -1,6 +1,6 @@
 //! Fields of descriptors that are stored under a name. A further one needs no new version of its descriptor.
 //!
-//! A row with properties consists of [`MARKER`] and a record of the format `properties`. That record contains the values and
+//! A row with properties consists of the byte 255 and a record of the format `properties`. That record contains the values and
 //! the row without them. A field with its default value is not stored, so earlier programs can read objects that use no new feature.
 
 use std::collections::BTreeMap;

@@ -45,6 +45,7 @@ fn statements_of_psql_pgbench_and_sysbench_parse() {
 fn without_places(tree: &impl std::fmt::Debug) -> String {
     let shown = format!("{tree:?}").replace("only: true", "only: false");
     shown
+        .replace("body_offset: Some(", "position: ")
         .split("position: ")
         .map(|part| part.trim_start_matches(|c: char| c.is_ascii_digit()))
         .collect()

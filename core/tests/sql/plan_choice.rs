@@ -124,6 +124,67 @@ fn explain_has_times_requests_and_json() {
     );
 }
 
+const PARTITIONS: &str = "\
+    create table p (id int primary key, v int) partition by range (id);
+    create table p1 partition of p for values from (0) to (10);
+    create table p2 partition of p for values from (10) to (5000);
+    insert into p select g, g from generate_series(0, 4999) g; analyze p";
+
+#[test]
+fn explain_analyze_counts_each_node() {
+    let mut shop = Shop::new();
+    shop.ask(PARTITIONS);
+    for (sql, parts) in [
+        (
+            "select sum(v) from p",
+            &["p1 (actual rows=10 loops=1)", "p2 (actual rows=4990 loops=1)"][..],
+        ),
+        (
+            "select v from p where id = (select min(id) from users)",
+            &["p1 (actual rows=1 ", "p2 (never executed)"],
+        ),
+        (
+            "update p set v = 0 where id between 8 and 12",
+            &["on p (actual rows=0 loops=1)", "p2 (actual rows=3 "],
+        ),
+        (
+            "delete from stock where shop = 1 and item = 1 returning 1",
+            &["Delete on stock (actual rows=1 "],
+        ),
+        (
+            "with d as (delete from p where id < 2 returning v) table d",
+            &["Delete on p (actual rows=2 "],
+        ),
+        (
+            "select from orders where buyer = 7 or ref = -1",
+            &["buyer_idx (actual rows=4 ", "ref_key (actual rows=1 "],
+        ),
+        (
+            "select email from orders o join users u on u.id = buyer where o.id < 4",
+            &["users (actual rows=1 loops=3)"],
+        ),
+        ("select from users order by country limit 2", &["Sort (actual rows=2 "]),
+        ("select from users order by country limit 2 for update", &["LockRows (actual rows=2 "]),
+    ] {
+        let text = shop.ask(&format!("explain (analyze, costs off, timing off) {sql}"));
+        assert!(parts.iter().all(|part| text.contains(part)), "{sql}\n{text}");
+        let text = shop.ask(&format!("explain analyze {sql}"));
+        for node in text.split("->") {
+            assert!(node.contains("(actual time=") || node.contains("(never executed)"), "{text}");
+        }
+    }
+    let json = shop.ask("explain (format json) table p");
+    assert_eq!(json.matches(r#""Parent Relationship": "Member""#).count(), 2, "{json}");
+}
+
+#[test]
+fn explain_analyze_keeps_the_settings_of_its_statement() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(&client, "explain analyze select set_config('app.tenant', '7', false)");
+    assert_eq!(world.query(&client, "select current_setting('app.tenant')"), "7\nSELECT 1\n");
+}
+
 #[test]
 fn the_head_of_a_queue_is_found_behind_its_tombstones() {
     let mut shop = Shop::new();

@@ -75,6 +75,7 @@ pub fn optimize(mut bound: BoundStatement, planning: &Planning<'_>) -> Plan {
         detached,
         needs_order: shared.needs_order.get(),
         needs_values,
+        actual: Vec::new(),
     };
     if !slots.borrow().is_empty() {
         renumber(&mut plan, shared.deferred.take());

@@ -4,6 +4,7 @@
 //! [`Plan`] is a whole planned statement. Rows are lists of values. `Expr::Column(i)` is value `i` of an
 //! operator's input, and a join's input is the left row followed by the right row.
 
+mod counters;
 mod logical;
 mod parts;
 mod physical;
@@ -13,8 +14,9 @@ mod statement;
 mod walk;
 mod window;
 
+pub use counters::{ActualCosts, ActualRows, ActualScan};
 pub use logical::{LogicalPlan, ScanSource};
-pub use physical::{ActualCosts, ActualRows, ColumnEstimate, Estimate, JoinMethod, PhysicalPlan};
+pub use physical::{ColumnEstimate, Estimate, JoinMethod, PhysicalPlan};
 pub use pruning::PartitionScans;
 pub use scan::{Access, KeyRange, KeySearch, Lookup, RangeBound, ScanMethod, TableScan};
 pub use statement::{

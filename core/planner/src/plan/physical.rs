@@ -1,19 +1,13 @@
 //! Physical plan nodes.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::time::Duration;
 
 use super::{Aggregate, JoinType, LockedTable, SetCall, SortKey, Subquery, WindowCall};
 
-use super::{Lookup, TableScan};
+use super::{ActualRows, Lookup, TableScan};
 use crate::catalog::statistics::TableStatistics;
 use shardforge_base::budget;
-use shardforge_base::id::ShardId;
 use shardforge_value::expr::Expr;
 
 /// A tree of operators that the executor runs. A copy of a node shares its inputs and subqueries.
@@ -296,30 +290,6 @@ pub enum JoinMethod {
     HashLeft,
     /// Both sides are sorted by the keys. Not for right and full joins.
     Merge,
-}
-
-/// What an operator has done.
-#[derive(Clone, Debug, Default)]
-pub struct ActualRows {
-    /// The rows that it has returned in all runs.
-    pub rows: Arc<AtomicU64>,
-    /// The number of its runs.
-    pub loops: Rc<Cell<u64>>,
-    /// Its time and its requests, if they are measured.
-    pub costs: Option<Rc<RefCell<ActualCosts>>>,
-}
-
-/// What all runs of an operator have taken, with its inputs.
-#[derive(Clone, Debug, Default)]
-pub struct ActualCosts {
-    /// The time until the first row of each run.
-    pub startup: Duration,
-    /// The time for all rows.
-    pub total: Duration,
-    /// The shards that it has read.
-    pub shards: BTreeSet<ShardId>,
-    /// The requests to them. A read from this node's cache is none.
-    pub round_trips: u64,
 }
 
 /// What the optimizer expects of the values of a column.

@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::rc::Rc;
 
 use super::PartitionScans;
-use super::{Estimate, RowLock};
+use super::{ActualScan, Estimate, RowLock};
 use crate::catalog::descriptor::TableDescriptor;
 use shardforge_value::expr::Expr;
 
@@ -182,6 +182,8 @@ pub struct TableScan {
     pub estimate: Rc<Estimate>,
     /// For a partitioned table, the scans that do the work. Its own `access` is `Full`, and its own `filter` is not evaluated.
     pub partitions: Option<Box<PartitionScans>>,
+    /// The counters for EXPLAIN ANALYZE.
+    pub actual: Option<Rc<ActualScan>>,
 }
 
 impl TableScan {
@@ -203,6 +205,7 @@ impl TableScan {
             method: ScanMethod::Rows,
             estimate: Rc::default(),
             partitions: None,
+            actual: None,
         }
     }
 

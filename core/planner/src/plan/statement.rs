@@ -64,6 +64,8 @@ pub struct Plan {
     pub needs_order: bool,
     /// Whether a plan for the actual values of the parameters may be much faster.
     pub needs_values: bool,
+    /// The counters of each of `changes`, and then of `root`. Empty except for EXPLAIN ANALYZE.
+    pub actual: Vec<super::ActualRows>,
 }
 
 /// The operation of a statement.
@@ -241,19 +243,6 @@ impl PlanRoot {
             Self::Update(update) => Some(update.source.table()),
             Self::Delete(delete) => Some(delete.source.table()),
             Self::Merge(merge) => Some(&merge.source.table),
-        }
-    }
-
-    /// Returns the query that finds its rows, unless that is a single scan.
-    pub fn query_mut(&mut self) -> Option<&mut PhysicalPlan> {
-        match self {
-            Self::Query(plan) | Self::Insert(InsertPlan { source: plan, .. }) => Some(plan),
-            Self::Merge(MergePlan { source, .. })
-            | Self::Update(UpdatePlan { source: ChangeSource::Join(source), .. })
-            | Self::Delete(DeletePlan { source: ChangeSource::Join(source), .. }) => {
-                Some(&mut source.plan)
-            }
-            Self::Update(_) | Self::Delete(_) => None,
         }
     }
 }

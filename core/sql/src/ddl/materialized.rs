@@ -93,7 +93,9 @@ pub(super) async fn refresh(
 }
 
 async fn fill(table: &Rc<TableDescriptor>, context: &Rc<ExecContext>) -> Result<u64, SqlError> {
-    let context = &Rc::new(context.as_owner(&*context.open.catalog().await?, table.owner));
+    let owners = &Rc::new(context.as_owner(&*context.open.catalog().await?, table.owner));
     let query = Query::of_stored(table.oid);
-    table_as::fill(table, &table_as::plan(&query, context).await?, context).await
+    let count = table_as::fill(table, &table_as::plan(&query, owners).await?, owners).await;
+    context.absorb_notices(owners);
+    count
 }

@@ -106,6 +106,10 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
 
 /// Reads a table in column blocks. Each partition of a table has its own method.
 fn blocks(scan: &Rc<TableScan>) -> BoxOperator {
+    if let Some(actual) = &scan.actual {
+        let plain = Rc::new(TableScan { actual: None, ..TableScan::clone(scan) });
+        return counted(blocks(&plain), actual.rows.clone());
+    }
     let (table, Some(planned)) = (Rc::clone(&scan.table), scan.partitions.clone()) else {
         return block_scan(scan);
     };

@@ -1,6 +1,7 @@
 //! Counts the runs, rows, time and requests of operators for EXPLAIN ANALYZE.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::columnar::pipeline::{BatchSource, Pipeline};
 use super::operator::{BoxOperator, Operator};
@@ -9,6 +10,7 @@ use crate::context::execution::ExecContext;
 use shardforge_base::error::SqlError;
 use shardforge_base::time::Mono;
 use shardforge_base::work;
+use shardforge_kv::txn::types::CountedReads;
 use shardforge_planner::plan::ActualRows;
 use shardforge_value::datum::Row;
 use shardforge_value::vector::batch::ColumnBatch;
@@ -17,15 +19,13 @@ use shardforge_value::vector::fragment::Stage;
 /// Counts the runs and rows of an operator.
 pub(super) fn counted(mut input: BoxOperator, actual: ActualRows) -> BoxOperator {
     if input.as_pipeline().is_none() {
-        return Box::new(CountedOp { input, actual, has_begun: false, has_rows: false });
+        return Box::new(CountedOp { input, meter: RunMeter::new(actual, 1) });
     }
     // Stages of one pipeline run together, so each timed operator needs a pipeline of its own.
     if actual.costs.is_some() {
         return Box::new(Pipeline::new(CountedOp {
             input: Pipeline::of(input),
-            actual,
-            has_begun: false,
-            has_rows: false,
+            meter: RunMeter::new(actual, 1),
         }));
     }
     Box::new(Pipeline::of(input).then(async move |input: Pipeline, _: &PlanState| {
@@ -36,44 +36,83 @@ pub(super) fn counted(mut input: BoxOperator, actual: ActualRows) -> BoxOperator
 
 struct CountedOp<T> {
     input: T,
+    meter: RunMeter,
+}
+
+/// Adds one run of a node to its counters.
+#[derive(Clone, Debug)]
+pub(super) struct RunMeter {
     actual: ActualRows,
-    has_begun: bool,
+    /// The loops that the first call adds. One run of a lookup stands for all its keys.
+    loops: u64,
     has_rows: bool,
 }
 
-impl<T> CountedOp<T> {
-    /// Counts one call of the input. `rows` gives the rows of an item of its result.
-    async fn count<I>(
+/// The time and the requests of one call.
+#[derive(Default)]
+pub(super) struct CallCost(Duration, CountedReads);
+
+/// Measures one call. Its requests also count for the calls around it.
+pub(super) struct Stopwatch<'a> {
+    context: &'a ExecContext,
+    began: Mono,
+    outer: Option<CountedReads>,
+}
+
+impl<'a> Stopwatch<'a> {
+    /// Returns `None` unless the counters measure time.
+    pub(super) async fn start(actual: &ActualRows, context: &'a ExecContext) -> Option<Self> {
+        actual.costs.as_ref()?;
+        let began = fresh_time(context).await;
+        let outer = context.open.txn.counted_reads.replace(Some(CountedReads::new()));
+        Some(Self { context, began, outer })
+    }
+
+    pub(super) async fn stop(watch: Option<Self>) -> CallCost {
+        let Some(Self { context, began, .. }) = &watch else { return CallCost::default() };
+        let time = fresh_time(context).await.since(*began);
+        CallCost(time, context.open.txn.counted_reads.borrow().clone().unwrap_or_default())
+    }
+}
+
+impl Drop for Stopwatch<'_> {
+    fn drop(&mut self) {
+        let reads = &self.context.open.txn.counted_reads;
+        if let (Some(own), Some(outer)) = (reads.take(), &mut self.outer) {
+            own.into_iter().for_each(|(shard, count)| *outer.entry(shard).or_default() += count);
+        }
+        reads.replace(self.outer.take());
+    }
+}
+
+impl RunMeter {
+    pub(super) fn new(actual: ActualRows, loops: u64) -> Self {
+        Self { actual, loops, has_rows: false }
+    }
+
+    /// Adds one call, which has returned so many rows.
+    pub(super) fn add(&mut self, CallCost(time, reads): &CallCost, rows: usize) {
+        self.actual.loops.set(self.actual.loops.get() + std::mem::take(&mut self.loops));
+        if let Some(mut costs) = self.actual.costs.as_ref().map(|own| own.borrow_mut()) {
+            costs.total += *time;
+            costs.startup += *time * u32::from(!self.has_rows);
+            costs.shards.extend(reads.keys());
+            costs.round_trips += reads.values().sum::<u64>();
+        }
+        self.has_rows |= 0 < rows;
+        self.actual.rows.fetch_add(rows as u64, Ordering::Relaxed);
+    }
+
+    /// Runs and adds one call. `rows` gives the rows of an item of its result.
+    pub(super) async fn count<I>(
         &mut self,
-        next: impl AsyncFnOnce(&mut T) -> Result<Option<Vec<I>>, SqlError>,
+        next: Pending<'_, Option<Vec<I>>>,
         rows: fn(&I) -> usize,
         run: &PlanState,
     ) -> Result<Option<Vec<I>>, SqlError> {
-        self.actual.loops.update(|loops| loops + u64::from(!self.has_begun));
-        self.has_begun = true;
-        let batch = match &self.actual.costs {
-            None => next(&mut self.input).await?,
-            Some(costs) => {
-                let (reads, began) =
-                    (&run.context.open.txn.counted_reads, fresh_time(&run.context).await);
-                let mut outer = reads.replace(Some(Default::default()));
-                let batch = next(&mut self.input).await;
-                let time = fresh_time(&run.context).await.since(began);
-                let mut costs = costs.borrow_mut();
-                costs.total += time;
-                costs.startup += time * u32::from(!self.has_rows);
-                for (shard, requests) in reads.take().unwrap_or_default() {
-                    costs.shards.insert(shard);
-                    costs.round_trips += requests;
-                    outer.iter_mut().for_each(|outer| *outer.entry(shard).or_default() += requests);
-                }
-                reads.replace(outer);
-                batch?
-            }
-        };
-        let count: usize = batch.iter().flatten().map(rows).sum();
-        self.has_rows |= 0 < count;
-        self.actual.rows.fetch_add(count as u64, Ordering::Relaxed);
+        let watch = Stopwatch::start(&self.actual, &run.context).await;
+        let batch = next.await?;
+        self.add(&Stopwatch::stop(watch).await, batch.iter().flatten().map(rows).sum());
         Ok(batch)
     }
 }
@@ -87,16 +126,12 @@ pub(super) async fn fresh_time(context: &ExecContext) -> Mono {
 
 impl Operator for CountedOp<BoxOperator> {
     fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
-        Box::pin(self.count(async |input: &mut BoxOperator| input.pull(run).await, |_| 1, run))
+        Box::pin(self.meter.count(Box::pin(self.input.pull(run)), |_| 1, run))
     }
 }
 
 impl BatchSource for CountedOp<Pipeline> {
     fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<ColumnBatch>>> {
-        Box::pin(self.count(
-            async |input: &mut Pipeline| input.batches(run).await,
-            |batch| batch.len,
-            run,
-        ))
+        Box::pin(self.meter.count(Box::pin(self.input.batches(run)), |batch| batch.len, run))
     }
 }

@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::build::build;
+use super::constraints::{assigned_columns, restrict_for_triggers};
+use super::counted::{RunMeter, Stopwatch};
 use super::find::{RowFinder, WideRow};
 use super::operator::collect;
 use super::run::{BATCH_BYTES_MAX, PlanState, row_bytes};
@@ -240,6 +242,10 @@ pub(super) async fn change(
     known: Option<&Rc<TableAccess>>,
     run: &PlanState,
 ) -> Result<(&'static str, Changed), SqlError> {
+    let mut counted = None;
+    if let Some(actual) = run.plan.actual_of(root) {
+        counted = Some(Box::new((actual, Box::pin(Stopwatch::start(actual, &run.context)).await)));
+    }
     let table = root.target().filter(|table| trigger::has_any(table, &run.context));
     if let Some(table) = table {
         trigger::fire_statement(table, TriggerKind::BEFORE, &root.events(), &run.context).await?;
@@ -261,6 +267,10 @@ pub(super) async fn change(
     };
     if let Some(table) = table {
         trigger::fire_statement(table, 0, &root.events(), &run.context).await?;
+    }
+    if let Some((actual, watch)) = counted.map(|own| *own) {
+        let cost = Box::pin(Stopwatch::stop(watch)).await;
+        RunMeter::new(actual.clone(), 1).add(&cost, done.1.rows.len());
     }
     Ok(done)
 }

@@ -12,7 +12,7 @@ use shardforge_base::time::Mono;
 use shardforge_parser::ast::Explain;
 use shardforge_parser::ast::ExplainFormat;
 use shardforge_planner::optimize;
-use shardforge_planner::plan::{ActualRows, PhysicalPlan};
+
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
 use shardforge_value::types::compound::Compound;
@@ -31,11 +31,10 @@ pub(crate) async fn explain(
     let mut times = vec![("Planning Time", planned_at.since(began))];
     if wanted.analyze {
         if let Some(plan) = Rc::get_mut(&mut planned).and_then(|own| Rc::get_mut(&mut own.plan)) {
-            plan.root
-                .query_mut()
-                .into_iter()
-                .chain(&mut plan.ctes)
-                .for_each(|query| add_counters(query, wanted.timing));
+            budget::bounded(|| {
+                plan.add_counters(wanted.timing);
+                Ok(())
+            })?;
         }
         let mut cursor = Cursor::start(&planned, context).await?;
         while let Fetched::Rows(_) = cursor.next(u64::MAX).await? {}
@@ -73,16 +72,4 @@ pub(crate) fn result_type(wanted: &Explain) -> DataType {
         ExplainFormat::Xml => DataType::compound(oid::XML),
         ExplainFormat::Text | ExplainFormat::Yaml => DataType::Text,
     }
-}
-
-fn add_counters(plan: &mut PhysicalPlan, timing: bool) {
-    if matches!(plan, PhysicalPlan::Values { width: 0, .. }) {
-        return;
-    }
-    plan.inputs_mut().into_iter().for_each(|input| add_counters(input, timing));
-    let input = Rc::new(std::mem::replace(plan, PhysicalPlan::Append { inputs: Vec::new() }));
-    *plan = PhysicalPlan::Counted {
-        input,
-        actual: ActualRows { costs: timing.then(Rc::default), ..ActualRows::default() },
-    };
 }

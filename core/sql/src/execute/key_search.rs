@@ -5,9 +5,12 @@
 //! the table. The filter of the scan checks each row again.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::rc::Rc;
 
 use smallvec::SmallVec;
 
+use super::counted::{RunMeter, Stopwatch};
 use super::run::{Pending, PlanState, StackChecked};
 use super::scan_steps::{Step, steps_of};
 use crate::store::table_access::TableAccess;
@@ -16,6 +19,7 @@ use shardforge_base::key::Key;
 use shardforge_base::limit;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::types::ScanRequest;
+use shardforge_planner::plan::ActualScan;
 use shardforge_planner::plan::KeySearch;
 use shardforge_value::terms::TermQuery;
 
@@ -46,6 +50,10 @@ pub(super) struct RowSearch {
     /// The position of the index of each range, and its unread part.
     ranges: Vec<(usize, VecDeque<Step>)>,
     keys_max: usize,
+    /// The numbers of the ranges of each part of the search, in preorder.
+    parts: Vec<Range<usize>>,
+    /// For EXPLAIN ANALYZE.
+    pub(super) actual: Option<Rc<ActualScan>>,
 }
 
 impl RowSearch {
@@ -55,12 +63,31 @@ impl RowSearch {
         table: &TableAccess,
         run: &PlanState,
     ) -> Result<Self, SqlError> {
-        let mut own = Self { test: RangeTest::In(0), ranges: Vec::new(), keys_max };
+        let mut own = Self {
+            test: RangeTest::In(0),
+            ranges: Vec::new(),
+            keys_max,
+            parts: Vec::new(),
+            actual: None,
+        };
         own.test = own.add(keys, table, run).await?;
         Ok(own)
     }
 
-    fn add<'a>(
+    async fn add(
+        &mut self,
+        keys: &KeySearch,
+        table: &TableAccess,
+        run: &PlanState,
+    ) -> Result<RangeTest, SqlError> {
+        let part = self.parts.len();
+        self.parts.push(self.ranges.len()..self.ranges.len());
+        let test = StackChecked(self.test_of(keys, table, run)).await?;
+        self.parts[part].end = self.ranges.len();
+        Ok(test)
+    }
+
+    fn test_of<'a>(
         &'a mut self,
         keys: &'a KeySearch,
         table: &'a TableAccess,
@@ -93,7 +120,7 @@ impl RowSearch {
             };
             let mut tests = Vec::with_capacity(parts.len());
             for part in parts {
-                tests.push(StackChecked(self.add(part, table, run)).await?);
+                tests.push(self.add(part, table, run).await?);
             }
             Ok(RangeTest::AtLeast(least, tests))
         })
@@ -146,11 +173,23 @@ impl RowSearch {
             (FoundKeys::new(), 0, FIRST_KEYS, false);
         let counters = |index| table.scans(&run.context.services.statistics, Some(index));
         self.ranges.iter().for_each(|(index, _)| counters(*index).add(1, 0));
+        let all = self.actual.iter().flat_map(|own| &own.search);
+        let mut meters = Vec::from_iter(all.map(|own| RunMeter::new(own.clone(), 1)));
         loop {
             for (at, (index, steps)) in (0..).zip(&mut self.ranges) {
                 let mut left = count;
                 while 0 < left && bytes < BYTES_MAX && !steps.is_empty() {
+                    let watch = match &self.actual {
+                        Some(own) => Stopwatch::start(&own.rows, &run.context).await,
+                        None => None,
+                    };
                     let keys = read_keys(steps, left.min(limit::SCAN_ROWS_MAX), table, run).await?;
+                    let cost = Stopwatch::stop(watch).await;
+                    for (meter, part) in meters.iter_mut().zip(&self.parts) {
+                        if part.contains(&(at as usize)) {
+                            meter.add(&cost, keys.len());
+                        }
+                    }
                     run.context.tick(2 * keys.len() + 1).await;
                     counters(*index).add(0, keys.len());
                     left = left.saturating_sub(keys.len().max(FIRST_KEYS));

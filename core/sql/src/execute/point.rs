@@ -182,10 +182,12 @@ pub(super) async fn rows(
     Ok(Some(out))
 }
 
-/// Returns the primary key that a scan reads, if it is exactly one.
+/// Returns the primary key that a scan reads, if it is exactly one and the scan has no counters.
 fn key_of(scan: &TableScan) -> Option<&[Expr]> {
     match &scan.access {
-        Access::Points { index, keys } if scan.table.indexes[*index].primary => {
+        Access::Points { index, keys }
+            if scan.table.indexes[*index].primary && scan.actual.is_none() =>
+        {
             match keys.as_slice() {
                 [one] => Some(one),
                 _ => None, // several

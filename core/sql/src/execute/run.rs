@@ -149,6 +149,7 @@ impl PlanState {
             detached: None,
             needs_order: false,
             needs_values: false,
+            actual: Vec::new(),
         };
         Self { command: CommandNumber::NEWEST, ..Self::new(&Rc::new(plan), context) }
     }

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use super::row_id::{OldRow, lock_mode, row_id};
-use super::run::{BATCH_BYTES_MAX, PlanState, bytes_of, row_bytes};
+use super::counted::RunMeter;
+use super::row_id::{OldRow, lock_mode};
+use super::run::{BATCH_BYTES_MAX, PlanState, row_bytes};
 use super::scan_steps::{KeySteps, SkippedRange, Step, steps_of};
 use crate::store::table_access::{TableAccess, lock_failure};
 use partitions::PartitionScanners;
@@ -27,8 +28,10 @@ use shardforge_value::codec::has_references;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 
+mod counting;
 pub(super) mod partitions;
 mod spans;
+mod values;
 
 /// Size of the first batch of a scan that may end early.
 const FIRST_BATCH: usize = 128;
@@ -76,6 +79,8 @@ pub(crate) struct Scanner {
     has_arrays: bool,
     /// The number of stored rows that it has decoded.
     pub(super) decoded: Cell<usize>,
+    /// For EXPLAIN ANALYZE.
+    meter: Option<Box<RunMeter>>,
 }
 
 impl Scanner {
@@ -90,7 +95,7 @@ impl Scanner {
             None => (0, usize::MAX),
         };
         let mut scanner = Self::idle(scan, access, scan.access.index(), run)?;
-        scanner.counters.add(1, 0);
+        scanner.count_runs(scan, 1);
         scanner.left = Some(skip.saturating_add(give)).filter(|left| *left < usize::MAX);
         scanner.dropped = if scan.drops_offset { skip } else { 0 };
         if access.descriptor.has_parts() {
@@ -99,6 +104,11 @@ impl Scanner {
             return Ok(scanner);
         }
         scanner.steps = steps_of(&scan.access, access, run).await?;
+        if let (Some(actual), Some(Step::Search(search))) =
+            (&scan.actual, scanner.steps.front_mut())
+        {
+            search.actual = Some(Rc::clone(actual));
+        }
         Ok(scanner)
     }
 
@@ -147,6 +157,7 @@ impl Scanner {
             decoded: Cell::new(0),
             steps: VecDeque::new(),
             partitions: None,
+            meter: None,
         })
     }
 
@@ -175,7 +186,7 @@ impl Scanner {
         wanted: Vec<Vec<Datum>>,
     ) -> Result<Self, SqlError> {
         let mut scanner = Self::idle(scan, access, Some(index), run)?;
-        scanner.counters.add(wanted.len(), 0);
+        scanner.count_runs(scan, wanted.len());
         if let Some(own) = access.descriptor.routing() {
             scanner.partitions = Some(PartitionScanners::lookup(
                 scan,
@@ -203,6 +214,9 @@ impl Scanner {
 
     /// Returns the next rows that satisfy the filter. A batch may be empty. Returns `None` at the end.
     pub(crate) async fn next(&mut self, run: &PlanState) -> Result<Option<Vec<OldRow>>, SqlError> {
+        if let Some(meter) = self.meter.take() {
+            return self.next_counted(meter, run).await;
+        }
         if self.left == Some(0) {
             return Ok(None);
         }
@@ -292,76 +306,6 @@ impl Scanner {
                 .map(|at| self.needed.as_ref().is_none_or(|all| all.binary_search(&at).is_ok())),
         );
         super::large::restore(&self.access, rows, (&needed, run.command), &run.context).await
-    }
-
-    /// Returns the next rows of a span without filtering them. Returns `None` if it would have to wait.
-    fn values_now(&mut self, run: &PlanState) -> Result<Option<Vec<Row>>, SqlError> {
-        let Some(Step::Span(span, route)) = self.steps.front() else { return Ok(None) };
-        if self.lock != LockMode::None
-            || self.row_ids
-            || 0 < self.dropped
-            || self.left == Some(0)
-            || self.is_one_by_one
-            || self.has_arrays
-            || 0 < self.undecoded.len()
-        {
-            return Ok(None);
-        }
-        let (route, index_ref) = (*route, self.access.rows());
-        let request = self.request(index_ref, span.clone(), route, LockMode::None);
-        let (mut rows, mut failed) = (Vec::with_capacity(request.rows_max.min(FIRST_BATCH)), false);
-        let mut take = |row: &[u8]| match self.decode(row) {
-            Ok(values) => rows.push(values),
-            Err(_) => failed = true,
-        };
-        let Some(rest) = run.context.open.txn.try_scan(&request, run.command, &mut take) else {
-            return Ok(None);
-        };
-        if failed {
-            return Ok(None); // a row may need its large values
-        }
-        self.counters.add(0, rows.len());
-        run.read_cost.update(|cost| cost + read_cost(rows.len(), false));
-        self.record_request(request.rows_max);
-        self.steps.pop_front();
-        if let Some(rest) = rest {
-            self.steps.push_front(Step::Span(rest, route));
-        }
-        Ok(Some(rows))
-    }
-
-    /// As [`Scanner::next`], but returns only the values.
-    pub(crate) async fn next_values(
-        &mut self,
-        run: &PlanState,
-    ) -> Result<Option<Vec<Row>>, SqlError> {
-        if let Some(found) = self.values_now(run)? {
-            run.context.nesting.held.note_batch(|| bytes_of(&found));
-            run.context.tick(found.len() + 1).await;
-            if self.filter.is_none() && self.left.is_none() {
-                return Ok(Some(found));
-            }
-            let mut rows = Vec::with_capacity(found.len());
-            for values in found {
-                if self.left == Some(0) {
-                    break;
-                }
-                if run.passes(self.filter.as_ref(), &values).await? {
-                    rows.push(values);
-                    self.left = self.left.map(|left| left - 1);
-                    self.missed = self.missed.saturating_sub(1);
-                }
-            }
-            return Ok(Some(rows));
-        }
-        let Some(rows) = self.next(run).await? else { return Ok(None) };
-        let values = rows.into_iter().map(|row| {
-            let id = self.row_ids.then(|| row_id(&row));
-            let mut values = row.values;
-            values.extend(id);
-            values
-        });
-        Ok(Some(values.collect()))
     }
 
     async fn step(&mut self, step: Step, run: &PlanState) -> Result<Vec<Found>, SqlError> {

@@ -253,7 +253,8 @@ impl Session {
                 let began = self.services.clock.now().mono;
                 let (plan, context) =
                     Box::pin(self.inner_plan(&wanted.statement, request, open)).await?;
-                let lines = explain::explain(wanted, plan, began, &context).await?;
+                let lines = explain::explain(wanted, plan, began, &context).await;
+                let lines = self.conclude(&context).and(lines)?;
                 self.send_table(
                     &[plain("QUERY PLAN", explain::result_type(wanted))],
                     lines.into_iter().map(|line| vec![line]).collect(),
@@ -457,6 +458,7 @@ impl Session {
             );
             values.push(restrict_value(value, ty, rules, &context).await?);
         }
+        self.conclude(&context)?;
         Ok((inner, values.into()))
     }
 

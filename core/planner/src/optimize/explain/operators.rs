@@ -6,8 +6,8 @@ use super::show::show;
 use crate::catalog::descriptor::IndexDescriptor;
 use crate::optimize::estimate::estimate;
 use crate::plan::{
-    ChangeSource, ConflictPlan, Estimate, JoinMethod, JoinType, MergePlan, PhysicalPlan, Plan,
-    PlanRoot, SetCall, SortKey, Subquery, SubqueryKind,
+    ActualRows, ChangeSource, ConflictPlan, Estimate, JoinMethod, JoinType, MergePlan,
+    PhysicalPlan, Plan, PlanRoot, SetCall, SortKey, Subquery, SubqueryKind,
 };
 use shardforge_value::expr::Expr;
 
@@ -15,35 +15,31 @@ use shardforge_value::expr::Expr;
 pub fn explain(plan: &Plan, costs: bool) -> Explanation {
     let mut out = Explanation { lines: Vec::new(), costs };
     for root in plan.changes.iter().map(|(_, root)| root).chain([&plan.root]) {
+        let actual = plan.actual_of(root);
         match root {
             PlanRoot::Merge(MergePlan { source, .. }) => {
-                out.change("Merge", &source.table.name);
+                out.change("Merge", &source.table.name, actual);
                 out.plan(&source.plan, 1, &plan_names(&source.plan));
             }
             PlanRoot::Query(query) => out.plan(query, 0, &plan_names(query)),
             PlanRoot::Insert(insert) => {
-                out.change("Insert", &insert.table.name);
+                out.change("Insert", &insert.table.name, actual);
                 if let Some(conflict) = &insert.conflict {
                     out.conflict(conflict, &insert.table.indexes);
                 }
                 out.plan(&insert.source, 1, &plan_names(&insert.source));
             }
             PlanRoot::Update(update) => {
-                out.change("Update", &update.source.table().name);
+                out.change("Update", &update.source.table().name, actual);
                 out.modify(&update.source);
             }
             PlanRoot::Delete(delete) => {
-                out.change("Delete", &delete.source.table().name);
+                out.change("Delete", &delete.source.table().name, actual);
                 out.modify(&delete.source);
             }
         }
     }
-    for (number, cte) in plan
-        .ctes
-        .iter()
-        .enumerate()
-        .filter(|(_, cte)| !matches!(cte, PhysicalPlan::Values { rows, .. } if rows.is_empty()))
-    {
+    for (number, cte) in plan.ctes.iter().enumerate().filter(|(_, cte)| !cte.is_empty()) {
         out.heading(0, format!("CTE {}", number + 1));
         out.plan(cte, 1, &plan_names(cte));
     }
@@ -51,11 +47,12 @@ pub fn explain(plan: &Plan, costs: bool) -> Explanation {
 }
 
 impl Explanation {
-    fn change(&mut self, operation: &str, table: &str) {
+    fn change(&mut self, operation: &str, table: &str, actual: Option<&ActualRows>) {
         self.node(0, &format!("{operation} on {table}"))
             .is("ModifyTable")
             .with("Operation", operation)
-            .with("Relation Name", table);
+            .with("Relation Name", table)
+            .actual = actual.cloned();
     }
 
     fn conflict(&mut self, conflict: &ConflictPlan, indexes: &[IndexDescriptor]) {
@@ -264,7 +261,7 @@ impl Explanation {
                         self.plan(left, depth + 1, &l);
                         self.lookup(lookup, left_keys, &l, depth + 1);
                         if !lookup.always {
-                            self.over("Hash (instead, for many rows)", right, depth + 1);
+                            self.alternative(right, depth + 1);
                         }
                     }
                     None => self.both(left, right, depth),
@@ -284,6 +281,15 @@ impl Explanation {
                 self.both(first, step, depth);
             }
             _ => {} // the caller passes no other operators
+        }
+    }
+
+    /// Describes the side that a join reads instead of too many lookups.
+    fn alternative(&mut self, right: &PhysicalPlan, depth: usize) {
+        let line = self.lines.len();
+        self.over("Hash (instead, for many rows)", right, depth);
+        if let Some((_, ExplainLine::Node(input))) = self.lines.get(line + 1) {
+            self.count(line, input.actual.clone().as_ref());
         }
     }
 
@@ -307,12 +313,19 @@ impl Explanation {
     }
 
     /// Describes an operator with its estimates and counters. A projection replaces those of its input.
-    fn plan(&mut self, plan: &PhysicalPlan, depth: usize, names: &[String]) {
+    pub(super) fn plan(&mut self, plan: &PhysicalPlan, depth: usize, names: &[String]) {
         let line = self.lines.len();
         self.operator(plan, depth, names);
         let Some((_, ExplainLine::Node(node))) = self.lines.get_mut(line) else { return };
-        if let PhysicalPlan::Counted { actual, .. } = plan {
+        if let PhysicalPlan::Counted { input, actual } = plan {
             node.actual = Some(actual.clone());
+            // These operators have a second line, below that of their limit.
+            if let PhysicalPlan::TopK { .. }
+            | PhysicalPlan::Lock { limit: Some(_), .. }
+            | PhysicalPlan::Lock { offset: Some(_), .. } = **input
+            {
+                self.count(line + 1, Some(actual));
+            }
         } else if self.costs {
             let Estimate { rows, cost, columns } = estimate(plan);
             let width = |at: usize| {

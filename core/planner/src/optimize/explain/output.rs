@@ -137,6 +137,13 @@ impl Explanation {
         node
     }
 
+    /// Sets the counters of the node in a line.
+    pub(super) fn count(&mut self, line: usize, actual: Option<&ActualRows>) {
+        if let Some((_, ExplainLine::Node(node))) = self.lines.get_mut(line) {
+            node.actual = actual.cloned();
+        }
+    }
+
     pub(super) fn detail(&mut self, depth: usize, text: &str) {
         self.lines.push((depth, ExplainLine::Detail(text.to_owned())));
     }
@@ -198,8 +205,13 @@ fn node_members(lines: &mut &[(usize, ExplainLine)], mut plans: Vec<Members>) ->
                     }
                     None => sides
                         .next()
-                        .filter(|_| !matches!(&*node.title, "Append" | "BitmapOr" | "BitmapAnd"))
-                        .unwrap_or("PlanMember"),
+                        .filter(|_| {
+                            !matches!(
+                                &*node.title,
+                                "Append" | "Merge Append" | "BitmapOr" | "BitmapAnd"
+                            )
+                        })
+                        .unwrap_or("Member"),
                 };
                 child.insert(1, ("Parent Relationship".to_owned(), string(relation)));
                 plans.push(child);

@@ -1,10 +1,10 @@
 //! Describes scans and the conditions of their indexes.
 
 use super::names::scan_names;
-use super::output::Explanation;
+use super::output::{ExplainLine, Explanation};
 use super::show::show;
 use crate::catalog::descriptor::TableDescriptor;
-use crate::plan::{Access, KeyRange, KeySearch, Lookup, ScanMethod, TableScan};
+use crate::plan::{Access, KeyRange, KeySearch, Lookup, PhysicalPlan, ScanMethod, TableScan};
 use shardforge_value::expr::Expr;
 
 impl Explanation {
@@ -21,18 +21,25 @@ impl Explanation {
                     } else {
                         "Append"
                     },
-                );
+                )
+                .actual = scan.actual.as_ref().map(|own| own.rows.clone());
             }
-            return own
-                .scans
-                .iter()
-                .for_each(|part| self.scan(part, depth + usize::from(has_node)));
+            return own.scans.iter().for_each(|part| {
+                self.plan(&PhysicalPlan::Scan(part.clone()), depth + usize::from(has_node), &[])
+            });
         }
         self.scan_node(scan, scan.access.index(), depth);
         self.index_condition(&conditions(&scan.table, &scan.access), depth);
         self.filter(scan.filter.as_ref(), &scan_names(scan), depth);
         if let Access::Search { keys, .. } = &scan.access {
+            let first = self.lines.len();
             self.search(&scan.table, keys, depth + 1);
+            let mut counters = scan.actual.iter().flat_map(|own| &own.search);
+            for (_, line) in &mut self.lines[first..] {
+                if let ExplainLine::Node(node) = line {
+                    node.actual = counters.next().cloned();
+                }
+            }
         }
     }
 
@@ -76,6 +83,7 @@ impl Explanation {
             (None, _) => self.node(depth, &format!("Bitmap Heap Scan on {table}")),
         };
         node.with("Relation Name", table).with("Alias", table);
+        node.actual = scan.actual.as_ref().map(|own| own.rows.clone());
     }
 
     fn index_condition(&mut self, parts: &[String], depth: usize) {

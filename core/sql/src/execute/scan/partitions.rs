@@ -62,7 +62,7 @@ impl PartitionScanners {
             let catalog = run.context.catalog()?;
             for part in table.part_oids().filter_map(|oid| catalog.table_by_oid(oid)) {
                 let converted = scan.for_part(table, part);
-                own.add(
+                own.add_unplanned(
                     Scanner::new(
                         converted.as_ref().unwrap_or(scan),
                         &access_in(&catalog, part),
@@ -120,7 +120,7 @@ impl PartitionScanners {
                 .ok_or_else(changed_in_use)?;
             work::charge(work::ROW * wanted.len() as u64);
             let converted = scan.for_part(whole, part);
-            own.add(Scanner::lookup(
+            own.add_unplanned(Scanner::lookup(
                 converted.as_ref().unwrap_or(scan),
                 &access_in(&catalog, part),
                 run,
@@ -129,6 +129,11 @@ impl PartitionScanners {
             )?);
         }
         Ok(own)
+    }
+
+    /// Adds a scan that has no node in the plan. The scan of the whole table counts its rows.
+    fn add_unplanned(&mut self, scanner: Scanner) {
+        self.add(Scanner { meter: None, ..scanner });
     }
 
     fn add(&mut self, scanner: Scanner) {

@@ -254,6 +254,20 @@ fn a_statement_that_takes_locks_for_each_row_meets_its_timeout() {
 }
 
 #[test]
+fn commits_that_never_wait_let_other_tasks_run() {
+    let (mut world, client) = start();
+    (world.is_work_timed, world.longest_turn) = (true, 0);
+    world.query(&client, "do $$ begin for i in 1..20000 loop perform 1; commit; end loop; end $$");
+    world.query(
+        &client,
+        &"begin; select sum(g) from generate_series(1, 200) g; commit;".repeat(300),
+    );
+    assert!(world.longest_turn < 50_000, "a turn of {} units", world.longest_turn);
+    world.query(&client, "set statement_timeout = 10");
+    assert_fails(&mut world, &client, "do $$ begin loop commit; end loop; end $$", "57014");
+}
+
+#[test]
 fn the_values_that_recursive_routines_hold_share_a_limit() {
     let (mut world, client) = start();
     let large = "repeat('a', 8000000 + n)";

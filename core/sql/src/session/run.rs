@@ -143,6 +143,7 @@ impl Session {
         if self.temporary.in_use() {
             Box::pin(self.end_temporary_rows()).await?;
         }
+        let used = work::SLICE_UNITS.saturating_sub(work::slice().saturating_sub(work::total()));
         // Resume normal priority first. The commit holds latches for which other transactions wait.
         services.clock.resume_foreground();
         let mut checked = self.check_deferred().await;
@@ -169,6 +170,8 @@ impl Session {
         if let Some(began) = began {
             self.observe_commit(began);
         }
+        // The former slice continues. Otherwise a loop of commits that never wait would never pause.
+        work::begin_slice(used + work::WRITE);
         result
     }
 

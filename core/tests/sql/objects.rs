@@ -45,6 +45,38 @@ fn temporary_tables_belong_to_their_session() {
 }
 
 #[test]
+fn another_session_can_only_drop_a_temporary_table() {
+    let mut world = World::new();
+    let (one, two) = (world.client(), world.client());
+    world.query(&one, "create table p (); create temp table t (a int primary key) inherits (p)");
+    let schema = world.query(&one, "select pg_my_temp_schema()::regnamespace::text");
+    let schema = schema.lines().next().unwrap();
+    // With equal search paths, the sessions share plans.
+    world.query(&two, &format!("set search_path = {schema}, public"));
+    world.query(&one, "set search_path = public");
+    let refused = "ERROR 0A000: cannot access temporary tables of other sessions\n";
+    for sql in [
+        "truncate t",
+        "truncate p",
+        "table p",
+        "delete from p",
+        "alter table t add b int",
+        "create index on t (a)",
+        "reindex table t",
+        "insert into t values (1)",
+        "select a from t where a = 1",
+        "delete from t",
+        "copy t to stdout",
+    ] {
+        assert!(!world.query(&one, sql).contains("ERROR"), "{sql}");
+        assert_eq!(world.query(&two, sql), refused, "{sql}");
+    }
+    assert_eq!(world.query(&two, "copy t from stdin"), refused);
+    assert_eq!(world.query(&two, "vacuum analyze"), "VACUUM\n");
+    assert_eq!(world.query(&two, "drop table t"), "DROP TABLE\n");
+}
+
+#[test]
 fn enums_are_parameters_in_both_formats() {
     let mut world = World::new();
     let client = world.client();

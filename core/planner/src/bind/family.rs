@@ -6,6 +6,7 @@ use super::binder::Binder;
 use super::names::Relation;
 use super::scope::Scope;
 use super::table::relation_scope;
+use crate::catalog::authorize::{Operation, Requirement};
 use crate::catalog::descriptor::TableDescriptor;
 use crate::plan::{LogicalPlan, ScanSource};
 use shardforge_base::budget;
@@ -30,6 +31,11 @@ impl Binder<'_> {
             budget::step();
             if let Some(Relation::Table(child)) = self.names.relation_by_oid(*oid) {
                 self.bind_indexes(&child)?;
+                // A child needs no privilege, but a temporary one must belong to the session.
+                if child.schema.starts_with("pg_temp") {
+                    let (role, operation) = (Some(child.owner), Operation::Own);
+                    self.names.require(Requirement { role, object: child.oid, operation });
+                }
             }
         }
         Ok(Some(Rc::new(table.family(members))))

@@ -12,7 +12,7 @@ use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::catalog::authorize::{Authority, Operation, Reach, Requirement};
 use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
-use shardforge_planner::catalog::snapshot::{Catalog, DATABASE_OWNER};
+use shardforge_planner::catalog::snapshot::{Catalog, DATABASE_OWNER, Relation};
 use shardforge_planner::plan::RowCheck;
 use shardforge_value::expr::SessionInfo;
 
@@ -89,6 +89,18 @@ impl ExecContext {
         Ok(())
     }
 
+    /// Returns whether a relation stores temporary data. Fails with 0A000 if that belongs to another session.
+    pub(crate) fn check_session(&self, catalog: &Catalog, oid: u32) -> Result<bool, SqlError> {
+        match catalog.relation_by_oid(oid).filter(|own| is_temporary(own.schema())) {
+            None | Some(Relation::View(_)) => Ok(false),
+            Some(own) if own.schema() == self.facts.temporary.schema() => Ok(true),
+            Some(_) => Err(SqlError::new(
+                sqlstate::FEATURE_NOT_SUPPORTED,
+                "cannot access temporary tables of other sessions",
+            )),
+        }
+    }
+
     /// Call this before a statement changes the catalog. The commit then checks the privileges again.
     pub(crate) fn note_definition(&self, catalog: &Rc<Catalog>, may_restrict: bool) {
         self.open.note_definition(
@@ -130,6 +142,7 @@ impl ExecContext {
                     Err(_) if self.is_own_schema(&catalog, needed.object) => is_shared = false,
                     result => result?,
                 }
+                is_shared &= !self.check_session(&catalog, needed.object)?;
             }
             if !access.is_for(role) {
                 return Err(self.denied("the plan has the policies of another role"));

@@ -147,7 +147,10 @@ pub(super) async fn permitted(
                 table.name
             );
             context.notice(NoticeSeverity::Warning, SqlError::new(sqlstate::WARNING, message));
-        } else if !table.is_inline() && table.routing().is_none() {
+        } else if !table.is_inline()
+            && table.routing().is_none()
+            && context.check_session(&catalog, table.oid).is_ok()
+        {
             oids.push(table.oid);
         }
     }

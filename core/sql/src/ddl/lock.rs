@@ -140,7 +140,8 @@ pub(crate) async fn used_table(
     let find = |catalog: &Catalog| {
         let table = names::table(context, catalog, name)?;
         permit::authorize_schema(context, catalog, &table.schema, privilege::USAGE)?;
-        context.authorize(catalog, Operation::AnyColumn(rights), table.oid).map(|()| Some(table))
+        context.authorize(catalog, Operation::AnyColumn(rights), table.oid)?;
+        context.check_session(catalog, table.oid).map(|_| Some(table))
     };
     used(context, (what, wait), find).await?.ok_or_else(|| names::undefined(name))
 }

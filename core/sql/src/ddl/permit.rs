@@ -44,7 +44,10 @@ impl Permit<'_> {
                 create.partition_of.iter().try_for_each(|own| self.own(&own.table))
             }
             Statement::CreateTable(create) => create.likes.iter().try_for_each(|like| {
-                self.relation(&like.source, Operation::Whole(privilege::SELECT))
+                self.need(
+                    self.find(ObjectKind::Table, &like.source),
+                    Operation::Whole(privilege::SELECT),
+                )
             }),
             Statement::CreateIndex(create) => {
                 self.own(&create.table).and_then(|()| self.create_beside(&create.table))
@@ -84,9 +87,9 @@ impl Permit<'_> {
             }),
             Statement::Lock(lock) => {
                 let rights = super::lock_table::rights(lock.mode);
-                lock.tables
-                    .iter()
-                    .try_for_each(|(name, _)| self.relation(name, Operation::Whole(rights)))
+                lock.tables.iter().try_for_each(|(name, _)| {
+                    self.need(self.find(ObjectKind::Table, name), Operation::Whole(rights))
+                })
             }
             Statement::Comment(_) | Statement::Vacuum(_) | Statement::Analyze(_) => Ok(()),
             Statement::Object(own) => self.object(own),
@@ -181,6 +184,9 @@ impl Permit<'_> {
             ObjectStatement::Do(_) => Ok(()),
             ObjectStatement::Statistics(_) => Ok(()), // authorized when its table is found
             ObjectStatement::Cluster(table, _) => table.iter().try_for_each(|name| self.own(name)),
+            ObjectStatement::Reindex {
+                kind: ObjectKind::Table | ObjectKind::Index, name, ..
+            } => self.own(name),
             ObjectStatement::Reindex { kind, name, .. } => self.own_object(*kind, name),
             ObjectStatement::Security(statement) => self.security(statement),
         }
@@ -369,7 +375,9 @@ impl Permit<'_> {
     }
 
     fn relation(&self, name: &ObjectName, operation: Operation) -> Permitted {
-        self.need(self.find(ObjectKind::Table, name), operation)
+        let oid = self.find(ObjectKind::Table, name);
+        self.need(oid, operation)?;
+        oid.map_or(Ok(()), |oid| self.context.check_session(self.catalog, oid).map(drop))
     }
 
     fn own(&self, name: &ObjectName) -> Permitted {

@@ -42,6 +42,7 @@ pub(super) async fn truncate(
         let catalog = context.open.catalog().await?;
         let below = catalog.descendants(&locked.value, &context.facts.search_path);
         for own in below.into_iter().take(if *only { 1 } else { usize::MAX }) {
+            context.check_session(&catalog, own.oid)?;
             if !all.contains(&own.oid) {
                 all.push(own.oid);
             }

@@ -39,11 +39,9 @@ impl Binder<'_> {
             if has_subscripts || assignment.value.kind != ExprKind::Default {
                 check_generated(column)?;
             }
-            let default = self
-                .target
-                .views
-                .first()
-                .map_or(column.default.as_ref(), |own| own.view.settings.defaults.get(&place));
+            let of_view =
+                self.target.views.first().map(|own| self.view_default(&own.view, place, column));
+            let default = of_view.as_ref().unwrap_or(&column.default);
             let value = match (&assignment.value.kind, default) {
                 _ if has_subscripts => {
                     subscripted.push(name);

@@ -176,12 +176,15 @@ impl Binder<'_> {
     /// Returns the default values of all columns.
     pub(super) fn defaults_row(&mut self, table: &TableDescriptor) -> Result<Vec<Expr>, SqlError> {
         // The default of the outermost view applies.
-        let mut defaults = Vec::from_iter(table.columns.iter().map(|own| own.default.as_ref()));
+        let mut defaults =
+            Vec::from_iter(table.columns.iter().map(|own| own.default.as_ref().map(Cow::Borrowed)));
         for own in self.target.views.iter().rev() {
-            for (at, text) in &own.view.settings.defaults {
-                if let Some(&Expr::Column(ordinal)) = own.values.get(*at) {
+            for (at, value) in own.values.iter().enumerate() {
+                if let Expr::Column(ordinal) = *value
+                    && let Some(text) = self.view_default(&own.view, at, &table.columns[ordinal])
+                {
                     takes_value(&table.columns[ordinal], None)?;
-                    defaults[ordinal] = Some(text);
+                    defaults[ordinal] = Some(Cow::Owned(text));
                 }
             }
         }
@@ -191,7 +194,7 @@ impl Binder<'_> {
             .zip(defaults)
             .map(|(column, default)| match default {
                 Some(text) if !column.is_computed() => {
-                    bind_default(text, &column.ty, &column.name, self.names)
+                    bind_default(&text, &column.ty, &column.name, self.names)
                 }
                 _ => Ok(Expr::Const(Datum::Null, column.ty.clone())), // no default, or computed later
             })

@@ -83,5 +83,5 @@ pub use stored::{
 pub use types::{
     resolve as resolve_type, resolve_reference, restricted, rules_in, rules_of, with_precision,
 };
-pub use updatable::{check_updatable, updatable_columns};
+pub use updatable::{check_updatable, updatable_columns, view_as_table};
 pub use view::{ViewQuery, named_columns, renames_columns, resolve_view, view_query};

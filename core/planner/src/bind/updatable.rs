@@ -4,6 +4,7 @@
 //!
 //! PostgreSQL 15, "Updatable Views" in the page of CREATE VIEW.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::apply::conjuncts;
@@ -12,8 +13,10 @@ use super::from::derived;
 use super::names::{Names, Relation};
 use super::security::guard;
 use super::target::{TargetPart, TargetView, both, only};
-use crate::catalog::descriptor::TableDescriptor;
+use crate::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
+use crate::catalog::domain_default::default_of;
 use crate::catalog::objects::ViewDescriptor;
+use crate::catalog::stored::StoredSql;
 use crate::plan::Field;
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -45,7 +48,8 @@ impl Binder<'_> {
         let (mut levels, mut cascades) = (Vec::new(), false);
         let table = loop {
             if view.settings.replaces(event) {
-                break Rc::new(target.instead.insert(view).as_table());
+                let view = target.instead.insert(view);
+                break Rc::new(self.table_of(view, &mut BTreeMap::new())?);
             }
             let own = self
                 .view_selection(&view, event, reads)?
@@ -93,6 +97,49 @@ impl Binder<'_> {
         target.views.reverse();
         self.target = target;
         Ok(table)
+    }
+
+    /// Returns a view as a table. A column of a table keeps its domain and precision in it. `known` has the views below, by OID.
+    fn table_of(
+        &self,
+        view: &Rc<ViewDescriptor>,
+        known: &mut BTreeMap<u32, TableDescriptor>,
+    ) -> Result<TableDescriptor, SqlError> {
+        let mut table = view.as_table();
+        let Some(scope) = self.names.scope() else { return Ok(table) };
+        // Another binder adds no requirements to the statement.
+        let fields = Binder::new(self.names, &[])
+            .within_view(view, |binder, query| binder.query(query, None))?
+            .fields;
+        for (column, Field { table_oid: oid, column: number, .. }) in
+            table.columns.iter_mut().zip(fields)
+        {
+            if let Some(below) =
+                scope.catalog.view_by_oid(oid).filter(|_| !known.contains_key(&oid))
+            {
+                let below = self.table_of(below, known)?;
+                known.insert(oid, below);
+            }
+            let origin = scope.catalog.table_by_oid(oid).map(Rc::as_ref).or(known.get(&oid));
+            let mut columns = origin.into_iter().flat_map(|own| &own.columns);
+            column.rules = columns
+                .find(|own| own.id as i16 + 1 == number)
+                .map(|own| own.rules)
+                .unwrap_or_default();
+            column.default = self.view_default(view, usize::from(column.id), column);
+        }
+        Ok(table)
+    }
+
+    /// Returns the default of a view's column, or else that of the domain of the column `below` it.
+    pub(super) fn view_default(
+        &self,
+        view: &ViewDescriptor,
+        at: usize,
+        below: &ColumnDescriptor,
+    ) -> Option<StoredSql> {
+        let scope = self.names.scope().filter(|_| below.generated.is_none());
+        view.settings.defaults.get(&at).cloned().or_else(|| default_of(below.rules, scope?.catalog))
     }
 
     fn view_selection(
@@ -241,6 +288,18 @@ fn refused(view: &ViewDescriptor, event: u8, reason: &str) -> SqlError {
     )
     .detail(sentence(reason))
     .hint(hint)
+}
+
+/// Returns a view as a table whose columns have their domains.
+///
+/// # Errors
+///
+/// Those of the view's query.
+pub fn view_as_table(
+    view: &Rc<ViewDescriptor>,
+    names: &dyn Names,
+) -> Result<TableDescriptor, SqlError> {
+    Binder::new(names, &[]).table_of(view, &mut BTreeMap::new())
 }
 
 /// Checks that a view can have CHECK OPTION.

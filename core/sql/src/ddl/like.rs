@@ -3,11 +3,13 @@
 use super::change::owned_sequences;
 use super::create_table::{Draft, next_index};
 use super::names;
+use crate::execute::planned::PlanFacts;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::ColumnConstraintKind;
 use shardforge_parser::ast::CreateTable;
 use shardforge_parser::ast::{LikePart, SequenceOptions, TableLike};
+use shardforge_planner::bind::view_as_table;
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Relation;
@@ -54,11 +56,8 @@ impl Draft<'_> {
                 self.copy_keys(table, like)
             }
             Relation::View(view) => {
-                for field in &view.columns {
-                    self.copy_column(
-                        &ColumnDescriptor::new(0, &field.name, field.ty.clone()),
-                        like,
-                    )?;
+                for column in &view_as_table(view, &PlanFacts::held(self.context)?)?.columns {
+                    self.copy_column(column, like)?;
                 }
                 Ok(())
             }

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::build::build;
+use super::constraints::assigned_columns;
 use super::dml::{Changed, key_columns};
 use super::partition::changed_in_use;
 use super::row_id::{LOOKS_MAX, OldRow, changed_too_often};
@@ -263,7 +264,7 @@ impl<'a> Upsert<'a> {
         self.run.assign(&update.assignments, &wide, &mut new).await?;
         if !self
             .writer
-            .complete_update(old, &mut new, update.assignments.iter().map(|(at, _)| *at))
+            .complete_update(old, &mut new, assigned_columns(&update.assignments, 0))
             .await?
         {
             return Ok(None);

@@ -10,7 +10,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::Key;
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::bind::{StoredKind, bind_index, bind_stored, restricted};
-use shardforge_planner::catalog::descriptor::{IndexColumn, IndexDescriptor};
+use shardforge_planner::catalog::descriptor::{CheckDescriptor, IndexColumn, IndexDescriptor};
 use shardforge_planner::catalog::index::FIRST_EXPRESSION;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
@@ -18,6 +18,7 @@ use shardforge_value::expr::is_identical;
 use shardforge_value::functions::FunctionId;
 use shardforge_value::revision;
 use shardforge_value::terms::Term;
+use smallvec::SmallVec;
 use std::collections::BTreeSet;
 
 /// Returns the bound expressions of a table's computed columns and CHECK constraints. They are bound once.
@@ -47,8 +48,27 @@ pub(crate) fn rules<'a>(
         for check in &table.checks {
             rules.checks.push(bind_stored(&check.expr, StoredKind::Check(table), &facts)?.0);
         }
+        rules.check_order = check_order(&table.checks);
     }
     Ok(access.rules.get_or_init(|| rules))
+}
+
+/// Returns the positions of CHECK constraints in the order of their names. PostgreSQL evaluates them in this order.
+pub(crate) fn check_order(checks: &[CheckDescriptor]) -> SmallVec<[usize; 2]> {
+    let mut order = SmallVec::from_iter(0..checks.len());
+    order.sort_unstable_by_key(|at: &usize| &checks[*at].name);
+    order
+}
+
+/// Returns the ordinal of each assigned column, and whether it gets another expression than the column itself. The old row begins
+/// at position `first` of the row that the expressions read.
+pub(super) fn assigned_columns(
+    assignments: &[(usize, Expr)],
+    first: usize,
+) -> impl Iterator<Item = (usize, bool)> + Clone {
+    assignments
+        .iter()
+        .map(move |(at, value)| (*at, !matches!(value, Expr::Column(own) if *own == first + at)))
 }
 
 /// Returns the ordinals of the columns that count as set for triggers: the assigned ones, and those computed from them. A
@@ -112,14 +132,19 @@ fn is_untouched(at: usize, row: &[Datum], update: Option<(&[Datum], &[usize])>) 
         .is_some_and(|(old, assigned)| !assigned.contains(&at) && is_identical(&old[at], &row[at]))
 }
 
-/// Checks the domains of a row and rounds its times, if a BEFORE trigger will see it. `update` is as for [`compute`].
+/// Checks the domains of a row and rounds its times, if a BEFORE or INSTEAD OF trigger will see it. `update` is as for [`compute`].
 pub(super) async fn restrict_for_triggers(
     access: &TableAccess,
     context: &ExecContext,
     row: &mut [Datum],
     update: Option<(&[Datum], &[usize])>,
 ) -> Result<(), SqlError> {
-    if access.descriptor.triggers.iter().any(|own| own.kind.has(TriggerKind::BEFORE)) {
+    if access
+        .descriptor
+        .triggers
+        .iter()
+        .any(|own| own.kind.has(TriggerKind::BEFORE | TriggerKind::INSTEAD))
+    {
         for (at, expr) in &rules(access, context)?.restricted {
             if !is_untouched(*at, row, update) {
                 row[*at] = Evaluator::of(context).value(expr, row).await?;
@@ -153,7 +178,7 @@ pub(super) async fn check(
     if table.checks.is_empty() {
         return Ok(());
     }
-    for at in 0..table.checks.len() {
+    for &at in &rules(access, context)?.check_order {
         if !passes(access, context, at, row).await? {
             let name = &table.checks[at].name;
             let message = format!(

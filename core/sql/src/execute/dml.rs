@@ -134,6 +134,7 @@ async fn update_rows(
 ) -> Result<(), SqlError> {
     let mut writer = TableWriter::for_changes(&run.context, Rc::clone(access));
     let keys: Vec<usize> = key_columns(access, &plan.assignments, &run.context);
+    let first = if let ChangeSource::Join(source) = &plan.source { source.first } else { 0 };
     let mut rows = rows.into_iter().peekable();
     while rows.peek().is_some() {
         let count =
@@ -143,7 +144,7 @@ async fn update_rows(
             let mut new = old.values.clone();
             run.assign(&plan.assignments, &wide, &mut new).await?;
             if !writer
-                .complete_update(&old, &mut new, plan.assignments.iter().map(|(at, _)| *at))
+                .complete_update(&old, &mut new, assigned_columns(&plan.assignments, first))
                 .await?
             {
                 continue;
@@ -316,10 +317,16 @@ async fn instead(root: &PlanRoot, run: &PlanState) -> Result<(&'static str, Chan
     run.context.open.check_writable(verb.trim_end_matches(" 0"))?;
     let ((event, assignments), columns) = (root.events()[0], first..first + view.columns.len());
     let mut changed = Changed::default();
+    let access = TableAccess::new(Rc::clone(view));
+    let given = Vec::from_iter(
+        assigned_columns(assignments, first).filter_map(|(at, is_given)| is_given.then_some(at)),
+    );
     for mut wide in collect(&mut build(plan), run).await? {
         let old = &wide[columns.clone()];
         let mut new = old.to_vec();
         run.assign(assignments, &wide, &mut new).await?;
+        let update = (event != TriggerKind::INSERT).then_some((old, &given[..]));
+        restrict_for_triggers(&access, &run.context, &mut new, update).await?;
         let (old, given) = (
             (event != TriggerKind::INSERT).then_some(old),
             (event != TriggerKind::DELETE).then_some(&mut new[..]),

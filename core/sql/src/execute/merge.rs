@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::build::build;
+use super::constraints::assigned_columns;
 use super::dml::{Changed, access_of};
 use super::find::{WideRow, are_locked};
 use super::operator::collect;
@@ -136,6 +137,11 @@ async fn perform(
     run: &PlanState,
 ) -> Result<(), SqlError> {
     let target = plan.source.first..plan.source.first + plan.source.table.columns.len();
+    // For transition tables a moved row is deleted and inserted, as in PostgreSQL. Only the events of actions have such tables.
+    let has_action = |event: &u8| plan.actions.iter().any(|action| action.event == Some(*event));
+    writer.capture_moves_as(
+        [TriggerKind::DELETE, TriggerKind::INSERT].map(|event| Some(event).filter(has_action)),
+    );
     // A trigger with UPDATE OF fires if any action of the statement sets its column.
     let updates = plan.actions.iter().filter(|action| action.event == Some(TriggerKind::UPDATE));
     let assigned: BTreeSet<usize> =
@@ -150,15 +156,17 @@ async fn perform(
     {
         let mut new = wide[target.clone()].to_vec();
         run.assign(&action.values, &wide, &mut new).await?;
+        let assigned = assigned
+            .iter()
+            .map(|at| (*at, false))
+            .chain(assigned_columns(&action.values, target.start));
         match &old {
             Some(old) if action.event == Some(TriggerKind::DELETE) => {
                 if !writer.delete(old).await? {
                     continue;
                 }
             }
-            Some(old)
-                if writer.complete_update(old, &mut new, assigned.iter().copied()).await? =>
-            {
+            Some(old) if writer.complete_update(old, &mut new, assigned).await? => {
                 writer.update(old, &new).await?
             }
             None if writer.complete(&mut new).await? => writer.insert(&new).await?,

@@ -63,6 +63,8 @@ pub(crate) struct TableWriter<'a> {
     tags: Vec<u32>,
     /// The columns that the current UPDATE sets, if the table has triggers.
     assigned: Vec<usize>,
+    /// Those that it sets to another expression than the column itself, if the table has domains.
+    given: Vec<usize>,
     /// The number of writes that it has added to the unsent ones since it has last sent them.
     unsent: usize,
     bulk: BTreeMap<IndexId, BulkBatch>,
@@ -99,6 +101,7 @@ impl<'a> TableWriter<'a> {
             bulk,
             bytes: 0,
             assigned: Vec::new(),
+            given: Vec::new(),
             refusals: None,
         }
     }
@@ -136,6 +139,7 @@ impl<'a> TableWriter<'a> {
             bulk,
             bytes: 0,
             assigned: Vec::new(),
+            given: Vec::new(),
             refusals: None,
         }
     }
@@ -164,24 +168,26 @@ impl<'a> TableWriter<'a> {
         constraints::compute(&self.access, self.context, row, None).await.map(|()| true)
     }
 
-    /// The same for a changed row. `assigned` are the ordinals of the columns that the statement sets.
+    /// The same for a changed row. `assigned` is as from [`constraints::assigned_columns`].
     pub(crate) async fn complete_update(
         &mut self,
         old: &OldRow,
         row: &mut [Datum],
-        assigned: impl Iterator<Item = usize>,
+        assigned: impl Iterator<Item = (usize, bool)> + Clone,
     ) -> Result<bool, SqlError> {
         self.enter_holder(old)?;
         if self.converts() {
             return self.complete_converted(old, row, assigned.collect()).await;
         }
         if !self.access.descriptor.triggers.is_empty() {
-            self.assigned = constraints::updated_columns(&self.access, self.context, assigned)?;
+            let columns = assigned.clone().map(|(at, _)| at);
+            self.assigned = constraints::updated_columns(&self.access, self.context, columns)?;
             // A BEFORE trigger does not see the computed columns of the new row.
             let computed = &constraints::rules(&self.access, self.context)?.computed;
             computed.iter().for_each(|(at, _)| row[*at] = Datum::Null);
-        } else if !constraints::rules(&self.access, self.context)?.restricted.is_empty() {
-            self.assigned = assigned.collect();
+        }
+        if !constraints::rules(&self.access, self.context)?.restricted.is_empty() {
+            self.given = assigned.filter_map(|(at, is_given)| is_given.then_some(at)).collect();
         }
         if !self.is_first_change(old)
             || !self
@@ -191,7 +197,7 @@ impl<'a> TableWriter<'a> {
         {
             return Ok(false);
         }
-        let update = Some((&old.values[..], &self.assigned[..]));
+        let update = Some((&old.values[..], &self.given[..]));
         constraints::compute(&self.access, self.context, row, update).await.map(|()| true)
     }
 
@@ -205,7 +211,7 @@ impl<'a> TableWriter<'a> {
             return Ok(true);
         }
         if let Some(row) = new.as_deref_mut().filter(|_| kind & TriggerKind::BEFORE != 0) {
-            let update = old.map(|old| (old, &self.assigned[..]));
+            let update = old.map(|old| (old, &self.given[..]));
             Box::pin(constraints::restrict_for_triggers(&self.access, self.context, row, update))
                 .await?;
         }
@@ -360,11 +366,10 @@ impl<'a> TableWriter<'a> {
             return self.update_converted(old, new).await;
         }
         self.check(privilege::UPDATE, new).await?;
-        self.capture(TriggerKind::UPDATE, [Some(&old.values), Some(new)])?;
-
         if self.routing.is_some() && !partition::stores(&self.access.descriptor, &old.key) {
             return Box::pin(self.move_row(old, new)).await;
         }
+        self.capture(TriggerKind::UPDATE, [Some(&old.values), Some(new)])?;
         self.check_unchanged(old, "updated").await?;
         self.note_replaced(old, Some((&self.access.descriptor, new)))?;
         if self.refers {

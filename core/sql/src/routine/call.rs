@@ -2,6 +2,7 @@
 
 use super::frame::{CallFrame, CompiledCode};
 use crate::context::execution::ExecContext;
+use crate::execute::constraints::check_order;
 use crate::execute::evaluator::Evaluator;
 use crate::execute::run::StackChecked;
 use shardforge_base::auth::privilege;
@@ -347,7 +348,8 @@ async fn restrict(
         let message = format!("domain {} does not allow null values", ty.definition.shown());
         return Err(SqlError::new(sqlstate::NOT_NULL_VIOLATION, message));
     }
-    for check in &domain.checks {
+    for at in check_order(&domain.checks) {
+        let check = &domain.checks[at];
         let bind = |names: &dyn Names| {
             let table = Rc::new(DomainDefinition::table_for("", &domain.base));
             bind_stored(&check.expr, StoredKind::Check(&table), names)

@@ -75,6 +75,8 @@ pub(crate) struct RowRules {
     pub(crate) computed: Vec<(usize, Expr)>,
     /// The conditions of the CHECK constraints, in the order of the descriptor.
     pub(crate) checks: Vec<Expr>,
+    /// Their positions, in the order of evaluation.
+    pub(crate) check_order: smallvec::SmallVec<[usize; 2]>,
     /// The columns with a domain or a precision, and the expressions that apply it.
     pub(crate) restricted: Vec<(usize, Expr)>,
 }

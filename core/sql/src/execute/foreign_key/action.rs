@@ -180,7 +180,11 @@ async fn cascade(
                     new[*to] = planned::assign(value, &from.ty, &column.ty, context)?;
                 }
                 if writer
-                    .complete_update(&old, &mut new, link.child_columns.iter().copied())
+                    .complete_update(
+                        &old,
+                        &mut new,
+                        link.child_columns.iter().map(|at| (*at, true)),
+                    )
                     .await?
                 {
                     writer.update(&old, &new).await?;
@@ -230,7 +234,7 @@ async fn set_values(
         if let Some(defaults) = &defaults {
             defaults.fill(&mut new).await?;
         }
-        if writer.complete_update(&old, &mut new, columns.iter().copied()).await? {
+        if writer.complete_update(&old, &mut new, columns.iter().map(|at| (*at, true))).await? {
             writer.update(&old, &new).await?;
             if is_default {
                 check_if_kept(link, &old.values, &new, context);

@@ -108,7 +108,7 @@ impl TableWriter<'_> {
         &'r mut self,
         old: &'r OldRow,
         row: &'r mut [Datum],
-        assigned: Vec<usize>,
+        assigned: Vec<(usize, bool)>,
     ) -> Pending<'r, bool> {
         Box::pin(async move {
             let (named, table) =
@@ -116,8 +116,11 @@ impl TableWriter<'_> {
             let old = self.stored_old(old).await?;
             let mut new = old.values.clone();
             table.assign_from(&mut new, &named, row);
-            let assigned =
-                Vec::from_iter(assigned.into_iter().filter_map(|at| named.ordinal_in(&table, at)));
+            let assigned = Vec::from_iter(
+                assigned
+                    .into_iter()
+                    .filter_map(|(at, is_given)| Some((named.ordinal_in(&table, at)?, is_given))),
+            );
             if !self
                 .in_part(async |part| {
                     part.complete_update(&old, &mut new, assigned.into_iter()).await
@@ -176,7 +179,6 @@ impl TableWriter<'_> {
             };
             if !partition::stores(&self.access.descriptor, &old.key) {
                 self.check_converted(privilege::UPDATE, row).await?;
-                self.capture(TriggerKind::UPDATE, rows)?;
                 return self.move_row(&old, &new).await;
             }
             constraints::check_policies(self.named(), self.context, (privilege::UPDATE, true), row)

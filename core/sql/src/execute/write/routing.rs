@@ -27,6 +27,8 @@ pub(super) struct Routing {
     pub(super) changed: Option<(OldRow, Vec<Datum>)>,
     /// Whether a change may take a row to another partition.
     allows_moves: bool,
+    /// The events whose transition tables get the old and the new form of a moved row.
+    move_events: [Option<u8>; 2],
     /// The tags of the partitions so far, by OID.
     tags: BTreeMap<u32, Vec<u32>>,
 }
@@ -44,6 +46,7 @@ impl Routing {
             table: Rc::clone(table),
             runs_routines,
             allows_moves: true,
+            move_events: [Some(TriggerKind::UPDATE); 2],
             changed: None,
             converts: table.descriptor.is_family()
                 || context.catalog().is_ok_and(|catalog| {
@@ -58,6 +61,20 @@ impl TableWriter<'_> {
     /// Makes a change of a row's partition an error, for ON CONFLICT.
     pub(crate) fn refuse_moves(&mut self) {
         self.routing.iter_mut().for_each(|own| own.allows_moves = false);
+    }
+
+    /// Sets the events whose transition tables get the old and the new form of a moved row.
+    pub(crate) fn capture_moves_as(&mut self, events: [Option<u8>; 2]) {
+        self.routing.iter_mut().for_each(|own| own.move_events = events);
+    }
+
+    /// Keeps a row for a transition table. It leaves the current partition if `side` is 0, and enters it if `side` is 1.
+    fn capture_moved(&self, side: usize, row: &[Datum]) -> Result<(), SqlError> {
+        let named = &self.named().descriptor;
+        let event = self.routing.as_ref().and_then(|own| own.move_events[side]);
+        let Some(event) = event.filter(|_| !named.triggers.is_empty()) else { return Ok(()) };
+        let row = named.row_from(&self.access.descriptor, row);
+        self.capture(event, [0, 1].map(|at| (at == side).then_some(&row[..])))
     }
 
     fn enter(&mut self, part: Rc<TableAccess>) {
@@ -180,6 +197,7 @@ impl TableWriter<'_> {
             return Ok(false);
         }
         self.remove(old, WriteKind::Move).await?;
+        self.capture_moved(0, &old.values)?;
         let arrives = self.complete_routed(row).await?;
         if !arrives {
             self.enter_holder(old)?;
@@ -194,6 +212,7 @@ impl TableWriter<'_> {
         self.enter_holder(old)?;
         self.note_replaced(old, Some((&destination.descriptor, new)))?;
         self.enter(destination);
+        self.capture_moved(1, new)?;
         self.insert_checked(new).await
     }
 }

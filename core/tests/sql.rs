@@ -59,6 +59,8 @@ mod properties;
 mod protocol;
 #[path = "sql/references.rs"]
 mod references;
+#[path = "sql/routine_bodies.rs"]
+mod routine_bodies;
 #[path = "sql/savepoints.rs"]
 mod savepoints;
 #[path = "sql/schema.rs"]

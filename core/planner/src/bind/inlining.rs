@@ -37,11 +37,19 @@ pub(super) struct InlinedCall {
     pub(super) has_sets: bool,
     /// The position and the OID of each relation that the query names.
     pub(super) relations: std::cell::RefCell<Vec<(u32, u32)>>,
+    /// What its names refer to, if [`super::referents`] binds it.
+    pub(super) referents: Option<std::cell::RefCell<Vec<super::Referent>>>,
 }
 
 impl InlinedCall {
     pub(super) fn new(routine: &Rc<RoutineDescriptor>, args: Vec<Expr>) -> Self {
-        Self { routine: Rc::clone(routine), args, has_sets: false, relations: Default::default() }
+        Self {
+            routine: Rc::clone(routine),
+            args,
+            has_sets: false,
+            relations: Default::default(),
+            referents: None,
+        }
     }
 
     /// Returns the value of `$number`.

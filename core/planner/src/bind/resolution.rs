@@ -217,6 +217,7 @@ impl<'a> Binder<'a> {
 
     /// Records a name that refers to level `depth`: a column by its number from 1, or else the whole row.
     pub(super) fn record_column(&mut self, names: &[Name], depth: usize, number: Option<i16>) {
+        self.trace(|| super::Referent::Level(depth));
         if let NameResolver::New { resolved, has_table: true, .. } = &mut self.resolver
             && self.levels[..depth].iter().all(|level| level.scope.columns.is_empty())
             && let Some(first) = names.first()
@@ -280,6 +281,9 @@ impl<'a> Binder<'a> {
                     if let Some(then) = names.get(&column.id) {
                         name.clone_from(then);
                     }
+                }
+                for id in Vec::from_iter(names.into_keys()) {
+                    self.trace_column(row.oid, id.wrapping_add(1).cast_signed());
                 }
             }
             _ => {} // the names are the present ones

@@ -284,6 +284,11 @@ impl Binder<'_> {
             });
         }
         let field = |value: Typed, name: &Name| {
+            if let DataType::Row(row) = &value.ty
+                && let Some(at) = row.fields.iter().position(|(own, _)| *own == name.text)
+            {
+                self.trace_field(row, at);
+            }
             field_named(&value, name).ok_or_else(|| {
                 SqlError::new(
                     sqlstate::UNDEFINED_COLUMN,

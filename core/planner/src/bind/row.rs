@@ -115,7 +115,7 @@ impl Binder<'_> {
             );
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
         };
-        match self.field_position(ty, &field.text) {
+        match self.field_position(ty, &field.text).inspect(|at| self.trace_field(ty, *at)) {
             Some(at) => Ok(part(&value, at, position)),
             None => {
                 let message = match (&value.expr, &operand.kind) {

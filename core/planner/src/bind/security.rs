@@ -88,7 +88,9 @@ impl Binder<'_> {
             self.names.require(Requirement { role, object: own.view.oid, operation });
             role = own.view.reader();
         }
-        let operation = Operation::Column(command, table.columns[ordinal].id as i16 + 1);
+        let attnum = table.columns[ordinal].id as i16 + 1;
+        self.trace_column(table.oid, attnum);
+        let operation = Operation::Column(command, attnum);
         self.names.require(Requirement { role, object: table.oid, operation });
     }
 

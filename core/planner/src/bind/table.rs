@@ -98,6 +98,7 @@ impl Binder<'_> {
                 if self.is_statement
                     && !matches!(self.resolver, NameResolver::New { .. })
                     && table.materialized.as_ref().is_some_and(|view| !view.is_populated)
+                    && self.inlined.as_ref().is_none_or(|call| call.referents.is_none())
                 {
                     let message = format!("materialized view \"{name}\" has not been populated");
                     return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)

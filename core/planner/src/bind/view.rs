@@ -330,6 +330,7 @@ impl Binder<'_> {
 
     /// Returns the name of each field in `(row).*`. In a view, a column that its table got later has none.
     pub(super) fn expanded_names(&mut self, row: &RowType) -> Vec<Option<String>> {
+        (0..row.fields.len()).for_each(|at| self.trace_field(row, at));
         let table = self.names.scope().and_then(|scope| scope.catalog.table_by_oid(row.oid));
         let all = (row.oid, String::new());
         match (&mut self.resolver, table) {
@@ -375,6 +376,7 @@ impl Binder<'_> {
 
     /// Records a column that the query of a new view refers to: the number of its table, and its own from 1.
     pub(super) fn note_column(&mut self, (table, number): (u32, i16)) {
+        self.trace_column(table, number);
         if number != 0 {
             self.require(table, Operation::Column(privilege::SELECT, number));
         }

@@ -43,6 +43,7 @@ pub(super) async fn run(statement: &Statement, context: &ExecContext) -> Result<
         Statement::Rename(what) => match &what.part {
             RenamedPart::Whole => new.name.clone_from(&what.to.text),
             RenamedPart::Column(from) => {
+                lock::see_dependents(context).await?;
                 rename::rename_column(&mut new.as_table(), &from.text, &what.to.text)?;
                 let at = position(&new, from)?;
                 new.columns[at].name.clone_from(&what.to.text);

@@ -50,6 +50,7 @@ mod reindex;
 mod rename;
 mod role;
 mod routine;
+mod routine_columns;
 mod routine_rules;
 mod sample;
 mod schema;

@@ -30,7 +30,7 @@ const PARAMETERS_MAX: usize = 100;
 pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Result<(), SqlError> {
     let mut new = described(create, schema_for(create, context).await?, context).await?;
     if create.is_standard {
-        routine_rules::check_body(&mut new, create.body_offset, context).await?;
+        super::routine_columns::resolve(&mut new, create.body_offset, context).await?;
     }
     store(new.clone(), create.or_replace, context).await?;
     // A body in a string can call its own routine.

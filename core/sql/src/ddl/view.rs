@@ -60,6 +60,9 @@ pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result
                 return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
             };
             check_columns(&locked.value.columns, &view.columns)?;
+            if locked.value.columns.len() < view.columns.len() {
+                lock::see_dependents(context).await?;
+            }
             check_cycle(&*context.open.catalog().await?, &view, oid)?;
             (view.oid, view.owner) = (oid, locked.value.owner);
             view.settings =

@@ -250,3 +250,69 @@ fn a_subquery_that_runs_for_each_row_takes_memory_for_one_run() {
         assert_eq!(world.query(&client, &sql), "100\nSELECT 1\n", "{sql}");
     }
 }
+
+#[test]
+fn a_statement_chooses_addresses_again_if_their_rows_change() {
+    let next = "select ctid from q where n = 0 order by a limit 1";
+    let claim = "update q set n = n + 1";
+    let statements = [
+        format!("{claim} where ctid in ({next})"),
+        format!("{claim} where ctid = ({next} for update)"),
+        format!("{claim} where ctid in ({next} for update skip locked)"),
+        format!("with c as materialized ({next}) {claim} from c where q.ctid = c.ctid"),
+        format!("delete from q where ctid = any (array({next}))"),
+        "delete from q where ctid not in (select min(ctid) from q where n = 1 or a = '3' group by n)"
+            .to_owned(),
+    ];
+    let changes = [
+        "update q set n = 1 where a = '1'",
+        "delete from q where a = '1'; insert into q values ('1', 1)",
+    ];
+    for level in LEVELS {
+        let (mut world, first, second) = world(level);
+        for key in ["int", "int primary key", "text primary key"] {
+            world
+                .query(&first, &format!("drop table if exists q; create table q (a {key}, n int)"));
+            for (sql, change) in statements.iter().flat_map(|sql| changes.map(|own| (sql, own))) {
+                world.query(
+                    &first,
+                    "delete from q; insert into q values ('1', 0), ('2', 0), ('3', 0)",
+                );
+                world.query(&first, &format!("begin; {change}"));
+                let (sql, mut answer) = (format!("{sql} returning a"), String::new());
+                if sql.contains("skip locked") {
+                    answer = world.query(&second, &sql);
+                } else {
+                    send_waiting(&mut world, &second, &sql);
+                }
+                assert_eq!(world.query(&first, "commit"), "COMMIT\n");
+                answer += &new_replies(&mut world, &second);
+                let is_right = matches!(&*answer, "2\nUPDATE 1\n" | "2\nDELETE 1\n");
+                assert!(is_right, "{level}: {key}: {change}: {sql}: {answer}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_address_outlives_an_update() {
+    // In PostgreSQL the last statement finds no row. See `docs/decisions/0890-row-addresses.md`.
+    let (mut world, client, _) = world("repeatable read");
+    let sql = "update t set a = 0 where ctid = '(0,2)'; update t set a = 1 where ctid = '(0,3)'; \
+               update t set c = 0 where ctid = '(0,2)' returning b";
+    assert_eq!(world.query(&client, sql), "UPDATE 1\nUPDATE 1\n20\nUPDATE 1\n");
+}
+
+#[test]
+fn a_volatile_function_that_only_reads_gets_new_snapshots() {
+    let (mut world, holder, other) = world("read committed");
+    let sql = "create function locked_size() returns bigint language sql as 'select pg_advisory_xact_lock(1); select count(*) from t'";
+    world.query(&holder, sql);
+    world.query(&holder, "begin; select pg_advisory_xact_lock(1); insert into t values (4)");
+    // The first read orders the holder's commit after the snapshot of the query.
+    let sql =
+        "select count(*) from t union all select locked_size() union all select count(*) from t";
+    send_waiting(&mut world, &other, sql);
+    world.query(&holder, "commit");
+    assert_eq!(new_replies(&mut world, &other), "3\n4\n3\nSELECT 3\n");
+}

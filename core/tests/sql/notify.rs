@@ -209,3 +209,12 @@ fn a_client_that_reads_no_notifications_is_disconnected() {
     assert!(listener.received.closed.get());
     assert_eq!(world.query(&other, "notify a"), "NOTIFY\n", "others are not affected");
 }
+
+#[test]
+fn a_handler_undoes_the_notifications_of_its_block() {
+    let (mut world, client, _) = world();
+    let create = "listen jobs; create function undone() returns int language plpgsql as
+        'begin notify jobs; raise division_by_zero; exception when others then return 1; end'";
+    world.query(&client, create);
+    assert_eq!(world.query(&client, "select undone()"), "1\nSELECT 1\n");
+}

@@ -97,6 +97,13 @@ impl Cursor {
                 }
                 return Ok(cursor);
             }
+            // All changes of the routines belong to this statement, so it runs to its end.
+            PlanRoot::Query(plan) => {
+                Box::pin(buffered(build(plan), &cursor.run)).await.map(|rows| {
+                    cursor.operator = Some(rows);
+                    ("SELECT", dml::Changed::default())
+                })
+            }
             root => dml::change(root, planned.access.as_ref(), &cursor.run).await,
         };
         if changed.is_ok() {
@@ -108,7 +115,7 @@ impl Cursor {
             Err(error) => return Err(Box::pin(context.first_error(error)).await),
         };
         cursor.verb = verb;
-        cursor.counts_rows = false;
+        cursor.counts_rows = cursor.operator.is_some();
         cursor.count = changed.count;
         cursor.held = changed.rows.into();
         Ok(cursor)

@@ -331,7 +331,7 @@ impl Datum {
             (Self::Array(left), Self::Array(right)) => compare_arrays(left, right),
             (Self::Enum(left), Self::Enum(right)) => left.place.cmp(&right.place),
             (Self::Record(left), Self::Record(right)) => left.values.cmp(&right.values),
-            (Self::Compound(left), Self::Compound(right)) => left.compared().cmp(right.compared()),
+            (Self::Compound(left), Self::Compound(right)) => left.compare(right),
             (Self::Json(left), Self::Json(right)) => json::compare(left, right),
             (Self::Date(left), Self::Timestamp(right)) => date_to_timestamp(*left).cmp(right),
             (Self::Timestamp(left), Self::Date(right)) => left.cmp(&date_to_timestamp(*right)),

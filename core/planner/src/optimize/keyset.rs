@@ -42,7 +42,7 @@ pub(super) fn bound(
         let column = usize::from(key.column);
         match own.bounds(condition, column) {
             Some(values)
-                if !values.is_empty() && types.get(column).is_some_and(order::is_like_key) =>
+                if !values.is_empty() && types.get(column).is_some_and(order::sorts_like_key) =>
             {
                 own.found.push((column, values))
             }

@@ -162,10 +162,22 @@ fn is_in_order(
     let descending = column.descending != reverse;
     // NULL is larger than all values: it comes last, or first in descending order.
     let nulls_fit = key.nulls_first == descending || no_null || !nullable;
-    key.descending == descending && nulls_fit && is_like_key(index.key_type(table, column.column))
+    key.descending == descending
+        && nulls_fit
+        && sorts_like_key(index.key_type(table, column.column))
 }
 
-/// Whether the keys of a type compare exactly as its values do. Those of json types do not.
+/// Whether the keys of a type have the order of its values.
+pub(super) fn sorts_like_key(ty: &DataType) -> bool {
+    match ty {
+        DataType::Compound(ty) => ty.sorts_like_parts(),
+        DataType::Array(element) => sorts_like_key(element),
+        DataType::Row(row) => row.types().all(sorts_like_key),
+        _ => is_like_key(ty),
+    }
+}
+
+/// Whether equal values of a type have equal keys. Those of json types do not.
 pub(super) fn is_like_key(ty: &DataType) -> bool {
     match ty {
         DataType::Json | DataType::Jsonb => false,

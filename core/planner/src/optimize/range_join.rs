@@ -62,7 +62,7 @@ impl<'a> JoinRange<'a> {
                     .columns
                     .get(ordinal)
                     .map(|column| &column.ty)
-                    .filter(|ty| order::is_like_key(ty))?;
+                    .filter(|ty| order::sorts_like_key(ty))?;
                 let column = graph.relations[at].columns.start + ordinal;
                 let ends = [
                     end(column, [CompareOp::Gt, CompareOp::Ge])?,

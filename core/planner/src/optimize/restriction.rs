@@ -55,7 +55,12 @@ pub(super) fn restrictions(
             }
         }
     }
-    found.retain(|own| table.get(own.column).is_some_and(order::is_like_key));
+    found.retain(|own| {
+        table.get(own.column).is_some_and(|ty| match own.kind {
+            RestrictionKind::Compare(op, _) if op != CompareOp::Eq => order::sorts_like_key(ty),
+            _ => order::is_like_key(ty),
+        })
+    });
     found
 }
 

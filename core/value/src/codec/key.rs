@@ -122,6 +122,7 @@ fn encode(out: &mut Vec<u8>, datum: &Datum) {
             }
             out.push(ARRAY_END);
         }
+        // See `CompoundType::sorts_like_parts` for the order of these keys.
         Datum::Compound(value) => value.compared().iter().for_each(|part| encode(out, part)),
         Datum::Record(record) => {
             record.values.iter().for_each(|value| encode(out, &value.as_written()))

@@ -6,7 +6,6 @@ use shardforge_base::work;
 use super::registry::beyond;
 use super::registry::{Outcome, SetOutcome, int, text};
 use super::series::column;
-use super::string_format::shown;
 use crate::datum::{Array, Datum};
 use crate::expr::EvalContext;
 use crate::types::DataType;
@@ -116,7 +115,7 @@ functions!(
             let part = match (item.is_null(), for_null) {
                 (true, None) => continue,
                 (true, Some(word)) => word.to_owned(),
-                (false, _) => shown(item, context),
+                (false, _) => item.to_text(&array.element, &context.render_options()),
             };
             if !first {
                 out.push_str(separator);

@@ -3,10 +3,10 @@
 use shardforge_base::error::{SqlError, SqlState};
 
 use super::arguments::{Arguments, FromArguments};
-use super::json_path_parse::parse;
 use super::json_path_run::{PathRun, caught};
 use super::registry::{Outcome, SetOutcome, Volatility, invalid};
 use crate::datum::Datum;
+use crate::types::json::path::parse;
 use crate::types::json::{JsonKind, canonical, kind};
 
 const NAMES: &[&str] = &["target", "path", "vars", "silent"];

@@ -7,10 +7,10 @@
 use std::cell::Cell;
 use std::cmp::Ordering;
 
-use super::json_path_parse::{JsonPath, PathExpr, PathStep, like_regex};
 use super::json_path_time::{compare_times, time_item, time_of};
 use crate::expr::{CompareOp, EvalContext};
 use crate::types::bounds::Allowance;
+use crate::types::json::path::{JsonPath, PathExpr, PathStep, like_regex};
 use crate::types::json::{JsonKind, kind, parts, scalar_text};
 use crate::types::numeric::Numeric;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};

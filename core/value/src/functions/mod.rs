@@ -37,8 +37,6 @@ mod hstore;
 mod json;
 mod json_creation;
 mod json_path;
-pub(crate) mod json_path_parse;
-pub(crate) mod json_path_print;
 mod json_path_run;
 mod json_path_time;
 mod json_rows;

@@ -3,7 +3,7 @@
 use super::query::{Term, TermQuery};
 use crate::datum::Datum;
 use crate::expr::CompareOp;
-use crate::functions::json_path_parse::{self, PathExpr, PathStep};
+use crate::types::json::path::{self, PathExpr, PathStep};
 use crate::types::json::{Json, parse};
 use shardforge_base::map::stable_hash;
 
@@ -63,8 +63,8 @@ pub(super) fn query(operator: &str, value: &Datum) -> Option<TermQuery> {
         ("@>", Datum::Json(text)) => containing(text, ROOT),
         ("?" | "?|", _) => Some(TermQuery::any(keys)),
         ("?&", _) => Some(TermQuery::all(keys)),
-        ("@?", _) => Some(selected(&json_path_parse::parse(value.as_str()?).ok()?.root, None).1),
-        ("@@", _) => Some(predicate(&json_path_parse::parse(value.as_str()?).ok()?.root, None)),
+        ("@?", _) => Some(selected(&path::parse(value.as_str()?).ok()?.root, None).1),
+        ("@@", _) => Some(predicate(&path::parse(value.as_str()?).ok()?.root, None)),
         _ => None,
     }
 }

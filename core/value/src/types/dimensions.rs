@@ -263,12 +263,13 @@ pub fn too_many_dimensions() -> SqlError {
 
 /// The type of [`stacked`].
 pub fn stacked_type(ty: &DataType) -> DataType {
-    DataType::array_of(ty.element().unwrap_or_else(|| ty.clone()))
+    if matches!(ty, DataType::Array(_)) { ty.clone() } else { DataType::array_of(ty.clone()) }
 }
 
 /// An array of values of a type. If they are arrays, it has one more dimension, and their shapes must be equal (2202E).
+/// An `int2vector` or an `oidvector` becomes one element.
 pub fn stacked(ty: &DataType, values: Vec<Datum>) -> Result<Datum, SqlError> {
-    let Some(element) = ty.element() else { return Ok(Datum::array(ty.clone(), values)) };
+    let DataType::Array(element) = ty else { return Ok(Datum::array(ty.clone(), values)) };
     let inner = values.first().map(Datum::shape).unwrap_or_default();
     let lows = values.first().map(Datum::lower_bounds).unwrap_or_default();
     if values.iter().any(|value| value.shape() != inner || value.lower_bounds() != lows) {
@@ -278,7 +279,12 @@ pub fn stacked(ty: &DataType, values: Vec<Datum>) -> Result<Datum, SqlError> {
     }
     let items =
         values.iter().filter(|value| !value.is_null()).flat_map(Datum::listed).cloned().collect();
-    bounded_array(element, items, &[vec![values.len()], inner].concat(), &[&[1], lows].concat())
+    bounded_array(
+        (**element).clone(),
+        items,
+        &[vec![values.len()], inner].concat(),
+        &[&[1], lows].concat(),
+    )
 }
 
 /// Like [`stacked`] for `array_agg`, which accepts no null or empty arrays.

@@ -7,6 +7,7 @@ pub(crate) mod hstore;
 pub(crate) mod ltree;
 pub(crate) mod multirange;
 pub(crate) mod network;
+mod order;
 pub(crate) mod position;
 pub mod range;
 pub(crate) mod simple;

@@ -8,12 +8,12 @@ use crate::codec::binary::{read_binary, read_text};
 use crate::codec::text::{ParseContext, RenderOptions};
 use crate::datum::Datum;
 use crate::expr::EvalContext;
-use crate::functions::json_path_print::normal_path;
 use crate::search::configuration::TextConfiguration;
 use crate::types::DataType;
 use crate::types::datetime::Zone;
 use crate::types::geometry::format::is_geometric;
 use crate::types::geometry::shape::Figure;
+use crate::types::json::path_text::normal_path;
 use crate::types::type_table::oid;
 use shardforge_base::error::{SqlError, sqlstate};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub struct CompoundType {
 pub struct Compound {
     /// OID of the type.
     pub oid: u32,
-    /// The parts. Values sort as their parts do.
+    /// The parts. Keys sort as the parts do, and so do the values of most types.
     pub parts: Vec<Datum>,
 }
 
@@ -167,7 +167,7 @@ impl Compound {
         Datum::Compound(Arc::new(Self { oid, parts }))
     }
 
-    /// Returns the parts that decide equality and order: all but the original spelling of a `citext`.
+    /// Returns the parts that decide equality and form a key: all but the original spelling of a `citext`.
     pub fn compared(&self) -> &[Datum] {
         if self.oid == oid::CITEXT { &self.parts[..1] } else { &self.parts }
     }

@@ -11,6 +11,8 @@
 mod canon;
 mod diagnosis;
 mod edit;
+pub(crate) mod path;
+pub(crate) mod path_text;
 mod scan;
 mod tree;
 

@@ -3,7 +3,7 @@
 use shardforge_base::error::SqlError;
 use shardforge_base::work;
 
-use super::json_path_parse::{PathExpr, PathStep, parse};
+use super::path::{PathExpr, PathStep, parse};
 use crate::expr::CompareOp;
 use crate::types::bounds::check_size;
 use crate::types::json::{JsonKind, kind, quote};

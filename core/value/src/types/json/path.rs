@@ -131,7 +131,7 @@ fn near(what: &str, token: &str) -> SqlError {
 }
 
 /// Whether a text matches a pattern with the flags of XQuery.
-pub(super) fn like_regex(text: &str, pattern: &str, flags: &str) -> Result<bool, SqlError> {
+pub(crate) fn like_regex(text: &str, pattern: &str, flags: &str) -> Result<bool, SqlError> {
     let option = match ['q', 'x', 's', 'm'].map(|flag| flags.contains(flag)) {
         [true, ..] => 'q',
         [_, true, ..] => {

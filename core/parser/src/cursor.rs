@@ -316,20 +316,25 @@ impl<'a, 'p> Cursor<'a, 'p> {
 
     /// Reads `a`, `a.b` or `a.b.c`.
     pub(crate) fn object_name(&mut self) -> Result<ObjectName, SqlError> {
-        self.name().and_then(|first| self.qualified(first))
+        self.name().and_then(|first| self.qualified(first, 3))
     }
 
     /// Does the same for a function or type, whose name may be a word such as `left`.
     pub(crate) fn function_name(&mut self) -> Result<ObjectName, SqlError> {
-        self.unreserved_name().and_then(|first| self.qualified(first))
+        self.unreserved_name().and_then(|first| self.qualified(first, 3))
     }
 
-    fn qualified(&mut self, first: Name) -> Result<ObjectName, SqlError> {
+    /// Does the same for a column, whose name follows that of its table.
+    pub(crate) fn qualified_column(&mut self) -> Result<ObjectName, SqlError> {
+        self.name().and_then(|first| self.qualified(first, 4))
+    }
+
+    fn qualified(&mut self, first: Name, parts_max: usize) -> Result<ObjectName, SqlError> {
         let mut parts = vec![first];
         while self.eat_token(&Token::Period) {
             parts.push(self.label()?);
         }
-        if 3 < parts.len() { Err(too_many_dots(&parts)) } else { Ok(ObjectName { parts }) }
+        if parts_max < parts.len() { Err(too_many_dots(&parts)) } else { Ok(ObjectName { parts }) }
     }
 
     /// Reads `(names)` if it is next.

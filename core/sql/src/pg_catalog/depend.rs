@@ -43,6 +43,7 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
         rows.extend(of_rule(source, view));
     }
     rows.extend(of_policies(source));
+    rows.extend(catalog.tables(database).flat_map(|table| of_foreign_keys(source, table)));
     for extension in catalog.extensions(database) {
         for ty in TYPES.iter().filter(|ty| extension_of(ty.oid) == Some(&extension.name)) {
             rows.push(
@@ -103,6 +104,29 @@ fn of_rule(source: &Source<'_>, view: &ViewDescriptor) -> Vec<Row> {
     rows
 }
 
+/// A foreign key uses the columns of both tables, and the index of the referenced ones.
+fn of_foreign_keys(source: &Source<'_>, table: &TableDescriptor) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for key in &table.foreign_keys {
+        let own = key.columns.iter().map(|id| (table.oid, i32::from(*id) + 1, "a"));
+        let referenced = key.referenced.iter().map(|id| (key.table, i32::from(*id) + 1, "n"));
+        rows.extend(own.chain(referenced).chain([(key.index, 0, "n")]).map(
+            |(used, column, kind)| {
+                let line = source
+                    .line()
+                    .oid("classid", CONSTRAINT)
+                    .oid("objid", key.oid)
+                    .text("deptype", kind);
+                line.oid("refclassid", RELATION)
+                    .oid("refobjid", used)
+                    .int4("refobjsubid", column)
+                    .done()
+            },
+        ));
+    }
+    rows
+}
+
 fn of_policies(source: &Source<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     for own in
@@ -160,10 +184,7 @@ fn of_table(table: &TableDescriptor, add: &mut impl FnMut((u32, u32), BTreeSet<u
         add((if index.constraint { CONSTRAINT } else { RELATION }, index.oid), [table.oid].into());
     }
     table.checks.iter().for_each(|check| add((CONSTRAINT, check.oid), check.expr.uses().collect()));
-    table
-        .foreign_keys
-        .iter()
-        .for_each(|key| add((CONSTRAINT, key.oid), [table.oid, key.table, key.index].into()));
+
     for column in
         table.columns.iter().filter(|column| column.generated.is_none() || column.is_computed())
     {

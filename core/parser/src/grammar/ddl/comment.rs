@@ -64,7 +64,7 @@ fn target(cursor: &mut Cursor) -> Result<CommentTarget, SqlError> {
         }
         "column" => {
             cursor.skip(1);
-            let mut table = cursor.object_name()?;
+            let mut table = cursor.qualified_column()?;
             return match table.parts.pop() {
                 Some(column) if !table.parts.is_empty() => Ok(CommentTarget::Column(table, column)),
                 _ => Err(cursor.unexpected()),

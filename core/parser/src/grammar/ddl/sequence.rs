@@ -82,7 +82,7 @@ pub(super) fn option(cursor: &mut Cursor, options: &mut SequenceOptions) -> Resu
         options.max = Some(None);
     } else if cursor.eat_all(&["owned", "by"]) {
         options.owned_by =
-            Some(if cursor.eat("none") { None } else { Some(cursor.object_name()?) });
+            Some(if cursor.eat("none") { None } else { Some(cursor.qualified_column()?) });
     } else if cursor.eat_all(&["sequence", "name"]) {
         options.name = Some(cursor.object_name()?);
     } else {

@@ -2,7 +2,6 @@
 
 use crate::ast::{AlterTableAction, ObjectStatement, TriggerChoice, TriggerClauses};
 use crate::cursor::Cursor;
-use crate::error::syntax_error;
 use shardforge_base::error::{SqlError, sqlstate};
 
 /// Parses the clauses between the table and FOR EACH.
@@ -13,22 +12,7 @@ pub(super) fn clauses(
     let mut all = TriggerClauses { is_constraint, ..TriggerClauses::default() };
     if is_constraint {
         cursor.refuse(&["FROM"])?;
-        let (mut deferrable, mut deferred) = (None, false);
-        while !cursor.at_word("for") {
-            if cursor.eat("initially") {
-                deferred = cursor.choose(&[("deferred", true), ("immediate", false)])?;
-            } else {
-                deferrable = Some(!cursor.eat("not"));
-                cursor.expect("deferrable")?;
-            }
-        }
-        if deferred && deferrable == Some(false) {
-            return Err(syntax_error(
-                "constraint declared INITIALLY DEFERRED must be DEFERRABLE",
-                0,
-            ));
-        }
-        all.deferred = deferrable.unwrap_or(deferred).then_some(deferred);
+        all.deferred = super::reference::timing(cursor)?;
     } else if cursor.eat("referencing") {
         while all.tables == [None, None] || matches!(cursor.keyword(), "old" | "new") {
             let (at, word) = cursor.choose(&[("old", (0_usize, "OLD")), ("new", (1, "NEW"))])?;

@@ -8,13 +8,12 @@ use shardforge_value::types::DataType;
 use std::rc::Rc;
 
 /// The words of the statements that change rows or may do so. A handler must undo notifications too.
-/// A query counts, because it needs a new snapshot, and a view or a policy can call a routine.
 #[rustfmt::skip]
-const WRITING: [&str; 29] = [
+const WRITING: [&str; 27] = [
     "insert", "update", "delete", "merge", "execute", "perform", "call", "truncate", "create",
     "alter", "drop", "refresh", "commit", "rollback", "do", "grant", "revoke",
     "analyze", "analyse", "cluster", "comment", "constraints", "lock", "reassign", "reindex",
-    "notify", "pg_notify", "from", "table",
+    "notify", "pg_notify",
 ];
 
 /// The catalog of one database with a search path.

@@ -99,6 +99,8 @@ pub(super) struct CallFrame {
     /// The type of the result, or of its rows.
     pub(super) returns: DataType,
     pub(super) is_trigger: bool,
+    /// Whether its statements get snapshots of their own. That also holds if they may not write.
+    pub(super) is_volatile: bool,
     /// The routine, if its result or an output parameter has a domain.
     pub(super) restricted: Option<Rc<RoutineDescriptor>>,
     /// The rows so far, if the routine returns a set.
@@ -184,6 +186,7 @@ impl CallFrame {
             outputs,
             returns,
             is_trigger: false,
+            is_volatile: true,
             restricted: None,
             set,
             row_count,
@@ -205,8 +208,9 @@ impl CallFrame {
         if options.security_definer {
             self.context.become_owner(catalog, routine.owner);
         }
-        self.context.nesting.is_read_only |= options.volatility != 'v';
-        if options.volatility == 'v' {
+        self.is_volatile = options.volatility == 'v';
+        self.context.nesting.is_read_only |= !self.is_volatile;
+        if self.is_volatile {
             self.context.nesting.command.set(CommandNumber::NEWEST);
         }
         self.set = options.returns_set.then(Vec::new);

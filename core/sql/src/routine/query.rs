@@ -233,8 +233,7 @@ impl CallFrame {
         Box::pin(async move {
             let (open, control) = (&self.context.open, self.context.nesting.control.take());
             // At READ COMMITTED each statement sees what was committed before it began.
-            let mut is_stale =
-                open.isolation == Isolation::ReadCommitted && !self.context.nesting.is_read_only;
+            let mut is_stale = open.isolation == Isolation::ReadCommitted && self.is_volatile;
             for _ in 0..ATTEMPTS_MAX {
                 self.context.tick(4 + values.len() / 8).await;
                 open.renew_authority(&self.context.services).await?;

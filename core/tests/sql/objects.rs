@@ -48,7 +48,7 @@ fn temporary_tables_belong_to_their_session() {
 fn another_session_can_only_drop_a_temporary_table() {
     let mut world = World::new();
     let (one, two) = (world.client(), world.client());
-    world.query(&one, "create table p (); create temp table t (a int primary key) inherits (p)");
+    world.query(&one, "create table p (); create temp table t (a serial primary key) inherits (p)");
     let schema = world.query(&one, "select pg_my_temp_schema()::regnamespace::text");
     let schema = schema.lines().next().unwrap();
     // With equal search paths, the sessions share plans.
@@ -67,6 +67,8 @@ fn another_session_can_only_drop_a_temporary_table() {
         "select a from t where a = 1",
         "delete from t",
         "copy t to stdout",
+        "select nextval('t_a_seq')",
+        "select setval('t_a_seq', 5)",
     ] {
         assert!(!world.query(&one, sql).contains("ERROR"), "{sql}");
         assert_eq!(world.query(&two, sql), refused, "{sql}");

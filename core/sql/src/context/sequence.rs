@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::execution::ExecContext;
+use super::temporary::is_temporary;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::catalog::authorize::{Operation, Requirement};
@@ -37,7 +38,13 @@ pub(crate) async fn perform(context: &ExecContext, call: SequenceCall, args: &[D
     };
     let named = || {
         let sequence = sequence_of(context, args)?;
-        authorize(context, call, &sequence).map(|()| sequence)
+        authorize(context, call, &sequence)?;
+        if is_temporary(&sequence.schema)
+            && matches!(call, SequenceCall::Nextval | SequenceCall::Setval)
+        {
+            context.check_session(&*context.catalog()?, sequence.oid)?;
+        }
+        Ok::<_, SqlError>(sequence)
     };
     match call {
         SequenceCall::Nextval => next_value(context, &named()?).await,

@@ -215,6 +215,8 @@ pub(super) struct Binder<'a> {
     pub(super) parameters: Vec<Option<DataType>>,
     pub(super) levels: Vec<Level>,
     pub(super) ctes: Vec<LogicalPlan>,
+    /// Whether a cast from a domain to its base type stays in the plan, although it changes no value.
+    pub(super) keeps_casts: bool,
     pub(super) visible_ctes: Vec<CteEntry>,
     /// Types of the parameters from [`SLOT_BASE`] on.
     pub(super) slot_types: Vec<DataType>,
@@ -266,6 +268,7 @@ impl<'a> Binder<'a> {
             views: ViewState::default(),
             resolver: NameResolver::Session,
             is_side: false,
+            keeps_casts: false,
             inlined: None,
             is_statement: false,
             calls_procedure: false,

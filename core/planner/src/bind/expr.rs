@@ -316,7 +316,11 @@ impl Binder<'_> {
             return Ok(interval);
         }
         let (value, rules) = (self.cast(operand, ty, position)?, self.type_rules(ty));
-        let expr = super::types::restricted_row(value.expr, &value.ty, self.names);
+        let mut expr = super::types::restricted_row(value.expr, &value.ty, self.names);
+        if self.keeps_casts && self.may_have_domain(&expr) {
+            let (from, to) = (value.ty.clone(), value.ty.clone());
+            expr = Expr::Cast { expr: Box::new(expr), from, to, explicit: true };
+        }
         Ok(Typed { expr: restricted(expr, &value.ty, rules), ..value })
     }
 }

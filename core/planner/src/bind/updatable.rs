@@ -4,7 +4,6 @@
 //!
 //! PostgreSQL 15, "Updatable Views" in the page of CREATE VIEW.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::apply::conjuncts;
@@ -48,8 +47,7 @@ impl Binder<'_> {
         let (mut levels, mut cascades) = (Vec::new(), false);
         let table = loop {
             if view.settings.replaces(event) {
-                let view = target.instead.insert(view);
-                break Rc::new(self.table_of(view, &mut BTreeMap::new())?);
+                break Rc::new(view_as_table(target.instead.insert(view), self.names)?);
             }
             let own = self
                 .view_selection(&view, event, reads)?
@@ -96,38 +94,6 @@ impl Binder<'_> {
         }
         target.views.reverse();
         self.target = target;
-        Ok(table)
-    }
-
-    /// Returns a view as a table. A column of a table keeps its domain and precision in it. `known` has the views below, by OID.
-    fn table_of(
-        &self,
-        view: &Rc<ViewDescriptor>,
-        known: &mut BTreeMap<u32, TableDescriptor>,
-    ) -> Result<TableDescriptor, SqlError> {
-        let mut table = view.as_table();
-        let Some(scope) = self.names.scope() else { return Ok(table) };
-        // Another binder adds no requirements to the statement.
-        let fields = Binder::new(self.names, &[])
-            .within_view(view, |binder, query| binder.query(query, None))?
-            .fields;
-        for (column, Field { table_oid: oid, column: number, .. }) in
-            table.columns.iter_mut().zip(fields)
-        {
-            if let Some(below) =
-                scope.catalog.view_by_oid(oid).filter(|_| !known.contains_key(&oid))
-            {
-                let below = self.table_of(below, known)?;
-                known.insert(oid, below);
-            }
-            let origin = scope.catalog.table_by_oid(oid).map(Rc::as_ref).or(known.get(&oid));
-            let mut columns = origin.into_iter().flat_map(|own| &own.columns);
-            column.rules = columns
-                .find(|own| own.id as i16 + 1 == number)
-                .map(|own| own.rules)
-                .unwrap_or_default();
-            column.default = self.view_default(view, usize::from(column.id), column);
-        }
         Ok(table)
     }
 
@@ -299,7 +265,18 @@ pub fn view_as_table(
     view: &Rc<ViewDescriptor>,
     names: &dyn Names,
 ) -> Result<TableDescriptor, SqlError> {
-    Binder::new(names, &[]).table_of(view, &mut BTreeMap::new())
+    // A binder of its own adds no requirements to a statement.
+    let (mut table, mut binder) = (view.as_table(), Binder::new(names, &[]));
+    binder.keeps_casts = true;
+    budget::bounded(|| {
+        let plan = binder.within_view(view, |binder, query| binder.query(query, None))?.plan;
+        for (at, column) in table.columns.iter_mut().enumerate() {
+            column.rules =
+                super::column_rules::of_column(&plan, at, &binder.ctes).unwrap_or_default();
+            column.default = binder.view_default(view, at, column);
+        }
+        Ok(table)
+    })
 }
 
 /// Checks that a view can have CHECK OPTION.

@@ -1,16 +1,17 @@
 //! Changes of a view: ALTER VIEW, ALTER TABLE with the name of a view, and the statements for its triggers.
 
 use super::depend::Object;
-use super::{definition, lock, names, rename, trigger, view};
+use super::{default, definition, lock, names, rename, trigger, view};
 use crate::context::execution::ExecContext;
 use crate::context::temporary::is_temporary;
+use crate::execute::planned::PlanFacts;
 use crate::store::rows;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{
     AlterTableAction, ColumnChange, CreateTrigger, Name, ObjectKind, ObjectName, ObjectStatement,
     RenamedPart, Statement, TriggerKind,
 };
-use shardforge_planner::bind::StoredKind;
+use shardforge_planner::bind::{StoredKind, view_as_table};
 use shardforge_planner::catalog::objects::ViewDescriptor;
 use shardforge_planner::catalog::routine::TriggerDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
@@ -108,6 +109,13 @@ async fn apply(
                 context,
             )?;
             view.settings.defaults.insert(at, stored);
+            // A stored NULL only serves to hide the default of a domain.
+            if default::is_null(&source.expr) {
+                let table = view_as_table(&view.clone().into(), &PlanFacts::held(context)?)?;
+                if table.columns[at].rules.domain.is_none() {
+                    view.settings.defaults.remove(&at);
+                }
+            }
         }
         AlterTableAction::AlterColumn { name, change: ColumnChange::DropDefault } => {
             let at = position(view, name)?;

@@ -64,7 +64,7 @@ pub(super) async fn stored(
 }
 
 /// Whether an expression is NULL, perhaps with a cast.
-fn is_null(expr: &Expr) -> bool {
+pub(super) fn is_null(expr: &Expr) -> bool {
     let mut expr = expr;
     while let ExprKind::Cast { operand, .. } = &expr.kind {
         expr = operand;

@@ -6,8 +6,8 @@ use super::partition::partition_bound;
 use super::tuning;
 use super::{create_table, object, sequence};
 use crate::ast::{
-    AlterSequence, AlterTable, AlterTableAction, ColumnChange, ExprKind, Literal, ObjectKind,
-    ObjectStatement, Rename, RenamedPart, Statement,
+    AlterSequence, AlterTable, AlterTableAction, ColumnChange, ObjectKind, ObjectStatement, Rename,
+    RenamedPart, Statement,
 };
 use crate::cursor::Cursor;
 use shardforge_base::error::SqlError;
@@ -198,10 +198,7 @@ fn column_change(cursor: &mut Cursor) -> Result<ColumnChange, SqlError> {
         return Ok(ColumnChange::Type { ty, using, collation });
     }
     if cursor.eat_all(&["set", "default"]) {
-        let value = cursor.source_expr()?;
-        // `SET DEFAULT NULL` removes the default, as in PostgreSQL.
-        let is_null = value.expr.kind == ExprKind::Literal(Literal::Null);
-        return Ok(if is_null { ColumnChange::DropDefault } else { ColumnChange::Default(value) });
+        return cursor.source_expr().map(ColumnChange::Default);
     }
     if cursor.eat_all(&["drop", "default"]) {
         return Ok(ColumnChange::DropDefault);

@@ -9,6 +9,7 @@ set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cache=${CLIENTS_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/shardforge/clients}
 export PGHOST=${PGHOST:-127.0.0.1} PGPORT=${PGPORT:-5432} PGUSER=${PGUSER:-postgres} PYTHONDONTWRITEBYTECODE=1
+applications=(dbt synapse prefect pg-boss graphile-worker pgcli pgloader pgtap postgres_fdw postgres_exporter activerecord redmine)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
@@ -46,14 +47,19 @@ suite() {
             cargo install --quiet --debug --locked --root "$cache/atuin" atuin-server@18.24.4
             PATH=$cache/atuin/bin:$PATH bash "$here/rust/atuin.sh"
             ;;
-        *) echo "unknown suite"; return 2 ;;
+        *)
+            [[ " ${applications[*]} " == *" $1 "* ]] || { echo "unknown suite"; return 2; }
+            packages=$cache/$1
+            source "$here/applications/common.sh"
+            source "$here/applications/$1.sh"
+            ;;
     esac
 }
 
-[[ $# -gt 0 ]] || set -- dump psycopg asyncpg sqlalchemy django wagtail pg knex sequelize typeorm drizzle prisma jdbc rust atuin directus
+[[ $# -gt 0 ]] || set -- dump psycopg asyncpg sqlalchemy django wagtail pg knex sequelize typeorm drizzle prisma jdbc rust atuin directus "${applications[@]}"
 failed=0
 for name in "$@"; do
-    export PGDATABASE=client_${name}_$$
+    export PGDATABASE=client_${name//-/_}_$$
     export DATABASE_URL=postgresql://$PGUSER@$PGHOST:$PGPORT/$PGDATABASE
     createdb "$PGDATABASE"
     mkdir "$work/$name"

@@ -2,20 +2,9 @@
 set -euo pipefail
 
 here=$(dirname "${BASH_SOURCE[0]}")
-bin=${POSTGRES_BIN:-$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -1)}
 export PGTZ=UTC
 
-# PostgreSQL listens only on a socket in its directory. It does not run as root.
-peer=$(mktemp -d)
-as=()
-[[ $EUID != 0 ]] || { chown postgres "$peer"; as=(runuser -u postgres --); }
-trap '(cd /; "${as[@]}" "$bin/pg_ctl" stop -s -D "$peer" -m immediate); rm -rf "$peer"' EXIT
-(
-    cd /
-    "${as[@]}" "$bin/initdb" -D "$peer" -U "$PGUSER" -A trust -E UTF8 --locale C --no-sync >/dev/null
-    "${as[@]}" "$bin/pg_ctl" start -s -w -D "$peer" -l "$peer/log" -o "-h '' -k $peer -F"
-)
-theirs() { PGHOST=$peer "$@"; }
+source "$here/../peer.sh"
 sql() { psql -X -q -At -v ON_ERROR_STOP=1 "$@"; }
 answers() { sql -f "$here/queries.sql" "$@"; }
 

@@ -21,6 +21,9 @@ import tempfile
 import time
 from pathlib import Path
 
+sys.dont_write_bytecode = True
+import report
+
 HERE = Path(__file__).parent
 COUNTS = HERE / "counts.txt"
 # The files about features that docs/SQL.md excludes.
@@ -114,12 +117,13 @@ def is_ordered(text):
     return re.search(r"(?i)^fetch\b|\border\s+by\b", text)
 
 
-def count(results, show):
+def count(results, gaps, show):
     """Returns the numbers of equal statements and of all statements."""
     equal = total = 0
     for text, expected, actual in results:
         is_equal = expected == actual or not is_ordered(text) and sorted(expected) == sorted(actual)
         equal, total = equal + is_equal, total + 1
+        gaps.add(expected, actual)
         if show and not is_equal:
             changes = list(difflib.unified_diff(expected[:500], actual[:500], n=0))[2:]
             print(" ".join(text.split())[:300])
@@ -142,11 +146,12 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("names", nargs="*")
     parser.add_argument("--show", action="store_true", help="print the differences; - is expected and + is actual")
-    parser.add_argument("--update", action="store_true", help="record the counts of all files")
+    parser.add_argument("--update", action="store_true", help="record the counts of all files, and write the page of the docs")
     parser.add_argument("--timeout", type=int, default=60, help="seconds for each statement")
     options = parser.parse_args()
     source = Path(subprocess.check_output([HERE / "source.sh"], text=True).strip())
     regress, counts, created = source / "src/test/regress", {}, set()
+    gaps = report.Gaps(regress)
     scheduled = " ".join(re.findall("(?m)^test: (.*)", (regress / "parallel_schedule").read_text())).split()
     for name in options.names or [name for name in scheduled if name not in " ".join(EXCLUDED.values()).split()]:
         extension, _, file = name.rpartition("/")
@@ -155,7 +160,7 @@ def main():
             commands = ["set client_min_messages = error", f"drop database if exists {database}", f"create database {database}"]
             subprocess.run(["psql", "-Xq", "-d", "postgres", *(f"--command={sql}" for sql in commands)], check=True)
             created.add(extension)
-        counts[name] = count(run(source / "contrib" / extension if extension else regress, file, database, options.timeout), options.show)
+        counts[name] = count(run(source / "contrib" / extension if extension else regress, file, database, options.timeout), gaps, options.show)
         print(f"== {name}: {counts[name][0]} of {counts[name][1]} ({time.monotonic() - start:.1f} s)", flush=True)
     equal, total = map(sum, zip(*counts.values()))
     print(f"{equal} of {total} statements are equal: {100 * equal / total:.1f} %")
@@ -163,6 +168,7 @@ def main():
         return None
     if options.update:
         COUNTS.write_text("".join(f"{name} {own[0]} {own[1]}\n" for name, own in counts.items()))
+        report.write(counts, gaps, EXCLUDED)
     return "\n".join(fallen(counts)) or None
 
 

@@ -46,8 +46,10 @@ impl ClusterVersion {
     pub const JOBS: Self = Self(9);
     /// Descriptors have named properties. Adds [`PROPERTIES`].
     pub const PROPERTIES: Self = Self(10);
+    /// Further properties and kinds of objects, such as collations and large objects.
+    pub const COLLATIONS: Self = Self(11);
     /// The newest version that this program supports.
-    pub const NEWEST: Self = Self::PROPERTIES;
+    pub const NEWEST: Self = Self::COLLATIONS;
 }
 
 impl std::fmt::Display for ClusterVersion {

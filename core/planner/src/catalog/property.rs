@@ -10,10 +10,18 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use shardforge_base::codec::{CodecError, from_postcard, from_versioned, to_versioned};
-use shardforge_base::format::PROPERTIES;
+use shardforge_base::format::{ClusterVersion, PROPERTIES};
 
 /// The first byte of a row with properties. Any other row of a descriptor begins with its version.
 const MARKER: u8 = 0xff;
+
+/// The names that cluster version 10 has. All others need version 11.
+#[rustfmt::skip]
+const FIRST_NAMES: &[&str] = &[
+    "built-in trigger", "clauses", "closed", "column tuning", "connection limit", "defaults", "deferrable primary key", "form",
+    "index tuning", "inheritance", "locales", "of type", "options", "polymorphic", "reordered", "repeats default", "resolved",
+    "revised", "skips references", "trigger clauses", "triggers", "tuning", "types", "unlogged",
+];
 
 /// Writes or reads the properties of one descriptor.
 #[derive(Debug, Default)]
@@ -70,7 +78,11 @@ impl PropertyVisitor {
     }
 }
 
-/// Whether the row of a descriptor has properties. Only a cluster with `ClusterVersion::PROPERTIES` may store it.
-pub fn has_properties(row: &[u8]) -> bool {
-    row.first() == Some(&MARKER)
+/// Returns the name of a property in the row of a descriptor that a cluster of `version` may not store.
+pub fn unsupported_property(row: &[u8], version: ClusterVersion) -> Option<String> {
+    let (all, _) = PropertyVisitor::split(row).ok()??;
+    all.values.into_keys().map(|(name, _)| name).find(|name| {
+        let is_first = FIRST_NAMES.contains(&name.as_str());
+        version < if is_first { ClusterVersion::PROPERTIES } else { ClusterVersion::COLLATIONS }
+    })
 }

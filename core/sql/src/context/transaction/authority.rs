@@ -16,7 +16,7 @@ use crate::store::load::load_catalog;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
 use shardforge_planner::catalog::authorize::{Authority, Operation};
-use shardforge_planner::catalog::property::has_properties;
+use shardforge_planner::catalog::property::unsupported_property;
 use shardforge_planner::catalog::snapshot::Catalog;
 
 /// What a transaction keeps about privileges.
@@ -151,20 +151,18 @@ impl OpenTransaction {
 
     /// Fails with 0A000 if the transaction has written a descriptor that some nodes may be unable to read.
     async fn check_cluster_version(&self, services: &Services) -> Result<(), SqlError> {
-        if ClusterVersion::PROPERTIES <= services.config.node_services.cluster_version() {
+        let version = services.config.node_services.cluster_version();
+        if ClusterVersion::NEWEST <= version {
             return Ok(());
         }
         self.catalog_changed();
         let catalog = self.catalog().await?;
         let source = catalog.source();
-        if source
-            .uncommitted
-            .iter()
-            .filter_map(|id| source.rows.get(id))
-            .any(|row| has_properties(row))
-        {
+        let mut rows = source.uncommitted.iter().filter_map(|id| source.rows.get(id));
+        if let Some(name) = rows.find_map(|row| unsupported_property(row, version)) {
             let message = "a definition of this transaction needs a newer cluster version";
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+                .detail(format!("It has the property \"{name}\"."))
                 .hint("Run `shardforge cluster finalize`."));
         }
         Ok(())

@@ -42,6 +42,11 @@ fn system_relations_and_parameters_are_those_of_postgresql() {
 }
 
 #[test]
+fn keys_of_system_views_lose_no_rows() {
+    run(include_str!("../slt/catalog_keys.slt"));
+}
+
+#[test]
 fn the_standard_views_list_what_a_view_uses() {
     run(include_str!("../slt/view_usage.slt"));
 }

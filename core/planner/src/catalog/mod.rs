@@ -18,6 +18,7 @@ pub mod objects;
 mod outdated;
 pub mod partition;
 pub mod property;
+pub mod relation_key;
 pub mod routine;
 pub mod routine_form;
 pub mod security;

@@ -14,7 +14,7 @@ use super::routine::RoutineDescriptor;
 use super::security::SecurityCatalog;
 use super::update::CatalogRows;
 use shardforge_base::auth::principal::SUPERUSER_OID;
-use shardforge_base::id::TableId;
+use super::relation_key::RelationKey;
 use shardforge_base::key::Key;
 use shardforge_base::shared_map::SharedMap;
 use shardforge_value::types::DataType;
@@ -128,7 +128,9 @@ pub struct Catalog {
     pub(super) relations: SharedMap<u32, Relation>,
     /// Relations by database, schema, name and OID. The index of an inline partition may have the name of another relation.
     pub(super) names: SharedMap<(u32, Rc<str>, Rc<str>, u32), Relation>,
-    pub(super) types: SharedMap<u32, UserType>,
+    /// The other keys of each relation, with its OID.
+pub(super) keys: SharedMap<(RelationKey, u32), ()>,
+pub(super) types: SharedMap<u32, UserType>,
     pub(super) comments: SharedMap<(u32, u32, u32), Rc<CommentDescriptor>>,
     pub(super) extensions: SharedMap<Key, Rc<ExtensionDescriptor>>,
     /// Foreign keys by the number of the referenced table.
@@ -307,14 +309,6 @@ impl Catalog {
     /// Returns the foreign keys that refer to a table.
     pub fn references_to(&self, table: u32) -> &[Reference] {
         self.holder_of(table).references.get(&table).map_or(&[], |all| &all[..])
-    }
-
-    /// Returns the table whose rows are stored under this id.
-    pub fn table_of_rows(&self, id: TableId) -> Option<&Rc<TableDescriptor>> {
-        self.relations.values().find_map(|relation| match relation {
-            Relation::Table(table) if table.id == id && !table.is_inline() => Some(table),
-            _ => None, // another table, or without rows
-        })
     }
 
     /// Returns a schema by its name.

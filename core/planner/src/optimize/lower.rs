@@ -198,7 +198,8 @@ impl<'a> Lowering<'a> {
                 PhysicalPlan::Scan(Rc::new(super::scan::scan(table, conjuncts, needed, self)))
             }
             ScanSource::View { schema, name, width } => {
-                PhysicalPlan::ViewScan { schema, name, width, filter: conjuncts::join(conjuncts) }
+                let filter = conjuncts::join(conjuncts);
+PhysicalPlan::ViewScan { schema, name, width, filter, joined: Vec::new() }
             }
         }
     }

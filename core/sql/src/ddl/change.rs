@@ -32,7 +32,7 @@ use shardforge_planner::catalog::descriptor::IndexDescriptor;
 use shardforge_planner::catalog::descriptor::{DroppedColumn, SequenceDescriptor, TableDescriptor};
 use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions};
 use shardforge_planner::catalog::objects::{ViewDescriptor, ViewUse};
-use shardforge_planner::catalog::snapshot::{Catalog, Reference, Relation};
+use shardforge_planner::catalog::snapshot::{Catalog, Reference};
 use shardforge_value::codec::encode_field;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
@@ -540,14 +540,7 @@ pub(super) fn owned_sequences(
     table: u32,
     column: u16,
 ) -> Vec<Rc<SequenceDescriptor>> {
-    let Some(owner) = catalog.relation_by_oid(table) else { return Vec::new() };
-    let owned = |relation: &Relation| match relation {
-        Relation::Sequence(sequence) if sequence.owned_by == Some((table, column)) => {
-            Some(Rc::clone(sequence))
-        }
-        _ => None, // another relation
-    };
-    catalog.relations(owner.database()).filter_map(owned).collect()
+    catalog.sequences_of(table).filter(|own| own.owned_by == Some((table, column))).cloned().collect()
 }
 
 /// Lets a table that is rewritten anyway store its rows under a primary key that is a secondary index so far.

@@ -45,13 +45,7 @@ impl CheckDraft {
                     [one] => table.columns[*one].name.as_str(),
                     _ => "",
                 };
-                let others = || catalog.tables(table.database);
-                let is_taken = |name: &str| {
-                    has_constraint(table, name)
-                        || others().any(|other| {
-                            other.schema == table.schema && has_constraint(other, name)
-                        })
-                };
+                let is_taken = |name: &str| has_constraint(table, name) || catalog.has_constraint_beside(table, name);
                 names::choose_unless((table.name.as_str(), column, "check"), is_taken)
             }
         };

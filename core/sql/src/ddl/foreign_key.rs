@@ -134,11 +134,8 @@ fn chosen_name(
     }
     let joined: Vec<&str> = columns.iter().map(|column| column.text.as_str()).collect();
     let joined = joined.join("_");
-    let others = catalog.tables(table.database).filter(|other| other.schema == table.schema);
-    let taken = others.flat_map(|other| other.constraint_names()).chain(table.constraint_names());
-    let taken: Vec<String> = taken.map(str::to_owned).collect();
-    let parts = (table.name.as_str(), joined.as_str(), "fkey");
-    Ok(names::choose(catalog, table.database, &table.schema, parts, &taken))
+    Ok(names::choose_unless((&table.name, &joined, "fkey"), |name| {
+super::check::has_constraint(table, name) || catalog.has_constraint_beside(table, name) || catalog.relation(table.database, &[], Some(&table.schema), name).is_some() }))
 }
 
 /// Returns the descriptor of a foreign key.

@@ -53,13 +53,7 @@ pub(super) async fn truncate(
     for oid in all.iter().copied() {
         let Some(table) = empty(oid, context).await?.filter(|_| restart_identity) else { continue };
         let catalog = context.open.catalog().await?;
-        for relation in catalog.relations(table.database) {
-            if let Relation::Sequence(sequence) = relation
-                && sequence.owned_by.is_some_and(|(owner, _)| owner == table.oid)
-            {
-                restart(context, sequence.oid).await?;
-            }
-        }
+        for sequence in catalog.sequences_of(table.oid) { restart(context, sequence.oid).await?; }
         context.open.catalog_changed();
     }
     fire(&all, 0, context).await

@@ -25,7 +25,8 @@ use super::paced::one_by_one;
 use super::project::{projection, selection};
 use super::recursive::{RecursiveOp, RenewOp, WorkOp};
 use super::run::{PlanState, bytes_of};
-use super::source::{ScanOp, ValuesOp, ViewOp};
+use super::source::{ScanOp, ValuesOp};
+use super::system_view::{KeyPassing, view_scan};
 use super::subquery::ApplyOp;
 use super::window::WindowOp;
 use shardforge_base::error::SqlError;
@@ -41,11 +42,7 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
         PhysicalPlan::Scan(scan) if scan.method == ScanMethod::Blocks => blocks(scan),
         PhysicalPlan::Counted { input, actual } => counted(build(input), actual.clone()),
         PhysicalPlan::Scan(scan) => Box::new(ScanOp { scan: Rc::clone(scan), scanner: None }),
-        PhysicalPlan::ViewScan { schema, name, filter, .. } => Box::new(ViewOp {
-            view: (schema.clone(), name.clone()),
-            filter: filter.clone(),
-            done: false,
-        }),
+        PhysicalPlan::ViewScan { .. } => view_scan(plan.clone()),
         PhysicalPlan::Expand { input, calls, ordinality } => {
             Box::new(ExpandOp::new(build(input), calls.clone(), *ordinality))
         }
@@ -58,7 +55,7 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
         PhysicalPlan::NestedLoop { kind, left, right, on, lateral, memoizes } => {
             join_without_keys(*kind, [left, right], on.clone(), (lateral, *memoizes))
         }
-        PhysicalPlan::HashJoin { .. } => join_by_keys(plan),
+        PhysicalPlan::HashJoin { .. } => join_by_keys(plan, None),
         PhysicalPlan::Aggregate { input, keys, aggregates, sets } => {
             let grouping = Grouping { keys, aggregates, sets, is_parallel: input.reads_blocks() };
             Box::new(group_rows(build(input), input.width(), grouping))
@@ -165,15 +162,17 @@ fn set_operations(last: PhysicalPlan) -> BoxOperator {
 fn join_inputs(
     kind: JoinType,
     [left, right]: [&PhysicalPlan; 2],
-    keys: [&[Expr]; 2],
+    operators: Option<[BoxOperator; 2]>, keys: [&[Expr]; 2],
     residual: Option<Expr>,
 ) -> JoinInputs {
     let shape = Shape { kind, left_width: left.width(), right_width: right.width() };
     let [left_keys, right_keys] = keys.map(<[Expr]>::to_vec);
-    JoinInputs { shape, left: build(left), right: build(right), left_keys, right_keys, residual }
+    let [left, right] = operators.unwrap_or_else(|| [build(left), build(right)]);
+JoinInputs { shape, left, right, left_keys, right_keys, residual }
 }
 
-fn join_by_keys(plan: &PhysicalPlan) -> BoxOperator {
+/// `started` are the operators of both sides, if they exist already.
+fn join_by_keys(plan: &PhysicalPlan, started: Option<[BoxOperator; 2]>) -> BoxOperator {
     let PhysicalPlan::HashJoin {
         kind,
         left,
@@ -187,7 +186,11 @@ fn join_by_keys(plan: &PhysicalPlan) -> BoxOperator {
     else {
         unreachable!("only a join has keys")
     };
-    let join = join_inputs(*kind, [left, right], [left_keys, right_keys], residual.clone());
+    if started.is_none() && lookup.is_none() && let Some(passing) = KeyPassing::find(*kind, [left, right], [left_keys, right_keys]) {
+let (plan, left, right) = (plan.clone(), Rc::clone(left), Rc::clone(right));
+return postponed(async move |run: &PlanState| Ok(join_by_keys(&plan, Some(passing.start([&left, &right], run).await?))));
+}
+let join = join_inputs(*kind, [left, right], started, [left_keys, right_keys], residual.clone());
     match lookup.as_deref() {
         _ if *method == JoinMethod::Merge => Box::new(MergeJoinOp::new(join)),
         Some(lookup) => Box::new(LookupJoinOp::new(join, lookup)),
@@ -205,7 +208,7 @@ fn join_without_keys(
         let shape = Shape { kind, left_width: left.width(), right_width: right.width() };
         return Box::new(LateralOp::new(shape, (build(left), right.clone()), on, lateral));
     }
-    let mut join = join_inputs(kind, [left, right], [&[], &[]], on);
+    let mut join = join_inputs(kind, [left, right], None, [&[], &[]], on);
     // The rows of column blocks stay on the workers.
     if join.left.as_pipeline().is_some() && left.reads_blocks() {
         return hash_join(join, JoinMethod::HashRight);

@@ -49,6 +49,7 @@ mod scan_steps;
 mod source;
 pub(crate) mod stored_row;
 mod subquery;
+mod system_view;
 mod table_uses;
 pub(crate) mod trigger;
 pub(crate) mod upgrade;

@@ -81,7 +81,7 @@ pub(super) fn descriptions(source: &Source<'_>) -> Vec<Row> {
         }
     };
     let is_wanted =
-        |comment: &&std::rc::Rc<CommentDescriptor>| SHARED.contains(&comment.class) == wants_shared;
+        |comment: &&std::rc::Rc<CommentDescriptor>| SHARED.contains(&comment.class) == wants_shared && source.wants("objoid", comment.object);
     comments.filter(is_wanted).map(line).collect()
 }
 

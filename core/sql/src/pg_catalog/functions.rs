@@ -271,11 +271,7 @@ fn shown_expression(
 fn constraint_definition(context: &ExecContext, oid: u32, pretty: Option<bool>) -> Outcome {
     let (catalog, pretty) = (context.catalog()?, pretty == Some(true));
     let database = context.facts.database.oid;
-    for table in catalog.tables(database) {
-        if let Some(check) = table.checks.iter().find(|check| check.oid == oid) {
-            return Ok(Datum::text(&definition::check(context, table, check, pretty)));
-        }
-    }
+    if let Some(table) = catalog.table_of_part(database, oid) && let Some(check) = table.checks.iter().find(|check| check.oid == oid) { return Ok(Datum::text(&definition::check(context, table, check, pretty))); }
     match catalog.relation_by_oid(oid) {
         Some(Relation::Index(table, at)) if table.indexes[*at].constraint => {
             Ok(Datum::text(&definition::constraint(context, table, &table.indexes[*at], pretty)))
@@ -312,14 +308,8 @@ fn serial_sequence(context: &ExecContext, table: &str, column: &str) -> Outcome 
         return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message));
     };
     let id = table.columns[ordinal].id;
-    let owned = catalog.relations(table.database).find_map(|relation| match relation {
-        Relation::Sequence(sequence) if sequence.owned_by == Some((oid, id)) => {
-            let (schema, name) = (identifier(&sequence.schema), identifier(&sequence.name));
-            Some(Datum::text(&format!("{schema}.{name}")))
-        }
-        _ => None, // belongs to another column
-    });
-    Ok(owned.unwrap_or(Datum::Null))
+    let owned = catalog.sequences_of(oid).find(|own| own.owned_by == Some((oid, id)));
+Ok(owned.map_or(Datum::Null, |own| Datum::text(&format!("{}.{}", identifier(&own.schema), identifier(&own.name)))))
 }
 
 impl OidNames for ExecContext {

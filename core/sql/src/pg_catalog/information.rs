@@ -72,11 +72,9 @@ fn tables(source: &Source<'_>) -> Vec<Row> {
     // The standard shows no temporary tables of other sessions.
     let own = source.context.facts.temporary.schema();
     let is_shown = |schema: &str| !is_temporary(schema) || schema == own;
-    let tables = source
-        .catalog
-        .tables(source.database)
+    let tables = source.tables()
         .filter(|table| is_shown(&table.schema) && table.materialized.is_none());
-    let views = source.catalog.views(source.database).filter(|view| is_shown(&view.schema));
+    let views = source.views().filter(|view| is_shown(&view.schema));
     tables.map(line).chain(views.map(view)).collect()
 }
 
@@ -103,12 +101,12 @@ fn views(source: &Source<'_>) -> Vec<Row> {
             .text("is_trigger_insertable_into", answer(view.settings.replaces(TriggerKind::INSERT)))
             .done()
     };
-    source.catalog.views(source.database).map(line).collect()
+    source.views().map(line).collect()
 }
 
 fn columns(source: &Source<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
-    for table in source.catalog.tables(source.database).filter(|table| table.materialized.is_none())
+    for table in source.tables().filter(|table| table.materialized.is_none())
     {
         for column in &table.columns {
             let text = definition::default(source.context, table, column, false);
@@ -116,7 +114,7 @@ fn columns(source: &Source<'_>) -> Vec<Row> {
             rows.push(column_row(source, (&table.schema, &table.name), (at, text), column).done());
         }
     }
-    for view in source.catalog.views(source.database) {
+    for view in source.views() {
         let (table, scope) = (view.as_table(), super::scope(source.context, &source.catalog));
         let updatable = updatable_columns(view, None, &scope);
         for (at, column) in table.columns.iter().enumerate() {
@@ -255,7 +253,7 @@ fn constraints(source: &Source<'_>) -> Vec<Row> {
             .done()
     };
     let mut rows = Vec::new();
-    for table in source.catalog.tables(source.database) {
+    for table in source.tables() {
         for index in table.indexes.iter().filter(|index| index.constraint && index.is_key()) {
             let kind = if index.is_declared_key() { "PRIMARY KEY" } else { "UNIQUE" };
             rows.push(line(table, &index.name, kind));
@@ -290,7 +288,7 @@ fn checks(source: &Source<'_>) -> Vec<Row> {
             .done()
     };
     let mut rows = Vec::new();
-    for table in source.catalog.tables(source.database) {
+    for table in source.tables() {
         for check in &table.checks {
             let text = definition::check(source.context, table, check, false);
             let clause = text.strip_prefix("CHECK ").unwrap_or(&text);
@@ -319,7 +317,7 @@ fn used_columns(source: &Source<'_>) -> Vec<Row> {
             .done()
     };
     let mut rows = Vec::new();
-    for table in source.catalog.tables(source.database) {
+    for table in source.tables() {
         for check in &table.checks {
             let columns = check.columns.iter().filter_map(|id| table.column_by_id(*id));
             rows.extend(columns.map(|column| line(table, &column.name, &check.name)));
@@ -330,7 +328,7 @@ fn used_columns(source: &Source<'_>) -> Vec<Row> {
 
 fn key_columns(source: &Source<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
-    for table in source.catalog.tables(source.database) {
+    for table in source.tables() {
         for index in table.indexes.iter().filter(|index| index.constraint && index.is_key()) {
             for (at, key) in index.columns.iter().enumerate() {
                 let column = &table.columns[usize::from(key.column)];

@@ -15,6 +15,7 @@ mod description;
 mod fixed;
 mod functions;
 mod information;
+mod keys;
 mod line;
 mod lineage;
 mod names;
@@ -42,6 +43,7 @@ pub(crate) use cluster::ACCESS_METHODS;
 pub(crate) use comments::EXTENSIONS;
 #[cfg(test)]
 pub(crate) use functions::implementation;
+pub(crate) use keys::WantedValues;
 pub(crate) use names::{name_of, scope, spelling};
 pub(crate) use routines::routine_signature;
 pub(crate) use rows::rows;

@@ -24,7 +24,7 @@ use std::rc::Rc;
 /// `pg_inherits`: each child with its parents, and each of its indexes with that of the table.
 pub(super) fn inherits(source: &Source<'_>) -> Vec<Row> {
     let mut links = Vec::new();
-    for table in source.catalog.tables(source.database) {
+    for table in source.tables() {
         links.extend(
             source
                 .catalog
@@ -44,9 +44,7 @@ pub(super) fn inherits(source: &Source<'_>) -> Vec<Row> {
 
 /// `pg_partitioned_table`.
 pub(super) fn partitioned(source: &Source<'_>) -> Vec<Row> {
-    source
-        .catalog
-        .tables(source.database)
+    source.tables()
         .filter_map(|table| {
             let own = table.partitioning.as_ref()?;
             Some(

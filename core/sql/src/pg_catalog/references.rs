@@ -16,7 +16,7 @@ use shardforge_value::types::DataType;
 fn each_key<'a>(
     source: &'a Source<'_>,
 ) -> impl Iterator<Item = (&'a Rc<TableDescriptor>, &'a ForeignKeyDescriptor)> {
-    let tables = source.catalog.tables(source.database);
+    let tables = source.tables();
     tables.flat_map(|table| table.foreign_keys.iter().map(move |key| (table, key)))
 }
 
@@ -172,7 +172,7 @@ pub(super) fn column_usage(source: &Source<'_>) -> Vec<Row> {
             .text("column_name", column)
             .done()
     };
-    for table in source.catalog.tables(source.database) {
+    for table in source.tables() {
         for index in table.indexes.iter().filter(|index| index.constraint && index.is_key()) {
             for key in &index.columns {
                 let column = &table.columns[usize::from(key.column)].name;
@@ -192,10 +192,8 @@ pub(super) fn column_usage(source: &Source<'_>) -> Vec<Row> {
 /// Returns the definition of a foreign key by its number, as `pg_get_constraintdef` does. Returns `None` if there is no such
 /// key.
 pub(super) fn definition(context: &ExecContext, catalog: &Catalog, oid: u32) -> Option<String> {
-    let mut tables = catalog.tables(context.facts.database.oid);
-    let (table, key) = tables.find_map(|table| {
-        table.foreign_keys.iter().find(|key| key.oid == oid).map(|key| (table, key))
-    })?;
+    let table = catalog.table_of_part(context.facts.database.oid, oid)?;
+let key = table.foreign_keys.iter().find(|key| key.oid == oid)?;
     let parent = parent(catalog, key)?;
     let names = |table: &TableDescriptor, ids: &[u16]| {
         let names: Vec<_> = ids.iter().map(|id| identifier(column_name(table, *id))).collect();

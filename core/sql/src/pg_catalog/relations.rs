@@ -74,8 +74,7 @@ pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
         }
         .done()
     };
-    let wanted = |relation: &&Relation| source.wants("oid", relation.oid());
-    let own = source.catalog.relations(source.database).filter(wanted).map(line);
+    let own = source.relations().map(line);
     own.chain(system::classes(source)).chain(super::types::classes(source)).collect()
 }
 
@@ -124,8 +123,7 @@ pub(super) fn attribute(source: &Source<'_>, attribute: &Attribute<'_>) -> Line 
 pub(super) fn attributes(source: &Source<'_>) -> Vec<Row> {
     let mut rows: Vec<Row> =
         system::attributes(source).chain(super::types::attributes(source)).collect();
-    let wanted = |relation: &&Relation| source.wants("attrelid", relation.oid());
-    for relation in source.catalog.relations(source.database).filter(wanted) {
+    for relation in source.relations() {
         let oid = relation.oid();
         // Name, type, NOT NULL, and whether there is a default.
         let mut add = |number: usize, name: &str, ty: &DataType, flags: (bool, bool)| {
@@ -222,8 +220,7 @@ pub(super) fn default_oid(table: &TableDescriptor, column: u16) -> u32 {
 
 pub(super) fn defaults(source: &Source<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
-    let wanted = |table: &&Rc<TableDescriptor>| source.wants("adrelid", table.oid);
-    for table in source.catalog.tables_and_views(source.database).filter(wanted) {
+    for table in source.tables_and_views() {
         for column in table.columns.iter().filter(|column| has_stored_default(column)) {
             if let Some(text) = definition::default(source.context, table, column, false) {
                 let line = source
@@ -242,9 +239,7 @@ pub(super) fn defaults(source: &Source<'_>) -> Vec<Row> {
 pub(super) fn each_index<'a>(
     source: &'a Source<'_>,
 ) -> impl Iterator<Item = (&'a Rc<TableDescriptor>, &'a IndexDescriptor)> {
-    source
-        .catalog
-        .tables(source.database)
+    source.tables()
         .flat_map(|table| table.indexes.iter().map(move |index| (table, index)))
 }
 
@@ -366,7 +361,7 @@ pub(super) fn constraints(source: &Source<'_>) -> Vec<Row> {
 }
 
 fn checks(source: &Source<'_>) -> impl Iterator<Item = Row> {
-    source.catalog.tables(source.database).flat_map(move |table| {
+    source.tables().flat_map(move |table| {
         table.checks.iter().map(move |check| {
             source
                 .line()
@@ -391,7 +386,7 @@ fn checks(source: &Source<'_>) -> impl Iterator<Item = Row> {
 pub(super) fn each_sequence<'a>(
     source: &'a Source<'_>,
 ) -> impl Iterator<Item = &'a SequenceDescriptor> {
-    source.catalog.relations(source.database).filter_map(|relation| match relation {
+    source.relations().filter_map(|relation| match relation {
         Relation::Sequence(sequence) => Some(&**sequence),
         Relation::Table(_) | Relation::Index(..) | Relation::View(_) => None,
     })
@@ -470,9 +465,7 @@ pub(super) fn tables(source: &Source<'_>) -> Vec<Row> {
             .bool("hastriggers", !table.triggers.is_empty())
             .done()
     };
-    source
-        .catalog
-        .tables(source.database)
+    source.tables()
         .filter(|table| table.materialized.is_none())
         .map(line)
         .collect()
@@ -501,14 +494,14 @@ pub(super) fn views(source: &Source<'_>) -> Vec<Row> {
             .text("definition", &definition::view(source.context, &source.catalog, view))
             .done()
     };
-    source.catalog.views(source.database).map(line).collect()
+    source.views().map(line).collect()
 }
 
 /// Returns the dependencies of sequences on the columns that own them.
 pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
     let line = |sequence: &SequenceDescriptor| {
-        let (table, column) = sequence.owned_by?;
-        let owner = source.catalog.tables(source.database).find(|owner| owner.oid == table);
+        let (table, column) = sequence.owned_by.filter(|own| source.wants("refobjid", own.0) && source.wants("objid", sequence.oid))?;
+        let owner = source.catalog.table_by_oid(table);
         let column_is_generated = owner
             .and_then(|owner| owner.column_by_id(column))
             .is_some_and(|column| column.generated.is_some());
@@ -554,7 +547,7 @@ pub(super) fn materialized_views(source: &Source<'_>) -> Vec<Row> {
                 .done(),
         )
     };
-    source.catalog.tables(source.database).filter_map(line).collect()
+    source.tables().filter_map(line).collect()
 }
 
 fn table_class(source: &Source<'_>, line: Line, table: &TableDescriptor) -> Line {

@@ -14,7 +14,6 @@ use shardforge_planner::catalog::lookup::CatalogScope;
 use shardforge_planner::catalog::routine::{
     RoutineDescriptor, RoutineParameter, TriggerDescriptor,
 };
-use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::types::DataType;
 use std::rc::Rc;
@@ -176,12 +175,7 @@ pub(super) fn standard_routines(source: &Source<'_>) -> Vec<Row> {
         .collect()
 }
 
-fn each_trigger(
-    catalog: &Catalog,
-    database: u32,
-) -> impl Iterator<Item = (&Rc<TableDescriptor>, &TriggerDescriptor)> {
-    catalog
-        .tables_and_views(database)
+fn each_trigger<'a>(source: &'a Source<'_>) -> impl Iterator<Item = (&'a Rc<TableDescriptor>, &'a TriggerDescriptor)> { source.tables_and_views()
         .flat_map(|table| table.triggers.iter().map(move |own| (table, own)))
 }
 
@@ -209,7 +203,7 @@ pub(super) fn triggers(source: &Source<'_>) -> Vec<Row> {
             .set("tgargs", Datum::Bytea(arguments.into()))
             .done()
     };
-    each_trigger(&source.catalog, source.database).map(line).collect()
+    each_trigger(source).map(line).collect()
 }
 
 fn transition(trigger: &TriggerDescriptor, side: usize) -> Datum {
@@ -233,7 +227,7 @@ pub(super) fn trigger_constraints(source: &Source<'_>) -> Vec<Row> {
             .oid("conrelid", table.oid)
             .done()
     };
-    each_trigger(&source.catalog, source.database)
+    each_trigger(source)
         .filter(|(_, own)| own.clauses.is_constraint)
         .map(line)
         .collect()
@@ -242,7 +236,7 @@ pub(super) fn trigger_constraints(source: &Source<'_>) -> Vec<Row> {
 /// `information_schema.triggers`
 pub(super) fn standard_triggers(source: &Source<'_>) -> Vec<Row> {
     let (database, mut rows) = (&source.context.facts.database.name, Vec::new());
-    for (table, own) in each_trigger(&source.catalog, source.database) {
+    for (table, own) in each_trigger(source) {
         for event in own.kind.events().filter(|event| *event != "TRUNCATE") {
             rows.push(
                 source
@@ -418,7 +412,8 @@ pub(super) fn trigger_text(context: &ExecContext, oid: u32, pretty: Option<bool>
     let catalog = context.catalog()?;
     let scope = scope(context, &catalog);
     let scope = if pretty == Some(true) { scope } else { CatalogScope { path: &[], ..scope } };
-    let found = each_trigger(&catalog, scope.database).find(|(_, own)| own.oid == oid);
+    let table = catalog.table_of_part(scope.database, oid);
+let found = table.and_then(|table| Some((table, table.triggers.iter().find(|own| own.oid == oid)?)));
     let text = found.map(|(table, own)| trigger_definition(context, scope, table, own));
     Ok(text.as_deref().map_or(Datum::Null, Datum::text))
 }

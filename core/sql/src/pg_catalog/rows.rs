@@ -10,6 +10,7 @@ use super::{
     session, types,
 };
 use crate::context::execution::ExecContext;
+use super::keys::WantedValues;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::datum::Row;
@@ -20,8 +21,8 @@ pub(super) struct Source<'a> {
     pub(super) context: &'a ExecContext,
     pub(super) catalog: Rc<Catalog>,
     pub(super) database: u32,
-    /// Oids that columns must have: (column, oid). Other rows may be omitted.
-    wanted: &'a [(&'static str, u32)],
+    /// Rows with other values may be omitted.
+pub(super) wanted: &'a [WantedValues],
 }
 
 impl Source<'_> {
@@ -34,18 +35,14 @@ impl Source<'_> {
         self.catalog.schema(self.database, schema).map_or(0, |schema| schema.oid)
     }
 
-    /// Whether the query needs rows with this oid in a column.
-    pub(super) fn wants(&self, column: &str, oid: u32) -> bool {
-        self.wanted.iter().all(|(name, wanted)| *name != column || *wanted == oid)
-    }
+    
 }
 
-/// Returns the rows of a view. `wanted` are oids that columns must have: (column, oid). The result may contain other rows,
-/// too.
+/// Returns the rows of a view. The result may contain other rows than the `wanted` ones.
 pub(crate) async fn rows(
     schema: &str,
     name: &str,
-    wanted: &[(&'static str, u32)],
+    wanted: &[WantedValues],
     context: &ExecContext,
 ) -> Result<Vec<Row>, SqlError> {
     let Some(view) = view(schema, name) else {

@@ -63,7 +63,7 @@ fn kinds(own: &StatisticsObject) -> impl Iterator<Item = (&'static str, &'static
 /// `pg_statistic_ext`
 pub(super) fn statistics(source: &Source<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
-    for table in source.catalog.tables(source.database) {
+    for table in source.tables() {
         for own in &table.tuning.statistics {
             let keys = own.columns.iter().map(|id| Datum::Int2(*id as i16 + 1));
             let letters = kinds(own).map(|kind| Datum::text(kind.1));

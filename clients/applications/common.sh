@@ -10,8 +10,13 @@ install_from() {
         mkdir -p "$packages"
         case $1 in
             pypi)
-                "${PYTHON:-python3}" -m venv "$packages"
-                "$packages/bin/pip" install --quiet --disable-pip-version-check --no-compile "${@:2}"
+                if command -v uv >/dev/null; then
+                    uv venv --quiet --python "${PYTHON:-python3}" "$packages"
+                    uv pip install --quiet --python "$packages" "${@:2}"
+                else
+                    "${PYTHON:-python3}" -m venv "$packages"
+                    "$packages/bin/pip" install --quiet --disable-pip-version-check --no-compile "${@:2}"
+                fi
                 ;;
             npm) npm install --loglevel error --ignore-scripts --no-audit --engine-strict --prefix "$packages" "${@:2}" ;;
         esac
@@ -63,3 +68,6 @@ serve() {
 
 # Fails if a line of server.log matches the pattern.
 log_lacks() { ! grep -E -A 100 -- "$1" server.log; }
+
+# Prints a part of the JSON on the standard input, such as '["id"]'.
+field() { python -c "import json, sys; print(json.load(sys.stdin)$1)"; }

@@ -21,7 +21,6 @@ timeout 300 update_synapse_database --database-config server.yaml --run-backgrou
 sql -c 'SELECT count(*) FROM background_updates' | is 0
 serve health synapse_homeserver -c server.yaml
 
-field() { python -c "import json, sys; print(json.load(sys.stdin)$1)"; }
 api() { http "_matrix/client/v3/$2" -H "Authorization: Bearer $1" "${@:3}" || { cat server.log >&2; return 1; }; }
 register() {
     http _matrix/client/v3/register --json '{"username": "'"$1"'", "password": "test", "auth": {"type": "m.login.dummy"}}' | field '["access_token"]'

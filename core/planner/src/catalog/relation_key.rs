@@ -35,15 +35,21 @@ impl Relation {
         match self {
             Self::Table(table) => {
                 let schema: Rc<str> = self.schema().into();
-                let named = |name: &str| RelationKey::Constraint(table.database, Rc::clone(&schema), name.into());
+                let named = |name: &str| {
+                    RelationKey::Constraint(table.database, Rc::clone(&schema), name.into())
+                };
                 keys.extend(table.constraint_names().map(named));
                 keys.extend(table.checks.iter().map(|own| RelationKey::Part(own.oid)));
                 keys.extend(table.foreign_keys.iter().map(|own| RelationKey::Part(own.oid)));
                 keys.extend(table.triggers.iter().map(|own| RelationKey::Part(own.oid)));
                 keys.extend((!table.is_inline()).then_some(RelationKey::Rows(table.id)));
             }
-            Self::View(view) => keys.extend(view.settings.triggers.iter().map(|own| RelationKey::Part(own.oid))),
-            Self::Sequence(own) => keys.extend(own.owned_by.map(|(table, _)| RelationKey::OwnedBy(table))),
+            Self::View(view) => {
+                keys.extend(view.settings.triggers.iter().map(|own| RelationKey::Part(own.oid)))
+            }
+            Self::Sequence(own) => {
+                keys.extend(own.owned_by.map(|(table, _)| RelationKey::OwnedBy(table)))
+            }
             Self::Index(..) => {}
         }
         keys
@@ -60,7 +66,9 @@ impl Catalog {
     pub fn relations_with(&self, key: RelationKey) -> impl Iterator<Item = &Relation> {
         let first = key.clone();
         let entries = self.keys.after(move |own| own.0 < first);
-        entries.take_while(move |(own, ())| own.0 == key).filter_map(|(own, ())| self.relations.get(&own.1))
+        entries
+            .take_while(move |(own, ())| own.0 == key)
+            .filter_map(|(own, ())| self.relations.get(&own.1))
     }
 
     /// Returns the table whose rows are stored under this id.
@@ -70,18 +78,21 @@ impl Catalog {
 
     /// Returns the table or view of a check, a foreign key or a trigger.
     pub fn table_of_part(&self, database: u32, oid: u32) -> Option<&Rc<TableDescriptor>> {
-        let found = self.relations_with(RelationKey::Part(oid)).find(|own| own.database() == database);
+        let found =
+            self.relations_with(RelationKey::Part(oid)).find(|own| own.database() == database);
         self.table_or_view(found?.oid())
     }
 
     /// Whether a table in the schema of this one has a constraint with a name.
     pub fn has_constraint_beside(&self, table: &TableDescriptor, name: &str) -> bool {
-        let key = RelationKey::Constraint(table.database, table.schema.as_str().into(), name.into());
+        let key =
+            RelationKey::Constraint(table.database, table.schema.as_str().into(), name.into());
         self.relations_with(key).next().is_some()
     }
 
     /// Returns the sequences that the columns of a table own.
     pub fn sequences_of(&self, table: u32) -> impl Iterator<Item = &Rc<SequenceDescriptor>> {
-        self.relations_with(RelationKey::OwnedBy(table)).filter_map(|own| self.sequence_by_oid(own.oid()))
+        self.relations_with(RelationKey::OwnedBy(table))
+            .filter_map(|own| self.sequence_by_oid(own.oid()))
     }
 }

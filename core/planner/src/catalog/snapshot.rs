@@ -10,11 +10,11 @@ use super::objects::{
     CommentDescriptor, DefaultSetting, ExtensionDescriptor, SchemaDescriptor, TableLineage,
     TypeDescriptor, ViewDescriptor,
 };
+use super::relation_key::RelationKey;
 use super::routine::RoutineDescriptor;
 use super::security::SecurityCatalog;
 use super::update::CatalogRows;
 use shardforge_base::auth::principal::SUPERUSER_OID;
-use super::relation_key::RelationKey;
 use shardforge_base::key::Key;
 use shardforge_base::shared_map::SharedMap;
 use shardforge_value::types::DataType;
@@ -129,8 +129,8 @@ pub struct Catalog {
     /// Relations by database, schema, name and OID. The index of an inline partition may have the name of another relation.
     pub(super) names: SharedMap<(u32, Rc<str>, Rc<str>, u32), Relation>,
     /// The other keys of each relation, with its OID.
-pub(super) keys: SharedMap<(RelationKey, u32), ()>,
-pub(super) types: SharedMap<u32, UserType>,
+    pub(super) keys: SharedMap<(RelationKey, u32), ()>,
+    pub(super) types: SharedMap<u32, UserType>,
     pub(super) comments: SharedMap<(u32, u32, u32), Rc<CommentDescriptor>>,
     pub(super) extensions: SharedMap<Key, Rc<ExtensionDescriptor>>,
     /// Foreign keys by the number of the referenced table.

@@ -279,8 +279,10 @@ impl Catalog {
     fn set_relation(&mut self, relation: Relation, is_added: bool) {
         let name =
             (relation.database(), relation.schema().into(), relation.name().into(), relation.oid());
-        for key in relation.keys() { self.keys.set((key, relation.oid()), is_added.then_some(())); }
-self.names.set(name, is_added.then(|| relation.clone()));
+        for key in relation.keys() {
+            self.keys.set((key, relation.oid()), is_added.then_some(()));
+        }
+        self.names.set(name, is_added.then(|| relation.clone()));
         self.relations.set(relation.oid(), is_added.then_some(relation));
     }
 }

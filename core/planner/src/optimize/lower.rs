@@ -199,7 +199,7 @@ impl<'a> Lowering<'a> {
             }
             ScanSource::View { schema, name, width } => {
                 let filter = conjuncts::join(conjuncts);
-PhysicalPlan::ViewScan { schema, name, width, filter, joined: Vec::new() }
+                PhysicalPlan::ViewScan { schema, name, width, filter, joined: Vec::new() }
             }
         }
     }

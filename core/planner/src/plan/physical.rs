@@ -7,8 +7,8 @@ use super::{Aggregate, JoinType, LockedTable, SetCall, SortKey, Subquery, Window
 
 use super::{ActualRows, Lookup, TableScan};
 use crate::catalog::statistics::TableStatistics;
-use shardforge_value::datum::Datum;
 use shardforge_base::budget;
+use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 
 /// A tree of operators that the executor runs. A copy of a node shares its inputs and subqueries.
@@ -33,8 +33,8 @@ pub enum PhysicalPlan {
         width: usize,
         /// Only rows for which this is true are returned.
         filter: Option<Expr>,
-/// Columns, each with the values that a join can match. Other rows may be omitted. The executor sets them.
-joined: Vec<(usize, Rc<[Datum]>)>,
+        /// Columns, each with the values that a join can match. Other rows may be omitted. The executor sets them.
+        joined: Vec<(usize, Rc<[Datum]>)>,
     },
     /// Calls set-returning functions for each row; see [`super::LogicalPlan::Expand`].
     Expand {

@@ -540,7 +540,11 @@ pub(super) fn owned_sequences(
     table: u32,
     column: u16,
 ) -> Vec<Rc<SequenceDescriptor>> {
-    catalog.sequences_of(table).filter(|own| own.owned_by == Some((table, column))).cloned().collect()
+    catalog
+        .sequences_of(table)
+        .filter(|own| own.owned_by == Some((table, column)))
+        .cloned()
+        .collect()
 }
 
 /// Lets a table that is rewritten anyway store its rows under a primary key that is a secondary index so far.

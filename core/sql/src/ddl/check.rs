@@ -45,7 +45,9 @@ impl CheckDraft {
                     [one] => table.columns[*one].name.as_str(),
                     _ => "",
                 };
-                let is_taken = |name: &str| has_constraint(table, name) || catalog.has_constraint_beside(table, name);
+                let is_taken = |name: &str| {
+                    has_constraint(table, name) || catalog.has_constraint_beside(table, name)
+                };
                 names::choose_unless((table.name.as_str(), column, "check"), is_taken)
             }
         };

@@ -135,7 +135,10 @@ fn chosen_name(
     let joined: Vec<&str> = columns.iter().map(|column| column.text.as_str()).collect();
     let joined = joined.join("_");
     Ok(names::choose_unless((&table.name, &joined, "fkey"), |name| {
-super::check::has_constraint(table, name) || catalog.has_constraint_beside(table, name) || catalog.relation(table.database, &[], Some(&table.schema), name).is_some() }))
+        super::check::has_constraint(table, name)
+            || catalog.has_constraint_beside(table, name)
+            || catalog.relation(table.database, &[], Some(&table.schema), name).is_some()
+    }))
 }
 
 /// Returns the descriptor of a foreign key.

@@ -53,7 +53,9 @@ pub(super) async fn truncate(
     for oid in all.iter().copied() {
         let Some(table) = empty(oid, context).await?.filter(|_| restart_identity) else { continue };
         let catalog = context.open.catalog().await?;
-        for sequence in catalog.sequences_of(table.oid) { restart(context, sequence.oid).await?; }
+        for sequence in catalog.sequences_of(table.oid) {
+            restart(context, sequence.oid).await?;
+        }
         context.open.catalog_changed();
     }
     fire(&all, 0, context).await

@@ -26,8 +26,8 @@ use super::project::{projection, selection};
 use super::recursive::{RecursiveOp, RenewOp, WorkOp};
 use super::run::{PlanState, bytes_of};
 use super::source::{ScanOp, ValuesOp};
-use super::system_view::{KeyPassing, view_scan};
 use super::subquery::ApplyOp;
+use super::system_view::{KeyPassing, view_scan};
 use super::window::WindowOp;
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::TableScan;
@@ -162,13 +162,14 @@ fn set_operations(last: PhysicalPlan) -> BoxOperator {
 fn join_inputs(
     kind: JoinType,
     [left, right]: [&PhysicalPlan; 2],
-    operators: Option<[BoxOperator; 2]>, keys: [&[Expr]; 2],
+    operators: Option<[BoxOperator; 2]>,
+    keys: [&[Expr]; 2],
     residual: Option<Expr>,
 ) -> JoinInputs {
     let shape = Shape { kind, left_width: left.width(), right_width: right.width() };
     let [left_keys, right_keys] = keys.map(<[Expr]>::to_vec);
     let [left, right] = operators.unwrap_or_else(|| [build(left), build(right)]);
-JoinInputs { shape, left, right, left_keys, right_keys, residual }
+    JoinInputs { shape, left, right, left_keys, right_keys, residual }
 }
 
 /// `started` are the operators of both sides, if they exist already.
@@ -186,11 +187,17 @@ fn join_by_keys(plan: &PhysicalPlan, started: Option<[BoxOperator; 2]>) -> BoxOp
     else {
         unreachable!("only a join has keys")
     };
-    if started.is_none() && lookup.is_none() && let Some(passing) = KeyPassing::find(*kind, [left, right], [left_keys, right_keys]) {
-let (plan, left, right) = (plan.clone(), Rc::clone(left), Rc::clone(right));
-return postponed(async move |run: &PlanState| Ok(join_by_keys(&plan, Some(passing.start([&left, &right], run).await?))));
-}
-let join = join_inputs(*kind, [left, right], started, [left_keys, right_keys], residual.clone());
+    if started.is_none()
+        && lookup.is_none()
+        && let Some(passing) = KeyPassing::find(*kind, [left, right], [left_keys, right_keys])
+    {
+        let (plan, left, right) = (plan.clone(), Rc::clone(left), Rc::clone(right));
+        return postponed(async move |run: &PlanState| {
+            Ok(join_by_keys(&plan, Some(passing.start([&left, &right], run).await?)))
+        });
+    }
+    let join =
+        join_inputs(*kind, [left, right], started, [left_keys, right_keys], residual.clone());
     match lookup.as_deref() {
         _ if *method == JoinMethod::Merge => Box::new(MergeJoinOp::new(join)),
         Some(lookup) => Box::new(LookupJoinOp::new(join, lookup)),

@@ -38,7 +38,12 @@ fn plain_column(mut expr: &Expr) -> Option<usize> {
         expr = match expr {
             Expr::Column(at) => return Some(*at),
             Expr::Cast { expr, from: Name, to: Text, .. }
-            | Expr::Cast { expr, from: Oid | Regclass | Regproc | Regtype, to: Oid | Regclass | Regproc | Regtype, .. } => expr,
+            | Expr::Cast {
+                expr,
+                from: Oid | Regclass | Regproc | Regtype,
+                to: Oid | Regclass | Regproc | Regtype,
+                ..
+            } => expr,
             _ => return None,
         };
     }
@@ -56,11 +61,18 @@ fn restriction(condition: &Expr) -> Option<(usize, Operand<'_>)> {
     let is_fixed = |value: &Expr| value.columns().is_empty() && !value.is_volatile();
     let (key, operand) = match condition {
         Expr::Compare { op: CompareOp::Eq, left, right } => {
-            let (key, value) = [(left, right), (right, left)].into_iter().find(|(_, value)| is_fixed(value))?;
+            let (key, value) =
+                [(left, right), (right, left)].into_iter().find(|(_, value)| is_fixed(value))?;
             (key, Operand::List(std::slice::from_ref(&**value)))
         }
-        Expr::InList { expr, list, negated: false } if list.len() <= VALUES_MAX && list.iter().all(is_fixed) => (expr, Operand::List(list)),
-        Expr::AnyAll { op: CompareOp::Eq, left, array, all: false } if is_fixed(array) => (left, Operand::Array(array)),
+        Expr::InList { expr, list, negated: false }
+            if list.len() <= VALUES_MAX && list.iter().all(is_fixed) =>
+        {
+            (expr, Operand::List(list))
+        }
+        Expr::AnyAll { op: CompareOp::Eq, left, array, all: false } if is_fixed(array) => {
+            (left, Operand::Array(array))
+        }
         Expr::Regex { expr, pattern, negated: false, case_insensitive: false } => {
             let Expr::Const(pattern, _) = &**pattern else { return None };
             (expr, Operand::Text(only_match(pattern.as_str()?)?))
@@ -80,7 +92,11 @@ fn restrictions(filter: Option<&Expr>) -> impl Iterator<Item = (usize, Operand<'
 }
 
 /// Returns `None` if the values cannot be computed. The filter then reports the error.
-async fn wanted(view: &View, (column, operand): (usize, Operand<'_>), run: &PlanState) -> Option<WantedValues> {
+async fn wanted(
+    view: &View,
+    (column, operand): (usize, Operand<'_>),
+    run: &PlanState,
+) -> Option<WantedValues> {
     view.columns.get(column).filter(|(_, ty)| matches!(ty, DataType::Oid | DataType::Name))?;
     let values = match operand {
         Operand::List(list) => run.values(list, &[]).await.ok()?,
@@ -101,7 +117,11 @@ pub(super) fn view_scan(plan: PhysicalPlan) -> BoxOperator {
         };
         let mut all = Vec::new();
         if let Some(view) = pg_catalog::view(schema, name) {
-            all.extend(joined.iter().filter_map(|(column, values)| WantedValues::new(view, *column, values)));
+            all.extend(
+                joined
+                    .iter()
+                    .filter_map(|(column, values)| WantedValues::new(view, *column, values)),
+            );
             for own in restrictions(filter.as_ref()).take(view.columns.len()) {
                 all.extend(wanted(view, own, run).await);
             }
@@ -118,12 +138,18 @@ pub(super) fn view_scan(plan: PhysicalPlan) -> BoxOperator {
 /// rows of that input with one value in the column can affect rows of the result with another one.
 fn origin(plan: &PhysicalPlan, column: usize) -> Option<(usize, &PhysicalPlan, usize)> {
     match plan {
-        PhysicalPlan::Project { input, exprs } => Some((0, input, plain_column(exprs.get(column)?)?)),
-        PhysicalPlan::Filter { input, .. } | PhysicalPlan::Counted { input, .. } => Some((0, input, column)),
-        PhysicalPlan::Apply { input, .. } | PhysicalPlan::Expand { input, ordinality: false, .. } => {
+        PhysicalPlan::Project { input, exprs } => {
+            Some((0, input, plain_column(exprs.get(column)?)?))
+        }
+        PhysicalPlan::Filter { input, .. } | PhysicalPlan::Counted { input, .. } => {
+            Some((0, input, column))
+        }
+        PhysicalPlan::Apply { input, .. }
+        | PhysicalPlan::Expand { input, ordinality: false, .. } => {
             (column < input.width()).then_some((0, input, column))
         }
-        PhysicalPlan::HashJoin { kind, left, right, .. } | PhysicalPlan::NestedLoop { kind, left, right, .. } => {
+        PhysicalPlan::HashJoin { kind, left, right, .. }
+        | PhysicalPlan::NestedLoop { kind, left, right, .. } => {
             match (column.checked_sub(left.width()), kind) {
                 (_, JoinType::Right | JoinType::Full) => None,
                 (None, _) => Some((0, left, column)),
@@ -202,7 +228,11 @@ pub(super) struct KeyPassing {
 
 impl KeyPassing {
     /// Returns `None` unless a side whose unmatched rows are dropped is joined by the key of a view.
-    pub(super) fn find(kind: JoinType, sides: [&PhysicalPlan; 2], keys: [&[Expr]; 2]) -> Option<Self> {
+    pub(super) fn find(
+        kind: JoinType,
+        sides: [&PhysicalPlan; 2],
+        keys: [&[Expr]; 2],
+    ) -> Option<Self> {
         let firsts = match kind {
             JoinType::Inner | JoinType::Semi => 0..2,
             JoinType::Left | JoinType::Anti => 0..1,
@@ -211,14 +241,21 @@ impl KeyPassing {
         };
         let ways = firsts.map(|first: usize| {
             let pairs = keys[first].iter().zip(keys[1 - first]);
-            let columns = pairs.filter_map(|(own, other)| plain_column(own).zip(view_key(sides[1 - first], other)));
+            let columns = pairs.filter_map(|(own, other)| {
+                plain_column(own).zip(view_key(sides[1 - first], other))
+            });
             Self { first, columns: columns.collect() }
         });
-        ways.filter(|own| !own.columns.is_empty()).min_by_key(|own| breadth(sides[own.first], LEVELS_MAX))
+        ways.filter(|own| !own.columns.is_empty())
+            .min_by_key(|own| breadth(sides[own.first], LEVELS_MAX))
     }
 
     /// Returns the operators of both sides.
-    pub(super) async fn start(&self, sides: [&PhysicalPlan; 2], run: &PlanState) -> Result<[BoxOperator; 2], SqlError> {
+    pub(super) async fn start(
+        &self,
+        sides: [&PhysicalPlan; 2],
+        run: &PlanState,
+    ) -> Result<[BoxOperator; 2], SqlError> {
         let (mut first, mut second) = (build(sides[self.first]), sides[1 - self.first].clone());
         let (mut rows, mut bytes) = (Vec::<Row>::new(), 0);
         while rows.len() <= VALUES_MAX && bytes <= BATCH_BYTES_MAX {

@@ -80,8 +80,9 @@ pub(super) fn descriptions(source: &Source<'_>) -> Vec<Row> {
             false => line.int4("objsubid", comment.part as i32).done(),
         }
     };
-    let is_wanted =
-        |comment: &&std::rc::Rc<CommentDescriptor>| SHARED.contains(&comment.class) == wants_shared && source.wants("objoid", comment.object);
+    let is_wanted = |comment: &&std::rc::Rc<CommentDescriptor>| {
+        SHARED.contains(&comment.class) == wants_shared && source.wants("objoid", comment.object)
+    };
     comments.filter(is_wanted).map(line).collect()
 }
 

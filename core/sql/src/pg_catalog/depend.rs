@@ -28,7 +28,7 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
     let mut add = |(class, oid): (u32, u32), used: BTreeSet<u32>| {
         let kind = |used| if (class, oid) == (RELATION, used) { "i" } else { "n" };
         let wanted = used.into_iter().filter(|used| is_wanted(source, oid, *used));
-rows.extend(wanted.map(|used| edge(source, (class, oid), (used, 0), kind(used))));
+        rows.extend(wanted.map(|used| edge(source, (class, oid), (used, 0), kind(used))));
     };
     catalog.types(database).for_each(|own| {
         add((TYPE, own.descriptor.definition.oid), own.descriptor.uses().into_iter().collect())
@@ -62,7 +62,9 @@ rows.extend(wanted.map(|used| edge(source, (class, oid), (used, 0), kind(used)))
     rows
 }
 
-fn is_wanted(source: &Source<'_>, user: u32, used: u32) -> bool { source.wants("objid", user) && source.wants("refobjid", used) }
+fn is_wanted(source: &Source<'_>, user: u32, used: u32) -> bool {
+    source.wants("objid", user) && source.wants("refobjid", used)
+}
 
 /// Returns the row for an object that uses another one, or the column with a number above 0.
 fn edge(
@@ -113,19 +115,22 @@ fn of_foreign_keys(source: &Source<'_>, table: &TableDescriptor) -> Vec<Row> {
     for key in &table.foreign_keys {
         let own = key.columns.iter().map(|id| (table.oid, i32::from(*id) + 1, "a"));
         let referenced = key.referenced.iter().map(|id| (key.table, i32::from(*id) + 1, "n"));
-        rows.extend(own.chain(referenced).chain([(key.index, 0, "n")]).filter(|used| is_wanted(source, key.oid, used.0)).map(
-            |(used, column, kind)| {
-                let line = source
-                    .line()
-                    .oid("classid", CONSTRAINT)
-                    .oid("objid", key.oid)
-                    .text("deptype", kind);
-                line.oid("refclassid", RELATION)
-                    .oid("refobjid", used)
-                    .int4("refobjsubid", column)
-                    .done()
-            },
-        ));
+        rows.extend(
+            own.chain(referenced)
+                .chain([(key.index, 0, "n")])
+                .filter(|used| is_wanted(source, key.oid, used.0))
+                .map(|(used, column, kind)| {
+                    let line = source
+                        .line()
+                        .oid("classid", CONSTRAINT)
+                        .oid("objid", key.oid)
+                        .text("deptype", kind);
+                    line.oid("refclassid", RELATION)
+                        .oid("refobjid", used)
+                        .int4("refobjsubid", column)
+                        .done()
+                }),
+        );
     }
     rows
 }

@@ -271,7 +271,11 @@ fn shown_expression(
 fn constraint_definition(context: &ExecContext, oid: u32, pretty: Option<bool>) -> Outcome {
     let (catalog, pretty) = (context.catalog()?, pretty == Some(true));
     let database = context.facts.database.oid;
-    if let Some(table) = catalog.table_of_part(database, oid) && let Some(check) = table.checks.iter().find(|check| check.oid == oid) { return Ok(Datum::text(&definition::check(context, table, check, pretty))); }
+    if let Some(table) = catalog.table_of_part(database, oid)
+        && let Some(check) = table.checks.iter().find(|check| check.oid == oid)
+    {
+        return Ok(Datum::text(&definition::check(context, table, check, pretty)));
+    }
     match catalog.relation_by_oid(oid) {
         Some(Relation::Index(table, at)) if table.indexes[*at].constraint => {
             Ok(Datum::text(&definition::constraint(context, table, &table.indexes[*at], pretty)))
@@ -309,7 +313,9 @@ fn serial_sequence(context: &ExecContext, table: &str, column: &str) -> Outcome 
     };
     let id = table.columns[ordinal].id;
     let owned = catalog.sequences_of(oid).find(|own| own.owned_by == Some((oid, id)));
-Ok(owned.map_or(Datum::Null, |own| Datum::text(&format!("{}.{}", identifier(&own.schema), identifier(&own.name)))))
+    Ok(owned.map_or(Datum::Null, |own| {
+        Datum::text(&format!("{}.{}", identifier(&own.schema), identifier(&own.name)))
+    }))
 }
 
 impl OidNames for ExecContext {

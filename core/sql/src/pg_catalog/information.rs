@@ -72,8 +72,8 @@ fn tables(source: &Source<'_>) -> Vec<Row> {
     // The standard shows no temporary tables of other sessions.
     let own = source.context.facts.temporary.schema();
     let is_shown = |schema: &str| !is_temporary(schema) || schema == own;
-    let tables = source.tables()
-        .filter(|table| is_shown(&table.schema) && table.materialized.is_none());
+    let tables =
+        source.tables().filter(|table| is_shown(&table.schema) && table.materialized.is_none());
     let views = source.views().filter(|view| is_shown(&view.schema));
     tables.map(line).chain(views.map(view)).collect()
 }
@@ -106,8 +106,7 @@ fn views(source: &Source<'_>) -> Vec<Row> {
 
 fn columns(source: &Source<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
-    for table in source.tables().filter(|table| table.materialized.is_none())
-    {
+    for table in source.tables().filter(|table| table.materialized.is_none()) {
         for column in &table.columns {
             let text = definition::default(source.context, table, column, false);
             let at = usize::from(column.id);

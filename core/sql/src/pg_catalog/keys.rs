@@ -50,12 +50,17 @@ impl View {
             | ("pg_tables" | "pg_indexes", "tablename" | "indexname")
             | ("pg_views", "viewname")
             | ("pg_sequences", "sequencename")
-            | ("tables" | "views" | "columns" | "table_constraints" | "key_column_usage", "table_name") => KeyKind::Name,
+            | (
+                "tables" | "views" | "columns" | "table_constraints" | "key_column_usage",
+                "table_name",
+            ) => KeyKind::Name,
             ("pg_type", "oid") => KeyKind::Type,
             ("pg_type", "typname") => KeyKind::TypeName,
             ("pg_constraint", "confrelid") => KeyKind::Referenced,
             ("pg_inherits", "inhparent") => KeyKind::Parent,
-            ("pg_proc", "oid") | ("pg_description", "objoid") | ("pg_depend", "objid" | "refobjid") => KeyKind::Tested,
+            ("pg_proc", "oid")
+            | ("pg_description", "objoid")
+            | ("pg_depend", "objid" | "refobjid") => KeyKind::Tested,
             _ => return None,
         })
     }
@@ -81,7 +86,9 @@ impl WantedValues {
         for value in values.iter().filter(|value| !value.is_null()) {
             match (ty, value) {
                 (DataType::Oid, Datum::Oid(oid)) => own.oids.insert(*oid),
-                (DataType::Name, Datum::Text(name)) if name.len() < NAME_BYTES_END => own.names.insert(name.as_str().into()),
+                (DataType::Name, Datum::Text(name)) if name.len() < NAME_BYTES_END => {
+                    own.names.insert(name.as_str().into())
+                }
                 _ => return None,
             };
         }
@@ -115,23 +122,36 @@ impl Source<'_> {
         let (catalog, oids) = (&*self.catalog, wanted.oids.iter().copied());
         let with = |key| catalog.relations_with(key).map(Relation::oid);
         Some(match self.view.key_kind(wanted.column)? {
-            KeyKind::Object => oids.flat_map(|oid| with(RelationKey::Part(oid)).chain([oid])).collect(),
-            // The name of an array type may be cut.
-            KeyKind::TypeName if wanted.names.iter().any(|name| name.starts_with('_')) => return None,
-            KeyKind::Name | KeyKind::TypeName => {
-                wanted.names.iter().flat_map(|name| with(RelationKey::Name(self.database, Rc::clone(name)))).collect()
+            KeyKind::Object => {
+                oids.flat_map(|oid| with(RelationKey::Part(oid)).chain([oid])).collect()
             }
+            // The name of an array type may be cut.
+            KeyKind::TypeName if wanted.names.iter().any(|name| name.starts_with('_')) => {
+                return None;
+            }
+            KeyKind::Name | KeyKind::TypeName => wanted
+                .names
+                .iter()
+                .flat_map(|name| with(RelationKey::Name(self.database, Rc::clone(name))))
+                .collect(),
             KeyKind::Type => {
                 let element = |oid| Some(catalog.data_type(oid, -1)?.element()?.oid());
                 oids.map(|oid| element(oid).unwrap_or(oid)).collect()
             }
             KeyKind::Referenced => {
                 let tables = oids.flat_map(|oid| catalog.references_to(oid));
-                tables.flat_map(|(table, _)| catalog.partition_tree(table)).map(|own| own.oid).collect()
+                tables
+                    .flat_map(|(table, _)| catalog.partition_tree(table))
+                    .map(|own| own.oid)
+                    .collect()
             }
             KeyKind::Parent => {
                 let tables = oids.filter_map(|oid| catalog.relation_by_oid(oid)?.base_table());
-                tables.flat_map(|table| table.inline_partitions().map(|own| own.oid).chain(catalog.children(table))).collect()
+                tables
+                    .flat_map(|table| {
+                        table.inline_partitions().map(|own| own.oid).chain(catalog.children(table))
+                    })
+                    .collect()
             }
             KeyKind::Tested => return None,
         })
@@ -139,7 +159,9 @@ impl Source<'_> {
 
     /// Returns the relations of the best key. With `as_tables`, an index is replaced by its table.
     fn selected(&self, as_tables: bool) -> Box<dyn Iterator<Item = &Relation> + '_> {
-        let Some(oids) = self.wanted.iter().filter_map(|own| self.selected_by(own)).min_by_key(Vec::len) else {
+        let Some(oids) =
+            self.wanted.iter().filter_map(|own| self.selected_by(own)).min_by_key(Vec::len)
+        else {
             return Box::new(self.catalog.relations(self.database));
         };
         let listed = |oid| match self.catalog.listed(self.database, oid)? {
@@ -161,7 +183,8 @@ impl Source<'_> {
 
     /// Returns the views whose rows the query may need.
     pub(super) fn views(&self) -> impl Iterator<Item = &Rc<ViewDescriptor>> {
-        self.relations().filter_map(|own| if let Relation::View(view) = own { Some(view) } else { None })
+        self.relations()
+            .filter_map(|own| if let Relation::View(view) = own { Some(view) } else { None })
     }
 
     /// Returns [`Self::tables`], and the views with defaults or triggers in the same form.

@@ -44,7 +44,8 @@ pub(super) fn inherits(source: &Source<'_>) -> Vec<Row> {
 
 /// `pg_partitioned_table`.
 pub(super) fn partitioned(source: &Source<'_>) -> Vec<Row> {
-    source.tables()
+    source
+        .tables()
         .filter_map(|table| {
             let own = table.partitioning.as_ref()?;
             Some(

@@ -193,7 +193,7 @@ pub(super) fn column_usage(source: &Source<'_>) -> Vec<Row> {
 /// key.
 pub(super) fn definition(context: &ExecContext, catalog: &Catalog, oid: u32) -> Option<String> {
     let table = catalog.table_of_part(context.facts.database.oid, oid)?;
-let key = table.foreign_keys.iter().find(|key| key.oid == oid)?;
+    let key = table.foreign_keys.iter().find(|key| key.oid == oid)?;
     let parent = parent(catalog, key)?;
     let names = |table: &TableDescriptor, ids: &[u16]| {
         let names: Vec<_> = ids.iter().map(|id| identifier(column_name(table, *id))).collect();

@@ -239,8 +239,7 @@ pub(super) fn defaults(source: &Source<'_>) -> Vec<Row> {
 pub(super) fn each_index<'a>(
     source: &'a Source<'_>,
 ) -> impl Iterator<Item = (&'a Rc<TableDescriptor>, &'a IndexDescriptor)> {
-    source.tables()
-        .flat_map(|table| table.indexes.iter().map(move |index| (table, index)))
+    source.tables().flat_map(|table| table.indexes.iter().map(move |index| (table, index)))
 }
 
 pub(super) fn vector(element: DataType, items: impl Iterator<Item = Datum>) -> Datum {
@@ -465,10 +464,7 @@ pub(super) fn tables(source: &Source<'_>) -> Vec<Row> {
             .bool("hastriggers", !table.triggers.is_empty())
             .done()
     };
-    source.tables()
-        .filter(|table| table.materialized.is_none())
-        .map(line)
-        .collect()
+    source.tables().filter(|table| table.materialized.is_none()).map(line).collect()
 }
 
 pub(super) fn index_texts(source: &Source<'_>) -> Vec<Row> {
@@ -500,7 +496,9 @@ pub(super) fn views(source: &Source<'_>) -> Vec<Row> {
 /// Returns the dependencies of sequences on the columns that own them.
 pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
     let line = |sequence: &SequenceDescriptor| {
-        let (table, column) = sequence.owned_by.filter(|own| source.wants("refobjid", own.0) && source.wants("objid", sequence.oid))?;
+        let (table, column) = sequence
+            .owned_by
+            .filter(|own| source.wants("refobjid", own.0) && source.wants("objid", sequence.oid))?;
         let owner = source.catalog.table_by_oid(table);
         let column_is_generated = owner
             .and_then(|owner| owner.column_by_id(column))

@@ -175,8 +175,10 @@ pub(super) fn standard_routines(source: &Source<'_>) -> Vec<Row> {
         .collect()
 }
 
-fn each_trigger<'a>(source: &'a Source<'_>) -> impl Iterator<Item = (&'a Rc<TableDescriptor>, &'a TriggerDescriptor)> { source.tables_and_views()
-        .flat_map(|table| table.triggers.iter().map(move |own| (table, own)))
+fn each_trigger<'a>(
+    source: &'a Source<'_>,
+) -> impl Iterator<Item = (&'a Rc<TableDescriptor>, &'a TriggerDescriptor)> {
+    source.tables_and_views().flat_map(|table| table.triggers.iter().map(move |own| (table, own)))
 }
 
 /// `pg_trigger`
@@ -227,10 +229,7 @@ pub(super) fn trigger_constraints(source: &Source<'_>) -> Vec<Row> {
             .oid("conrelid", table.oid)
             .done()
     };
-    each_trigger(source)
-        .filter(|(_, own)| own.clauses.is_constraint)
-        .map(line)
-        .collect()
+    each_trigger(source).filter(|(_, own)| own.clauses.is_constraint).map(line).collect()
 }
 
 /// `information_schema.triggers`
@@ -413,7 +412,8 @@ pub(super) fn trigger_text(context: &ExecContext, oid: u32, pretty: Option<bool>
     let scope = scope(context, &catalog);
     let scope = if pretty == Some(true) { scope } else { CatalogScope { path: &[], ..scope } };
     let table = catalog.table_of_part(scope.database, oid);
-let found = table.and_then(|table| Some((table, table.triggers.iter().find(|own| own.oid == oid)?)));
+    let found =
+        table.and_then(|table| Some((table, table.triggers.iter().find(|own| own.oid == oid)?)));
     let text = found.map(|(table, own)| trigger_definition(context, scope, table, own));
     Ok(text.as_deref().map_or(Datum::Null, Datum::text))
 }

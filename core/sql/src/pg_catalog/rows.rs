@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use super::keys::WantedValues;
 use super::line::Line;
 use super::statistics::column_statistics;
 use super::views::{View, view};
@@ -10,7 +11,6 @@ use super::{
     session, types,
 };
 use crate::context::execution::ExecContext;
-use super::keys::WantedValues;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::datum::Row;
@@ -22,7 +22,7 @@ pub(super) struct Source<'a> {
     pub(super) catalog: Rc<Catalog>,
     pub(super) database: u32,
     /// Rows with other values may be omitted.
-pub(super) wanted: &'a [WantedValues],
+    pub(super) wanted: &'a [WantedValues],
 }
 
 impl Source<'_> {
@@ -34,8 +34,6 @@ impl Source<'_> {
     pub(super) fn namespace(&self, schema: &str) -> u32 {
         self.catalog.schema(self.database, schema).map_or(0, |schema| schema.oid)
     }
-
-    
 }
 
 /// Returns the rows of a view. The result may contain other rows than the `wanted` ones.

@@ -15,7 +15,11 @@ pub(super) fn is_table(view: &View) -> bool {
 }
 
 pub(super) fn classes<'a>(source: &'a Source<'_>) -> impl Iterator<Item = Row> + 'a {
-    let wanted = views::all().iter().filter(|view| source.wants("oid", view.oid) && source.wants_name("relname", view.name) && source.wants("reltype", 0));
+    let wanted = views::all().iter().filter(|view| {
+        source.wants("oid", view.oid)
+            && source.wants_name("relname", view.name)
+            && source.wants("reltype", 0)
+    });
     wanted.map(|view| {
         source
             .line()

@@ -105,12 +105,13 @@ pub(super) fn types(source: &Source<'_>) -> Vec<Row> {
             Some("pg_catalog")
         };
         rows.extend(
-            DataType::from_oid(oid, -1).filter(|ty| source.wants_name("typname", &ty.typname())).zip(schema)
+            DataType::from_oid(oid, -1)
+                .filter(|ty| source.wants_name("typname", &ty.typname()))
+                .zip(schema)
                 .map(|(ty, schema)| line(source, &ty, schema, SUPERUSER_OID).done()),
         );
     }
-    for relation in source.relations()
-    {
+    for relation in source.relations() {
         rows.extend(
             source
                 .catalog
@@ -119,10 +120,14 @@ pub(super) fn types(source: &Source<'_>) -> Vec<Row> {
         );
     }
     let is_wanted = |known: &&UserType| {
-let own = &known.descriptor.definition;
-source.wants("oid", own.oid) || source.wants("oid", own.array_oid)
-};
-source.catalog.types(source.database).filter(is_wanted).for_each(|known| rows.extend(user_type(source, known)));
+        let own = &known.descriptor.definition;
+        source.wants("oid", own.oid) || source.wants("oid", own.array_oid)
+    };
+    source
+        .catalog
+        .types(source.database)
+        .filter(is_wanted)
+        .for_each(|known| rows.extend(user_type(source, known)));
     rows
 }
 

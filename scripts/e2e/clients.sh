@@ -3,3 +3,7 @@
 set -euo pipefail
 
 scripts/launcher.sh 1 sh -c 'scripts/slt-answers.py --check core/tests/slt/*.slt && clients/run.sh dump'
+
+# libpq must show the reason for a message that is too large, although it is still sending.
+answer=$(scripts/launcher.sh 1 sh -c "printf \"select '%60000000s'\" | psql -X 2>&1 || true")
+[[ $answer == *FATAL:* ]] || { echo "no error for a large message: $answer" >&2; exit 1; }

@@ -240,6 +240,18 @@ impl Connection {
         }
     }
 
+    /// Reads and drops bytes until the client has sent none for `pause`, or has closed its side.
+    pub async fn discard_input(&self, pause: Duration) {
+        let mut unread = BytesMut::new();
+        while !self.finished.get() && !self.broken.get() {
+            unread.clear();
+            let read = std::future::poll_fn(|context| self.poll_read(context, &mut unread));
+            if tokio::time::timeout(pause, read).await.is_err() {
+                return;
+            }
+        }
+    }
+
     /// Sends all unsent bytes and closes the connection. Gives up if the client takes no bytes for `time_limit`.
     ///
     /// The sending side is closed first, the socket only after the client has closed its side. Closing a socket with

@@ -37,6 +37,8 @@ use crate::security::tls::Handshake;
 pub const LOGIN_DEADLINE: Duration = Duration::from_secs(10);
 /// A client is disconnected if it takes none of its last replies for this time.
 const LINGER: Duration = Duration::from_secs(5);
+/// After this pause, a client has probably sent the whole message that was refused.
+const SENDING_PAUSE: Duration = Duration::from_millis(200);
 /// Interval for detecting a reset by a client that is not read from.
 const RESET_CHECK: Duration = Duration::from_millis(250);
 /// The most messages of one client handled before other clients get their turn.
@@ -113,6 +115,8 @@ struct Client {
     scram: Option<Scram>,
     /// The session has received its last request.
     done: bool,
+    /// A message after the login was refused. The client may still be sending it.
+    has_refused: bool,
     /// `None` without TLS.
     handshake: Option<Handshake>,
 }
@@ -158,7 +162,7 @@ impl Client {
             handshake,
             session: None,
             scram: None,
-            done: false,
+            done: false, has_refused: false,
             admission,
         }
     }
@@ -169,6 +173,10 @@ impl Client {
         }
         // The session has ended, or the connection is broken.
         self.session = None;
+        if self.has_refused {
+            // If the stream ends while libpq sends, it reports only that, and not the error before it.
+            let _ = tokio::time::timeout(LINGER, self.connection.discard_input(SENDING_PAUSE)).await;
+        }
         self.connection.finish(LINGER).await;
     }
 
@@ -311,8 +319,7 @@ impl Client {
                 Then::GoOn => {}
                 Then::End => self.done = true,
                 Then::BreakOff(error) => {
-                    self.done = true;
-                    self.break_off(error);
+                    (self.done, self.has_refused) = (true, true); self.break_off(error);
                 }
             }
         }

@@ -162,7 +162,8 @@ impl Client {
             handshake,
             session: None,
             scram: None,
-            done: false, has_refused: false,
+            done: false,
+            has_refused: false,
             admission,
         }
     }
@@ -175,7 +176,8 @@ impl Client {
         self.session = None;
         if self.has_refused {
             // If the stream ends while libpq sends, it reports only that, and not the error before it.
-            let _ = tokio::time::timeout(LINGER, self.connection.discard_input(SENDING_PAUSE)).await;
+            let _ =
+                tokio::time::timeout(LINGER, self.connection.discard_input(SENDING_PAUSE)).await;
         }
         self.connection.finish(LINGER).await;
     }
@@ -319,7 +321,8 @@ impl Client {
                 Then::GoOn => {}
                 Then::End => self.done = true,
                 Then::BreakOff(error) => {
-                    (self.done, self.has_refused) = (true, true); self.break_off(error);
+                    (self.done, self.has_refused) = (true, true);
+                    self.break_off(error);
                 }
             }
         }

@@ -172,6 +172,7 @@ pub(crate) fn routine() -> RoutineDescriptor {
         name: "f".into(),
         owner: 10,
         parameters: vec![parameter],
+        has_declared_key: false,
         returns: DataType::Int4,
         domain: None,
         options,

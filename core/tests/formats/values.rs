@@ -471,7 +471,17 @@ fn objects() -> (SchemaDescriptor, TypeDescriptor, ViewDescriptor) {
         ],
     };
     let schema = SchemaDescriptor { oid: 16_409, database, name: schema, owner, exists: true };
-    (schema, TypeDescriptor { database, owner, definition, shape: TypeShape::Enum }, view)
+    (
+        schema,
+        TypeDescriptor {
+            database,
+            owner,
+            definition,
+            shape: TypeShape::Enum,
+            field_rules: Vec::new(),
+        },
+        view,
+    )
 }
 
 fn comment() -> CommentDescriptor {

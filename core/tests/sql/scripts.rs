@@ -390,6 +390,11 @@ fn domain_defaults() {
 }
 
 #[test]
+fn domain_expressions() {
+    run(include_str!("../slt/domain_expressions.slt"));
+}
+
+#[test]
 fn renamed_casts() {
     run(include_str!("../slt/renamed_casts.slt"));
 }

@@ -11,6 +11,7 @@ use crate::bind::scope::Scope;
 use crate::bind::sets::BoundSet;
 use crate::bind::view::ViewState;
 use crate::bind::window::BoundWindow;
+use crate::catalog::objects::TypeRules;
 use crate::plan::{Aggregate, Field, LogicalPlan, Subquery, SubqueryKind};
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -39,6 +40,8 @@ pub(super) const SET_BASE: usize = 1 << 30;
 #[derive(Clone, Debug)]
 pub(super) struct Typed {
     pub(super) expr: Expr,
+    /// The domain or the precision of its type.
+    pub(super) rules: TypeRules,
     pub(super) ty: DataType,
     /// The name after the COLLATE that applies to the value. Without one, strings sort by their bytes.
     pub(super) collation: Collation,
@@ -48,7 +51,7 @@ pub(super) struct Typed {
 impl Typed {
     /// Creates a value without a collation.
     pub(super) fn new(expr: Expr, ty: DataType, position: u32) -> Self {
-        Self { expr, ty, collation: None, position }
+        Self { expr, rules: TypeRules::default(), ty, collation: None, position }
     }
 }
 
@@ -215,8 +218,6 @@ pub(super) struct Binder<'a> {
     pub(super) parameters: Vec<Option<DataType>>,
     pub(super) levels: Vec<Level>,
     pub(super) ctes: Vec<LogicalPlan>,
-    /// Whether a cast from a domain to its base type stays in the plan, although it changes no value.
-    pub(super) keeps_casts: bool,
     pub(super) visible_ctes: Vec<CteEntry>,
     /// Types of the parameters from [`SLOT_BASE`] on.
     pub(super) slot_types: Vec<DataType>,
@@ -268,7 +269,6 @@ impl<'a> Binder<'a> {
             views: ViewState::default(),
             resolver: NameResolver::Session,
             is_side: false,
-            keeps_casts: false,
             inlined: None,
             is_statement: false,
             calls_procedure: false,

@@ -7,6 +7,7 @@ use super::binder::{Binder, Typed};
 use super::coerce::cast_to;
 use super::registry::{self, Candidate, Choice};
 use super::routine::unnamed;
+use super::types::{restricted, restricted_row};
 use crate::catalog::routine_form::RoutineForm;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{ExprKind, FunctionCall, ObjectName};
@@ -72,7 +73,8 @@ impl Binder<'_> {
             true => Candidate::new(def, def.args).filter(|own| own.args.len() == args.len()),
             false => registry::spelled_out(def, args.len()),
         });
-        let chosen = match self.choose_call(call, candidates.collect(), &routines, &types) {
+        let chosen = match self.choose_call(call, candidates.collect(), &routines, (&args, &types))
+        {
             Choice::One(chosen) => *chosen,
             Choice::Ambiguous => return Err(ambiguous(&call.name.to_string(), &types, position)),
             Choice::Nothing if is_built_in && is_plain(call) => {
@@ -102,9 +104,14 @@ impl Binder<'_> {
             return self.defined_aggregate(call, (own, &**steps), args, captures, position);
         }
         check_clauses(call, chosen.function).map_err(|error| error.at(position))?;
+        let rules = self.result_rules(chosen.function, &args);
         match (&call.over, chosen.function.aggregate(), chosen.routine.clone()) {
-            (Some(over), ..) => self.window_call(call, over, chosen, args, position),
-            (None, Some(kind), _) => self.aggregate(call, kind, chosen, args, captures, position),
+            (Some(over), ..) => {
+                Ok(self.window_call(call, over, chosen, args, position)?.ruled(rules))
+            }
+            (None, Some(kind), _) => {
+                Ok(self.aggregate(call, kind, chosen, args, captures, position)?.ruled(rules))
+            }
 
             (None, None, Some(own)) => self.routine_call(call, &own, args, position),
             (None, None, None) if call.variadic && chosen.function.variadic => {
@@ -207,7 +214,17 @@ impl Binder<'_> {
         let mut args =
             args.into_iter().zip(&candidate.args).map(named).collect::<Result<Vec<_>, _>>()?;
         candidate.settle(&types_of(&args))?;
+        let mut rules = self.result_rules(function, &args);
         let mut expr = match self.apply_hook(&mut candidate, &mut args)? {
+            // The argument of `pg_typeof` has its effects and its number of rows.
+            Some(value)
+                if args
+                    .iter()
+                    .any(|own| own.expr.is_volatile() || super::sets::reads_set(&own.expr)) =>
+            {
+                let body = Box::new(Expr::Const(value, candidate.returns.clone()));
+                Expr::Let { values: args.into_iter().map(|own| own.expr).collect(), body }
+            }
             Some(value) => Expr::Const(value, candidate.returns.clone()),
             None => Expr::call(
                 function,
@@ -215,10 +232,19 @@ impl Binder<'_> {
                 candidate.returns.clone(),
             ),
         };
-        if function.hook == Some(BindHook::PopulateRecord) && !function.returns_set() {
-            expr = super::types::restricted_row(expr, &candidate.returns, self.names);
+        if function.hook == Some(BindHook::PopulateRecord) {
+            match function.returns_set() {
+                true => rules = Default::default(),
+                false => {
+                    expr = restricted(
+                        restricted_row(expr, &candidate.returns),
+                        &candidate.returns,
+                        rules,
+                    )
+                }
+            }
         }
-        Ok(Typed::new(expr, candidate.returns, position).collated(collation))
+        Ok(Typed::new(expr, candidate.returns, position).ruled(rules).collated(collation))
     }
 
     /// Casts the arguments of a call to the types of the parameters.

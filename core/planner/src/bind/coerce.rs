@@ -43,7 +43,11 @@ impl Binder<'_> {
         if value.ty.oid() == to.oid() && to.typmod() == -1 && !matches!(to, DataType::Row(_)) {
             return Ok(Some(Typed { ty: to.clone(), ..value }));
         }
-        Ok(Some(self.converted(value, to, context)?))
+        let mut cast = self.converted(value, to, context)?;
+        if to.has_field_rules() {
+            cast.expr = restricted_row(cast.expr, to);
+        }
+        Ok(Some(cast))
     }
 
     /// Casts a value to type `to` implicitly.
@@ -80,7 +84,7 @@ impl Binder<'_> {
         let ty =
             if is_computed && to.typmod() != -1 { value.ty.without_modifier() } else { value.ty };
         match self.try_coerce(Typed { ty, ..value }, to, CastContext::Assignment)? {
-            Some(value) => Ok(restricted_row(value.expr, to, self.names)),
+            Some(value) => Ok(restricted_row(value.expr, to)),
             None => {
                 let message = format!(
                     "column \"{column}\" is of type {} but expression is of type {from}",
@@ -120,7 +124,7 @@ pub(super) fn cast_to(
     to: &DataType,
     context: CastContext,
 ) -> Result<Typed, SqlError> {
-    let Typed { expr, ty, position, collation } = value;
+    let Typed { expr, ty, position, collation, .. } = value;
     let explicit = context == CastContext::Explicit;
     if let Expr::Const(Datum::Null, _) = expr {
         return Ok(Typed::new(Expr::Const(Datum::Null, to.clone()), to.clone(), position)

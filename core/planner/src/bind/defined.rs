@@ -11,6 +11,8 @@ use super::operator::{comparison, comparison_type, is_textual, pattern_flags};
 use super::registry::{self, Candidate, Choice};
 use super::resolution::{Definer, NameResolver};
 use super::routine::{caller_for, places};
+use super::types::restricted;
+use crate::catalog::objects::TypeRules;
 use crate::catalog::routine::RoutineDescriptor;
 use crate::catalog::routine_form::{AggregateSteps, RoutineForm};
 use shardforge_base::error::{SqlError, sqlstate};
@@ -40,17 +42,30 @@ pub fn bind_function(
     Ok((value.expr, value.ty))
 }
 
-/// Returns the OID of the function that takes these types without a conversion and returns one value.
-pub fn find_function(name: &ObjectName, types: &[DataType], names: &dyn Names) -> Option<u32> {
+/// Returns the OID of the function that takes these types without a conversion and returns one value. `domains` has
+/// the domain of each type. A function with other domains would have to check its arguments, so it does not fit.
+pub fn find_function(
+    name: &ObjectName,
+    (types, domains): (&[DataType], &[Option<u32>]),
+    names: &dyn Names,
+) -> Option<u32> {
     let binder = Binder::new(names, &[]);
-    let routines = binder.routines_named(name).ok()?;
+    let mut routines = binder.routines_named(name).ok()?;
     let built_in = binder.built_ins_named(name, !routines.is_empty()).iter();
     let built_in = built_in
         .filter(|def| !def.combines_rows() && !def.returns_set() && !def.variadic)
         .filter_map(|def| registry::spelled_out(def, types.len()));
-    let routines =
-        routines.into_iter().filter(|own| own.kind() == "function" && !own.options.returns_set);
+    routines.retain(|own| {
+        own.kind() == "function"
+            && !own.options.returns_set
+            && own
+                .inputs()
+                .zip(domains)
+                .all(|(own, domain)| own.domain.is_none() || own.domain == *domain)
+    });
+    routines.sort_by_key(|own| std::cmp::Reverse(own.count_domains()));
     let routines = routines
+        .into_iter()
         .filter_map(|own| binder.routine_candidate(own, own.signature().cloned().collect(), types));
     let Choice::One(mut chosen) =
         registry::choose(built_in.chain(routines).collect(), types, types)
@@ -149,11 +164,15 @@ impl<'a> Binder<'a> {
             vec![Expr::constant(Datum::Oid(routine.oid)), rows.expr, Expr::constant(shape)],
             types.actual(&routine.returns)?,
         );
-        Ok(Typed::new(
-            Expr::Call { function: caller_for(volatility), args, ty: ty.clone() },
-            ty,
-            position,
-        ))
+        let expr = Expr::Call { function: caller_for(volatility), args, ty: ty.clone() };
+        // The steps run with base types. The result of a group without values is not checked.
+        let rules = types.rules(&routine.returns, routine.domain);
+        if rules == TypeRules::default() {
+            return Ok(Typed::new(expr, ty, position));
+        }
+        let is_given = Expr::IsNull { expr: Box::new(Expr::Local(0)), negated: true };
+        let body = Box::new(super::row::only_if(is_given, restricted(Expr::Local(0), &ty, rules)));
+        Ok(Typed::new(Expr::Let { values: vec![expr], body }, ty, position).ruled(rules))
     }
 
     /// Whether the database has a user-defined operator or cast.
@@ -188,15 +207,29 @@ impl<'a> Binder<'a> {
     pub(super) fn operator_for(
         &self,
         op: &str,
-        types: &[DataType],
+        operands: &[&Typed],
         position: u32,
     ) -> Option<Rc<RoutineDescriptor>> {
         let parts = op.rsplit_once('.').map_or(vec![op], |(schema, symbol)| vec![schema, symbol]);
         let name = ObjectName {
             parts: parts.into_iter().map(|text| Name::new(text, true, position)).collect(),
         };
-        let own = self.visible_operators(&name, &single(op, position)).into_iter();
-        let own = own.filter_map(|own| {
+        let mut own = self.visible_operators(&name, &single(op, position));
+        // An operator for domains wins only if the operands have exactly its types.
+        let typed = operands.iter().find(|own| own.ty != DataType::Unknown);
+        let oids = || {
+            operands.iter().map(|own| {
+                typed.filter(|_| own.ty == DataType::Unknown).unwrap_or(own).declared_oid()
+            })
+        };
+        if let Some(exact) =
+            own.iter().find(|own| 0 < own.count_domains() && own.declared_oids().eq(oids()))
+        {
+            return Some(Rc::clone(exact));
+        }
+        own.sort_by_key(|own| own.count_domains());
+        let types = &Vec::from_iter(operands.iter().map(|own| own.ty.clone()))[..];
+        let own = own.into_iter().filter_map(|own| {
             self.routine_candidate(own, own.signature().cloned().collect(), types)
         });
         let known = types.iter().find(|ty| **ty != DataType::Unknown).unwrap_or(&DataType::Unknown);
@@ -212,6 +245,7 @@ impl<'a> Binder<'a> {
         let is_exact = |own: &Candidate| {
             own.args.iter().map(DataType::oid).eq(assumed.iter().map(DataType::oid))
                 && types.iter().any(|ty| ty.user_oid().is_some())
+                && own.routine.iter().all(|own| own.count_domains() == 0)
         };
         let mut all: Vec<_> = own.filter(|own| !is_special || is_exact(own)).collect();
         if !all.is_empty()
@@ -235,9 +269,8 @@ impl<'a> Binder<'a> {
         operands: &[&Typed],
         position: u32,
     ) -> Result<Option<Typed>, SqlError> {
-        let types = || Vec::from_iter(operands.iter().map(|own| own.ty.clone()));
         let Some(own) =
-            self.has_operators().then(|| self.operator_for(op, &types(), position)).flatten()
+            self.has_operators().then(|| self.operator_for(op, operands, position)).flatten()
         else {
             return Ok(None);
         };

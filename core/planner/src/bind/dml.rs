@@ -165,7 +165,7 @@ impl Binder<'_> {
         let alias = alias.map(|alias| &alias.name);
         let mut scope = self.target_scope(table, alias, 0);
         let target = match self.target.instead.clone() {
-            Some(view) => self.user_view(&view, None)?,
+            Some(view) => self.user_view(&view, None, &mut scope)?,
             None if others.is_empty() && !self.is_addressed(&scope) => {
                 scope.set_origin(ColumnOrigin::Scan(None));
                 self.level().scope = scope;

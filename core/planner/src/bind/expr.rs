@@ -124,7 +124,7 @@ impl Binder<'_> {
             self.parameters.resize(index + 1, None);
         }
         let ty = self.parameters[index].clone().unwrap_or(DataType::Unknown);
-        Ok(Typed::new(Expr::Param(index), ty, position))
+        Ok(Typed::new(Expr::Param(index), ty, position).ruled(self.names.parameter_rules(index)))
     }
 
     /// Resolves a column name. Searches this level first, then the outer ones.
@@ -152,10 +152,10 @@ impl Binder<'_> {
             match lookup {
                 Lookup::Column(column) => {
                     let (index, ty) = (column.index, column.ty.clone());
-                    let number = (column.table_oid, column.attnum);
+                    let (number, rules) = ((column.table_oid, column.attnum), column.rules);
                     self.note_column(number);
                     self.record_column(names, depth, Some(number.1));
-                    return Ok(self.found(depth, index, ty, position));
+                    return Ok(self.found(depth, index, ty, position).ruled(rules));
                 }
                 Lookup::Ambiguous => {
                     let name = names.last().map_or("", |name| name.text.as_str());
@@ -316,12 +316,8 @@ impl Binder<'_> {
             return Ok(interval);
         }
         let (value, rules) = (self.cast(operand, ty, position)?, self.type_rules(ty));
-        let mut expr = super::types::restricted_row(value.expr, &value.ty, self.names);
-        if self.keeps_casts && self.may_have_domain(&expr) {
-            let (from, to) = (value.ty.clone(), value.ty.clone());
-            expr = Expr::Cast { expr: Box::new(expr), from, to, explicit: true };
-        }
-        Ok(Typed { expr: restricted(expr, &value.ty, rules), ..value })
+        let expr = super::types::restricted_row(value.expr, &value.ty);
+        Ok(Typed { expr: restricted(expr, &value.ty, rules), rules, ..value })
     }
 }
 

@@ -4,6 +4,7 @@ use super::binder::{Binder, Clause, rename};
 use super::scope::{ColumnOrigin, Presence};
 use super::scope::{Lookup, Scope, ScopeColumn};
 use crate::bind::binder::Typed;
+use crate::catalog::objects::TypeRules;
 use crate::plan::{Field, JoinType, LogicalPlan, RowLock};
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -285,6 +286,7 @@ impl Binder<'_> {
                 ty,
                 table_oid,
                 attnum,
+                rules: TypeRules::common([l.rules, r.rules]),
                 index,
                 primary: false,
                 merged: false,
@@ -412,6 +414,7 @@ pub(super) fn derived(table: &str, fields: &[Field]) -> Scope {
             ty: field.ty.clone(),
             table_oid: field.table_oid,
             attnum: field.column,
+            rules: field.rules,
             index,
             primary: false,
             merged: false,

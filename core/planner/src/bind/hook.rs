@@ -26,9 +26,7 @@ impl Binder<'_> {
             return Ok(None);
         };
         match hook {
-            BindHook::TypeOf if !last.expr.is_volatile() => {
-                return Ok(Some(Datum::Oid(last.ty.oid())));
-            }
+            BindHook::TypeOf => return Ok(Some(Datum::Oid(last.declared_oid()))),
 
             BindHook::EnumFirst => {
                 return Ok(Some(
@@ -77,7 +75,7 @@ impl Binder<'_> {
                 candidate.args = types_of(args);
             }
             BindHook::JsonValue => self.json_arguments(candidate, args)?,
-            BindHook::TypeOf | BindHook::ToRecord | BindHook::ToRecords => {}
+            BindHook::ToRecord | BindHook::ToRecords => {}
         }
         Ok(None)
     }

@@ -9,6 +9,7 @@ use super::binder::SLOT_BASE;
 use super::binder::Typed;
 use crate::catalog::authorize::Operation;
 use crate::catalog::authorize::Requirement;
+use crate::catalog::objects::TypeRules;
 use crate::catalog::routine::RoutineDescriptor;
 use crate::plan::Field;
 use crate::plan::LogicalPlan;
@@ -55,11 +56,11 @@ impl InlinedCall {
     /// Returns the value of `$number`.
     pub(super) fn argument(&self, number: u32, position: u32) -> Option<Typed> {
         let at = number as usize - 1;
-        Some(Typed::new(
-            self.args.get(at)?.clone(),
-            self.routine.signature().nth(at)?.clone(),
-            position,
-        ))
+        let own = self.routine.inputs().nth(at)?;
+        Some(
+            Typed::new(self.args.get(at)?.clone(), own.ty.clone(), position)
+                .ruled(TypeRules::of_domain(own.domain)),
+        )
     }
 
     /// As [`super::Names::variable`].
@@ -87,6 +88,8 @@ fn is_simple(routine: &RoutineDescriptor) -> bool {
         && !(options.is_plpgsql || options.strict || options.security_definer)
         && !options.has_settings()
         && routine.resolved.is_none()
+        && routine.domain.is_none()
+        && !routine.returns.has_field_rules()
         && options.body.len() <= BODY_BYTES_MAX
         && routine.parameters.iter().all(|own| own.domain.is_none() && !own.ty.is_transient())
 }
@@ -129,9 +132,7 @@ impl Binder<'_> {
         let Some(routine) = self
             .names
             .scope()
-            .and_then(|scope| {
-                scope.catalog.routine(*oid).filter(|own| scope.catalog.result_domain(own).is_none())
-            })
+            .and_then(|scope| scope.catalog.routine(*oid))
             .filter(|own| is_simple(own) && are_constant(args))
         else {
             return Ok(None);

@@ -74,7 +74,11 @@ impl Binder<'_> {
             )?;
         }
         let expr = restricted(value.expr, &value.ty, self.type_rules(&plain));
-        Ok(Some(Typed { expr: const_fold(expr, &EvalContext::new(&Zone::utc())), ..value }))
+        Ok(Some(Typed {
+            expr: const_fold(expr, &EvalContext::new(&Zone::utc())),
+            rules: Default::default(),
+            ..value
+        }))
     }
 }
 

@@ -16,12 +16,12 @@ mod binder;
 mod call;
 mod coerce;
 mod collation;
-mod column_rules;
 mod conflict;
 mod constant;
 mod defined;
 pub mod deparse;
 mod dml;
+mod domain;
 mod expr;
 mod family;
 mod from;
@@ -82,7 +82,8 @@ pub use stored::{
     StoredKind, bind_conversion, bind_index, bind_stored, bind_written, define, define_into,
 };
 pub use types::{
-    resolve as resolve_type, resolve_reference, restricted, rules_in, rules_of, with_precision,
+    resolve as resolve_type, resolve_reference, restricted, restricted_row, rules_in, rules_of,
+    with_precision,
 };
 pub use updatable::{check_updatable, updatable_columns, view_as_table};
 pub use view::{ViewQuery, named_columns, renames_columns, resolve_view, view_query};

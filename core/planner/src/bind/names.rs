@@ -5,6 +5,7 @@ use std::rc::Rc;
 use crate::catalog::authorize::Requirement;
 use crate::catalog::descriptor::TableDescriptor;
 use crate::catalog::lookup::CatalogScope;
+use crate::catalog::objects::TypeRules;
 use crate::catalog::objects::ViewDescriptor;
 use crate::catalog::routine::RoutineDescriptor;
 use crate::plan::RowCheck;
@@ -91,6 +92,11 @@ pub trait Names {
     fn variable(&self, _names: &[Name]) -> Option<(usize, usize, NamePrecedence)> {
         None
     }
+    /// Returns the rules of the variable or declared parameter at a position.
+    fn parameter_rules(&self, _at: usize) -> TypeRules {
+        TypeRules::default()
+    }
+
     /// Notes an operation that must be authorized before the plan runs.
     fn require(&self, _requirement: Requirement) {}
 

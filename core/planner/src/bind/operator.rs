@@ -157,9 +157,7 @@ impl Binder<'_> {
         right: Typed,
         position: u32,
     ) -> Result<(Typed, Typed), SqlError> {
-        if self.has_operators()
-            && self.operator_for(op, &[left.ty.clone(), right.ty.clone()], position).is_some()
-        {
+        if self.has_operators() && self.operator_for(op, &[&left, &right], position).is_some() {
             return Err(SqlError::unsupported(format!(
                 "a user-defined operator {op} in this place"
             ))

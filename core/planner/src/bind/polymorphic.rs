@@ -6,7 +6,9 @@
 
 use std::sync::Arc;
 
+use super::binder::{Binder, Typed};
 use super::types::common;
+use crate::catalog::objects::TypeRules;
 use crate::catalog::routine::RoutineDescriptor;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::ParameterMode;
@@ -87,14 +89,56 @@ pub fn check_determined(
     .detail(format!("A result of type {ty} requires at least one input of type {needed}.")))
 }
 
+/// For both families, the domain of the element type and that of the array type.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) struct ActualDomains([[Option<u32>; 2]; 2]);
+
+impl ActualDomains {
+    /// Derives them from the declared type and the value of each argument. Arguments with different domains have their base type.
+    pub(super) fn of<'v>(
+        binder: &Binder<'_>,
+        args: impl Iterator<Item = (&'v DataType, &'v Typed)> + Clone,
+    ) -> Self {
+        Self([0, 1].map(|group| {
+            let mut element = &DataType::Unknown;
+            let rules = TypeRules::common(args.clone().filter_map(|(declared, arg)| {
+                Some(match family(declared).filter(|own| own.0 == group)?.1 {
+                    Shape::Element | Shape::NonArray => {
+                        element = &arg.ty;
+                        arg.rules
+                    }
+                    Shape::Array => binder.element_rules(arg.rules),
+                    Shape::Enum | Shape::Range | Shape::Multirange => TypeRules::default(),
+                })
+            }));
+            [rules.domain, binder.array_rules(element, rules).domain]
+        }))
+    }
+
+    /// Returns the domain for which a polymorphic type stands.
+    pub(super) fn actual(&self, ty: &DataType) -> Option<u32> {
+        match family(ty)? {
+            (group, Shape::Element | Shape::NonArray) => self.0[group][0],
+            (group, Shape::Array) => self.0[group][1],
+            (_, Shape::Enum | Shape::Range | Shape::Multirange) => None,
+        }
+    }
+}
+
 /// The element type and the range type of both families.
 #[derive(Default)]
 pub(super) struct ActualTypes {
     elements: [Option<DataType>; 2],
     ranges: [Option<RangeFamily>; 2],
+    pub(super) domains: ActualDomains,
 }
 
 impl ActualTypes {
+    /// Returns the rules of a parameter or result that is declared with a type and a domain.
+    pub(super) fn rules(&self, ty: &DataType, domain: Option<u32>) -> TypeRules {
+        TypeRules::of_domain(domain.or_else(|| self.domains.actual(ty)))
+    }
+
     /// Returns `None` if the arguments do not fit together. With `is_lenient` the first argument decides, as it did when
     /// earlier programs stored their definitions.
     pub(super) fn of(declared: &[DataType], given: &[DataType], is_lenient: bool) -> Option<Self> {
@@ -137,9 +181,12 @@ impl ActualTypes {
             && row.types().any(is_generic)
         {
             let fields = row.fields.iter().map(|(name, ty)| Ok((name.clone(), self.actual(ty)?)));
-            return Ok(DataType::Row(Arc::new(RowType::new(
-                fields.collect::<Result<_, SqlError>>()?,
-            ))));
+            let fields = fields.collect::<Result<_, SqlError>>()?;
+            let all = row.fields.iter().enumerate();
+            let rules = TypeRules::of_fields(
+                all.map(|(at, (_, ty))| self.rules(ty, row.rules_at(at).domain)),
+            );
+            return Ok(DataType::Row(Arc::new(RowType { rules, ..RowType::new(fields) })));
         }
         let Some((group, shape)) = family(ty) else { return Ok(ty.clone()) };
         let unknown = |name: &str| {

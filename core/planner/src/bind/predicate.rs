@@ -352,11 +352,13 @@ impl Binder<'_> {
             let message = "subquery must return only one column";
             return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
         };
-        let (kind, ty) = match &expr.kind {
-            ExprKind::ArrayQuery(_) => {
-                (SubqueryKind::Array(field.ty.clone()), stacked_type(&field.ty))
-            }
-            _ => (SubqueryKind::Scalar, field.ty.clone()),
+        let (kind, ty, rules) = match &expr.kind {
+            ExprKind::ArrayQuery(_) => (
+                SubqueryKind::Array(field.ty.clone()),
+                stacked_type(&field.ty),
+                self.array_rules(&field.ty, field.rules),
+            ),
+            _ => (SubqueryKind::Scalar, field.ty.clone(), field.rules),
         };
         let value = self.add_subquery(kind, bound.plan, outer, Some(query));
         if let Expr::Subquery(number) = value
@@ -364,6 +366,6 @@ impl Binder<'_> {
         {
             added.ty = ty.clone();
         }
-        Ok(Typed::new(value, ty, position))
+        Ok(Typed::new(value, ty, position).ruled(rules))
     }
 }

@@ -201,6 +201,9 @@ impl Printer<'_> {
                 return Err(SqlError::unsupported("COLLATE in the catalog"));
             }
             (FunctionId::CHECK_DOMAIN, [Expr::Const(Datum::Oid(oid), _), value]) => {
+                if *oid == DataType::Record.oid() {
+                    return self.operand(value, Around::Other);
+                }
                 return cast(value, spelling.defined_type(*oid));
             }
             (_, [Expr::Const(Datum::Oid(oid), _), args @ ..]) if function.is_routine() => {

@@ -1,10 +1,12 @@
 //! Binds queries: set operations, VALUES, and the ORDER BY and LIMIT of a whole query.
 
 use super::binder::{Binder, BoundQuery, Clause, Level, Typed};
+use super::domain::common_rules;
 use super::scope::{ColumnOrigin, Presence};
 use super::scope::{Scope, ScopeColumn};
 use super::select::not_lockable;
 use super::types;
+use crate::catalog::objects::TypeRules;
 use crate::plan::{Field, LogicalPlan, SortKey};
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -150,7 +152,8 @@ impl Binder<'_> {
             if !operation.all || word != "UNION" {
                 self.check_sortable(&ty, "equality", 0)?;
             }
-            fields.push(Field { name: l.name.clone(), ty, table_oid: 0, column: 0 });
+            let rules = TypeRules::common([l.rules, r.rules]);
+            fields.push(Field { name: l.name.clone(), ty, table_oid: 0, column: 0, rules });
         }
         // The last operator of a chain removes all duplicates.
         let left = match self.retype(left, &fields)? {
@@ -238,12 +241,13 @@ impl Binder<'_> {
                     .map(|value| self.coerce(value, &target))
                     .collect::<Result<_, _>>()?;
             }
+            let rules = common_rules(&column);
             let (exprs, ty) = self.unify("VALUES", column)?;
             for (row, expr) in out.iter_mut().zip(exprs) {
                 row.push(expr);
             }
             let name = format!("column{}", at + 1);
-            fields.push(Field { name, ty, table_oid: 0, column: 0 });
+            fields.push(Field { name, ty, table_oid: 0, column: 0, rules });
         }
         Ok(BoundQuery { plan: self.constant_rows(out, width), fields })
     }
@@ -264,6 +268,7 @@ impl Binder<'_> {
                 ty: field.ty.clone(),
                 table_oid: 0,
                 attnum: 0,
+                rules: field.rules,
                 index,
                 primary: false,
                 merged: false,

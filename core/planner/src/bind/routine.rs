@@ -6,7 +6,7 @@
 
 use super::binder::{Binder, Typed};
 use super::call::types_of;
-use super::polymorphic::{ActualTypes, is_generic};
+use super::polymorphic::{ActualDomains, ActualTypes, is_generic};
 use super::registry::{self, Candidate, Choice};
 use super::row::field_named;
 use super::stored::{StoredKind, bind_default, bind_stored};
@@ -85,13 +85,14 @@ impl Binder<'_> {
     }
 
     /// Chooses among built-in functions and routines. Of routines with the same argument types, that in an earlier schema
-    /// wins, and then one that is not VARIADIC.
+    /// wins, and then one that is not VARIADIC. A routine with domains wins if the arguments have exactly its types.
+    /// Otherwise it loses against one with their base types.
     pub(super) fn choose_call(
         &self,
         call: &FunctionCall,
         mut all: Vec<Candidate>,
         routines: &[&Rc<RoutineDescriptor>],
-        types: &[DataType],
+        (args, types): (&[Typed], &[DataType]),
     ) -> Choice {
         // A built-in function hides a variadic one with the same types.
         if let Some(at) = all.iter().position(|own| own.function.variadic)
@@ -104,7 +105,21 @@ impl Binder<'_> {
             let Some(places) = places(own, call) else { continue };
             let is_spread = !call.variadic
                 && own.parameters.iter().any(|own| own.mode == ParameterMode::Variadic);
-            let rank = (routines.iter().position(|first| first.schema == own.schema), is_spread);
+            let domains = places.iter().filter(|at| own.parameters[**at].domain.is_some()).count();
+            let is_exact = 0 < domains
+                && places
+                    .iter()
+                    .map(|at| own.parameters[*at].declared_oid())
+                    .eq(args.iter().map(Typed::declared_oid));
+            if is_exact {
+                all.clear();
+            }
+            let rank = (
+                !is_exact,
+                domains,
+                routines.iter().position(|first| first.schema == own.schema),
+                is_spread,
+            );
             ranked.push((declared(own, &places, is_spread), rank, *own));
         }
         ranked.sort_by(|one, other| (&one.0, one.1).cmp(&(&other.0, other.1)));
@@ -216,29 +231,33 @@ impl Binder<'_> {
             declared.push(own.ty.clone());
             places.push(at);
         }
-        let types = ActualTypes::of(&declared, &types_of(&args), self.resolver.is_stored())
+        let mut types = ActualTypes::of(&declared, &types_of(&args), self.resolver.is_stored())
             .ok_or_else(|| {
                 SqlError::new(
                     sqlstate::DATATYPE_MISMATCH,
                     "the polymorphic arguments are not all alike",
                 )
             })?;
+        let typed = declared.iter().zip(&args).filter(|(_, arg)| arg.ty != DataType::Unknown);
+        types.domains = ActualDomains::of(self, typed);
         let mut values = vec![None; routine.parameters.len()];
         for ((arg, declared), at) in args.into_iter().zip(&declared).zip(places) {
             let (own, element) = (&routine.parameters[at], types.actual(declared)?);
+            let mut rules = types.rules(declared, own.domain);
+            if own.domain.is_some() && own.ty != *declared {
+                rules = self.element_rules(rules);
+            }
+            // An argument that has determined a polymorphic type satisfies its domain.
+            let is_checked =
+                arg.rules == rules || own.domain.is_none() && arg.ty != DataType::Unknown;
             let value = self.coerce(arg, &element)?.expr;
+            let value = if is_checked { value } else { restricted(value, &element, rules) };
             match &mut values[at] {
                 Some(Expr::Array { items, .. }) => items.push(value),
                 first if own.ty != *declared => {
                     *first = Some(Expr::Array { element, items: vec![value] })
                 }
-                only => {
-                    *only = Some(restricted(
-                        value,
-                        &own.ty,
-                        TypeRules { precision: None, domain: own.domain },
-                    ))
-                }
+                only => *only = Some(value),
             }
         }
         Ok((inputs().filter_map(|(at, _)| values[at].take()).collect(), types))
@@ -337,14 +356,18 @@ impl Binder<'_> {
     ) -> Result<Typed, SqlError> {
         self.names.note_routine(routine);
         let returns = types.actual(&routine.result())?;
+        let rules = types.rules(&routine.returns, routine.domain);
         args.insert(0, Expr::constant(Datum::Oid(routine.oid)));
         if routine.signature().any(is_generic) {
             let all = routine.parameters.iter().map(|own| &own.ty).chain([&returns]);
             let fields = all
                 .map(|ty| Ok((String::new(), types.actual(ty)?)))
                 .collect::<Result<_, SqlError>>()?;
+            let of_parameters =
+                routine.parameters.iter().map(|own| types.rules(&own.ty, own.domain));
+            let rules = TypeRules::of_fields(of_parameters.chain([rules]));
             args.push(Expr::constant(Datum::array(
-                DataType::Row(RowType::new(fields).into()),
+                DataType::Row(RowType { rules, ..RowType::new(fields) }.into()),
                 Vec::new(),
             )));
         }
@@ -360,8 +383,9 @@ impl Binder<'_> {
                     vec![value],
                     position,
                 )
+                .map(|row| row.ruled(rules))
             }
-            _ => Ok(value),
+            _ => Ok(value.ruled(rules)),
         }
     }
 }

@@ -162,7 +162,9 @@ impl Binder<'_> {
         columns.retain(|own| own.index < ScopeColumn::NOWHERE);
         // The name of a function in FROM refers to its value.
         if let Some(value) = columns.iter().find(|column| column.is_whole) {
-            return Some(self.found(depth, value.index, value.ty.clone(), position));
+            return Some(
+                self.found(depth, value.index, value.ty.clone(), position).ruled(value.rules),
+            );
         }
         self.record_column(names, depth, None);
         let ty = match self.names.scope().and_then(|scope| scope.catalog.row_type(first.table_oid))
@@ -304,8 +306,13 @@ impl Binder<'_> {
         let plan = std::mem::replace(&mut query.plan, LogicalPlan::one_row());
         query.plan = LogicalPlan::Project { input: Box::new(plan), exprs: vec![row(rights)] };
         let ty = DataType::Row(Arc::clone(&ty));
-        query.fields =
-            vec![Field { name: "row".to_owned(), ty: ty.clone(), table_oid: 0, column: 0 }];
+        query.fields = vec![Field {
+            name: "row".to_owned(),
+            ty: ty.clone(),
+            table_oid: 0,
+            column: 0,
+            rules: Default::default(),
+        }];
         Ok(Typed::new(row(lefts), ty, left.position))
     }
 
@@ -351,7 +358,9 @@ fn part(row: &Typed, at: usize, position: u32) -> Typed {
         Expr::Row { items, .. } if at < items.len() => items[at].clone(),
         record => Expr::Field { record: Box::new(record.clone()), at },
     };
-    Typed::new(expr, ty, position)
+    let rules =
+        if let DataType::Row(own) = &row.ty { own.rules_at(at) } else { Default::default() };
+    Typed::new(expr, ty, position).ruled(rules)
 }
 
 /// Returns all fields of a row.

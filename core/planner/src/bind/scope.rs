@@ -1,5 +1,6 @@
 //! Name lookup at one level of a query.
 
+use crate::catalog::objects::TypeRules;
 use crate::plan::LockedTable;
 use shardforge_base::budget;
 use shardforge_value::types::DataType;
@@ -16,6 +17,7 @@ pub(super) struct ScopeColumn {
     pub(super) ty: DataType,
     pub(super) table_oid: u32,
     pub(super) attnum: i16,
+    pub(super) rules: TypeRules,
     /// Position in the row.
     pub(super) index: usize,
     /// Whether the column is part of its table's primary key.
@@ -43,6 +45,7 @@ impl ScopeColumn {
             ty: DataType::Unknown,
             table_oid: 0,
             attnum: 0,
+            rules: TypeRules::default(),
             index: Self::NOWHERE,
             primary: false,
             merged: true,

@@ -199,7 +199,7 @@ impl Binder<'_> {
     ) -> Result<Expr, SqlError> {
         if !condition.has_subquery
             && let LogicalPlan::Project { input, .. } =
-                self.user_view(&Rc::new(condition.view.clone()), None)?
+                self.user_view(&Rc::new(condition.view.clone()), None, &mut Default::default())?
             && let LogicalPlan::Filter { predicate, input } = *input
             && matches!(*input, LogicalPlan::Values { .. })
         {

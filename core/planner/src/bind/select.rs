@@ -177,7 +177,10 @@ impl Binder<'_> {
                         if !level.named.iter().any(|(named, _)| *named == index) {
                             level.named.push((index, *position));
                         }
-                        out.values.push(Typed::new(level.column(index), column.ty, *position));
+                        out.values.push(
+                            Typed::new(level.column(index), column.ty, *position)
+                                .ruled(column.rules),
+                        );
                     }
                 }
                 SelectItem::Expr { expr, alias } => {
@@ -202,7 +205,7 @@ impl Binder<'_> {
             _ => None,
         };
         let (table_oid, column) = column.map_or((0, 0), |column| (column.table_oid, column.attnum));
-        Field { name, ty: value.ty.clone(), table_oid, column }
+        Field { name, ty: value.ty.clone(), table_oid, column, rules: value.rules }
     }
 
     fn star(
@@ -366,5 +369,6 @@ pub(super) fn column_field(column: &ScopeColumn) -> Field {
         ty: column.ty.clone(),
         table_oid: column.table_oid,
         column: column.attnum,
+        rules: column.rules,
     }
 }

@@ -91,7 +91,7 @@ impl Binder<'_> {
         }
         let element = args.first().and_then(|arg| arg.ty.element());
         let value = self.call_candidate(candidate, args, position)?;
-        let Typed { expr: Expr::Call { function, args, .. }, ty, .. } = value else {
+        let Typed { expr: Expr::Call { function, args, .. }, ty, rules, .. } = value else {
             return Ok(value); // never: only comparisons are no calls
         };
         let width = candidate.function.columns.len().max(1);
@@ -109,7 +109,7 @@ impl Binder<'_> {
         };
         let sets = &mut self.level().sets;
         sets.push(Some(BoundSet { call, ty: ty.clone(), position }));
-        Ok(Typed::new(Expr::Column(SET_BASE + sets.len() - 1), ty, position))
+        Ok(Typed::new(Expr::Column(SET_BASE + sets.len() - 1), ty, position).ruled(rules))
     }
 
     /// Binds a part of an expression whose operands are not always evaluated. They may not contain set-returning

@@ -1,6 +1,7 @@
 //! Binds CASE, COALESCE and other expressions that are not functions.
 
 use super::binder::{Binder, Typed};
+use super::domain::common_rules;
 use super::expr::boolean;
 use super::local::Locals;
 use super::row::is_constructor;
@@ -49,12 +50,14 @@ impl Binder<'_> {
         );
         values.rotate_right(first);
         let collation = self.common_collation(&values)?;
+        let rules = if has_else { common_rules(&values) } else { Default::default() };
         let (mut values, ty) = self.unify("CASE", values)?;
         values.rotate_left(first);
         let otherwise = if has_else { values.pop().map(Box::new) } else { None };
         let branches = whens.into_iter().zip(values).collect();
         Ok(locals.around(
             Typed::new(Expr::Case { operand: None, branches, otherwise }, ty, position)
+                .ruled(rules)
                 .collated(collation),
         ))
     }
@@ -94,15 +97,21 @@ impl Binder<'_> {
                     args.iter().map(|a| binder.collatable(a)).collect::<Result<Vec<_>, _>>()
                 })?;
                 let collation = self.common_collation(&values)?;
+                let rules = common_rules(&values);
                 let (exprs, ty) = self.unify("COALESCE", values)?;
-                Ok(Some(Typed::new(Expr::Coalesce(exprs), ty, position).collated(collation)))
+                Ok(Some(
+                    Typed::new(Expr::Coalesce(exprs), ty, position)
+                        .ruled(rules)
+                        .collated(collation),
+                ))
             }
             ("greatest" | "least", [_, ..]) => {
                 let values = args.iter().map(|a| self.expr(a)).collect::<Result<Vec<_>, _>>()?;
                 let collation = self.common_collation(&values)?;
+                let rules = common_rules(&values);
                 let (args, ty) = self.unify(&name.to_ascii_uppercase(), values)?;
                 let expr = Expr::MinMax { greatest: name == "greatest", args };
-                Ok(Some(Typed::new(expr, ty, position).collated(collation)))
+                Ok(Some(Typed::new(expr, ty, position).ruled(rules).collated(collation)))
             }
             ("current_timestamp" | "current_time" | "localtimestamp" | "localtime", [digits]) => {
                 let (now, digits) = (self.bare_call(name, position)?, self.expr(digits)?);
@@ -133,9 +142,12 @@ impl Binder<'_> {
         }
         let values = items.iter().map(|item| self.expr(item)).collect::<Result<Vec<_>, _>>()?;
         let collation = self.common_collation(&values)?;
+        let rules = common_rules(&values);
         let (items, element) = self.unify("ARRAY", values)?;
-        let ty = stacked_type(&element);
-        Ok(Typed::new(Expr::Array { element, items }, ty, position).collated(collation))
+        let (ty, rules) = (stacked_type(&element), self.array_rules(&element, rules));
+        Ok(Typed::new(Expr::Array { element, items }, ty, position)
+            .ruled(rules)
+            .collated(collation))
     }
 
     /// Binds the condition `left op right`.

@@ -45,7 +45,12 @@ impl Binder<'_> {
                 value =
                     cast_to(value, &DataType::array_of(element.clone()), CastContext::Explicit)?;
             }
-            return self.part_of_array(value, element, &brackets, base);
+            let rules = if is_slice {
+                self.array_rules(&value.ty, value.rules)
+            } else {
+                self.element_rules(value.rules)
+            };
+            return Ok(self.part_of_array(value, element, &brackets, base)?.ruled(rules));
         }
         if let Some(part) = value.ty.geometric_part() {
             if brackets.iter().any(|own| matches!(own, Bracket::Range(..))) {

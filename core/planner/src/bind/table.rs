@@ -120,7 +120,7 @@ impl Binder<'_> {
                 ScanSource::View { schema, name, width: columns.len() }
             }
             Relation::UserView(view) => {
-                let plan = self.user_view(&view, lock)?;
+                let plan = self.user_view(&view, lock, &mut scope)?;
                 self.level().scope = scope;
                 return Ok(plan);
             }
@@ -193,6 +193,7 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
         ty: ty.clone(),
         table_oid: oid,
         attnum: i16::try_from(index + 1).unwrap_or(0),
+        rules: Default::default(),
         index,
         primary: false,
         merged: false,
@@ -223,6 +224,7 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
             for (column, described) in columns.iter_mut().zip(&table.columns) {
                 column.attnum = i16::try_from(described.id + 1).unwrap_or(0);
                 column.is_required = !described.nullable;
+                column.rules = described.rules;
             }
             // Only `tableoid` finds this column, by the alias in the place of the schema.
             if let Some(last) = columns.last_mut().filter(|_| table.is_family()) {

@@ -25,7 +25,7 @@ struct Rows {
 }
 
 fn plain(name: &str, ty: DataType) -> Field {
-    Field { name: name.to_owned(), ty, table_oid: 0, column: 0 }
+    Field { name: name.to_owned(), ty, table_oid: 0, column: 0, rules: Default::default() }
 }
 
 impl Binder<'_> {
@@ -82,12 +82,13 @@ impl Binder<'_> {
             fields[0].ty = ty;
         }
         for (expr, field) in exprs.iter_mut().zip(&fields).filter(|_| populates) {
-            *expr = restricted_row(expr.clone(), &field.ty, self.names);
+            *expr = restricted_row(expr.clone(), &field.ty);
         }
         fields.iter_mut().for_each(|field| self.add_former_names(field));
         if flatten(&mut exprs, &mut fields) || 0 < width || !function.types.is_empty() {
-            for ((expr, field), ty) in exprs.iter_mut().zip(&fields).zip(&function.types) {
-                *expr = restricted(expr.clone(), &field.ty, self.type_rules(ty));
+            for ((expr, field), ty) in exprs.iter_mut().zip(&mut fields).zip(&function.types) {
+                field.rules = self.type_rules(ty);
+                *expr = restricted(restricted_row(expr.clone(), &field.ty), &field.ty, field.rules);
             }
             plan = LogicalPlan::Project { input: Box::new(plan), exprs };
         }
@@ -124,7 +125,7 @@ impl Binder<'_> {
         let value = self.decided(value)?;
         let mut sets = std::mem::take(&mut self.level().sets).into_iter().flatten();
         let Some(set) = sets.next() else {
-            let fields = vec![plain(name, value.ty)];
+            let fields = vec![Field { rules: value.rules, ..plain(name, value.ty) }];
             let call = SetCall { function: None, args: vec![value.expr], width: 1 };
             return Ok(Rows { call, fields, is_scalar: true });
         };
@@ -134,7 +135,10 @@ impl Binder<'_> {
             return Err(SqlError::new(state, message).at(set.position));
         }
         let columns = set.columns(name);
-        let fields = columns.into_iter().map(|(name, ty)| plain(&name, ty)).collect();
+        let fields = columns
+            .into_iter()
+            .map(|(name, ty)| Field { rules: value.rules, ..plain(&name, ty) })
+            .collect();
         Ok(Rows {
             is_scalar: set.call.width == 1 && set.ty != DataType::Record,
             call: set.call,
@@ -242,7 +246,13 @@ fn flatten(exprs: &mut Vec<Expr>, fields: &mut Vec<Field>) -> bool {
             at..=at,
             (0..ty.fields.len()).map(|at| Expr::Field { record: record.clone(), at }),
         );
-        fields.splice(at..=at, ty.fields.iter().map(|(name, ty)| plain(name, ty.clone())));
+        fields.splice(
+            at..=at,
+            ty.fields.iter().enumerate().map(|(at, (name, own))| Field {
+                rules: ty.rules_at(at),
+                ..plain(name, own.clone())
+            }),
+        );
         is_changed = true;
     }
     is_changed

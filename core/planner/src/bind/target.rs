@@ -98,6 +98,9 @@ impl Binder<'_> {
             .iter_mut()
             .zip(outermost.map(|own| own.values.clone()).unwrap_or_default())
         {
+            if let Expr::Column(at) = value {
+                column.rules = table.columns[at].rules;
+            }
             moved(&mut value, &|at| first + at);
             let computed = &mut self.level().computed;
             column.index = if let Expr::Column(at) = value {

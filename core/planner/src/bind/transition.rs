@@ -35,8 +35,15 @@ impl Binder<'_> {
         else {
             return Ok(None);
         };
-        let field = |(name, ty): (String, DataType)| Field { name, ty, table_oid: 0, column: 0 };
+        let field = |(name, ty): (String, DataType)| Field {
+            name,
+            ty,
+            table_oid: 0,
+            column: 0,
+            rules: Default::default(),
+        };
         let mut fields: Vec<_> = row.fields.iter().cloned().map(field).collect();
+        fields.iter_mut().zip(&row.rules).for_each(|(field, rules)| field.rules = *rules);
         rename(&mut fields, renamed, alias)?;
         self.level().scope = derived(alias, &fields);
         let calls = vec![SetCall {

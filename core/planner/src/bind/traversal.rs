@@ -123,7 +123,13 @@ impl Binder<'_> {
         check_names(cte, &fields)?;
         let mut exprs = Vec::from_iter((0..width).map(Expr::Column));
         for ((name, ..), value) in appended(cte).into_iter().zip(values) {
-            fields.push(Field { name: name.text.clone(), ty: value.ty, table_oid: 0, column: 0 });
+            fields.push(Field {
+                name: name.text.clone(),
+                ty: value.ty,
+                table_oid: 0,
+                column: 0,
+                rules: Default::default(),
+            });
             exprs.push(value.expr);
         }
         Ok(BoundQuery { plan: LogicalPlan::Project { input: Box::new(plan), exprs }, fields })

@@ -7,6 +7,8 @@ use shardforge_parser::ast::{ObjectName, TypeName, TypeReference};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::FunctionId;
+use shardforge_value::types::record::RowType;
+use shardforge_value::types::type_table::oid;
 use shardforge_value::types::{CastContext, DataType, can_cast};
 
 /// Returns the data type for a type name.
@@ -143,6 +145,9 @@ pub(super) fn common<'a>(
         None => Ok(DataType::Text),
         // With a literal among the values, the result has no type modifier.
         Some(ty) if same && !literals => Ok(ty),
+        Some(DataType::Row(row)) if row.oid == 0 => {
+            Ok(DataType::Row(RowType::new(row.fields.clone()).into()))
+        }
         Some(ty) => Ok(ty.without_modifier()),
     }
 }
@@ -191,10 +196,15 @@ pub fn restricted(mut expr: Expr, ty: &DataType, rules: TypeRules) -> Expr {
     }
 }
 
-/// Applies the domains and precisions of a table's columns to an expression, if `ty` is the type of that table's rows.
-pub(super) fn restricted_row(expr: Expr, ty: &DataType, names: &dyn Names) -> Expr {
-    let domain = names.scope().and_then(|scope| scope.catalog.restricted_table(ty));
-    restricted(expr, ty, TypeRules { precision: None, domain })
+/// Applies the domains and precisions of the fields within a type to an expression.
+pub fn restricted_row(expr: Expr, ty: &DataType) -> Expr {
+    let is_marker = |first: &Expr| matches!(first, Expr::Const(Datum::Oid(oid::RECORD), _));
+    if !ty.has_field_rules()
+        || matches!(&expr, Expr::Call { function: FunctionId::CHECK_DOMAIN, args, .. } if is_marker(&args[0]))
+    {
+        return expr;
+    }
+    restricted(expr, ty, TypeRules::of_domain(Some(oid::RECORD)))
 }
 
 /// Returns the name of a time, timestamp or interval type with a precision.

@@ -267,12 +267,10 @@ pub fn view_as_table(
 ) -> Result<TableDescriptor, SqlError> {
     // A binder of its own adds no requirements to a statement.
     let (mut table, mut binder) = (view.as_table(), Binder::new(names, &[]));
-    binder.keeps_casts = true;
     budget::bounded(|| {
-        let plan = binder.within_view(view, |binder, query| binder.query(query, None))?.plan;
-        for (at, column) in table.columns.iter_mut().enumerate() {
-            column.rules =
-                super::column_rules::of_column(&plan, at, &binder.ctes).unwrap_or_default();
+        let fields = binder.within_view(view, |binder, query| binder.query(query, None))?.fields;
+        for (at, (column, field)) in table.columns.iter_mut().zip(fields).enumerate() {
+            column.rules = field.rules;
             column.default = binder.view_default(view, at, column);
         }
         Ok(table)

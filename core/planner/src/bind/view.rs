@@ -219,15 +219,21 @@ impl Binder<'_> {
         Ok(bound.map_err(SqlError::without_position)?.0)
     }
 
-    /// Returns the plan of a view's query. The scope of the level does not change.
+    /// Returns the plan of a view's query, and gives the view's columns in `scope` their rules.
     pub(super) fn user_view(
         &mut self,
         view: &Rc<ViewDescriptor>,
         lock: Option<RowLock>,
+        scope: &mut Scope,
     ) -> Result<LogicalPlan, SqlError> {
         let mut bound = self.within_view(view, |binder, query| {
             binder.query(lock.map(|lock| locking_all(query, lock)).as_ref().unwrap_or(query), None)
         })?;
+        scope
+            .columns
+            .iter_mut()
+            .zip(&bound.fields)
+            .for_each(|(own, field)| own.rules = field.rules);
         if view.settings.is_on("security_barrier") {
             bound.plan = bound.plan.behind_barrier();
         }

@@ -174,6 +174,10 @@ impl Binder<'_> {
             return Ok(self.renewed(bound, depends));
         }
         check_clauses(query)?;
+        // Another column may have taken its rules from one that loses them.
+        if left.fields.iter().zip(&right.fields).any(|(first, next)| first.rules != next.rules) {
+            left.fields.iter_mut().for_each(|own| own.rules = Default::default());
+        }
         let mut step = self.second_term(cte, &left.fields, right)?;
         if 0 < appended {
             step = self

@@ -367,7 +367,11 @@ impl TableDescriptor {
     pub fn row_type(&self) -> Arc<RowType> {
         let fields =
             self.columns.iter().map(|column| (column.name.clone(), column.ty.clone())).collect();
-        Arc::new(RowType::of_relation(self.oid, &self.schema, &self.name, fields))
+        let rules = TypeRules::of_fields(self.columns.iter().map(|own| own.rules));
+        Arc::new(RowType {
+            rules,
+            ..RowType::of_relation(self.oid, &self.schema, &self.name, fields)
+        })
     }
 }
 

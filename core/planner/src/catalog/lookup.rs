@@ -84,7 +84,7 @@ impl<'a> CatalogScope<'a> {
             |schema: &String| name.schema().is_some() || !schema.starts_with("pg_temp");
         for schema in self.schemas(name).into_iter().filter(is_searched) {
             for routine in named.iter().filter(|routine| routine.schema == schema) {
-                if !found.iter().any(|first| first.signature().eq(routine.signature())) {
+                if !found.iter().any(|first| first.declared_oids().eq(routine.declared_oids())) {
                     found.push(routine);
                 }
             }

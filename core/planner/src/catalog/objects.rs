@@ -10,6 +10,7 @@ use super::stored::StoredSql;
 use super::view_settings::ViewSettings;
 use shardforge_value::types::DataType;
 use shardforge_value::types::enums::EnumType;
+pub use shardforge_value::types::record::TypeRules;
 
 /// A schema.
 ///
@@ -40,6 +41,9 @@ pub struct TypeDescriptor {
     /// The kind of type. For domains and composite types, `definition` contains only numbers and names.
     #[serde(skip)]
     pub shape: TypeShape,
+    /// The rules of the fields of a composite type, as in a row type.
+    #[serde(skip)]
+    pub field_rules: Vec<TypeRules>,
 }
 
 /// Compares all fields, also the labels.
@@ -49,7 +53,7 @@ impl PartialEq for TypeDescriptor {
         self.definition == other.definition
             && self.definition.labels == other.definition.labels
             && names(self) == names(other)
-            && self.shape == other.shape
+            && (&self.shape, &self.field_rules) == (&other.shape, &other.field_rules)
             && (self.database, self.owner) == (other.database, other.owner)
     }
 }
@@ -166,7 +170,7 @@ pub enum TypeShape {
     /// An enumerated type.
     #[default]
     Enum,
-    /// A domain. Expressions have its base type.
+    /// A domain. Values have its base type.
     Domain(DomainDefinition),
     /// A composite type, with its fields.
     Composite(Vec<(String, DataType)>),
@@ -193,15 +197,6 @@ impl DomainDefinition {
         let columns = vec![ColumnDescriptor::new(0, "value", base.clone())];
         TableDescriptor { columns, ..TableDescriptor::new(0, 0, ("", name), 0) }
     }
-}
-
-/// Restrictions of a type that casts and writes apply, but that expressions do not keep.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
-pub struct TypeRules {
-    /// The number of fractional digits of a time, timestamp or interval.
-    pub precision: Option<u8>,
-    /// OID of a domain, or of the type of its arrays.
-    pub domain: Option<u32>,
 }
 
 /// The definition of a materialized view.

@@ -1,5 +1,6 @@
 //! Descriptors of functions, procedures and triggers.
 
+use super::objects::TypeRules;
 use super::property::PropertyVisitor;
 use super::routine_form::RoutineForm;
 use super::snapshot::Catalog;
@@ -34,6 +35,11 @@ pub struct RoutineParameter {
 }
 
 impl RoutineParameter {
+    /// Returns the OID of its domain, or else of its type.
+    pub fn declared_oid(&self) -> u32 {
+        self.domain.unwrap_or_else(|| self.ty.oid())
+    }
+
     /// Returns the type of each argument for a VARIADIC parameter. `None` for other parameters, and if it is no array.
     pub fn variadic_element(&self) -> Option<DataType> {
         match self.ty.oid() {
@@ -73,15 +79,37 @@ pub struct RoutineDescriptor {
     /// What it is.
     #[serde(skip)]
     pub form: RoutineForm,
+    /// Whether the key of its row contains the declared types. Otherwise it contains their base types.
+    #[serde(skip)]
+    pub has_declared_key: bool,
 }
 
 impl RoutineDescriptor {
-    /// Returns the types of the input parameters, which distinguish routines of the same name.
+    /// Returns the input parameters.
+    pub fn inputs(&self) -> impl Iterator<Item = &RoutineParameter> {
+        self.parameters.iter().filter(|own| own.mode.is_input())
+    }
+
+    /// Returns the base types of the input parameters.
     pub fn signature(&self) -> impl Iterator<Item = &DataType> {
-        self.parameters
-            .iter()
-            .filter(|parameter| parameter.mode.is_input())
-            .map(|parameter| &parameter.ty)
+        self.inputs().map(|own| &own.ty)
+    }
+
+    /// Returns the OIDs of their declared types, which distinguish routines of the same name.
+    pub fn declared_oids(&self) -> impl Iterator<Item = u32> {
+        self.inputs().map(RoutineParameter::declared_oid)
+    }
+
+    /// Returns the number of input parameters with a domain.
+    pub fn count_domains(&self) -> usize {
+        self.inputs().filter(|own| own.domain.is_some()).count()
+    }
+
+    /// Whether two routines of a database have the same schema, name and declared types.
+    pub fn is_named_like(&self, other: &Self) -> bool {
+        self.name == other.name
+            && self.schema == other.schema
+            && self.declared_oids().eq(other.declared_oids())
     }
 
     /// Whether a call has an argument for a parameter. CALL has one for output parameters too.
@@ -102,9 +130,10 @@ impl RoutineDescriptor {
                 output.ty.clone(),
             )
         };
-        let fields: Vec<_> = outputs.zip(1..).map(field).collect();
+        let fields: Vec<_> = outputs.clone().zip(1..).map(field).collect();
         if self.returns == DataType::Record && !fields.is_empty() {
-            DataType::Row(Arc::new(RowType::new(fields)))
+            let rules = TypeRules::of_fields(outputs.map(|own| TypeRules::of_domain(own.domain)));
+            DataType::Row(Arc::new(RowType { rules, ..RowType::new(fields) }))
         } else {
             self.returns.clone()
         }
@@ -138,13 +167,17 @@ impl Described for RoutineDescriptor {
     }
 
     fn key(&self) -> Key {
-        let types: Vec<_> = self.signature().map(|ty| ty.oid().to_string()).collect();
+        let types: Vec<_> = match self.has_declared_key {
+            true => self.declared_oids().map(|oid| format!("d{oid}")).collect(),
+            false => self.signature().map(|ty| ty.oid().to_string()).collect(),
+        };
         Self::TABLE.key_in(self.database, &[&self.schema, &self.name, &types.join(",")])
     }
 
     fn properties(&mut self, all: &mut PropertyVisitor) {
         all.field("clauses", 0, &mut self.options.clauses);
         all.field("form", 0, &mut self.form);
+        all.field("declared key", 0, &mut self.has_declared_key);
         all.field("resolved", 0, &mut self.resolved);
         let is_new = |own: &RoutineParameter| match own.ty {
             DataType::AnyElement | DataType::AnyArray => {
@@ -229,20 +262,5 @@ impl Catalog {
     pub fn operators(&self, database: u32) -> impl Iterator<Item = &Rc<RoutineDescriptor>> {
         let oids = self.present().operators.values();
         oids.filter_map(|oid| self.routine(*oid)).filter(move |own| own.database == database)
-    }
-
-    /// Returns the OID of the table with a row type, if one of its columns has a domain or a precision.
-    pub(crate) fn restricted_table(&self, ty: &DataType) -> Option<u32> {
-        let DataType::Row(row) = ty else { return None };
-        self.table_by_oid(row.oid)?
-            .columns
-            .iter()
-            .any(|own| own.rules != Default::default())
-            .then_some(row.oid)
-    }
-
-    /// Returns the OID of the domain or table whose rules apply to the result of a routine.
-    pub fn result_domain(&self, routine: &RoutineDescriptor) -> Option<u32> {
-        routine.domain.or_else(|| self.restricted_table(&routine.returns))
     }
 }

@@ -388,6 +388,10 @@ impl Described for TypeDescriptor {
     const TABLE: SystemTable = SystemTable::Types;
     const FORMAT: Format = format::TYPE;
 
+    fn properties(&mut self, all: &mut PropertyVisitor) {
+        all.field("field rules", 0, &mut self.field_rules);
+    }
+
     fn has_new_types(&self) -> bool {
         match &self.shape {
             TypeShape::Enum => false,

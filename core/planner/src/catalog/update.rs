@@ -226,8 +226,8 @@ impl Catalog {
             TypeShape::Composite(fields) => {
                 fields.iter_mut().for_each(|(_, ty)| self.complete(ty, links));
                 let EnumType { oid, array_oid, schema, name, .. } = own;
-                let fields = fields.clone();
-                DataType::Row(Arc::new(RowType { fields, oid, array_oid, schema, name }))
+                let (fields, rules) = (fields.clone(), descriptor.field_rules.clone());
+                DataType::Row(Arc::new(RowType { fields, rules, oid, array_oid, schema, name }))
             }
         };
         let oid = descriptor.definition.oid;

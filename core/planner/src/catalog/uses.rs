@@ -65,7 +65,8 @@ impl TypeDescriptor {
         match &self.shape {
             TypeShape::Enum => Vec::new(),
             TypeShape::Composite(fields) => {
-                fields.iter().filter_map(|(_, ty)| ty.user_oid()).collect()
+                let domains = self.field_rules.iter().filter_map(|own| own.domain);
+                fields.iter().filter_map(|(_, ty)| ty.user_oid()).chain(domains).collect()
             }
             TypeShape::Domain(domain) => {
                 let texts = domain.checks.iter().map(|check| &check.expr).chain(&domain.default);

@@ -180,7 +180,10 @@ fn read_columns(
             .chain(table.foreign_keys.iter().flat_map(|own| &own.columns)),
     );
     let mut needed = Vec::from_iter(table.columns.iter().map(|own| {
-        !own.ty.may_be_large() || own.rules != Default::default() || constrained.contains(&own.id)
+        !own.ty.may_be_large()
+            || own.rules != Default::default()
+            || own.ty.has_field_rules()
+            || constrained.contains(&own.id)
     }));
     table.indexes.iter().flat_map(|index| index.ordinals(table)).for_each(|at| needed[at] = true);
     let operands = source.subqueries.iter_mut().flat_map(|own| own.operands()).map(|own| &*own);

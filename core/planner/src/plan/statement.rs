@@ -20,6 +20,8 @@ pub struct Field {
     pub table_oid: u32,
     /// `pg_attribute.attnum` of that column, or 0.
     pub column: i16,
+    /// Its domain or precision.
+    pub rules: crate::catalog::objects::TypeRules,
 }
 
 /// How rows are locked.

@@ -11,7 +11,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::{AttributeChange, Name, ObjectName};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
-use shardforge_planner::catalog::objects::TypeShape;
+use shardforge_planner::catalog::objects::{TypeRules, TypeShape};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::types::DataType;
 
@@ -28,6 +28,8 @@ pub(super) async fn alter(
         ));
     };
     let (oid, mut fields, mut keeps_values) = (locked.value.definition.oid, old.clone(), true);
+    let mut rules = locked.value.field_rules.clone();
+    rules.resize(fields.len(), TypeRules::default());
     for (field, change) in changes {
         let find = |field: &Name| fields.iter().position(|(own, _)| *own == field.text);
         let about = |field: &Name| format!("column \"{field}\" of relation \"{}\"", name.name());
@@ -40,13 +42,18 @@ pub(super) async fn alter(
             (AttributeChange::Add(_), Some(_)) => return Err(exists(field)),
             (AttributeChange::Rename(to), Some(_)) if find(to).is_some() => return Err(exists(to)),
             (AttributeChange::Add(ty), None) => {
-                fields.push((field.text.clone(), domain::field_type(ty, context).await?))
+                let (ty, own) = domain::field_type(ty, context).await?;
+                fields.push((field.text.clone(), ty));
+                rules.push(own);
             }
             (AttributeChange::Rename(to), Some(at)) => fields[at].0.clone_from(&to.text),
             (AttributeChange::Retype(ty), Some(at)) => {
-                fields[at].1 = domain::field_type(ty, context).await?
+                (fields[at].1, rules[at]) = domain::field_type(ty, context).await?
             }
-            (AttributeChange::Drop(_), Some(_)) => fields.retain(|(own, _)| *own != field.text),
+            (AttributeChange::Drop(_), Some(at)) => {
+                fields.remove(at);
+                rules.remove(at);
+            }
             (_, None) => {
                 let error =
                     SqlError::new(sqlstate::UNDEFINED_COLUMN, about(field) + " does not exist");
@@ -67,7 +74,8 @@ pub(super) async fn alter(
     keeps_values &=
         ClusterVersion::PROPERTIES <= context.services.config.node_services.cluster_version();
     update_users((name, oid), keeps_values, nests, context).await?;
-    replace(&locked, TypeShape::Composite(fields), context).await
+    replace(&locked, TypeShape::Composite(fields), TypeRules::of_fields(rules.into_iter()), context)
+        .await
 }
 
 fn contains(ty: &DataType, oid: u32) -> bool {

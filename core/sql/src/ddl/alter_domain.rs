@@ -16,9 +16,12 @@ use shardforge_kv::replica::request::LockMode;
 use shardforge_parser::ast::{DomainChange, Name, ObjectName};
 use shardforge_planner::bind::{StoredKind, bind_stored};
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
-use shardforge_planner::catalog::objects::{DomainDefinition, TypeDescriptor, TypeShape};
+use shardforge_planner::catalog::objects::{
+    DomainDefinition, TypeDescriptor, TypeRules, TypeShape,
+};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::expr::Expr;
+use shardforge_value::types::DataType;
 
 /// What the stored values must satisfy.
 enum Demand {
@@ -39,7 +42,11 @@ pub(super) async fn alter(
     let (oid, mut new) = (locked.value.definition.oid, old.clone());
     let demand = apply(&mut new, &name.name().text, change, context).await?;
     let catalog = context.open.catalog().await?;
-    let usage = |column: &ColumnDescriptor| is_in_array(&catalog, column.rules.domain, oid);
+    let usage = |column: &ColumnDescriptor| {
+        is_in_field(&catalog, &column.ty, oid)
+            .then_some(true)
+            .or_else(|| is_in_array(&catalog, column.rules.domain, oid))
+    };
     let tables = catalog
         .tables(context.facts.database.oid)
         .filter(|own| !own.is_inline() && own.columns.iter().any(|own| usage(own).is_some()));
@@ -65,7 +72,7 @@ pub(super) async fn alter(
         rows::replace(&context.open.txn, &table, &next).await?;
         context.open.catalog_changed();
     }
-    replace(&locked, TypeShape::Domain(new), context).await
+    replace(&locked, TypeShape::Domain(new), Vec::new(), context).await
 }
 
 /// Locks a type against other changes and against new objects that use it.
@@ -89,10 +96,15 @@ pub(super) async fn lock_type(
 pub(super) async fn replace(
     old: &Locked<TypeDescriptor>,
     shape: TypeShape,
+    field_rules: Vec<TypeRules>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    rows::replace(&context.open.txn, old, &TypeDescriptor { shape, ..(*old.value).clone() })
-        .await?;
+    rows::replace(
+        &context.open.txn,
+        old,
+        &TypeDescriptor { shape, field_rules, ..(*old.value).clone() },
+    )
+    .await?;
     context.open.catalog_changed();
     Ok(())
 }
@@ -106,6 +118,18 @@ pub(super) fn in_use(name: &ObjectName, table: &TableDescriptor, at: usize) -> S
         table.columns[at].name
     );
     SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+}
+
+/// Whether the domain `wanted` restricts a field within a type.
+fn is_in_field(catalog: &Catalog, ty: &DataType, wanted: u32) -> bool {
+    match ty {
+        DataType::Row(row) => {
+            row.rules.iter().any(|own| is_in_array(catalog, own.domain, wanted).is_some())
+                || row.types().any(|own| is_in_field(catalog, own, wanted))
+        }
+        DataType::Array(element) => is_in_field(catalog, element, wanted),
+        _ => false, // has no fields
+    }
 }
 
 /// Whether the domain `wanted` restricts the elements of `domain`, or else its values. `None` if it does neither.

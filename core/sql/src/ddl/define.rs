@@ -32,11 +32,16 @@ pub(super) async fn create(define: &DefineRoutine, context: &ExecContext) -> Res
     };
     let mut new = routine::described(&define.routine, schema, context).await?;
     let facts = PlanFacts::of(context).await?;
-    // Values have the base type of their domain, so the definition would apply to that type.
-    if new.parameters.iter().any(|own| own.domain.is_some())
-        || define.types.values().any(|ty| rules_of(ty, &facts).domain.is_some())
+    // PostgreSQL ignores such a cast.
+    if define.kind == RoutineKind::Cast && 0 < new.count_domains() {
+        return Err(SqlError::unsupported("a domain in a cast"));
+    }
+    if define
+        .types
+        .iter()
+        .any(|(key, ty)| key.ends_with("stype") && rules_of(ty, &facts).domain.is_some())
     {
-        return Err(SqlError::unsupported("a domain in an aggregate, operator or cast"));
+        return Err(SqlError::unsupported("a domain as the state of an aggregate"));
     }
     let parts =
         Parts { define, new: &new, inputs: new.signature().cloned().collect(), facts, context };
@@ -46,6 +51,12 @@ pub(super) async fn create(define: &DefineRoutine, context: &ExecContext) -> Res
         _ => parts.aggregate()?,
     };
     context.named_objects.borrow_mut().extend(form.uses());
+    let last = match &form {
+        RoutineForm::Aggregate(steps, _) => steps.finish,
+        RoutineForm::Operator(function, _) => Some(*function),
+        RoutineForm::Code | RoutineForm::Cast(..) => None,
+    };
+    new.domain = last.and_then(|oid| parts.facts.catalog.routine(oid)?.domain);
     (new.form, new.returns) = (form, returns);
     routine::store(new, define.routine.or_replace, context).await
 }
@@ -81,7 +92,10 @@ impl Parts<'_> {
         if let Some(ty) = samples.iter().find(|ty| is_generic(ty)) {
             return Err(SqlError::unsupported(format!("type {ty} in this place")));
         }
-        let Some(found) = find_function(name, &samples, &self.facts) else {
+        // The state of an aggregate precedes its inputs.
+        let mut domains = vec![None; usize::from(key != "function")];
+        domains.extend(self.new.inputs().map(|own| own.domain));
+        let Some(found) = find_function(name, (&samples, &domains), &self.facts) else {
             let types = Vec::from_iter(types.iter().map(DataType::base_name)).join(", ");
             return Err(SqlError::new(
                 sqlstate::UNDEFINED_FUNCTION,

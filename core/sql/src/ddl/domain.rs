@@ -63,6 +63,7 @@ pub(super) async fn create(
             default,
             checks: table.checks,
         }),
+        Vec::new(),
         context,
     )
     .await
@@ -91,31 +92,30 @@ pub(super) async fn create_composite(
     definitions: &[(Name, TypeName)],
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let mut fields: Vec<(String, DataType)> = Vec::new();
+    let (mut fields, mut rules) = (Vec::<(String, DataType)>::new(), Vec::new());
     for (field, ty) in definitions {
         if fields.iter().any(|(other, _)| *other == field.text) {
             let message = format!("column \"{field}\" specified more than once");
             return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
         }
-        fields.push((field.text.clone(), field_type(ty, context).await?));
+        let (ty, own) = field_type(ty, context).await?;
+        fields.push((field.text.clone(), ty));
+        rules.push(own);
         check_count(&fields)?;
     }
-    insert(name, TypeShape::Composite(fields), context).await
+    insert(name, TypeShape::Composite(fields), TypeRules::of_fields(rules.into_iter()), context)
+        .await
 }
 
 /// Resolves the type of a field.
 pub(super) async fn field_type(
     name: &TypeName,
     context: &ExecContext,
-) -> Result<DataType, SqlError> {
+) -> Result<(DataType, TypeRules), SqlError> {
     let facts = PlanFacts::of(context).await?;
-    if rules_in(name, &facts) != TypeRules::default() {
-        return Err(SqlError::unsupported("a field with a domain or a precision of seconds")
-            .at(name.position));
-    }
-    let ty = storable(name, &facts)?;
+    let (ty, rules) = (storable(name, &facts)?, rules_in(name, &facts));
     check_nesting(&ty)?;
-    names::hold_type(context, ty.user_oid()).await.map(|()| ty)
+    names::hold_type(context, rules.domain.or(ty.user_oid())).await.map(|()| (ty, rules))
 }
 
 /// Fails with 54011 if a composite type has too many fields.
@@ -130,6 +130,7 @@ pub(super) fn check_count(fields: &[(String, DataType)]) -> Result<(), SqlError>
 async fn insert(
     name: &ObjectName,
     shape: TypeShape,
+    field_rules: Vec<TypeRules>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
@@ -151,6 +152,7 @@ async fn insert(
             owner: context.facts.user.oid,
             definition,
             shape,
+            field_rules,
         },
     )
     .await

@@ -38,7 +38,17 @@ pub(super) async fn create(create: &CreateEnum, context: &ExecContext) -> Result
     }
     names::hold_schema(context, &definition.schema).await?;
     let (database, owner) = (context.facts.database.oid, context.facts.user.oid);
-    insert(context, &TypeDescriptor { database, owner, definition, shape: TypeShape::Enum }).await
+    insert(
+        context,
+        &TypeDescriptor {
+            database,
+            owner,
+            definition,
+            shape: TypeShape::Enum,
+            field_rules: Vec::new(),
+        },
+    )
+    .await
 }
 
 pub(super) async fn insert(context: &ExecContext, ty: &TypeDescriptor) -> Result<(), SqlError> {

@@ -9,6 +9,7 @@ use shardforge_base::limit;
 use shardforge_kv::replica::request::TableUse;
 use shardforge_parser::ast::{CreateView, ObjectName, Query};
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
+use shardforge_planner::catalog::objects::ViewUse;
 use shardforge_planner::catalog::objects::{MaterializedView, ViewDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
 use std::rc::Rc;
@@ -22,7 +23,14 @@ pub(super) async fn create(
 ) -> Result<Option<u64>, SqlError> {
     let catalog = context.open.catalog().await?;
     let schema = names::schema_for_new(context, &catalog, &create.name)?;
-    let view = view::describe(create, view::query(create, false, context).await?, schema, context)?;
+    let mut query = view::query(create, false, context).await?;
+    let rules = Vec::from_iter(query.fields.iter().map(|own| own.rules));
+    query
+        .uses
+        .extend(rules.iter().filter_map(|own| Some(ViewUse { oid: own.domain?, column: None })));
+    query.uses.sort_unstable();
+    query.uses.dedup();
+    let view = view::describe(create, query, schema, context)?;
     if catalog.relation(view.database, &[], Some(&view.schema), &view.name).is_some() {
         return names::skip_or_fail(context, names::exists_already(&view.name), if_not_exists)
             .map(|()| None);
@@ -42,6 +50,10 @@ pub(super) async fn create(
         .zip(0..)
         .map(|(field, id)| ColumnDescriptor::new(id, &field.name, field.ty.clone()))
         .collect();
+    for (column, rules) in draft.table.columns.iter_mut().zip(rules) {
+        column.rules = rules;
+        column.reset_default(&catalog);
+    }
     super::tuning::set_parameters(&mut draft.table, &create.options)?;
     draft.table.materialized = Some(MaterializedView {
         view: ViewDescriptor { oid: draft.table.oid, ..view },

@@ -10,6 +10,7 @@ use crate::pg_catalog::routine_signature;
 use crate::store::rows;
 use crate::store::rows::Locked;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::format::ClusterVersion;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{
     CreateRoutine, DropOptions, ObjectChange, ParameterDefinition, ParameterMode, RoutineClause,
@@ -92,6 +93,7 @@ pub(super) async fn described(
         options: create.options.clone(),
         resolved: create.is_standard.then(Box::default),
         form: RoutineForm::Code,
+        has_declared_key: false,
     };
     context.open.catalog().await?;
     create
@@ -110,7 +112,7 @@ pub(super) async fn store(
     let find = |catalog: &Catalog| {
         Ok(catalog
             .routines(new.database)
-            .find(|old| or_replace && old.name == new.name && old.key() == new.key())
+            .find(|old| or_replace && old.is_named_like(&new))
             .cloned())
     };
     let Some(locked) = lock::bind(context, find).await? else { return insert(&new, context).await };
@@ -132,7 +134,12 @@ pub(super) async fn store(
     rows::replace(
         &context.open.txn,
         &locked,
-        &RoutineDescriptor { oid: old.oid, owner: old.owner, ..new },
+        &RoutineDescriptor {
+            oid: old.oid,
+            owner: old.owner,
+            has_declared_key: old.has_declared_key,
+            ..new
+        },
     )
     .await?;
     context.open.catalog_changed();
@@ -140,16 +147,27 @@ pub(super) async fn store(
 }
 
 async fn insert(new: &RoutineDescriptor, context: &ExecContext) -> Result<(), SqlError> {
-    match rows::insert_described(&context.open.txn, new).await {
-        Err(TxnError::Duplicate { .. }) => {
-            let message = if new.form.is_callable() {
-                format!("function \"{}\" already exists with same argument types", new.name)
-            } else {
-                format!("{} {} already exists", new.kind(), new.name)
-            };
-            return Err(SqlError::new(sqlstate::DUPLICATE_FUNCTION, message));
-        }
-        other => other?,
+    let (catalog, mut new) = (context.open.catalog().await?, new.clone());
+    let others = Vec::from_iter(
+        catalog.routines(new.database).filter(|own| own.name == new.name && own.oid != new.oid),
+    );
+    // During an upgrade, only a routine that earlier programs would misread gets the new form of keys.
+    let version = context.services.config.node_services.cluster_version();
+    new.has_declared_key |= 0 < new.count_domains()
+        && (ClusterVersion::COLLATIONS <= version || new.form != RoutineForm::Code)
+        || others.iter().any(|own| own.key() == new.key());
+    let exists = others.iter().any(|own| own.is_named_like(&new))
+        || match rows::insert_described(&context.open.txn, &new).await {
+            Err(TxnError::Duplicate { .. }) => true,
+            other => other.map(|()| false)?,
+        };
+    if exists {
+        let message = if new.form.is_callable() {
+            format!("function \"{}\" already exists with same argument types", new.name)
+        } else {
+            format!("{} {} already exists", new.kind(), new.name)
+        };
+        return Err(SqlError::new(sqlstate::DUPLICATE_FUNCTION, message));
     }
     context.open.catalog_changed();
     Ok(())
@@ -237,8 +255,10 @@ pub(super) fn find(
         if name.kind == RoutineKind::Routine { "function" } else { name.kind.words()[0] },
     );
     let inputs = name.parameters.iter().flatten().filter(|own| own.mode.is_input());
-    let types =
-        inputs.map(|own| resolve_reference(&own.ty, &scope)).collect::<Result<Vec<_>, _>>()?;
+    let types = inputs
+        .clone()
+        .map(|own| resolve_reference(&own.ty, &scope))
+        .collect::<Result<Vec<_>, _>>()?;
     let mut found = match name.kind {
         RoutineKind::Operator | RoutineKind::Cast => scope.operators(&name.name),
         _ => scope.routines(&name.name),
@@ -251,14 +271,19 @@ pub(super) fn find(
     // A list without modes may also contain the output parameters of a procedure.
     let has_no_modes = name.kind != RoutineKind::Function
         && name.parameters.iter().flatten().all(|own| own.mode == ParameterMode::In);
-    let oids = || types.iter().map(DataType::oid);
+    let oids = || {
+        inputs
+            .clone()
+            .zip(&types)
+            .map(|(own, ty)| rules_of(&own.ty, &scope).domain.unwrap_or(ty.oid()))
+    };
     found.retain(|own| match name.parameters {
         None => is_kind(own),
         Some(_) => {
-            own.signature().map(DataType::oid).eq(oids())
+            own.declared_oids().eq(oids())
                 || has_no_modes
                     && own.options.is_procedure
-                    && own.parameters.iter().map(|own| own.ty.oid()).eq(oids())
+                    && own.parameters.iter().map(RoutineParameter::declared_oid).eq(oids())
         }
     });
     let shown = format!(
@@ -395,7 +420,7 @@ pub(super) async fn drop(
     super::drop::drop_objects(&locate, options.cascade, context).await
 }
 
-/// Stored calls rely on the names, domains and defaults of the parameters.
+/// Stored calls rely on the names and defaults of the parameters.
 fn check_parameters(old: &RoutineDescriptor, new: &RoutineDescriptor) -> Result<(), SqlError> {
     let error = invalid("cannot change return type of existing function");
     if (&old.returns, old.domain, old.options.returns_set)
@@ -416,9 +441,6 @@ fn check_parameters(old: &RoutineDescriptor, new: &RoutineDescriptor) -> Result<
         if old.default.is_some() && new.default.is_none() {
             let message = "cannot remove parameter defaults from existing function";
             return Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message));
-        }
-        if old.domain != new.domain {
-            return Err(SqlError::unsupported("an overload that differs only by a domain"));
         }
     }
     Ok(())

@@ -1,6 +1,5 @@
 //! CREATE TABLE AS and SELECT INTO.
 
-use std::collections::btree_map::{BTreeMap, Entry};
 use std::rc::Rc;
 
 use super::create_table::Draft;
@@ -17,7 +16,6 @@ use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{CreateTableAs, Query, Statement};
-use shardforge_planner::bind::view_as_table;
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use shardforge_planner::catalog::domain_default::default_of;
@@ -148,7 +146,6 @@ async fn table(
     let mut draft = Draft::new(context, &catalog, &schema, name).await?;
     draft.table.tuning.is_unlogged = create.is_unlogged;
     super::tuning::set_parameters(&mut draft.table, &create.options)?;
-    let mut views = BTreeMap::new();
     for (at, field) in fields.iter().enumerate() {
         let name = create.columns.get(at).map_or(&field.name, |name| &name.text).clone();
         if draft.table.ordinal(&name).is_some() {
@@ -161,16 +158,11 @@ async fn table(
         }
         let id = u16::try_from(at).unwrap_or(u16::MAX);
         let mut column = ColumnDescriptor::new(id, &name, field.ty.clone());
-        if let Some(view) = catalog.view_by_oid(field.table_oid)
-            && let Entry::Vacant(entry) = views.entry(view.oid)
-        {
-            entry.insert(Rc::new(view_as_table(view, &PlanFacts::of(context).await?)?));
-        }
-        let origin = views.get(&field.table_oid).or(catalog.table_by_oid(field.table_oid));
+        (column.rules, column.default) = (field.rules, default_of(field.rules, &catalog));
+        let origin = catalog.table_by_oid(field.table_oid);
         let source = u16::try_from(field.column - 1).ok().zip(origin);
         if let Some(source) = source.and_then(|(id, table)| table.column_by_id(id)) {
             column.tuning.collation = source.tuning.collation;
-            (column.rules, column.default) = (source.rules, default_of(source.rules, &catalog));
         }
         draft.table.columns.push(column);
     }

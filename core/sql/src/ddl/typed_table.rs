@@ -27,12 +27,14 @@ pub(super) async fn link(
     };
     table.of_type = Some(row.oid);
     names::hold_type(context, table.of_type).await?;
-    Ok(row
-        .fields
-        .iter()
-        .zip(0..)
-        .map(|((name, ty), id)| ColumnDescriptor::new(id, name, ty.clone()))
-        .collect())
+    let (catalog, mut columns) = (context.open.catalog().await?, Vec::new());
+    for ((name, ty), id) in row.fields.iter().zip(0..) {
+        let mut column = ColumnDescriptor::new(id, name, ty.clone());
+        column.rules = row.rules_at(columns.len());
+        column.reset_default(&catalog);
+        columns.push(column);
+    }
+    Ok(columns)
 }
 
 /// ALTER TABLE … OF, or NOT OF without a name.
@@ -57,7 +59,9 @@ pub(super) async fn alter(
         .columns
         .iter()
         .zip(&fields)
-        .take_while(|(own, field)| own.name == field.name && own.ty == field.ty)
+        .take_while(|(own, field)| {
+            own.name == field.name && own.ty == field.ty && own.rules == field.rules
+        })
         .count();
     let message =
         match (table.columns.get(same).map(|own| &own.name), fields.get(same).map(|own| &own.name))

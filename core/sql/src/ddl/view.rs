@@ -46,6 +46,7 @@ pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result
         None => None,
     };
     names::check_no_type(context, &catalog, &schema, name)?;
+    let domains = Vec::from_iter(query.fields.iter().map(|own| own.rules.domain));
     let mut view = describe(create, query, schema, context)?;
     set_options(&mut view, &create.options, context)?;
     match old {
@@ -60,6 +61,7 @@ pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result
                 return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
             };
             check_columns(&locked.value.columns, &view.columns)?;
+            check_domains(&locked.value, &domains, context).await?;
             if locked.value.columns.len() < view.columns.len() {
                 lock::see_dependents(context).await?;
             }
@@ -190,6 +192,28 @@ fn check_columns(old: &[ViewField], new: &[ViewField]) -> Result<(), SqlError> {
         }
     }
     Ok(())
+}
+
+/// Checks that the columns of a view keep their domains. A view whose query has an error can still be replaced.
+async fn check_domains(
+    old: &std::rc::Rc<ViewDescriptor>,
+    domains: &[Option<u32>],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let Ok(table) = bind::view_as_table(old, &PlanFacts::of(context).await?) else { return Ok(()) };
+    let Some((column, new)) =
+        table.columns.iter().zip(domains).find(|(own, new)| own.rules.domain != **new)
+    else {
+        return Ok(());
+    };
+    let [from, to] = [column.rules.domain, *new].map(|domain| {
+        let name =
+            domain.and_then(|oid| crate::pg_catalog::name_of(context, &DataType::Regtype, oid));
+        name.unwrap_or_else(|| column.ty.name())
+    });
+    let message =
+        format!("cannot change data type of view column \"{}\" from {from} to {to}", column.name);
+    Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message))
 }
 
 /// Fails with 42P17 if a view would use itself.

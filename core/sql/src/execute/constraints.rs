@@ -9,6 +9,7 @@ use shardforge_base::auth::privilege::Rights;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::Key;
 use shardforge_parser::ast::TriggerKind;
+use shardforge_planner::bind::restricted_row;
 use shardforge_planner::bind::{StoredKind, bind_index, bind_stored, restricted};
 use shardforge_planner::catalog::descriptor::{CheckDescriptor, IndexColumn, IndexDescriptor};
 use shardforge_planner::catalog::index::FIRST_EXPRESSION;
@@ -32,7 +33,8 @@ pub(crate) fn rules<'a>(
     let table = &access.descriptor;
     let mut rules = RowRules::default();
     for (at, column) in table.columns.iter().enumerate() {
-        let value = restricted(Expr::Column(at), &column.ty, column.rules);
+        let value =
+            restricted(restricted_row(Expr::Column(at), &column.ty), &column.ty, column.rules);
         if value != Expr::Column(at) && !column.is_computed() {
             rules.restricted.push((at, value));
         }

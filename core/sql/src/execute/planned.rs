@@ -30,6 +30,7 @@ use shardforge_planner::bind::{self, Names};
 use shardforge_planner::catalog::authorize::{Authority, Operation, Requirement};
 use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, TableDescriptor};
 use shardforge_planner::catalog::lookup::CatalogScope;
+use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
 use shardforge_planner::catalog::statistics::{ColumnStatistics, TableStatistics};
@@ -44,7 +45,7 @@ use shardforge_value::types::DataType;
 
 /// Returns a column that does not belong to a table.
 pub(crate) fn plain(name: &str, ty: DataType) -> Field {
-    Field { name: name.to_owned(), ty, table_oid: 0, column: 0 }
+    Field { name: name.to_owned(), ty, table_oid: 0, column: 0, rules: Default::default() }
 }
 
 /// The environment in which a statement is planned.
@@ -294,7 +295,7 @@ pub(crate) fn plan(
     hints: &[Option<DataType>],
     facts: &PlanFacts,
 ) -> Result<Planned, SqlError> {
-    plan_with(statement, hints, facts, (&|_| None, None))
+    plan_with(statement, hints, facts, (&|_| None, &[], None))
 }
 
 /// Finds the variable of a routine; see [`Names::variable`].
@@ -306,7 +307,7 @@ pub(crate) fn plan_with(
     statement: &Statement,
     hints: &[Option<DataType>],
     facts: &PlanFacts,
-    variables: (VariableLookup<'_>, Option<&Resolutions>),
+    variables: (VariableLookup<'_>, &[TypeRules], Option<&Resolutions>),
 ) -> Result<Planned, SqlError> {
     budget::bounded(|| bind_and_optimize(statement, hints, facts, variables))
 }
@@ -315,12 +316,13 @@ fn bind_and_optimize(
     statement: &Statement,
     hints: &[Option<DataType>],
     facts: &PlanFacts,
-    (variables, resolved): (VariableLookup<'_>, Option<&Resolutions>),
+    (variables, rules, resolved): (VariableLookup<'_>, &[TypeRules], Option<&Resolutions>),
 ) -> Result<Planned, SqlError> {
     let (tables, calls_writers, volatility, outputs) = Default::default();
     let names = Recorder {
         facts,
         variables,
+        rules,
         resolved,
         needs: RefCell::default(),
         tables,
@@ -384,6 +386,7 @@ struct Recorder<'a> {
     facts: &'a PlanFacts,
     tables: RefCell<Vec<TableId>>,
     variables: VariableLookup<'a>,
+    rules: &'a [TypeRules],
     resolved: Option<&'a Resolutions>,
     calls_writers: Cell<bool>,
     /// That of the most volatile routine: `i`, `s` or `v`.
@@ -435,6 +438,10 @@ impl Names for Recorder<'_> {
 
     fn resolutions(&self) -> Option<&Resolutions> {
         self.resolved
+    }
+
+    fn parameter_rules(&self, at: usize) -> TypeRules {
+        self.rules.get(at).copied().unwrap_or_default()
     }
 
     fn note_output(&self, argument: &[ast::Name]) {

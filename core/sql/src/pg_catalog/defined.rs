@@ -54,7 +54,7 @@ fn steps(line: Line, prefix: &str, shortcut: &str, own: &AggregateSteps) -> Line
 
 fn operator(source: &Source<'_>, own: &RoutineDescriptor, hints: &OperatorHints) -> Line {
     let operands = |own: &RoutineDescriptor| {
-        own.signature().map(DataType::oid).fold([0, 0], |[_, left], right| [left, right])
+        own.declared_oids().fold([0, 0], |[_, left], right| [left, right])
     };
     let [left, right] = operands(own);
     let related = |at: usize, types: [u32; 2]| {
@@ -75,7 +75,7 @@ fn operator(source: &Source<'_>, own: &RoutineDescriptor, hints: &OperatorHints)
         .bool("oprcanmerge", hints.joins[1])
         .oid("oprleft", left)
         .oid("oprright", right)
-        .oid("oprresult", own.returns.oid())
+        .oid("oprresult", own.domain.unwrap_or(own.returns.oid()))
         .oid("oprcom", related(0, [right, left]))
         .oid("oprnegate", related(1, [left, right]))
         .oid("oprrest", hints.estimators[0])

@@ -114,7 +114,9 @@ fn columns(source: &Source<'_>) -> Vec<Row> {
         }
     }
     for view in source.views() {
-        let (table, scope) = (view.as_table(), super::scope(source.context, &source.catalog));
+        let (mut table, scope) = (view.as_table(), super::scope(source.context, &source.catalog));
+        let rules = super::types::view_rules(source, view);
+        table.columns.iter_mut().zip(&*rules).for_each(|(own, rules)| own.rules = *rules);
         let updatable = updatable_columns(view, None, &scope);
         for (at, column) in table.columns.iter().enumerate() {
             let text = definition::default(source.context, &table, column, false);

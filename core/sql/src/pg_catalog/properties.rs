@@ -129,7 +129,7 @@ fn routine_is_visible(context: &ExecContext, catalog: &Catalog, oid: u32) -> Opt
     };
     let is_hidden = functions::candidates(&routine.name)
         .iter()
-        .any(|def| def.args.iter().copied().eq(routine.signature().map(|ty| ty.oid())));
+        .any(|def| def.args.iter().copied().eq(routine.declared_oids()));
     let name = ObjectName { parts: vec![Name::new(&routine.name, true, 0)] };
     Some(
         !is_hidden

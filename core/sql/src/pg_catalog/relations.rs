@@ -166,16 +166,7 @@ pub(super) fn attributes(source: &Source<'_>) -> Vec<Row> {
             Relation::Index(table, at) => {
                 rows.extend(index_attributes(source, table, &table.indexes[*at]))
             }
-            Relation::View(view) => {
-                for (at, column) in view.columns.iter().enumerate() {
-                    add(
-                        at + 1,
-                        &column.name,
-                        &column.ty,
-                        (false, view.settings.defaults.contains_key(&at)),
-                    );
-                }
-            }
+            Relation::View(view) => rows.extend(super::types::view_attributes(source, view)),
             Relation::Sequence(_) => {
                 add(1, "last_value", &DataType::Int8, (true, false));
                 add(2, "log_cnt", &DataType::Int8, (true, false));

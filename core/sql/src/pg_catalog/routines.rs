@@ -37,7 +37,8 @@ fn declared_type(context: &ExecContext, ty: &DataType, domain: Option<u32>) -> S
 
 /// Returns the name of a routine with the types of its input parameters.
 pub(crate) fn routine_signature(context: &ExecContext, routine: &RoutineDescriptor) -> String {
-    let types: Vec<_> = routine.signature().map(|ty| type_name(context, ty)).collect();
+    let types: Vec<_> =
+        routine.inputs().map(|own| declared_type(context, &own.ty, own.domain)).collect();
     format!(
         "{}({})",
         names::name_of(context, &DataType::Regproc, routine.oid).unwrap_or_default(),
@@ -88,12 +89,12 @@ pub(super) fn routines(source: &Source<'_>) -> Vec<Row> {
             .oid("prorettype", own.domain.unwrap_or(own.returns.oid()))
             .set(
                 "proargtypes",
-                Datum::array(
-                    DataType::Oid,
-                    own.signature().map(|ty| Datum::Oid(ty.oid())).collect(),
-                ),
+                Datum::array(DataType::Oid, own.declared_oids().map(Datum::Oid).collect()),
             )
-            .set("proallargtypes", list(has_modes, DataType::Oid, |own| Datum::Oid(own.ty.oid())))
+            .set(
+                "proallargtypes",
+                list(has_modes, DataType::Oid, |own| Datum::Oid(own.declared_oid())),
+            )
             .set(
                 "proargmodes",
                 list(has_modes, DataType::InternalChar, |own| Datum::text(mode(own.mode).0)),

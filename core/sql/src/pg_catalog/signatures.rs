@@ -92,7 +92,7 @@ pub(super) fn operators(source: &Source<'_>) -> Vec<Row> {
 
 /// Returns the left and the right type of an operator of a user.
 fn operands(own: &RoutineDescriptor) -> Vec<u32> {
-    own.signature().map(DataType::oid).fold([0, 0], |[_, left], right| [left, right]).to_vec()
+    own.declared_oids().fold([0, 0], |[_, left], right| [left, right]).to_vec()
 }
 
 pub(super) fn operator_is_visible(context: &ExecContext, oid: u32) -> Outcome {
@@ -169,7 +169,7 @@ fn candidates(
         }
     } else {
         let routines = scope.routines(name).into_iter();
-        found.extend(routines.map(|own| (own.oid, own.signature().map(DataType::oid).collect())));
+        found.extend(routines.map(|own| (own.oid, own.declared_oids().collect())));
     }
     Ok(found)
 }

@@ -5,10 +5,13 @@ use super::line::Line;
 use super::relations::{Attribute, attribute};
 use super::rows::Source;
 use crate::context::execution::ExecContext;
+use crate::execute::planned::PlanFacts;
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_parser::{TextPart, respelled};
+use shardforge_planner::bind::view_as_table;
 use shardforge_planner::catalog::descriptor::CheckDescriptor;
 use shardforge_planner::catalog::lookup::extension_of;
+use shardforge_planner::catalog::objects::ViewDescriptor;
 use shardforge_planner::catalog::objects::{
     DomainDefinition, TypeDescriptor, TypeRules, TypeShape,
 };
@@ -42,6 +45,38 @@ pub(super) fn declared(ty: &DataType, rules: TypeRules) -> (u32, i32) {
     rules
         .domain
         .map_or((ty.oid(), rules.precision.map_or(ty.typmod(), i32::from)), |domain| (domain, -1))
+}
+
+/// Returns the rules of each column of a view. The catalog keeps them, because they follow from the bound query.
+pub(super) fn view_rules(source: &Source<'_>, view: &Rc<ViewDescriptor>) -> Rc<Vec<TypeRules>> {
+    let (cache, key) = (&source.catalog.compiled, (view.oid, u32::MAX));
+    if let Some(known) = cache.borrow().get(&key).and_then(|own| Rc::clone(own).downcast().ok()) {
+        return known;
+    }
+    let table = PlanFacts::held(source.context).and_then(|facts| view_as_table(view, &facts));
+    let Ok(table) = table else { return Rc::new(vec![TypeRules::default(); view.columns.len()]) };
+    let rules = Rc::new(Vec::from_iter(table.columns.iter().map(|own| own.rules)));
+    cache.borrow_mut().insert(key, rules.clone());
+    rules
+}
+
+/// Returns the rows of `pg_attribute` for a view.
+pub(super) fn view_attributes(source: &Source<'_>, view: &Rc<ViewDescriptor>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for (at, (column, rules)) in view.columns.iter().zip(&*view_rules(source, view)).enumerate() {
+        let own = Attribute {
+            relation: view.oid,
+            number: at + 1,
+            name: &column.name,
+            ty: &column.ty,
+            not_null: false,
+            has_default: view.settings.defaults.contains_key(&at),
+            generated: None,
+        };
+        let (ty, modifier) = declared(&column.ty, *rules);
+        rows.push(attribute(source, &own).oid("atttypid", ty).int4("atttypmod", modifier).done());
+    }
+    rows
 }
 
 /// Begins the row of a type whose values are those of `ty`.
@@ -195,6 +230,7 @@ pub(super) fn classes(source: &Source<'_>) -> impl Iterator<Item = Row> {
 pub(super) fn attributes(source: &Source<'_>) -> impl Iterator<Item = Row> {
     composites(source).flat_map(move |(row, _)| {
         row.fields.iter().zip(1..).map(move |((name, ty), number)| {
+            let (declared, modifier) = declared(ty, row.rules_at(number - 1));
             attribute(
                 source,
                 &Attribute {
@@ -207,6 +243,8 @@ pub(super) fn attributes(source: &Source<'_>) -> impl Iterator<Item = Row> {
                     generated: None,
                 },
             )
+            .oid("atttypid", declared)
+            .int4("atttypmod", modifier)
             .done()
         })
     })

@@ -24,8 +24,9 @@ use shardforge_value::datum::Datum;
 use shardforge_value::expr::{Expr, cast};
 use shardforge_value::functions::{self, FunctionDef, FunctionId};
 use shardforge_value::types::DataType;
-use shardforge_value::types::record::Record;
+use shardforge_value::types::record::{Record, RowType};
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// Returns the parameters in the order of their numbers. In SQL only the inputs have numbers.
 fn variables(routine: &RoutineDescriptor) -> impl Iterator<Item = &RoutineParameter> {
@@ -101,7 +102,7 @@ pub(super) fn find(catalog: &Catalog, oid: u32) -> Result<&Rc<RoutineDescriptor>
     })
 }
 
-/// Calls the routine with an OID, or checks a value of the domain or a row of the table with this OID.
+/// Calls the routine with an OID, or checks a value of the domain with this OID, or the fields of a record.
 pub(super) async fn call(
     oid: u32,
     mut args: Vec<Datum>,
@@ -115,11 +116,10 @@ pub(super) async fn call(
         if oid == known.descriptor.definition.array_oid {
             return Box::pin(restrict_elements(&known.descriptor, value, context)).await;
         }
-        return Box::pin(restrict(&known.descriptor, value, context)).await;
+        return Box::pin(restrict(&known.descriptor, &known.descriptor, value, context)).await;
     }
-    if let Some(table) = catalog.table_by_oid(oid) {
-        let rules: Vec<_> = table.columns.iter().map(|column| column.rules).collect();
-        return Box::pin(restrict_fields(args.pop().unwrap_or(Datum::Null), &rules, context)).await;
+    if oid == DataType::Record.oid() {
+        return restrict_fields(args.pop().unwrap_or_default(), context).await;
     }
     if catalog.routine(oid).is_none() && catalog.present().security.condition(oid).is_some() {
         return Box::pin(policy_holds(oid, args, context)).await.map(Datum::Bool);
@@ -141,7 +141,8 @@ pub(super) async fn call(
     if routine.options.strict && args.iter().any(Datum::is_null) {
         return Ok(Datum::Null);
     }
-    let (values, returns) = typed_values(routine, args);
+    let actual = actual_types(routine, &args);
+    let (values, returns) = typed_values(routine, args, actual.as_deref());
     let compiled = CompiledCode::cached(&catalog, (oid, 0), async || {
         parsed(routine, Vec::new(), context).await
     })
@@ -156,33 +157,57 @@ pub(super) async fn call(
     {
         frame.control = context.nesting.control.take();
     }
-    for (slot, own) in frame.slots.iter_mut().zip(variables(routine)) {
-        slot.rules.domain = own.domain;
-    }
+    set_rules(&mut frame, routine, actual.as_deref());
     frame.outputs = variables(routine)
         .enumerate()
         .filter(|(_, own)| own.mode.is_output())
         .map(|(at, _)| at)
         .collect();
-    let has_domain = |own: &RoutineParameter| own.mode.is_output() && own.domain.is_some();
-    if catalog.result_domain(routine).is_some() || routine.parameters.iter().any(has_domain) {
-        frame.restricted = Some(Rc::clone(routine));
-    }
     frame.run(context).await
 }
 
-/// Returns the first values of the variables for the parameters, and the type of the result. A further argument has the actual
-/// types of a polymorphic routine.
+/// Returns the types of the parameters and of the result of a polymorphic routine. A further argument contains them.
+fn actual_types(routine: &RoutineDescriptor, args: &[Datum]) -> Option<Arc<RowType>> {
+    let DataType::Row(all) = args.get(routine.signature().count())?.natural_type().element()?
+    else {
+        return None;
+    };
+    Some(all)
+}
+
+/// Gives the parameters and the result of a call their domains.
+fn set_rules(frame: &mut CallFrame, routine: &RoutineDescriptor, actual: Option<&RowType>) {
+    let rules = |at, domain| actual.map_or(TypeRules::of_domain(domain), |all| all.rules_at(at));
+    let all = routine
+        .parameters
+        .iter()
+        .enumerate()
+        .filter(|(_, own)| routine.options.is_plpgsql || own.mode.is_input());
+    frame
+        .slots
+        .iter_mut()
+        .zip(all)
+        .for_each(|(slot, (at, own))| slot.rules = rules(at, own.domain));
+    let result = rules(routine.parameters.len(), routine.domain);
+    frame.restricted =
+        (result.domain.is_some() || has_field_rules(&frame.returns)).then_some(result);
+}
+
+/// Whether a field within a result has rules. The row of the output parameters counts, too.
+fn has_field_rules(ty: &DataType) -> bool {
+    match ty {
+        DataType::Row(row) => !row.rules.is_empty() || row.types().any(DataType::has_field_rules),
+        other => other.has_field_rules(),
+    }
+}
+
+/// Returns the first values of the variables for the parameters, and the type of the result.
 fn typed_values(
     routine: &RoutineDescriptor,
     args: Vec<Datum>,
+    types: Option<&RowType>,
 ) -> (Vec<(Datum, DataType)>, DataType) {
-    let types =
-        args.get(routine.signature().count()).and_then(|last| last.natural_type().element());
-    let actual = |at: usize| match &types {
-        Some(DataType::Row(all)) => all.fields.get(at).map(|(_, ty)| ty.clone()),
-        _ => None,
-    };
+    let actual = |at: usize| Some(types?.fields.get(at)?.1.clone());
     let (mut args, mut values) = (args.into_iter(), Vec::new());
     for (at, own) in routine.parameters.iter().enumerate() {
         if routine.options.is_plpgsql || own.mode.is_input() {
@@ -196,20 +221,14 @@ fn typed_values(
 /// Applies the domains of a routine's result, or of its output parameters, to its value or to each row of its set.
 pub(super) async fn restrict_result(
     result: Datum,
-    routine: &RoutineDescriptor,
+    (ty, rules): (&DataType, TypeRules),
+    is_set: bool,
     context: &ExecContext,
 ) -> Result<Datum, SqlError> {
-    let outputs = routine.parameters.iter().filter(|own| own.mode.is_output());
-    let rules = |domain| TypeRules { precision: None, domain };
-    let (fields, ty): (Vec<_>, _) =
-        (outputs.map(|own| rules(own.domain)).collect(), routine.result());
-    let domain = context.catalog()?.result_domain(routine);
-    let restrict = async |value| match domain {
-        Some(_) => restrict_value(value, &ty, rules(domain), context).await,
-        None => restrict_fields(value, &fields, context).await,
-    };
+    let result = if has_field_rules(ty) { restrict_fields(result, context).await? } else { result };
+    let restrict = async |value| restrict_value(value, ty, rules, context).await;
     match result {
-        Datum::Array(set) if routine.options.returns_set => {
+        Datum::Array(set) if is_set => {
             let mut rows = Vec::with_capacity(set.items.len());
             for row in &set.items {
                 rows.push(Box::pin(restrict(row.clone())).await?);
@@ -298,21 +317,34 @@ pub(crate) async fn restrict_value(
     context.absorb(&child).and(value)
 }
 
-/// Applies precisions and domains to the fields of a row.
-async fn restrict_fields(
-    row: Datum,
-    rules: &[TypeRules],
-    context: &ExecContext,
-) -> Result<Datum, SqlError> {
-    let Datum::Record(record) = &row else { return Ok(row) };
-    let mut values = Vec::with_capacity(rules.len());
-    for (at, (value, ty)) in record.values.iter().zip(record.ty.types()).enumerate() {
-        values.push(
-            restrict_value(value.clone(), ty, rules.get(at).copied().unwrap_or_default(), context)
-                .await?,
-        );
-    }
-    Ok(Record::datum(&record.ty, values))
+/// Applies precisions and domains to the fields within a row, or within an array of rows.
+pub(super) fn restrict_fields(value: Datum, context: &ExecContext) -> StackChecked<'_, Datum> {
+    StackChecked(Box::pin(async move {
+        context.tick(1).await;
+        let mut parts = Vec::new();
+        match &value {
+            Datum::Array(array) => {
+                for item in &array.items {
+                    parts.push(restrict_fields(item.clone(), context).await?);
+                }
+                Ok(array.with_items(array.element.clone(), parts))
+            }
+            Datum::Record(record) => {
+                for (at, (field, ty)) in
+                    record.values.iter().cloned().zip(record.ty.types()).enumerate()
+                {
+                    let field = if ty.has_field_rules() {
+                        restrict_fields(field, context).await?
+                    } else {
+                        field
+                    };
+                    parts.push(restrict_value(field, ty, record.ty.rules_at(at), context).await?);
+                }
+                Ok(Record::datum(&record.ty, parts))
+            }
+            _ => Ok(value), // null
+        }
+    }))
 }
 
 /// Applies a domain to each element of an array.
@@ -325,13 +357,15 @@ async fn restrict_elements(
     let mut items = Vec::with_capacity(array.items.len());
     for item in &array.items {
         context.tick(1).await;
-        items.push(restrict(ty, item.clone(), context).await?);
+        items.push(restrict(ty, ty, item.clone(), context).await?);
     }
     Ok(array.with_items(array.element.clone(), items))
 }
 
+/// Applies a domain and those on which it is based. An error has the name of the domain `named`.
 async fn restrict(
     ty: &TypeDescriptor,
+    named: &TypeDescriptor,
     value: Datum,
     context: &ExecContext,
 ) -> Result<Datum, SqlError> {
@@ -343,9 +377,18 @@ async fn restrict(
             cast(&value, &domain.base.without_modifier(), &domain.base, false, context)
         })?,
     };
-    let value = restrict_value(value, &domain.base, domain.rules, context).await?;
+    let catalog = context.catalog()?;
+    let below = domain.rules.domain.and_then(|oid| {
+        catalog.type_by_oid(oid).filter(|own| own.descriptor.definition.oid == oid)
+    });
+    let value = match below {
+        Some(own) => {
+            StackChecked(Box::pin(restrict(&own.descriptor, named, value, context))).await?
+        }
+        None => restrict_value(value, &domain.base, domain.rules, context).await?,
+    };
     if domain.not_null && value.is_null() {
-        let message = format!("domain {} does not allow null values", ty.definition.shown());
+        let message = format!("domain {} does not allow null values", named.definition.shown());
         return Err(SqlError::new(sqlstate::NOT_NULL_VIOLATION, message));
     }
     for at in check_order(&domain.checks) {
@@ -360,7 +403,7 @@ async fn restrict(
                 sqlstate::CHECK_VIOLATION,
                 format!(
                     "value for domain {} violates check constraint \"{}\"",
-                    ty.definition.shown(),
+                    named.definition.shown(),
                     check.name
                 ),
             );

@@ -1,6 +1,6 @@
 //! The state of one call of a routine.
 
-use super::call::{restrict_result, restrict_value};
+use super::call::{restrict_fields, restrict_result, restrict_value};
 use super::step::CodeFlow;
 use crate::context::execution::ExecContext;
 use crate::context::settings::search_path_of;
@@ -34,6 +34,7 @@ pub(super) struct SitePlan {
     pub(super) planned: Rc<Planned>,
     pub(super) catalog: Weak<Catalog>,
     pub(super) used: Vec<usize>,
+    pub(super) rules: Vec<TypeRules>,
     pub(super) simple: Option<SimpleExpr>,
 }
 
@@ -62,7 +63,7 @@ pub(super) struct VariableSlot {
 impl VariableSlot {
     /// Whether a new value needs only a cast.
     pub(super) fn is_plain(&self) -> bool {
-        !self.is_open && self.rules == TypeRules::default()
+        !self.is_open && self.rules == TypeRules::default() && !self.ty.has_field_rules()
     }
 
     pub(super) fn new((value, ty): TypedValue) -> Self {
@@ -101,8 +102,8 @@ pub(super) struct CallFrame {
     pub(super) is_trigger: bool,
     /// Whether its statements get snapshots of their own. That also holds if they may not write.
     pub(super) is_volatile: bool,
-    /// The routine, if its result or an output parameter has a domain.
-    pub(super) restricted: Option<Rc<RoutineDescriptor>>,
+    /// The rules of the result, if it or one of its fields has any.
+    pub(super) restricted: Option<TypeRules>,
     /// The rows so far, if the routine returns a set.
     pub(super) set: Option<Vec<Datum>>,
     pub(super) row_count: u64,
@@ -241,9 +242,13 @@ impl CallFrame {
         }
         let (compiled, writes) = (Rc::clone(&self.compiled), caller.open.txn.write_count());
         let flow = self.steps(&compiled.code.steps).await;
-        let result = match (flow.and_then(|flow| self.outcome(flow)), &self.restricted) {
+        let (is_set, place) = (self.set.is_some(), self.place.step.get());
+        let result = match (flow.and_then(|flow| self.outcome(flow)), self.restricted) {
             // The checks run with the role and the settings of the routine.
-            (Ok(value), Some(own)) => Box::pin(restrict_result(value, own, &self.context)).await,
+            (Ok(value), Some(own)) => {
+                self.place.step.set(place);
+                Box::pin(restrict_result(value, (&self.returns, own), is_set, &self.context)).await
+            }
             (result, _) => result,
         };
         if writes != caller.open.txn.write_count() {
@@ -366,7 +371,7 @@ impl CallFrame {
             (None, _) if slot.is_open => {
                 slot = VariableSlot { is_open: true, ..VariableSlot::new(value) }
             }
-            (None, ty) => slot.value = self.replaced(&slot.value, ty, index, value)?,
+            (None, ty) => slot.value = self.replaced(&slot.value, ty, index, value).await?,
             (Some(field), ty) => {
                 let found = if let DataType::Row(ty) = ty {
                     ty.fields.iter().position(|(name, _)| name == field).map(|at| (ty, at))
@@ -384,10 +389,8 @@ impl CallFrame {
                     Datum::Record(record) => record.values.clone(),
                     _ => vec![Datum::Null; ty.fields.len()],
                 };
-                let field = self.replaced(&values[at], &ty.fields[at].1, index, value)?;
-                let table = self.context.catalog()?.table_by_oid(ty.oid).cloned();
-                let rules = table.and_then(|table| Some(table.columns.get(at)?.rules));
-                let rules = rules.unwrap_or_default();
+                let field = self.replaced(&values[at], &ty.fields[at].1, index, value).await?;
+                let rules = ty.rules_at(at);
                 values[at] =
                     Box::pin(restrict_value(field, &ty.fields[at].1, rules, &self.context)).await?;
                 slot.value = Record::datum(ty, values);
@@ -396,8 +399,19 @@ impl CallFrame {
         self.store(target.variable, slot).await
     }
 
+    /// As [`Self::convert`]. A value that gets another type also gets the rules of its fields.
+    pub(super) async fn checked(
+        &self,
+        value: TypedValue,
+        to: &DataType,
+    ) -> Result<Datum, SqlError> {
+        let is_new = to.has_field_rules() && value.1 != *to;
+        let value = self.convert(value, to)?;
+        if is_new { restrict_fields(value, &self.context).await } else { Ok(value) }
+    }
+
     /// Returns a new value, or an array with a new element.
-    fn replaced(
+    async fn replaced(
         &self,
         old: &Datum,
         ty: &DataType,
@@ -405,12 +419,12 @@ impl CallFrame {
         new: TypedValue,
     ) -> Result<Datum, SqlError> {
         if index.is_empty() {
-            return self.convert(new, ty);
+            return self.checked(new, ty).await;
         }
         let Some(element) = ty.element() else {
             return Err(SqlError::unsupported("an assignment to this subscript"));
         };
-        let new = self.convert(new, &element)?;
+        let new = self.checked(new, &element).await?;
         match old {
             Datum::Array(array) => array.with_element(&index, new),
             _ => Array::flat(element, Vec::new()).with_element(&index, new),
@@ -424,6 +438,7 @@ impl CallFrame {
         ty: &Arc<RowType>,
         row: Option<Row>,
     ) -> Result<(), SqlError> {
+        let is_found = row.is_some();
         let row = row.unwrap_or_else(|| vec![Datum::Null; ty.fields.len()]);
         let mut values = row
             .iter()
@@ -443,9 +458,11 @@ impl CallFrame {
                         .zip(&mut values)
                         .map(|(ty, value)| self.convert(value, ty))
                         .collect::<Result<_, _>>()?;
-                    return self
-                        .assign(target, (Record::datum(&own, fields), DataType::Row(own)))
-                        .await;
+                    let mut value = Record::datum(&own, fields);
+                    if is_found && (own.rules != ty.rules || !own.types().eq(ty.types())) {
+                        value = restrict_fields(value, &self.context).await?;
+                    }
+                    return self.assign(target, (value, DataType::Row(own))).await;
                 }
                 _ => {} // a single value
             }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::frame::{CallFrame, CompiledCode, ResultRows, SitePlan, TypedValue};
 use super::simple::SimpleExpr;
 use crate::context::execution::ExecContext;
+use shardforge_planner::catalog::objects::TypeRules;
 
 use super::utility::{check_writable, create_table_as, has_own_query};
 use crate::execute::cursor::{Cursor, Fetched};
@@ -145,7 +146,7 @@ impl CallFrame {
                         &planned_part(&parsed.statement),
                         &types,
                         facts,
-                        (&variables, None),
+                        (&variables, &[], None),
                     )
                     .map(Rc::new)
                 };
@@ -184,13 +185,15 @@ impl CallFrame {
 
     fn plan(&self, site: SiteId, facts: &PlanFacts) -> Result<Rc<Planned>, SqlError> {
         let CompiledCode { code, plans, resolved, .. } = &*self.compiled;
-        if let Some(SitePlan { planned, catalog, used, .. }) = plans.borrow().get(&site)
+        if let Some(SitePlan { planned, catalog, used, rules, .. }) = plans.borrow().get(&site)
             && catalog.as_ptr() == Rc::as_ptr(&facts.catalog)
             && facts.values.is_none()
             && planned.search_path == facts.search_path
             && planned.tuned_for == (facts.services.statistics.epoch(), facts.disabled)
             && planned.needs.is_for(facts.role)
-            && used.iter().all(|at| planned.parameters[*at] == self.slots[*at].ty)
+            && used.iter().all(|at| {
+                planned.parameters[*at] == self.slots[*at].ty && rules[*at] == self.slots[*at].rules
+            })
         {
             return Ok(Rc::clone(planned));
         }
@@ -202,11 +205,12 @@ impl CallFrame {
             Some((at, parts, code.precedence))
         };
         let types: Vec<_> = self.slots.iter().map(|slot| Some(slot.ty.clone())).collect();
+        let rules = Vec::from_iter(self.slots.iter().map(|slot| slot.rules));
         let planned = Rc::new(planned::plan_with(
             &planned_part(statement),
             &types,
             facts,
-            (&variables, resolved.as_ref()),
+            (&variables, &rules, resolved.as_ref()),
         )?);
         if facts.values.is_some() {
             return Ok(planned);
@@ -217,6 +221,7 @@ impl CallFrame {
                 planned: Rc::clone(&planned),
                 catalog: Rc::downgrade(&facts.catalog),
                 used: used.take(),
+                rules,
                 simple: SimpleExpr::of(&planned, self.slots.len()),
             },
         );
@@ -312,9 +317,9 @@ async fn rows(
         rows.extend(batch);
     }
     let ty = cursor.fields().map(|fields| {
-        Arc::new(RowType::new(
-            fields.iter().map(|field| (field.name.clone(), field.ty.clone())).collect(),
-        ))
+        let rules = TypeRules::of_fields(fields.iter().map(|own| own.rules));
+        let fields = fields.iter().map(|own| (own.name.clone(), own.ty.clone())).collect();
+        Arc::new(RowType { rules, ..RowType::new(fields) })
     });
     Ok(ResultRows { ty, rows, count: Some(cursor.count()) })
 }

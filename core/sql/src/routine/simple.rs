@@ -56,7 +56,8 @@ impl CallFrame {
     /// Returns the value of an expression, or `None` if it has to run as a statement. Its first run always does.
     pub(super) fn simple_value(&self, site: SiteId) -> Result<Option<TypedValue>, SqlError> {
         let (context, plans) = (&self.context, self.compiled.plans.borrow());
-        let Some(SitePlan { planned, catalog, used, simple: Some(simple) }) = plans.get(&site)
+        let Some(SitePlan { planned, catalog, used, rules, simple: Some(simple) }) =
+            plans.get(&site)
         else {
             return Ok(None);
         };
@@ -64,10 +65,10 @@ impl CallFrame {
             Rc::as_ptr(&held) == catalog.as_ptr() && planned.search_path == *context.path(&held)
         }) && context.open.has_newest_authority()
             && !context.has_changed_settings()
-            && used
-                .iter()
-                .chain(&simple.variables)
-                .all(|at| planned.parameters[*at] == self.slots[*at].ty);
+            && used.iter().chain(&simple.variables).all(|at| {
+                planned.parameters[*at] == self.slots[*at].ty
+                    && rules[*at].domain == self.slots[*at].rules.domain
+            });
         if !is_current || work::is_slice_spent() {
             return Ok(None);
         }

@@ -137,7 +137,7 @@ impl CallFrame {
             return Err(SqlError::unsupported("a variable of type record[]"));
         }
         let value = match value {
-            Some(site) => self.value_as(site, &ty).await?,
+            Some(site) => self.checked(self.value(site).await?, &ty).await?,
             None if code.variables[variable].cursor.is_some() => {
                 self.convert((Datum::text(&code.variables[variable].name), DataType::Text), &ty)?
             }

@@ -26,6 +26,7 @@ impl FunctionId {
     /// Rounds a time, timestamp or interval to a number of fractional digits.
     pub const ROUND_TIME: Self = Self(9203);
     /// Checks the constraints of a domain. The arguments are its OID and the value, which is returned.
+    /// With the OID of `record` it applies the rules of the fields within the value.
     pub const CHECK_DOMAIN: Self = Self(9204);
     /// Returns the last value of a sequence and whether it was used, as a record.
     pub const SEQUENCE_STATE: Self = Self(9205);

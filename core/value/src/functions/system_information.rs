@@ -76,8 +76,7 @@ functions!(
         Ok(Datum::Int4(context.session()?.backend_pid))
     }
 
-    /// `pg_typeof`: the type of the value. The binder usually replaces the call by the type of the argument, so
-    /// this is only called for volatile arguments.
+    /// `pg_typeof`: the type of the value. The binder replaces the call by the declared type of the argument.
     #[sql(1619 pg_typeof(ANY) -> REGTYPE, Stable, lax, bind(BindHook::TypeOf))]
     fn typeof_value(value: &Datum) -> Outcome {
         Ok(Datum::Oid(value.natural_type().oid()))

@@ -14,11 +14,65 @@ use crate::datum::Datum;
 use crate::expr::CompareOp;
 use shardforge_base::error::{SqlError, sqlstate};
 
+/// Restrictions of a type that casts and writes apply. Values and plans have only the base type.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    Eq,
+    PartialEq,
+    Ord,
+    PartialOrd,
+    Hash,
+    serde::Serialize,
+    serde::Deserialize,
+)]
+pub struct TypeRules {
+    /// The number of fractional digits of a time, timestamp or interval.
+    pub precision: Option<u8>,
+    /// OID of a domain, or of the type of its arrays.
+    pub domain: Option<u32>,
+}
+
+impl TypeRules {
+    /// Returns the rules of a domain, or none.
+    pub fn of_domain(domain: Option<u32>) -> Self {
+        Self { precision: None, domain }
+    }
+
+    /// Returns the rules that all values have. There are none if two differ.
+    pub fn common(all: impl IntoIterator<Item = Self>) -> Self {
+        let mut all = all.into_iter();
+        all.next().filter(|first| all.all(|other| other == *first)).unwrap_or_default()
+    }
+
+    /// Returns the rules of each field, or an empty list if no field has any.
+    pub fn of_fields(all: impl Iterator<Item = Self> + Clone) -> Vec<Self> {
+        if all.clone().any(|own| own != Self::default()) { all.collect() } else { Vec::new() }
+    }
+}
+
+impl DataType {
+    /// Whether a field of a named row type within the type has rules.
+    pub fn has_field_rules(&self) -> bool {
+        match self {
+            Self::Row(row) => {
+                row.oid != 0 && (!row.rules.is_empty() || row.types().any(Self::has_field_rules))
+            }
+            Self::Array(element) => element.has_field_rules(),
+            _ => false, // has no fields
+        }
+    }
+}
+
 /// The names and types of the fields of a composite value.
 #[derive(Clone, Debug, Eq, PartialEq, Ord, PartialOrd, Hash)]
 pub struct RowType {
     /// The fields in order.
     pub fields: Vec<(String, DataType)>,
+    /// The result of [`TypeRules::of_fields`].
+    pub rules: Vec<TypeRules>,
     /// OID of the composite type or table; 0 for a record without a name.
     pub oid: u32,
     /// OID of the array type, or 0.
@@ -32,7 +86,14 @@ pub struct RowType {
 impl RowType {
     /// Creates a type without a name.
     pub fn new(fields: Vec<(String, DataType)>) -> Self {
-        Self { fields, oid: 0, array_oid: 0, schema: String::new(), name: String::new() }
+        Self {
+            fields,
+            rules: Vec::new(),
+            oid: 0,
+            array_oid: 0,
+            schema: String::new(),
+            name: String::new(),
+        }
     }
 
     /// Creates the type of the rows of a table or view. Its arrays are arrays of records.
@@ -44,11 +105,17 @@ impl RowType {
     ) -> Self {
         Self {
             fields,
+            rules: Vec::new(),
             oid,
             array_oid: DataType::array_of(DataType::Record).oid(),
             schema: schema.to_owned(),
             name: name.to_owned(),
         }
+    }
+
+    /// Returns the rules of the field at a position.
+    pub fn rules_at(&self, at: usize) -> TypeRules {
+        self.rules.get(at).copied().unwrap_or_default()
     }
 
     /// Returns the types of the fields.

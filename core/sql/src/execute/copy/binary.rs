@@ -232,7 +232,13 @@ mod tests {
 
     #[test]
     fn rows_may_be_split_at_any_byte() {
-        let field = |ty| Field { name: String::new(), ty, table_oid: 0, column: 0 };
+        let field = |ty| Field {
+            name: String::new(),
+            ty,
+            table_oid: 0,
+            column: 0,
+            rules: Default::default(),
+        };
         let fields = [field(DataType::Int4), field(DataType::Text)];
         let rows = [[Datum::Int4(7), Datum::text("ab")], [Datum::Null, Datum::text("")]];
         let mut whole = header().to_vec();

@@ -120,7 +120,13 @@ impl<'a> CopyIn<'a> {
     /// Returns the columns of a record.
     pub(crate) fn fields(&self) -> Vec<Field> {
         let columns = self.columns.iter().map(|at| &self.table.columns[*at]);
-        let field = |name: &str, ty| Field { name: name.to_owned(), ty, table_oid: 0, column: 0 };
+        let field = |name: &str, ty| Field {
+            name: name.to_owned(),
+            ty,
+            table_oid: 0,
+            column: 0,
+            rules: Default::default(),
+        };
         columns.map(|column| field(&column.name, column.ty.clone())).collect()
     }
 

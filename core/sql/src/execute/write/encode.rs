@@ -158,10 +158,11 @@ impl TableWriter<'_> {
             && table.checks.is_empty()
             && table.partitioning.is_none()
             && table.parent.is_none()
-            && table
-                .columns
-                .iter()
-                .all(|column| !column.is_computed() && column.rules == TypeRules::default())
+            && table.columns.iter().all(|column| {
+                !column.is_computed()
+                    && column.rules == TypeRules::default()
+                    && !column.ty.has_field_rules()
+            })
     }
 
     /// Writes the result of a [`BatchEncoder`].

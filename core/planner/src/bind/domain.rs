@@ -1,0 +1,79 @@
+//! Derives the domain and the precision of an expression from those of its operands.
+//!
+//! See `docs/decisions/0930-domains-of-expressions.md`.
+//!
+//! # Invariants
+//!
+//! * A value gets rules only if they were applied to it, or if it is a null that the query has added.
+
+use super::binder::{Binder, Typed};
+use super::polymorphic::ActualDomains;
+use crate::catalog::objects::{TypeRules, TypeShape};
+use shardforge_base::budget;
+use shardforge_value::functions::{BindHook, FunctionDef};
+use shardforge_value::types::DataType;
+use shardforge_value::types::type_table::oid;
+
+impl Typed {
+    /// Returns the value with the rules that it satisfies.
+    #[inline]
+    pub(super) fn ruled(mut self, rules: TypeRules) -> Self {
+        self.rules = rules;
+        self
+    }
+
+    /// Returns the OID of its domain, or else of its type.
+    pub(super) fn declared_oid(&self) -> u32 {
+        self.rules.domain.unwrap_or_else(|| self.ty.oid())
+    }
+}
+
+/// Returns the rules that all values have.
+pub(super) fn common_rules(values: &[Typed]) -> TypeRules {
+    TypeRules::common(values.iter().map(|own| own.rules))
+}
+
+impl Binder<'_> {
+    /// Returns the rules of the elements of an array. A domain over the whole array does not apply to them.
+    pub(super) fn element_rules(&self, mut rules: TypeRules) -> TypeRules {
+        while let Some(oid) = rules.domain {
+            budget::step();
+            let Some(known) = self.names.scope().and_then(|scope| scope.catalog.type_by_oid(oid))
+            else {
+                return TypeRules::default();
+            };
+            let own = known.descriptor.definition.oid;
+            match &known.descriptor.shape {
+                TypeShape::Domain(domain) if own == oid => rules = domain.rules,
+                _ => return TypeRules::of_domain(Some(own)), // `oid` is that of its arrays
+            }
+        }
+        rules
+    }
+
+    /// Returns the rules of an array of values that have a type and rules. Arrays become a further dimension.
+    pub(super) fn array_rules(&self, ty: &DataType, rules: TypeRules) -> TypeRules {
+        let rules = if let DataType::Array(_) = ty { self.element_rules(rules) } else { rules };
+        let known = rules.domain.and_then(|oid| self.names.scope()?.catalog.type_by_oid(oid));
+        TypeRules { domain: known.map(|own| own.descriptor.definition.array_oid), ..rules }
+    }
+
+    /// Returns the rules of the result of a built-in function. A polymorphic one returns its arguments or their elements.
+    #[inline]
+    pub(super) fn result_rules(&self, function: &FunctionDef, args: &[Typed]) -> TypeRules {
+        match args.last().filter(|_| matches!(function.returns, oid::ANYELEMENT | oid::ANYARRAY)) {
+            None => TypeRules::default(),
+            Some(last) if function.hook == Some(BindHook::Stacked) => {
+                self.array_rules(&last.ty, TypeRules::of_domain(last.rules.domain))
+            }
+            Some(_) => {
+                let ty = |oid: &u32| DataType::from_oid(*oid, -1).unwrap_or(DataType::Any);
+                let declared = Vec::from_iter(function.args.iter().map(ty));
+                TypeRules::of_domain(
+                    ActualDomains::of(self, declared.iter().zip(args))
+                        .actual(&ty(&function.returns)),
+                )
+            }
+        }
+    }
+}

@@ -317,6 +317,7 @@ fn search_functions() {
 #[test]
 fn embeddings() {
     run(include_str!("../slt/embeddings.slt"));
+    run(include_str!("../slt/embedding_types.slt"));
 }
 
 #[test]

@@ -8,6 +8,7 @@
 //! PostgreSQL 15: `pg_aggregate`, `numeric.c`, `float.c` (Youngs and Cramer's sums).
 
 mod concat;
+mod mean_vector;
 mod moving;
 mod ordered;
 mod pairs;
@@ -112,6 +113,8 @@ pub enum AggregateKind {
     Reduce(u16),
     /// `range_agg`.
     RangeAgg,
+    /// `avg` of vectors.
+    AvgVector,
 }
 
 impl AggregateKind {
@@ -171,6 +174,7 @@ enum State {
         bytes: usize,
     },
     Pairs(PairSums),
+    Vector(mean_vector::MeanVector),
     Percentile(Box<Percentiles>),
     Mode(Box<MostFrequent>),
     /// The number and the sum of intervals.
@@ -221,6 +225,7 @@ impl Accumulator {
             Kind::StringAgg | Kind::JsonAgg { .. } | Kind::JsonObjectAgg { .. } => {
                 State::Text { text: None }
             }
+            Kind::AvgVector => State::Vector(Default::default()),
             Kind::Pairs(_) => State::Pairs(PairSums::default()),
             Kind::Percentile { .. } => State::Percentile(Box::default()),
             Kind::Mode => State::Mode(Box::default()),
@@ -288,6 +293,7 @@ impl Accumulator {
             State::Text { text } => concat::add(kind, text, args)?,
             State::Percentile(values) => values.add(value, args.get(1).unwrap_or(&Datum::Null))?,
             State::Mode(values) => values.add(value),
+            State::Vector(mean) => mean.add(value.get()?)?,
             State::Items { items, bytes } => {
                 *bytes += value.size_bytes();
                 check_array(*bytes)?;
@@ -321,6 +327,7 @@ impl Accumulator {
             State::Text { text } => text.as_ref().map_or(0, String::capacity),
             State::Items { bytes, .. } => *bytes,
             State::Percentile(values) => values.bytes,
+            State::Vector(mean) => 8 * mean.sums.len(),
         };
         size_of::<Self>() + heap
     }
@@ -381,6 +388,7 @@ impl Accumulator {
             | (State::Pairs(_), State::Pairs(_))
             | (State::Percentile(_), State::Percentile(_))
             | (State::Mode(_), State::Mode(_))
+            | (State::Vector(_), State::Vector(_))
             | (State::Intervals { .. }, State::Intervals { .. }) => {
                 return Err(SqlError::unsupported("merging partial results of this aggregate"));
             }
@@ -445,6 +453,7 @@ impl Accumulator {
                 values.finish(self.kind == Kind::Percentile { interpolate: true }, &self.element)?
             }
             State::Mode(values) => values.best.0.clone(),
+            State::Vector(mean) => mean.finish(self.element.oid())?,
             State::Text { text } => match self.kind {
                 Kind::JsonAgg { binary, .. } => concat::finish(text.as_deref(), "]", binary)?,
                 Kind::JsonObjectAgg { binary } => concat::finish(text.as_deref(), " }", binary)?,

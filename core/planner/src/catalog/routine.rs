@@ -162,8 +162,8 @@ impl Described for RoutineDescriptor {
     const TABLE: SystemTable = SystemTable::Routines;
     const FORMAT: Format = format::ROUTINE;
 
-    fn has_new_types(&self) -> bool {
-        self.returns.is_new() || self.parameters.iter().any(|own| own.ty.is_new())
+    fn has_type(&self, test: fn(&DataType) -> bool) -> bool {
+        test(&self.returns) || self.parameters.iter().any(|own| test(&own.ty))
     }
 
     fn key(&self) -> Key {

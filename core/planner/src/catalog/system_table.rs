@@ -157,6 +157,11 @@ pub trait Described: Clone + Serialize + DeserializeOwned {
 
     /// Whether it uses a data type in a way that programs before cluster version 10 would misread.
     fn has_new_types(&self) -> bool {
+        self.has_type(DataType::is_new)
+    }
+
+    /// Whether it contains a data type that passes a test.
+    fn has_type(&self, _test: fn(&DataType) -> bool) -> bool {
         false
     }
 
@@ -165,6 +170,7 @@ pub trait Described: Clone + Serialize + DeserializeOwned {
         let mut all = PropertyVisitor::default();
         self.clone().properties(&mut all);
         all.feature("types", self.has_new_types());
+        all.feature("compact vectors", self.has_type(DataType::is_compact_vector));
         all.join(self.encode_fields())
     }
 
@@ -185,6 +191,7 @@ pub trait Described: Clone + Serialize + DeserializeOwned {
         let mut descriptor = Self::decode_fields(&fields)?;
         descriptor.properties(&mut all);
         all.feature("types", true);
+        all.feature("compact vectors", true);
         all.finish().map(|()| descriptor)
     }
 
@@ -223,11 +230,14 @@ impl Described for TableDescriptor {
             .iter()
             .filter(|index| index.unique || index.constraint)
             .flat_map(|index| index.columns.iter().map(|key| index.key_type(self, key.column)));
+        keys.any(|ty| *ty == DataType::Jsonb) || self.has_type(DataType::is_new)
+    }
+
+    fn has_type(&self, test: fn(&DataType) -> bool) -> bool {
         let computed = self.indexes.iter().flat_map(|index| &index.options.expressions);
-        keys.any(|ty| *ty == DataType::Jsonb)
-            || self.columns.iter().any(|own| own.ty.is_new())
-            || self.dropped.iter().any(|own| own.ty.is_new())
-            || computed.map(|(_, ty)| ty).any(DataType::is_new)
+        self.columns.iter().any(|own| test(&own.ty))
+            || self.dropped.iter().any(|own| test(&own.ty))
+            || computed.map(|(_, ty)| ty).any(test)
     }
 
     fn key(&self) -> Key {
@@ -392,11 +402,11 @@ impl Described for TypeDescriptor {
         all.field("field rules", 0, &mut self.field_rules);
     }
 
-    fn has_new_types(&self) -> bool {
+    fn has_type(&self, test: fn(&DataType) -> bool) -> bool {
         match &self.shape {
             TypeShape::Enum => false,
-            TypeShape::Domain(domain) => domain.base.is_new(),
-            TypeShape::Composite(fields) => fields.iter().any(|(_, ty)| ty.is_new()),
+            TypeShape::Domain(domain) => test(&domain.base),
+            TypeShape::Composite(fields) => fields.iter().any(|(_, ty)| test(ty)),
         }
     }
 
@@ -441,8 +451,8 @@ impl Described for ViewDescriptor {
     const TABLE: SystemTable = SystemTable::Views;
     const FORMAT: Format = format::VIEW;
 
-    fn has_new_types(&self) -> bool {
-        self.columns.iter().any(|own| own.ty.is_new())
+    fn has_type(&self, test: fn(&DataType) -> bool) -> bool {
+        self.columns.iter().any(|own| test(&own.ty))
     }
 
     fn properties(&mut self, all: &mut PropertyVisitor) {

@@ -19,6 +19,9 @@ declarations! {
     => Aggregate(Kind::AvgFloat);
     #[sql(2106 avg(INTERVAL) -> INTERVAL, Immutable)]
     => Aggregate(Kind::AvgInterval);
+    #[sql(15426 avg(VECTOR) -> VECTOR, Immutable)]
+    #[sql(15446 avg(HALFVEC) -> HALFVEC, Immutable)]
+    => Aggregate(Kind::AvgVector);
     #[sql(2236 bit_and(INT2) -> INT2, Immutable)]
     #[sql(2238 bit_and(INT4) -> INT4, Immutable)]
     #[sql(2240 bit_and(INT8) -> INT8, Immutable)]
@@ -39,6 +42,10 @@ declarations! {
     => Aggregate(Kind::Reduce(1675));
     #[sql(2112 sum(MONEY) -> MONEY, Immutable)]
     => Aggregate(Kind::Reduce(894));
+    #[sql(15427 sum(VECTOR) -> VECTOR, Immutable)]
+    => Aggregate(Kind::Reduce(15418));
+    #[sql(15447 sum(HALFVEC) -> HALFVEC, Immutable)]
+    => Aggregate(Kind::Reduce(15438));
     #[sql(4301 range_agg(ANYRANGE) -> ANYMULTIRANGE, Immutable)]
     #[sql(6227 range_agg(ANYMULTIRANGE) -> ANYMULTIRANGE, Immutable)]
     => Aggregate(Kind::RangeAgg);

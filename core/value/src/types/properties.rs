@@ -23,6 +23,11 @@ impl DataType {
         }
     }
 
+    /// Whether it is a type of vectors that programs before cluster version 11 cannot store.
+    pub fn is_compact_vector(&self) -> bool {
+        matches!(self.element().as_ref().unwrap_or(self).oid(), oid::HALFVEC | oid::SPARSEVEC)
+    }
+
     /// Whether it is a geometric type. Its operators `=` and `<` define no order.
     pub fn is_geometric(&self) -> bool {
         matches!(self, Self::Compound(ty) if is_geometric(ty.oid))

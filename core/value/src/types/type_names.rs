@@ -1,7 +1,7 @@
 //! Resolves the names and modifiers of built-in types.
 
 use super::compound::CompoundType;
-use super::compound::embedding::DIMENSIONS_MAX;
+use super::compound::embedding;
 use super::type_table::{TYPES, oid};
 use super::{CHARACTERS_MAX, DataType, NUMERIC_PRECISION_MAX};
 use shardforge_base::error::{SqlError, sqlstate};
@@ -59,7 +59,9 @@ impl DataType {
             "anyelement" => Self::AnyElement,
             "anyarray" => Self::AnyArray,
             "timetz" => return time_of(Self::compound(oid::TIMETZ), name, modifiers),
-            "vector" => return vector_of(modifiers),
+            "vector" => return vector_of(oid::VECTOR, modifiers),
+            "halfvec" => return vector_of(oid::HALFVEC, modifiers),
+            "sparsevec" => return vector_of(oid::SPARSEVEC, modifiers),
             name @ ("bit" | "varbit") => {
                 let oid = if name == "bit" { oid::BIT } else { oid::VARBIT };
                 let length = length_of(name, modifiers)?;
@@ -95,16 +97,16 @@ fn length_of(name: &str, modifiers: &[i64]) -> Result<Option<u32>, SqlError> {
     }
 }
 
-fn vector_of(modifiers: &[i64]) -> Result<DataType, SqlError> {
-    if modifiers.iter().any(|own| !(1..=DIMENSIONS_MAX as i64).contains(own)) {
-        return Err(invalid(format!(
-            "dimensions for type vector must be between 1 and {DIMENSIONS_MAX}"
-        )));
-    }
-    Ok(DataType::Compound(CompoundType {
-        oid: oid::VECTOR,
-        length: length_of("vector", modifiers)?,
-    }))
+fn vector_of(oid: u32, modifiers: &[i64]) -> Result<DataType, SqlError> {
+    let (name, max) = embedding::described(oid);
+    let length = match *modifiers {
+        [] => Ok(None),
+        [n] if n < 1 => Err(format!("dimensions for type {name} must be at least 1")),
+        [n] if max < n as usize => Err(format!("dimensions for type {name} cannot exceed {max}")),
+        [n] => Ok(Some(n as u32)),
+        _ => Err("invalid type modifier".to_owned()),
+    };
+    Ok(DataType::Compound(CompoundType { oid, length: length.map_err(invalid)? }))
 }
 
 fn float_of(modifiers: &[i64]) -> Result<DataType, SqlError> {

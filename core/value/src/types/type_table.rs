@@ -98,6 +98,8 @@ pub mod oid {
     pub const LQUERY_ARRAY: u32 = 15203;
     pub const LTXTQUERY: u32 = 15204;
     pub const VECTOR: u32 = 15400;
+    pub const HALFVEC: u32 = 15402;
+    pub const SPARSEVEC: u32 = 15404;
     pub const INT4RANGE: u32 = 3904;
     pub const NUMRANGE: u32 = 3906;
     pub const TSRANGE: u32 = 3908;
@@ -248,6 +250,8 @@ pub const TYPES: &[TypeRow] = &[
     row(15202, 15203, "lquery", "lquery", -1, b'U', false),
     row(15204, 15205, "ltxtquery", "ltxtquery", -1, b'U', false),
     row(15400, 15401, "vector", "vector", -1, b'U', false),
+    row(15402, 15403, "halfvec", "halfvec", -1, b'U', false),
+    row(15404, 15405, "sparsevec", "sparsevec", -1, b'U', false),
 ];
 
 /// `pg_cast`: (source, target, context), ordered by source and target.
@@ -284,14 +288,18 @@ pub const CASTS: &[(u32, u32, CastContext)] = &[
     (701, 700, Assignment), (701, 1700, Assignment), (718, 600, Explicit), (718, 603, Explicit),
     (718, 604, Explicit), (774, 829, Implicit), (790, 1700, Assignment), (829, 774, Implicit), (869, 25, Assignment),
     (869, 650, Assignment), (869, 1042, Assignment), (869, 1043, Assignment), (869, 14001, Assignment),
-    (1007, 15400, Assignment), (1009, 14201, Explicit), (1021, 15400, Assignment), (1022, 15400, Assignment),
+    (1007, 15400, Assignment),
+    (1007, 15402, Assignment), (1007, 15404, Assignment), (1009, 14201, Explicit), (1021, 15400, Assignment),
+    (1021, 15402, Assignment), (1021, 15404, Assignment), (1022, 15400, Assignment),
+    (1022, 15402, Assignment), (1022, 15404, Assignment),
     (1042, 18, Assignment), (1042, 19, Implicit), (1042, 25, Implicit), (1042, 142, Explicit),
     (1042, 1043, Implicit), (1042, 14001, Assignment), (1043, 18, Assignment), (1043, 19, Implicit),
     (1043, 25, Implicit), (1043, 142, Explicit), (1043, 1042, Implicit), (1043, 2205, Implicit),
     (1043, 14001, Assignment), (1082, 1114, Implicit), (1082, 1184, Implicit), (1083, 1186, Implicit),
     (1083, 1266, Implicit), (1114, 1082, Assignment), (1114, 1083, Assignment), (1114, 1184, Implicit),
     (1184, 1082, Assignment), (1184, 1083, Assignment), (1184, 1114, Assignment), (1184, 1266, Assignment),
-    (1186, 1083, Assignment), (1231, 15400, Assignment), (1266, 1083, Assignment), (1560, 20, Explicit), (1560, 23, Explicit),
+    (1186, 1083, Assignment), (1231, 15400, Assignment),
+    (1231, 15402, Assignment), (1231, 15404, Assignment), (1266, 1083, Assignment), (1560, 20, Explicit), (1560, 23, Explicit),
     (1560, 1562, Implicit), (1562, 1560, Implicit), (1700, 20, Assignment), (1700, 21, Assignment),
     (1700, 23, Assignment), (1700, 700, Implicit), (1700, 701, Implicit), (1700, 790, Assignment),
     (2202, 20, Assignment), (2202, 23, Assignment),
@@ -309,4 +317,6 @@ pub const CASTS: &[(u32, u32, CastContext)] = &[
     (4096, 26, Implicit), (4191, 20, Assignment), (4191, 23, Assignment), (4191, 26, Implicit),
     (5069, 28, Explicit), (14001, 25, Implicit), (14001, 1042, Assignment),
     (14001, 1043, Implicit), (14201, 114, Explicit), (14201, 3802, Explicit), (15400, 1021, Implicit),
+    (15400, 15402, Implicit), (15400, 15404, Implicit), (15402, 1021, Assignment), (15402, 15400, Assignment),
+    (15402, 15404, Implicit), (15404, 15400, Assignment), (15404, 15402, Assignment),
 ];

@@ -11,6 +11,7 @@ mod order;
 pub(crate) mod position;
 pub mod range;
 pub(crate) mod simple;
+pub(crate) mod sparse;
 pub(crate) mod tsquery;
 pub(crate) mod tsvector;
 mod value;

@@ -38,6 +38,7 @@ impl Compound {
 
 fn own_order(ty: u32) -> Option<fn(&Compound, &Compound) -> Ordering> {
     match ty {
+        oid::SPARSEVEC => Some(super::sparse::compare),
         oid::HSTORE => Some(compare_maps),
         oid::TSVECTOR => Some(compare_vectors),
         oid::TSQUERY => Some(|left, right| query_rank(left).cmp(&query_rank(right))),

@@ -141,7 +141,7 @@ pub(crate) fn cast_into(
         (Datum::Compound(bits), _, oid::BIT | oid::VARBIT) => {
             parse_bits(to, bits.text(), explicit)?
         }
-        (.., oid::VECTOR) => embedding::cast(value, to.length, context)?,
+        (.., oid::VECTOR | oid::HALFVEC | oid::SPARSEVEC) => embedding::cast(value, to, context)?,
         (Datum::Compound(same), ..) if same.oid == to.oid => value.clone(),
         (Datum::Compound(address), _, oid::INET | oid::CIDR) => {
             InetAddress::of(address).datum(to.oid)
@@ -175,9 +175,10 @@ pub(crate) fn cast_into(
 /// Converts a compound value to the simple value through which it is cast to a type. `None` if that is its text.
 pub(crate) fn cast_through(value: &Compound, to: &DataType) -> Result<Option<Datum>, SqlError> {
     Ok(Some(match (value.oid, to) {
-        (oid::VECTOR, DataType::Array(_)) => {
-            Datum::array(DataType::Float4, embedding::elements(value).map(Datum::Float4).collect())
-        }
+        (oid::VECTOR | oid::HALFVEC, DataType::Array(_)) => Datum::array(
+            DataType::Float4,
+            embedding::elements(value).into_iter().map(Datum::Float4).collect(),
+        ),
         (oid::CITEXT, _) => Datum::text(value.text()),
         (oid::XID8, DataType::Xid) => Datum::Oid(value.number(1) as u32),
         (oid::INET, _) => Datum::text(&InetAddress::of(value).text(true)),

@@ -3,7 +3,9 @@
 use super::multirange;
 use super::network::InetAddress;
 use super::range::RangeValue;
-use super::{embedding, hstore, ltree, network, position, range, simple, tsquery, tsvector};
+use super::{
+    embedding, hstore, ltree, network, position, range, simple, sparse, tsquery, tsvector,
+};
 use crate::codec::binary::{read_binary, read_text};
 use crate::codec::text::{ParseContext, RenderOptions};
 use crate::datum::Datum;
@@ -58,7 +60,8 @@ impl CompoundType {
             oid::REFCURSOR => vec![Text],
             oid::REGDICTIONARY | oid::LTREE | oid::LQUERY | oid::LTXTQUERY => vec![Text],
             oid::CITEXT => vec![Text, Text],
-            oid::VECTOR => vec![Bytea],
+            oid::VECTOR | oid::HALFVEC => vec![Bytea],
+            oid::SPARSEVEC => vec![Bytea, Int4],
             oid::MONEY => vec![Int8],
             oid::TID => vec![Int8, Int8],
             oid::XID8 | oid::PG_LSN => vec![Int8, Int8],
@@ -97,7 +100,8 @@ impl CompoundType {
             oid::MACADDR8 => network::parse_long_mac(text),
             ty if is_geometric(ty) => Figure::parse(ty, text),
             oid::INET | oid::CIDR => network::parse(self.oid, text),
-            oid::VECTOR => embedding::parse(text, self.length),
+            oid::VECTOR | oid::HALFVEC => embedding::parse(self, text),
+            oid::SPARSEVEC => sparse::parse(self, text),
             oid::HSTORE => hstore::parse(text),
             oid::LTREE | oid::LQUERY | oid::LTXTQUERY => ltree::parse(self.oid, text),
             oid::REGCONFIG => {
@@ -142,9 +146,8 @@ impl CompoundType {
                 network::receive(bytes).as_deref().map(parse).transpose()?
             }
             (oid::LTREE | oid::LQUERY | oid::LTXTQUERY, _) => None,
-            (oid::VECTOR, _) => embedding::receive(bytes)
-                .map(|all| embedding::datum(&all, self.length))
-                .transpose()?,
+            (oid::VECTOR | oid::HALFVEC, _) => embedding::receive(self, bytes).transpose()?,
+            (oid::SPARSEVEC, _) => sparse::receive(self, bytes).transpose()?,
             (oid::HSTORE, _) => hstore::receive(bytes),
             (oid::TSVECTOR, _) => tsvector::receive(bytes).map(tsvector::datum).transpose()?,
             (oid::TSQUERY | oid::REGCONFIG | oid::REGDICTIONARY, _) => {
@@ -208,7 +211,8 @@ impl Compound {
             (oid::INET | oid::CIDR, _) => {
                 out.push_str(&InetAddress::of(self).text(self.oid == oid::CIDR))
             }
-            (oid::VECTOR, _) => embedding::write(self, out),
+            (oid::VECTOR | oid::HALFVEC, _) => embedding::write(self, out),
+            (oid::SPARSEVEC, _) => sparse::write(self, out),
             (oid::HSTORE, _) => hstore::write(self, out),
             (oid::TSVECTOR, _) => tsvector::write(self, out),
             (_, [.., Datum::Text(text)]) => out.push_str(text),
@@ -228,7 +232,8 @@ impl Compound {
             (oid::INET | oid::CIDR, _) => network::send(self, out),
             (ty, _) if range::member_oid(ty).is_some() => multirange::send(self, out),
             (oid::PG_LSN | oid::XID8, _) => out.extend(position::of(self).to_be_bytes()),
-            (oid::VECTOR, _) => embedding::send(self, out),
+            (oid::VECTOR | oid::HALFVEC, _) => embedding::send(self, out),
+            (oid::SPARSEVEC, _) => sparse::send(self, out),
             (oid::HSTORE, _) => hstore::send(self, out),
             (oid::TID, _) => {
                 out.extend(&(self.number(0) << 16 | self.number(1)).to_be_bytes()[2..])

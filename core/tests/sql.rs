@@ -36,6 +36,8 @@ mod naive;
 mod naive_storage;
 #[path = "sql/naive_window.rs"]
 mod naive_window;
+#[path = "sql/nearest.rs"]
+mod nearest;
 #[path = "sql/notify.rs"]
 mod notify;
 #[path = "sql/objects.rs"]

@@ -39,7 +39,7 @@ use crate::workload::stale::StaleReadClient;
 use crate::workload::two_phase::TwoPhaseRecoveryClient;
 use crate::workload::upserts::{self, UpsertsClient};
 use crate::workload::{analytics, api, orphans, roles};
-use crate::workload::{partitions, tpcc};
+use crate::workload::{partitions, tpcc, vectors};
 
 /// An extra workload.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
@@ -98,6 +98,8 @@ pub enum Extra {
     Partitions,
     /// TPC-C with its consistency conditions.
     Tpcc,
+    /// Searches in a vector index, beside changes of its table.
+    Vectors,
 }
 
 /// The extra workloads and faults of a run.
@@ -229,7 +231,7 @@ const NUMBERS: usize = 10;
 
 impl Extra {
     /// All extra workloads.
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 28] = [
         Self::Schema,
         Self::Numbers,
         Self::Heap,
@@ -257,6 +259,7 @@ impl Extra {
         Self::Online,
         Self::Partitions,
         Self::Tpcc,
+        Self::Vectors,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -286,6 +289,7 @@ impl Extra {
             Self::Online => Some("online builds"),
             Self::Partitions => Some("partitioned tables"),
             Self::Tpcc => Some("tpcc"),
+            Self::Vectors => Some("vector indexes"),
         }
     }
 
@@ -296,6 +300,7 @@ impl Extra {
             Self::Topology | Self::Light | Self::Dependents | Self::Operators | Self::Online => 0.2,
             Self::Splits | Self::Stale | Self::Api => 0.3,
             Self::Partitions | Self::Tpcc => 0.2,
+            Self::Vectors => 0.1,
             Self::Numbers | Self::Heap | Self::Backups | Self::Large | Self::Heavy => 0.25,
             Self::Savepoints | Self::Locks | Self::Roles | Self::Notify | Self::Routines => 0.25,
             Self::Upserts | Self::References | Self::Analytics | Self::Spills | Self::TwoPhase => {
@@ -335,6 +340,7 @@ impl Extra {
             Self::Routines => routines::schema(),
             Self::Partitions => partitions::schema(),
             Self::Tpcc => tpcc::schema(),
+            Self::Vectors => vectors::schema(),
             Self::Api => vec![api::SCHEMA.to_owned()],
             Self::Operators => operators::schema(),
             Self::Roles => roles::schema(),
@@ -411,6 +417,7 @@ impl Extra {
             }
             Self::Partitions => setting.scripted(first, partitions::transaction),
             Self::Tpcc => setting.scripted(first, tpcc::transaction),
+            Self::Vectors => setting.scripted(first, vectors::transaction),
             Self::Routines => setting.numbered(first, (first..first + 5).map(RoutinesClient::new)),
         }
     }
@@ -472,6 +479,7 @@ impl Extra {
                 check_audits(judge, world, history, partitions::AUDITS.map(String::from))
             }
             Self::Tpcc => check_audits(judge, world, history, tpcc::audits()),
+            Self::Vectors => check_audits(judge, world, history, [vectors::audit("[3,4]", 4)]),
             Self::Routines => check_routines(judge, world, history),
             Self::Shards | Self::TwoPhase | Self::Topology | Self::Splits | Self::Light => Ok(()),
         }

@@ -119,6 +119,7 @@ pub const BUGS: &[Bug] = &[
     may(119, "a default partition keeps the rows of a new partition"),
     may(120, "a locked row gets the large value of an older version"),
     may(121, "a deleted row stays in its column block"),
+    may(130, "an old reader of a vector index uses the points of newer rows"),
     may(15, "a read after a pause does not look at the lease again"),
     may(21, "scanned ranges are not validated"),
     may(22, "some write-write conflicts are ignored"),

@@ -243,10 +243,11 @@ fn add_extras(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut Fault
     let extras = run.extras.of(run.seed);
     cluster.real_times = true;
     if changes_topology(run) {
-        // An old version cannot create partitions.
-        let has_partitions =
-            extras.contains(&Extra::Routines) || extras.contains(&Extra::Partitions);
-        topology::plan(run.seed, cluster, plan, SAFETY_PHASE, !has_partitions);
+        // An old version cannot create partitions or vector indexes.
+        let is_new = [Extra::Routines, Extra::Partitions, Extra::Vectors]
+            .iter()
+            .any(|own| extras.contains(own));
+        topology::plan(run.seed, cluster, plan, SAFETY_PHASE, !is_new);
     }
     if extras.contains(&Extra::Shards) {
         let count = Rng::stream(run.seed, "shard count").below(10);

@@ -51,6 +51,7 @@ const KEYS: &[Overridable] = &[
     ("storage.disk_full_percent", Form::Whole(1, 99), |to, n| to.watermarks.1 = n as u8),
     ("storage.disk_warn_percent", Form::Whole(1, 99), |to, n| to.watermarks.0 = n as u8),
     ("storage.scrub_interval_sec", Form::Whole(0, YEAR_SEC), |to, n| to.scrub_every = Duration::from_secs(n)),
+    ("storage.vector_cache_size", ANY_SIZE, |to, n| to.sql.analytic.vector_bytes = n as usize),
 ];
 
 /// Whether ALTER SYSTEM can set a key.

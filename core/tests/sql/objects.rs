@@ -162,7 +162,6 @@ fn extensions_have_their_documented_limits() {
         ("select crypt('a', gen_salt('bf', 31))", "ERROR 54001"),
         ("select crypt('a', 'xy')", "ERROR 0A000"),
         ("select pgp_sym_encrypt('a', 'b')", "ERROR 0A000"),
-        ("create index on t using hnsw (e vector_l2_ops) with (m = 16)", "ERROR 0A000"),
         ("drop extension pgcrypto", "ERROR 2BP01"),
         ("drop extension vector cascade", "ERROR 2BP01"),
     ] {

@@ -318,6 +318,7 @@ fn search_functions() {
 fn embeddings() {
     run(include_str!("../slt/embeddings.slt"));
     run(include_str!("../slt/embedding_types.slt"));
+    run(include_str!("../slt/embedding_indexes.slt"));
 }
 
 #[test]

@@ -34,6 +34,7 @@ pub mod codec;
 pub mod datum;
 pub mod expr;
 pub mod functions;
+pub mod nearest;
 pub mod revision;
 mod search;
 pub mod terms;

@@ -430,6 +430,7 @@ impl Reading<'_> {
                 count => count,
             },
             cache_bytes: self.value("storage.column_cache_size")?,
+            vector_bytes: self.value("storage.vector_cache_size")?,
             query_bytes: self.value("sql.query_memory_size")?,
             total_bytes: self.value("sql.total_memory_size")?,
             disk_bytes: self.value("sql.query_disk_size")?,

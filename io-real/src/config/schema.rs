@@ -100,6 +100,7 @@ pub const KEYS: &[Key] = &[
     key("storage.block_cache_size", Kind::Bytes(MIB, TIB), "128MB", Change::AtRestart),
     key("storage.row_cache_size", Kind::Bytes(MIB, TIB), "256MB", Change::AtRestart),
     key("storage.column_cache_size", Kind::Bytes(MIB, TIB), "512MB", Change::AtOnce),
+    key("storage.vector_cache_size", Kind::Bytes(MIB, TIB), "1GB", Change::AtOnce),
     key("storage.write_buffer_size", Kind::Bytes(MIB, 16 << 30), "64MB", Change::AtRestart),
     key("storage.max_write_buffer_number", Kind::Integer(2, 64), "4", Change::AtRestart),
     key("storage.compression", Kind::Text(&["lz4", "none"]), "lz4", Change::AtRestart),

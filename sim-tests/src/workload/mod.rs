@@ -29,3 +29,4 @@ pub mod topology;
 pub mod tpcc;
 pub mod two_phase;
 pub mod upserts;
+pub mod vectors;

@@ -38,9 +38,15 @@ impl Replica {
     pub(super) async fn written_keys(
         &self,
         body: &ScanBody,
+        since: Option<Timestamp>,
     ) -> Result<ShardResponse, ReplicaError> {
         let floor = self.recorded_from(body).await?;
-        let (from, keys) = self.ports.machine.dead_versions().written_keys(&body.span.start);
+        let counts = self.ports.machine.dead_versions();
+        if since.is_some() {
+            // A table without a write since the start has no count yet.
+            counts.divide(&body.span.start);
+        }
+        let (from, keys) = counts.written_keys(&body.span.start, since);
         Ok(ShardResponse::WrittenKeys(from.max(floor), keys))
     }
 

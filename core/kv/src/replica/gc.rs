@@ -210,8 +210,12 @@ impl DeadVersions {
         }
     }
 
-    /// Returns a timestamp, and at least the keys of a key's table that were written above it.
-    pub(super) fn written_keys(&self, key: &Key) -> (Timestamp, Vec<(Key, Timestamp)>) {
+    /// Returns a timestamp, and at least the keys of a key's table that were written above it and not before `since`.
+    pub(super) fn written_keys(
+        &self,
+        key: &Key,
+        since: Option<Timestamp>,
+    ) -> (Timestamp, Vec<(Key, Timestamp)>) {
         let table = key
             .0
             .first_chunk()
@@ -221,7 +225,7 @@ impl DeadVersions {
             Some((table, self.places.borrow().get(&(Family::Data, table))?.newest))
         });
         known.map_or((Timestamp::MAX, Vec::new()), |(table, newest)| {
-            self.recent.borrow_mut().of(table, newest)
+            self.recent.borrow_mut().of(table, newest, since)
         })
     }
 

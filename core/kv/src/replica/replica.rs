@@ -258,7 +258,10 @@ impl Replica {
             RequestBody::Block(body) => {
                 Ok(self.unless_lost(body.txn.id, Box::pin(self.read_block(body)).await?))
             }
-            RequestBody::WrittenKeys(body) => Box::pin(self.written_keys(body)).await,
+            RequestBody::WrittenKeys(body) => Box::pin(self.written_keys(body, None)).await,
+            RequestBody::WrittenSince(own) => {
+                Box::pin(self.written_keys(&own.0, Some(own.1))).await
+            }
             RequestBody::WriteTimes(body) => Box::pin(self.write_times(body)).await,
             RequestBody::Commit(body) => self.commit(body).await,
             RequestBody::Spill(body) => Box::pin(self.spill(body)).await,

@@ -210,6 +210,8 @@ pub enum RequestBody {
     Stale(StaleRead),
     /// As `WriteTimes`, for single keys. Needs cluster version 8. Response: `WrittenKeys`.
     WrittenKeys(ScanBody),
+    /// The same without the writes before a timestamp. Needs cluster version 11.
+    WrittenSince(Box<(ScanBody, Timestamp)>),
 }
 
 /// The reads that a follower serves.

@@ -1,5 +1,7 @@
 //! Reads a table in large blocks, and finds out which blocks have changed.
 
+use std::collections::BTreeSet;
+
 use futures_util::future::try_join_all;
 
 use super::command::ReadPoint;
@@ -141,7 +143,7 @@ impl Transaction {
         (span, hashes): (&Span, HashRange),
         rows_max: usize,
         command: CommandNumber,
-        request: fn(ScanBody) -> RequestBody,
+        request: &dyn Fn(ScanBody) -> RequestBody,
     ) -> Result<Vec<((ShardId, HashRange), ShardResponse)>, TxnError> {
         let ReadPoint { at, last_batch } = self.read_point(command).await?;
         let mut shards = self.shard_hashes(index_ref);
@@ -183,7 +185,7 @@ impl Transaction {
             });
         }
         for ((shard, hashes), response) in rerouted(async || {
-            self.ask_shards(index_ref, (span, HashRange::ALL), 0, command, RequestBody::WriteTimes)
+            self.ask_shards(index_ref, (span, HashRange::ALL), 0, command, &RequestBody::WriteTimes)
                 .await
         })
         .await?
@@ -208,7 +210,7 @@ impl Transaction {
     ) -> Result<WrittenKeys, TxnError> {
         let mut all = WrittenKeys::default();
         for (_, response) in rerouted(async || {
-            self.ask_shards(index_ref, part, 0, command, RequestBody::WrittenKeys).await
+            self.ask_shards(index_ref, part, 0, command, &RequestBody::WrittenKeys).await
         })
         .await?
         {
@@ -220,6 +222,43 @@ impl Transaction {
         }
         all.keys.sort();
         Ok(all)
+    }
+
+    /// Returns the keys of a table that were written at `since` or later. The whole span counts as read.
+    pub async fn written_since(
+        &self,
+        index_ref: IndexRef,
+        span: &Span,
+        since: Timestamp,
+        command: CommandNumber,
+    ) -> Result<WrittenKeys, TxnError> {
+        let (mut all, at) = (WrittenKeys::default(), self.read_point(command).await?.at);
+        let request = |body| RequestBody::WrittenSince(Box::new((body, since)));
+        let ask =
+            async || self.ask_shards(index_ref, (span, HashRange::ALL), 0, command, &request).await;
+        for ((shard, _), response) in rerouted(ask).await? {
+            let ShardResponse::WrittenKeys(from, keys) = response else {
+                return Err(unexpected(&response));
+            };
+            all.from = all.from.max(from);
+            all.keys.extend(keys);
+            if !self.options.read_only {
+                self.state.borrow_mut().reads.note(shard, index_ref, span.clone(), at);
+            }
+        }
+        all.keys.sort();
+        Ok(all)
+    }
+
+    /// Returns the keys of a span that the transaction has written. Returns `None` if further rows may differ from those of other
+    /// readers, or if it does not read from leaders.
+    pub fn own_keys(&self, span: &Span) -> Option<BTreeSet<Key>> {
+        let state = self.state.borrow();
+        let is_plain =
+            state.spill.shards.is_empty() && state.late_tables.is_empty() && !self.is_stale;
+        is_plain.then(|| {
+            state.buffer.within(span, CommandNumber::NEWEST).into_iter().map(|own| own.0).collect()
+        })
     }
 
     /// Whether the transaction has written a key of the span, or may find other rows than other readers for another reason.
@@ -253,7 +292,8 @@ impl Transaction {
     ) -> Result<StoredBlock, TxnError> {
         let mut block = StoredBlock { parts: Vec::new(), hashes, end: span.end.clone() };
         for (_, response) in rerouted(async || {
-            self.ask_shards(index_ref, (&span, hashes), rows_max, command, RequestBody::Block).await
+            self.ask_shards(index_ref, (&span, hashes), rows_max, command, &RequestBody::Block)
+                .await
         })
         .await?
         {

@@ -308,6 +308,7 @@ impl Binder<'_> {
                 |index| {
                     !index.options.is_plain() && index.options.has_entries()
                         || index.options.is_inverted
+                        || index.options.is_approximate()
                 },
             )
         {

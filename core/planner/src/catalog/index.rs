@@ -125,7 +125,7 @@ impl IndexOptions {
         self.operators.first().is_some_and(|operator| operator != "=")
     }
 
-    /// Whether a row has at most one entry, with its keys. Any other index is inverted, or exists only in the catalog.
+    /// Whether a row has at most one entry, with its keys. Any other index is inverted or approximate, or exists only in the catalog.
     pub fn has_entries(&self) -> bool {
         self.method.as_deref().is_none_or(|method| method == "hash") || !self.operators.is_empty()
     }

@@ -29,4 +29,5 @@ pub mod system_table;
 pub mod tuning;
 pub mod update;
 mod uses;
+pub mod vector_index;
 pub mod view_settings;

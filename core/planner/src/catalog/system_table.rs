@@ -253,6 +253,7 @@ impl Described for TableDescriptor {
             all.field("column tuning", at, &mut column.tuning);
             all.field("repeats default", at, &mut column.repeats_default);
         }
+        all.feature("vector index", self.indexes.iter().any(|own| own.options.is_approximate()));
         all.field("inheritance", 0, &mut self.inheritance);
         self.parent.iter_mut().for_each(|link| all.field("reordered", 0, &mut link.is_reordered));
         all.feature("deferrable primary key", self.declared_key().is_some_and(|key| !key.unique));

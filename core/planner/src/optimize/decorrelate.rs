@@ -316,6 +316,7 @@ pub(super) fn rewrite(
 ) -> Result<LogicalPlan, (LogicalPlan, Subqueries)> {
     let (width, planning) = (input.width(), lowering.planning);
     if JOINED_MAX < subqueries.len()
+        || subqueries.iter().any(|own| own.slot.is_some())
         || !subqueries
             .iter_mut()
             .flat_map(Subquery::operands)

@@ -34,7 +34,7 @@ pub(super) fn applies(plan: &mut LogicalPlan, count: i64) -> bool {
 }
 
 /// Returns the first scan of a plan, and whether an operator or a condition may remove its rows.
-fn first_scan(mut plan: &PhysicalPlan) -> Option<(&TableScan, bool)> {
+pub(super) fn first_scan(mut plan: &PhysicalPlan) -> Option<(&TableScan, bool)> {
     let mut removes = false;
     loop {
         match plan {

@@ -37,7 +37,7 @@ pub(super) fn is_indexed(plan: &LogicalPlan, column: usize) -> bool {
     }
 }
 
-fn is_row_independent(subquery: &Subquery<LogicalPlan>) -> bool {
+pub(super) fn is_row_independent(subquery: &Subquery<LogicalPlan>) -> bool {
     subquery.outer.iter().all(|(slot, value)| *value == Expr::Param(*slot))
 }
 

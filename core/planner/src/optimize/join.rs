@@ -192,6 +192,7 @@ fn is_short(plan: &PhysicalPlan) -> bool {
         PhysicalPlan::Scan(scan) => match &scan.costliest().access {
             Access::Points { .. } | Access::Prefixes { .. } | Access::AnyOf { .. } => true,
             Access::Range(range) => range.nulls == 0 && !range.prefix.is_empty(),
+            Access::Nearest { .. } => true,
             Access::Full | Access::Search { .. } => false,
         },
         PhysicalPlan::Filter { input, .. }

@@ -462,7 +462,9 @@ impl<'a> JoinPlanner<'a> {
             conjuncts::shift_down(&mut key.expr, self.graph.relations[at].columns.start)
         });
         let rows = bounded_rows(leaves[at].rows * share);
-        let side = Some(self.side(at, Some(Wanted::new(&keys, Some(rows))), Vec::new()))
+        let own =
+            Wanted { is_approximate: wanted.is_approximate, ..Wanted::new(&keys, Some(rows)) };
+        let side = Some(self.side(at, Some(own), Vec::new()))
             .filter(|side| keys.is_empty() || order::is_given(&side.plan, &keys))?;
 
         leaves[at] = Rc::new(JoinTree { set, rows, cost: estimate(&side.plan).cost, parts: None });

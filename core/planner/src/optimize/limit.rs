@@ -14,7 +14,7 @@ use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 
 /// Returns the sum of LIMIT and OFFSET, if both are valid constants.
-fn total(limit: Option<&Expr>, offset: Option<&Expr>) -> Option<i64> {
+pub(super) fn total(limit: Option<&Expr>, offset: Option<&Expr>) -> Option<i64> {
     let count = |expr: &Expr| {
         if let Expr::Const(count, _) = expr {
             count.as_i64().filter(|count| 0 <= *count)
@@ -26,7 +26,7 @@ fn total(limit: Option<&Expr>, offset: Option<&Expr>) -> Option<i64> {
 }
 
 /// Returns the first `count` rows or groups of a sorted plan, with all rows that have the same keys as the last one.
-fn with_ties(
+pub(super) fn with_ties(
     input: PhysicalPlan,
     keys: &[SortKey],
     count: i64,
@@ -54,6 +54,14 @@ impl Lowering<'_> {
         match (input, limit) {
             (LogicalPlan::Sort { input, keys }, Some(limit)) => {
                 let (keys, is_large) = (fold_keys(keys), self.planning.is_large(&input));
+                if let Some(plan) = self.nearest(
+                    &input,
+                    Wanted::new(&keys, rows),
+                    (&limit, offset.as_ref()),
+                    &needed,
+                ) {
+                    return plan;
+                }
                 let input = match count.filter(|_| is_large) {
                     Some(count) => self.top_candidates(
                         *input,
@@ -125,8 +133,11 @@ impl Lowering<'_> {
     ) -> PhysicalPlan {
         let (rows, groups) =
             (count.max(1) as f64, pass_limit(&mut input, keys, count).then_some(count));
-        let whole =
-            self.wanting(Some(Wanted { keys, rows: Some(rows), groups, dropped: dropped as f64 }));
+        let whole = self.wanting(Some(Wanted {
+            groups,
+            dropped: dropped as f64,
+            ..Wanted::new(keys, Some(rows))
+        }));
         let has_prefix =
             1 < keys.len() && groups.is_none() && !self.planning.disabled.incremental_sort;
         let copy = (has_prefix && input.nodes().nth(64).is_none()).then(|| input.clone());

@@ -24,6 +24,7 @@ mod keyset;
 mod limit;
 mod lock;
 mod lower;
+mod nearest;
 mod not_in;
 mod order;
 mod outer_join;

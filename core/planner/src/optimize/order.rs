@@ -27,6 +27,8 @@ pub(super) struct Wanted<'a> {
     pub(super) groups: Option<i64>,
     /// How many of `rows` an OFFSET drops.
     pub(super) dropped: f64,
+    /// Whether a sort follows in any case, so that the order of a vector index is enough.
+    pub(super) is_approximate: bool,
 }
 
 /// Converts an order over the columns of a projection into an order over its input. Returns `None` if a key
@@ -115,6 +117,10 @@ pub(super) fn gives(
             _ => return false, // the prefixes are in no order
         },
         Access::AnyOf { .. } => return false,
+        // Only a request for an approximate order gets this access.
+        Access::Nearest { distance, .. } => {
+            return matches!(keys, [key] if key.expr == **distance);
+        }
         Access::Range(range) if range.skips => (range.index, 0, false),
         Access::Range(range) => (
             range.index,
@@ -188,6 +194,6 @@ pub(super) fn is_like_key(ty: &DataType) -> bool {
 
 impl<'a> Wanted<'a> {
     pub(super) fn new(keys: &'a [SortKey], rows: Option<f64>) -> Self {
-        Self { keys, rows, groups: None, dropped: 0.0 }
+        Self { keys, rows, groups: None, dropped: 0.0, is_approximate: false }
     }
 }

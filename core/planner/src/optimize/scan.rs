@@ -78,7 +78,7 @@ pub(super) fn scan(
         is_large: large.is_some(),
         has_values: large.is_some_and(|known| !known.columns.is_empty()),
     };
-    let best = planner.best();
+    let best = planner.or_nearest(planner.best());
     if planner.needs_values(&best) {
         lowering.shared.needs_values.set(true);
     }
@@ -182,6 +182,15 @@ impl<'a> ScanPlanner<'a> {
         } else {
             best
         }
+    }
+
+    /// Prefers a vector index to the best other path, unless that one finds few rows by the conditions.
+    fn or_nearest(&self, other: ScanCandidate) -> ScanCandidate {
+        let Some(own) = super::nearest::path(self).map(|path| self.candidate(path)) else {
+            return other;
+        };
+        let is_few = !self.has_values || other.all_rows < CHEAP_ROWS + 2.0 * own.rows;
+        if is_few && END_SCORE <= other.path.score { other } else { own }
     }
 
     /// Whether the estimate of a path is good enough to read the whole table instead.
@@ -345,7 +354,10 @@ pub(super) fn covers(
     index: &IndexDescriptor,
     mut missing: Vec<bool>,
 ) -> bool {
-    if !index.options.expressions.is_empty() || index.options.is_checked_later() {
+    if !index.options.expressions.is_empty()
+        || index.options.is_approximate()
+        || index.options.is_checked_later()
+    {
         return false;
     }
     let included = Vec::from_iter(index.included(table));

@@ -41,7 +41,7 @@ impl Partitioning {
             exprs.iter().map(constant).collect::<Option<Vec<_>>>()
         });
         match keys {
-            Access::Full | Access::Search { .. } => return None,
+            Access::Full | Access::Search { .. } | Access::Nearest { .. } => return None,
             Access::Prefixes { prefixes, .. } if STEPS_MAX < prefixes.len() * self.parts.len() => {
                 return None;
             }

@@ -61,6 +61,15 @@ pub enum Access {
         /// If they cannot be narrowed to so many, the scan reads all rows.
         keys_max: usize,
     },
+    /// Reads all rows, in about the order of their distance from a value. The filter of the scan has all conditions.
+    Nearest {
+        /// Position of a vector index in the table's `indexes`.
+        index: usize,
+        /// The value, of the key's type.
+        value: Box<Expr>,
+        /// The distance. It reads the columns of a row.
+        distance: Box<Expr>,
+    },
 }
 
 /// The keys of an index that begin with a prefix, and whose next column is between two bounds.
@@ -125,6 +134,7 @@ impl Access {
             Self::Full | Self::Search { .. } => None,
             Self::Points { index, .. }
             | Self::Prefixes { index, .. }
+            | Self::Nearest { index, .. }
             | Self::AnyOf { index, .. } => Some(*index),
             Self::Range(range) => Some(range.index),
         }
@@ -145,6 +155,7 @@ impl Access {
                 range.prefix.iter_mut().chain(values).collect()
             }
             Self::Search { keys, .. } => keys.exprs_mut(),
+            Self::Nearest { value, distance, .. } => vec![&mut **value, &mut **distance],
         }
     }
 }

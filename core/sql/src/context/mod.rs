@@ -30,6 +30,8 @@ pub(crate) mod settings;
 pub mod telemetry;
 pub(crate) mod temporary;
 pub mod transaction;
+pub(crate) mod vector_cache;
+pub(crate) mod vector_graph;
 pub(crate) mod wire;
 
 pub use setting_table::SERVER_VERSION;

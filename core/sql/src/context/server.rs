@@ -159,6 +159,8 @@ pub struct AnalyticSettings {
     pub workers: usize,
     /// Size of the column cache in bytes.
     pub cache_bytes: usize,
+    /// Size of the graphs of all vector indexes in bytes.
+    pub vector_bytes: usize,
     /// Memory of a query's operators above which they spill, in bytes.
     pub query_bytes: usize,
     /// The same for all queries of the node together.
@@ -180,6 +182,7 @@ impl Default for AnalyticSettings {
         Self {
             workers: 2,
             cache_bytes: 64 << 20,
+            vector_bytes: 64 << 20,
             query_bytes: 128 << 20,
             total_bytes: 512 << 20,
             disk_bytes: 512 << 20,

@@ -16,6 +16,7 @@ use super::file_space::FileSpace;
 use super::routines::Routines;
 use super::server::{AnalyticSettings, NodeServices, ServerSettings, key_overrides};
 use super::telemetry::Telemetry;
+use super::vector_cache::VectorCache;
 use crate::store::cache::CatalogCache;
 use crate::store::numbers::Numbers;
 use shardforge_base::auth::origin::TlsRule;
@@ -95,6 +96,7 @@ pub struct Services {
     pub(crate) statistics: Rc<StatisticsCache>,
     pub telemetry: Telemetry,
     pub(crate) columns: RefCell<ColumnCache>,
+    pub(crate) vectors: VectorCache,
     /// Memory that operators which can spill have reserved, in bytes.
     pub(crate) reserved_bytes: Cell<usize>,
     pub(crate) temporary: FileSpace,
@@ -126,6 +128,7 @@ impl Services {
             statistics: Rc::default(),
             telemetry: Telemetry::default(),
             columns: RefCell::default(),
+            vectors: VectorCache::default(),
             reserved_bytes: Cell::new(0),
             temporary: FileSpace::default(),
             panics: Cell::default(),
@@ -227,6 +230,7 @@ impl Services {
             self.panics.set((self.panics.get().0 + 1, self.clock.now().mono));
             self.catalog.clear();
             self.columns.take();
+            self.vectors.clear();
             clear_regex_cache();
         }
         output

@@ -214,6 +214,7 @@ async fn synchronize(services: &Services) -> Result<(), SqlError> {
     txn.commit().await?;
     services.adopt_overrides(&catalog);
     services.columns.borrow_mut().retain(|(table, ..)| catalog.table_of_rows(table).is_some());
+    services.vectors.remove_dropped(&catalog);
     for key in services.statistics.take_dropped(&catalog) {
         let txn = begin(services, false).await?;
         let stored = rows::get(&txn, SystemTable::Statistics, key.clone(), None).await?;

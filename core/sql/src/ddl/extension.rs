@@ -112,6 +112,11 @@ fn dependent<'a>(catalog: &'a Catalog, extension: &ExtensionDescriptor) -> Optio
     };
     let table = catalog.tables(extension.database).find(|own| {
         own.columns.iter().any(|column| is_own(column.ty.oid()))
+            || own
+                .indexes
+                .iter()
+                .filter_map(|index| index.options.vector_class())
+                .any(|class| is_own(class.oid))
             || (***own).clone().stored_mut().into_iter().any(|text| uses(text))
     });
     let view = catalog.views(extension.database).find(|own| uses(&own.query));

@@ -2,7 +2,7 @@
 
 use super::definition::{resolve, resolve_again};
 use crate::context::execution::ExecContext;
-use crate::pg_catalog::ACCESS_METHODS;
+use crate::pg_catalog::index_methods;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::IndexElement;
@@ -22,16 +22,12 @@ pub(super) fn describe(
     table: &Rc<TableDescriptor>,
     context: &ExecContext,
 ) -> Result<(Vec<IndexColumn>, IndexOptions), SqlError> {
-    if create.method.as_ref().is_some_and(|name| name.text == "hnsw" || name.text == "ivfflat") {
-        return Err(SqlError::unsupported("an approximate index")
-            .hint("Without it, a search is exact and reads all rows."));
-    }
     let mut options =
         key_options(table, create.method.as_ref().map_or("btree", |name| &name.text), &create.key)?;
     options.method =
         create.method.as_ref().map(|name| name.text.clone()).filter(|name| name != "btree");
     if let Some(method) = &options.method {
-        if !ACCESS_METHODS.iter().any(|(_, name)| name == method) {
+        if !index_methods(&*context.catalog()?, table.database).any(|(_, name)| name == method) {
             let message = format!("access method \"{method}\" does not exist");
             return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
         }
@@ -52,6 +48,10 @@ pub(super) fn describe(
         options.uses.extend(stored.columns());
         options.predicate = Some(stored);
         options.is_revised = is_revised(&options, context);
+    }
+    super::vector_index::check(table, &columns, &options)?;
+    if options.vector_class().is_some_and(|own| own.is_default) {
+        options.classes = vec![None];
     }
     options.is_inverted = has_terms(table, &columns, &options, context);
     options.is_covering = is_covering(create.unique, &options, context);
@@ -197,6 +197,7 @@ pub(super) fn retype(
         if let Some(predicate) = &mut index.options.predicate {
             *predicate = again(predicate, true)?.0;
         }
+        super::vector_index::check(&shared, &index.columns, &index.options)?;
         if index.options.has_entries() {
             check_keys(&shared, index)?;
         }
@@ -251,9 +252,13 @@ pub(super) fn check_type(ty: &DataType) -> Result<(), SqlError> {
     if ty.is_sortable() && *ty != DataType::Xid && !ty.is_transient() {
         return Ok(());
     }
+    Err(no_default_class(ty, "btree"))
+}
+
+pub(super) fn no_default_class(ty: &dyn std::fmt::Display, method: &str) -> SqlError {
     let message =
-        format!("data type {ty} has no default operator class for access method \"btree\"");
-    Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message).hint("You must specify an operator class for the index or define a default operator class for the data type."))
+        format!("data type {ty} has no default operator class for access method \"{method}\"");
+    SqlError::new(sqlstate::UNDEFINED_OBJECT, message).hint("You must specify an operator class for the index or define a default operator class for the data type.")
 }
 
 fn check_unique(ty: &DataType) -> Result<(), SqlError> {

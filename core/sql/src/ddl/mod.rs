@@ -67,6 +67,7 @@ mod tuning;
 mod typed_table;
 mod upgrade;
 mod validate;
+mod vector_index;
 mod view;
 
 pub(crate) use dispatch::{constant, run, run_planned};

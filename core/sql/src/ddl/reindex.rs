@@ -92,7 +92,9 @@ async fn rebuild(
         own.options.is_revised = index::is_revised(&own.options, context);
         if own.primary
             || only.is_some_and(|only| only != own.oid)
-            || !(own.options.has_entries() || own.options.is_inverted)
+            || !(own.options.has_entries()
+                || own.options.is_inverted
+                || own.options.is_approximate())
         {
             continue;
         }

@@ -250,10 +250,12 @@ pub(crate) async fn entry(
     if index.options.is_plain() {
         return access.index_entry(index, row, key).map(Some);
     }
-    if !index.options.has_entries() {
+    let has_entries = index.options.has_entries();
+    if !has_entries && !index.options.is_approximate() {
         return Ok(None);
     }
-    let values = Box::pin(keys(access, context, index, row)).await?;
+    // A search in a vector index computes the key later, and must not fail then.
+    let values = Box::pin(keys(access, context, index, row)).await?.filter(|_| has_entries);
     values.map(|values| access.entry_of(index, values.iter(), (row, key))).transpose()
 }
 

@@ -53,6 +53,7 @@ mod system_view;
 mod table_uses;
 pub(crate) mod trigger;
 pub(crate) mod upgrade;
+mod vector_search;
 pub(crate) mod waiting;
 mod window;
 mod window_value;

@@ -29,6 +29,7 @@ use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 
 mod counting;
+mod nearest;
 pub(super) mod partitions;
 mod spans;
 mod values;
@@ -356,6 +357,7 @@ impl Scanner {
                 self.rows_of(index, entries, run).await
             }
             Step::Skip(skip) => Box::pin(self.skip(skip, run)).await.map(|()| Vec::new()),
+            Step::Nearest(own) => Box::pin(self.next_round(own, run)).await.map(|()| Vec::new()),
             Step::Search(search) => {
                 self.steps.push_front(Box::pin(search.run(&self.access, run)).await?);
                 Ok(Vec::new())

@@ -31,6 +31,23 @@ pub(super) enum Step {
     EntrySpan(IndexId, Span, Route),
     Skip(Box<SkippedRange>),
     Search(Box<RowSearch>),
+    Nearest(Box<NearestRows>),
+}
+
+/// The progress of a scan with [`Access::Nearest`].
+#[derive(Clone, Debug)]
+pub(super) struct NearestRows {
+    pub(super) index: usize,
+    pub(super) value: Datum,
+    pub(super) distance: Expr,
+    /// The number of keys that the last round has requested.
+    pub(super) count: usize,
+    /// The keys that the index has returned.
+    pub(super) found: BTreeSet<Key>,
+    /// Whether the further rounds read the whole table.
+    pub(super) is_exact: bool,
+    /// The last row of such a round: whether its distance is null, the distance, and its key.
+    pub(super) last: Option<(bool, Datum, Key)>,
 }
 
 impl Step {
@@ -173,6 +190,20 @@ pub(super) async fn steps_of(
                 own.push(&run.values(key, &[]).await?);
             }
             Ok(own.steps)
+        }
+        &Access::Nearest { index, ref value, ref distance } => {
+            let (value, distance) = (run.value(value).await?, (**distance).clone());
+            let (count, found, is_exact, last) = Default::default();
+            Ok([Step::Nearest(Box::new(NearestRows {
+                index,
+                value,
+                distance,
+                count,
+                found,
+                is_exact,
+                last,
+            }))]
+            .into())
         }
         Access::AnyOf { index, prefix, array } => {
             let (mut own, mut values) =

@@ -9,6 +9,8 @@ use crate::context::server::{ConfiguredKey, OVERRIDDEN};
 use crate::context::settings::SettingLine;
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_planner::catalog::objects::{DefaultSetting, SchemaDescriptor};
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::vector_index::VECTOR_METHODS;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::types::DataType;
 
@@ -53,7 +55,7 @@ pub(super) fn access_methods(source: &Source<'_>) -> Vec<Row> {
     };
     [(2, "heap", "t")]
         .into_iter()
-        .chain(ACCESS_METHODS.map(|(oid, name)| (oid, name, "i")))
+        .chain(index_methods(&source.catalog, source.database).map(|(oid, name)| (oid, name, "i")))
         .map(line)
         .collect()
 }
@@ -144,8 +146,16 @@ pub(super) fn languages(source: &Source<'_>) -> Vec<Row> {
     [(12, "internal"), (13, "c"), (SQL, "sql"), (PLPGSQL, "plpgsql")].map(line).into()
 }
 
-/// The access methods of indexes, with their OIDs.
-pub(crate) const ACCESS_METHODS: [(u32, &str); 6] = [
+/// Returns the OIDs and names of the access methods of indexes in a database.
+pub(crate) fn index_methods(
+    catalog: &Catalog,
+    database: u32,
+) -> impl Iterator<Item = (u32, &'static str)> {
+    let has_vectors = catalog.extensions(database).any(|own| own.name == "vector");
+    ACCESS_METHODS.into_iter().chain(VECTOR_METHODS.into_iter().filter(move |_| has_vectors))
+}
+
+const ACCESS_METHODS: [(u32, &str); 6] = [
     (BTREE, "btree"),
     (405, "hash"),
     (783, "gist"),

@@ -22,7 +22,7 @@ pub(crate) const EXTENSIONS: &[(&str, &str, &str)] = &[
     ("plpgsql", "1.0", "PL/pgSQL procedural language"),
     ("unaccent", "1.1", "removal of accents"),
     ("uuid-ossp", "1.1", "generate universally unique identifiers (UUIDs)"),
-    ("vector", "0.8.1", "vectors and their distances, without approximate indexes"),
+    ("vector", "0.8.1", "vectors, their distances, and approximate indexes"),
 ];
 
 /// Classes of objects that all databases share: databases and roles.

@@ -46,12 +46,13 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
     rows.extend(of_policies(source));
     rows.extend(catalog.tables(database).flat_map(|table| of_foreign_keys(source, table)));
     for extension in catalog.extensions(database) {
-        for ty in TYPES.iter().filter(|ty| extension_of(ty.oid) == Some(&extension.name)) {
+        let all = TYPES.iter().map(|ty| (TYPE, ty.oid)).chain(super::vectors::members());
+        for (class, oid) in all.filter(|own| extension_of(own.1) == Some(&extension.name)) {
             rows.push(
                 source
                     .line()
-                    .oid("classid", TYPE)
-                    .oid("objid", ty.oid)
+                    .oid("classid", class)
+                    .oid("objid", oid)
                     .oid("refclassid", EXTENSION)
                     .oid("refobjid", extension.oid)
                     .text("deptype", "e")

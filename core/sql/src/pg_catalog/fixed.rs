@@ -6,6 +6,7 @@
 use super::rows::Source;
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_planner::catalog::lookup::CatalogScope;
+use shardforge_planner::catalog::vector_index::VectorClass;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::functions::{self, Volatility};
 use shardforge_value::types::type_table::{CASTS, oid};
@@ -216,6 +217,9 @@ pub(super) fn type_function_types(function: u32) -> Option<(Vec<u32>, u32)> {
 pub(super) fn operator_class(ty: &DataType, name: Option<&str>) -> u32 {
     if let Some((oid, ..)) = OPERATOR_CLASSES.iter().find(|(_, own, ..)| Some(*own) == name) {
         return *oid;
+    } else if let Some(own) = name.and_then(|name| VectorClass::all().find(|own| own.name == name))
+    {
+        return own.oid;
     }
     let oid = match ty {
         DataType::Array(_) => 2277,
@@ -229,34 +233,48 @@ pub(super) fn operator_class(ty: &DataType, name: Option<&str>) -> u32 {
 }
 
 pub(super) fn operator_classes(source: &Source<'_>) -> Vec<Row> {
-    let line = |(oid, name, family, ty, default): &(u32, &str, u32, u32, bool)| {
+    let line = |(oid, name, family, ty, default): &(u32, &str, u32, u32, bool), method, schema| {
         source
             .line()
             .oid("oid", *oid)
-            .oid("opcmethod", BTREE)
+            .oid("opcmethod", method)
             .text("opcname", name)
-            .oid("opcnamespace", source.namespace("pg_catalog"))
+            .oid("opcnamespace", schema)
             .oid("opcowner", SUPERUSER_OID)
             .oid("opcfamily", *family)
             .oid("opcintype", *ty)
             .bool("opcdefault", *default)
             .done()
     };
-    OPERATOR_CLASSES.iter().map(line).collect()
+    let vectors = super::vectors::classes(source).into_iter().map(|(own, schema)| {
+        line(&(own.oid, own.name, own.oid, own.ty, own.is_default), own.method.0, schema)
+    });
+    OPERATOR_CLASSES
+        .iter()
+        .map(|own| line(own, BTREE, source.namespace("pg_catalog")))
+        .chain(vectors)
+        .collect()
 }
 
 pub(super) fn operator_families(source: &Source<'_>) -> Vec<Row> {
-    let line = |(oid, name): &(u32, &str)| {
+    let line = |(oid, name): &(u32, &str), method, schema| {
         source
             .line()
             .oid("oid", *oid)
-            .oid("opfmethod", BTREE)
+            .oid("opfmethod", method)
             .text("opfname", name)
-            .oid("opfnamespace", source.namespace("pg_catalog"))
+            .oid("opfnamespace", schema)
             .oid("opfowner", SUPERUSER_OID)
             .done()
     };
-    OPERATOR_FAMILIES.iter().map(line).collect()
+    let vectors = super::vectors::classes(source)
+        .into_iter()
+        .map(|(own, schema)| line(&(own.oid, own.name), own.method.0, schema));
+    OPERATOR_FAMILIES
+        .iter()
+        .map(|own| line(own, BTREE, source.namespace("pg_catalog")))
+        .chain(vectors)
+        .collect()
 }
 
 pub(super) fn casts(source: &Source<'_>) -> Vec<Row> {

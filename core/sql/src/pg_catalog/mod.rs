@@ -37,9 +37,10 @@ mod telemetry;
 mod topology;
 mod tuning;
 mod types;
+mod vectors;
 mod views;
 
-pub(crate) use cluster::ACCESS_METHODS;
+pub(crate) use cluster::index_methods;
 pub(crate) use comments::EXTENSIONS;
 #[cfg(test)]
 pub(crate) use functions::implementation;

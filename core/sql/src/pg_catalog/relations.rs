@@ -7,7 +7,7 @@ use super::line::Line;
 use super::partitions::bound_text;
 use super::rows::Source;
 use super::statistics::rows_and_pages;
-use super::{ACCESS_METHODS, definition, system};
+use super::{definition, index_methods, system};
 use crate::context::temporary::is_temporary;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::SqlError;
@@ -49,12 +49,11 @@ pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
                 .oid("relowner", table.owner)
                 .oid(
                     "relam",
-                    ACCESS_METHODS
-                        .iter()
+                    index_methods(&source.catalog, source.database)
                         .find(|(_, name)| {
                             Some(*name) == table.indexes[*at].options.method.as_deref()
                         })
-                        .map_or(BTREE, |(oid, _)| *oid),
+                        .map_or(BTREE, |(oid, _)| oid),
                 )
                 .int2("relnatts", table.indexes[*at].columns.len()),
             Relation::Sequence(sequence) => line
@@ -269,10 +268,9 @@ pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
         let collation = |at| super::tuning::of_key(table, index, at).collation.unwrap_or(0);
         let collations = (0..index.columns.len()).map(collation).map(Datum::Oid);
         let classes = index.columns.iter().enumerate().map(|(at, key)| {
-            Datum::Oid(operator_class(
-                index.key_type(table, key.column),
-                index.options.classes.get(at).and_then(Option::as_deref),
-            ))
+            let name = index.options.classes.get(at).and_then(Option::as_deref);
+            let class = operator_class(index.key_type(table, key.column), name);
+            Datum::Oid(index.options.vector_class().map_or(class, |own| own.oid))
         });
         source
             .line()

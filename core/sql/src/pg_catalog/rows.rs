@@ -98,6 +98,7 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "pg_stat_statements") => super::telemetry::statements(source).await,
         (_, "pg_stat_database") => super::telemetry::databases(source),
         (_, "pg_stat_progress_create_index") => activity::index_builds(source),
+        (_, "shardforge_vector_indexes") => super::vectors::graphs(source),
         (_, "shardforge_jobs") => activity::table_jobs(source),
         (_, "pg_locks") => activity::locks(source).await,
         (_, name) if name.starts_with("shardforge_") => super::topology::rows(source),

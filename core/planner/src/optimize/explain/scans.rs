@@ -30,6 +30,9 @@ impl Explanation {
         }
         self.scan_node(scan, scan.access.index(), depth);
         self.index_condition(&conditions(&scan.table, &scan.access), depth);
+        if let Access::Nearest { distance, .. } = &scan.access {
+            self.detail(depth, &format!("Order By: {}", show(distance, &scan_names(scan))));
+        }
         self.filter(scan.filter.as_ref(), &scan_names(scan), depth);
         if let Access::Search { keys, .. } = &scan.access {
             let first = self.lines.len();
@@ -145,7 +148,7 @@ fn equalities(prefix: &[Expr], columns: &[String], names: &[String]) -> Vec<Stri
 fn conditions(table: &TableDescriptor, access: &Access) -> Vec<String> {
     let columns = access.index().map(|at| key_names(table, at)).unwrap_or_default();
     match access {
-        Access::Full | Access::Search { .. } => Vec::new(),
+        Access::Full | Access::Search { .. } | Access::Nearest { .. } => Vec::new(),
         Access::Points { keys, .. } | Access::Prefixes { prefixes: keys, .. } => {
             let (columns, any) = (
                 columns[..keys.first().map_or(0, Vec::len)].join(", "),

@@ -1,0 +1,143 @@
+//! The graphs of the vector indexes that this node has searched. All sessions share them.
+//!
+//! Writes do not change a graph. Each search brings it up to date (`execute::vector_search`).
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use shardforge_base::id::{IndexId, TableId};
+use shardforge_base::key::{Key, Span};
+use shardforge_base::time::Mono;
+use shardforge_base::timestamp::Timestamp;
+use shardforge_kv::step::{Mutex, StepHandle};
+use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use shardforge_planner::catalog::snapshot::Catalog;
+
+use super::vector_graph::{GraphSize, VectorGraph};
+
+/// A graph that was not searched for this time gives its memory to others. One that did not fit is tried again after it.
+const IDLE_AFTER: Duration = Duration::from_secs(300);
+/// A graph is built again if it has twice as many points as rows, and so many more.
+const SPARE_POINTS: usize = 64;
+
+/// The storage of a table, and the OID and id of its index. TRUNCATE changes the first, and REINDEX the last.
+type GraphName = (TableId, u32, IndexId);
+
+/// The rows whose points may be missing or outdated. A search that is cancelled leaves them to the next one.
+#[derive(Default)]
+pub(crate) struct UnreadRows {
+    pub(crate) span: Option<Span>,
+    pub(crate) keys: BTreeSet<Key>,
+}
+
+pub(crate) struct CachedGraph {
+    name: GraphName,
+    pub(crate) graph: VectorGraph,
+    /// Apart from `unread`, the graph has the committed rows of all timestamps from the first one to the second one.
+    pub(crate) valid: Cell<(Timestamp, Timestamp)>,
+    /// A search holds this lock while it changes or reads the rows of the graph.
+    pub(crate) unread: Mutex<UnreadRows>,
+    used: Cell<Mono>,
+    is_linking: Cell<bool>,
+}
+
+impl CachedGraph {
+    /// Starts the task that links the new points, unless it runs. It ends with the graph.
+    pub(crate) fn link(self: &Rc<Self>, clock: &StepHandle) {
+        let GraphSize { points, linked, .. } = self.graph.size.get();
+        if linked == points || self.is_linking.replace(true) {
+            return;
+        }
+        let weak = Rc::downgrade(self);
+        clock.spawn_detached(async move {
+            while let Some(own) = weak.upgrade() {
+                if !own.graph.link_next().await {
+                    return own.is_linking.set(false);
+                }
+            }
+        });
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct VectorCache {
+    graphs: RefCell<BTreeMap<GraphName, Rc<CachedGraph>>>,
+    /// The graphs that did not fit, each with the time and the size of the cache then.
+    refused: RefCell<BTreeMap<GraphName, (Mono, usize)>>,
+}
+
+impl VectorCache {
+    /// Returns the graph of an index, which may be new. Returns `None` if it has lately been too large.
+    pub(crate) fn open(
+        &self,
+        (table, index): (&TableDescriptor, &IndexDescriptor),
+        bytes_max: usize,
+        clock: &StepHandle,
+    ) -> Option<Rc<CachedGraph>> {
+        let (name, now) = ((table.id, index.oid, index.id), clock.now().mono);
+        let (mut graphs, mut refused) = (self.graphs.borrow_mut(), self.refused.borrow_mut());
+        refused.retain(|_, (at, bytes)| now.since(*at) < IDLE_AFTER && bytes_max <= *bytes);
+        if let Some(own) = graphs.get(&name)
+            && own.graph.size.get().points <= 2 * own.graph.size.get().rows + SPARE_POINTS
+        {
+            own.used.set(now);
+            return Some(Rc::clone(own));
+        }
+        let class = index.options.vector_class().filter(|_| !refused.contains_key(&name))?;
+        let [m, ef_construction, _] = index.options.vector_parameters();
+        let new = Rc::new(CachedGraph {
+            name,
+            graph: VectorGraph::new(class.metric, [m, ef_construction], clock.clone()),
+            valid: Cell::default(),
+            unread: Mutex::new(UnreadRows::default()),
+            used: Cell::new(now),
+            is_linking: Cell::new(false),
+        });
+        graphs.insert(name, Rc::clone(&new));
+        Some(new)
+    }
+
+    /// Removes graphs until the cache fits: idle ones, and then the one that has grown. Returns whether that one remains.
+    pub(crate) fn fits(&self, grown: &Rc<CachedGraph>, bytes_max: usize, now: Mono) -> bool {
+        let mut graphs = self.graphs.borrow_mut();
+        while graphs.get(&grown.name).is_some_and(|own| Rc::ptr_eq(own, grown)) {
+            if graphs.values().map(|own| own.graph.size.get().bytes).sum::<usize>() <= bytes_max {
+                return true;
+            }
+            let oldest = graphs.values().map(|own| (own.used.get(), own.name)).min();
+            let idle = oldest.filter(|(used, _)| IDLE_AFTER <= now.since(*used));
+            graphs.remove(&idle.map_or(grown.name, |(_, name)| name));
+            self.refused
+                .borrow_mut()
+                .extend(idle.is_none().then_some((grown.name, (now, bytes_max))));
+        }
+        false
+    }
+
+    /// Returns the size of the graph of an index if it has one, and whether it has been too large.
+    pub(crate) fn state(
+        &self,
+        table: &TableDescriptor,
+        index: &IndexDescriptor,
+    ) -> (Option<GraphSize>, bool) {
+        let name = (table.id, index.oid, index.id);
+        (
+            self.graphs.borrow().get(&name).map(|own| own.graph.size.get()),
+            self.refused.borrow().contains_key(&name),
+        )
+    }
+
+    /// Removes the graphs of the indexes that a catalog does not have.
+    pub(crate) fn remove_dropped(&self, catalog: &Catalog) {
+        self.graphs.borrow_mut().retain(|&(table, oid, id), _| {
+            let mut indexes = catalog.table_of_rows(table).into_iter().flat_map(|own| &own.indexes);
+            indexes.any(|own| (own.oid, own.id) == (oid, id))
+        });
+    }
+
+    pub(super) fn clear(&self) {
+        self.graphs.take();
+    }
+}

@@ -382,6 +382,11 @@ fn compound() {
 }
 
 #[test]
+fn equal_text_queries() {
+    run(include_str!("../slt/equal_text_queries.slt"));
+}
+
+#[test]
 fn merge_triggers() {
     run(include_str!("../slt/merge_triggers.slt"));
 }

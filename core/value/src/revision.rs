@@ -1,13 +1,24 @@
-//! Immutable functions whose results have changed with cluster version 10.
+//! Immutable functions whose results have changed with a cluster version.
 //!
-//! An older index contains the results of their first revision. Writers must compute the same results until the index is
+//! An older index contains the results of an earlier revision. Writers must compute the same results until the index is
 //! rebuilt: they remove its entries by their keys, and the previous program reads it during an upgrade.
 //! See `docs/decisions/0870-revisions-of-functions.md`.
 
 use std::cell::Cell;
 
+/// The behaviour of all functions in some versions.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum FunctionRevision {
+/// Before cluster version 10.
+First,
+/// Before cluster version 11. Values of `tsquery` with other weights or `:*` are not equal.
+Second,
+/// That of queries.
+Present,
+}
+
 thread_local! {
-    static IS_FIRST: Cell<bool> = const { Cell::new(false) };
+    static REVISION: Cell<FunctionRevision> = const { Cell::new(FunctionRevision::Present) };
 }
 
 /// The functions that have changed for all arguments, and those that now ignore the case of a `citext`.
@@ -21,20 +32,23 @@ pub fn has_changed(function: &str, has_citext: bool) -> bool {
     is_of_family || is_in(CHANGED) || has_citext && is_in(CHANGED_FOR_CITEXT)
 }
 
-/// Runs code with the first revision of all functions if `is_first` is set, and otherwise with the present one.
-pub fn with_first<T>(is_first: bool, code: impl FnOnce() -> T) -> T {
+/// Runs code with a revision of all functions.
+pub fn with<T>(revision: FunctionRevision, code: impl FnOnce() -> T) -> T {
     /// Restores the revision, also if the code unwinds.
-    struct Outer(bool);
+    struct Outer(FunctionRevision);
     impl Drop for Outer {
         fn drop(&mut self) {
-            IS_FIRST.set(self.0);
+            REVISION.set(self.0);
         }
     }
-    let _outer = Outer(IS_FIRST.replace(is_first));
+    let _outer = Outer(REVISION.replace(revision));
     code()
 }
 
 /// Whether functions have to return the results of their first revision.
 pub(crate) fn is_first() -> bool {
-    IS_FIRST.get()
+    REVISION.get() == FunctionRevision::First
 }
+
+/// Whether functions have to return their present results.
+pub(crate) fn is_present() -> bool { REVISION.get() == FunctionRevision::Present }

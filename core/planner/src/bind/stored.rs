@@ -280,10 +280,10 @@ pub fn bind_index<'a>(
     if let Some(bound) = options.bound.0.get() {
         return Ok(bound);
     }
-    let is_outdated = names.scope().is_some_and(|scope| scope.catalog.is_outdated(table, index));
+    let revision = names.scope().map_or(revision::FunctionRevision::Present, |scope| scope.catalog.revision_of(table, index));
     let bind = |stored, is_predicate| {
         let kind = StoredKind::of_index(table, is_predicate);
-        revision::with_first(is_outdated, || bind_stored(stored, kind, names)).map(|(own, _)| own)
+        revision::with(revision, || bind_stored(stored, kind, names)).map(|(own, _)| own)
     };
     let expressions: Vec<_> =
         options.expressions.iter().map(|(text, _)| bind(text, false)).collect::<Result<_, _>>()?;
@@ -295,7 +295,7 @@ pub fn bind_index<'a>(
     Ok(options.bound.0.get_or_init(|| BoundIndex {
         expressions,
         predicate,
-        is_outdated,
+        revision,
         normalized,
     }))
 }

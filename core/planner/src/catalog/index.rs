@@ -2,6 +2,7 @@
 
 use std::sync::OnceLock;
 
+use shardforge_value::revision::FunctionRevision;
 use super::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use super::stored::StoredSql;
 use shardforge_base::id::IndexId;
@@ -40,9 +41,12 @@ pub struct IndexOptions {
     /// Whether the key of each entry ends with the values of [`IndexDescriptor::included`].
     #[serde(skip)]
     pub is_covering: bool,
-    /// Whether its expressions use the present revision of all functions. Those from before cluster version 10 use the first one.
-    #[serde(skip)]
-    pub is_revised: bool,
+    /// Whether its expressions were first computed at cluster version 10 or later, and at version 11 or later.
+#[serde(skip)]
+pub is_revised: [bool; 2],
+/// Whether its keys contain each `tsquery` without weights and `:*`.
+#[serde(skip)]
+pub omits_weights: bool,
     /// Whether this secondary index is the primary key, because of USING INDEX or DEFERRABLE.
     #[serde(skip)]
     pub is_adopted_key: bool,
@@ -90,10 +94,15 @@ pub enum BuildPhase {
 pub struct BoundIndex {
     pub expressions: Vec<Expr>,
     pub predicate: Option<Expr>,
-    /// The result of `Catalog::is_outdated`. Queries do not read such an index.
-    pub is_outdated: bool,
+    /// The result of `Catalog::revision_of`.
+pub revision: FunctionRevision,
     /// The expressions and the predicate in the form of [`Expr::normalized`].
     pub(crate) normalized: (Vec<Expr>, Option<Expr>),
+}
+
+impl BoundIndex {
+/// Whether it contains results of an earlier revision. Queries do not read such an index.
+pub fn is_outdated(&self) -> bool { self.revision != FunctionRevision::Present }
 }
 
 /// A cache for the bound form of an index. A copy is empty, because its table may get other columns.

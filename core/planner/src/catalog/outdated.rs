@@ -1,18 +1,19 @@
-//! Finds the indexes that contain results of the first revision of a function (`value::revision`).
+//! Finds the indexes that contain results of an earlier revision of a function (`value::revision`).
 
 use std::collections::BTreeSet;
 
 use super::descriptor::{IndexDescriptor, TableDescriptor};
 use super::snapshot::Catalog;
-use shardforge_value::revision;
+use shardforge_value::revision::{self, FunctionRevision};
 use shardforge_value::types::type_table::oid::CITEXT;
 
 impl Catalog {
-    /// Whether an index from before cluster version 10 names a function that has changed, directly or through routines.
-    pub fn is_outdated(&self, table: &TableDescriptor, index: &IndexDescriptor) -> bool {
-        if index.options.is_revised {
-            return false;
-        }
+    /// Returns the revision of the functions in an index. It is an earlier one only if the index may use something that has
+/// changed since, directly or through routines.
+pub fn revision_of(&self, table: &TableDescriptor, index: &IndexDescriptor) -> FunctionRevision {
+let [is_second, is_present] = index.options.is_revised;
+if is_present || index.options.stored().next().is_none() { return FunctionRevision::Present; }
+let mut has_tsquery = index.ordinals(table).any(|at| table.columns.get(at).is_some_and(|own| own.ty.has_tsquery()));
         let called =
             index.options.stored().flat_map(|own| own.uses()).filter_map(|oid| self.routine(oid));
         let mut texts = Vec::from_iter(index.options.stored().map(|own| (&own.text, false)));
@@ -25,8 +26,9 @@ impl Catalog {
             let text = text.to_lowercase();
             let words = BTreeSet::from_iter(text.split(|c: char| !c.is_alphanumeric() && c != '_'));
             has_citext |= words.contains("citext");
-            if words.iter().any(|word| revision::has_changed(word, has_citext)) {
-                return true;
+            has_tsquery |= text.contains("tsquery");
+if !is_second && words.iter().any(|word| revision::has_changed(word, has_citext)) {
+                return FunctionRevision::First;
             }
             // The names in a body are not resolved.
             for routine in self.routines(table.database).take_while(|_| is_body) {
@@ -36,7 +38,5 @@ impl Catalog {
                     texts.push((&routine.options.body, true));
                 }
             }
-        }
-        false
-    }
+        } if has_tsquery { FunctionRevision::Second } else { FunctionRevision::Present } }
 }

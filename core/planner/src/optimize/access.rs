@@ -67,7 +67,7 @@ pub(super) fn over_keys<'a>(index: &IndexDescriptor, expr: &'a Expr) -> Cow<'a, 
         .bound
         .0
         .get()
-        .filter(|bound| !bound.expressions.is_empty() && !bound.is_outdated)
+        .filter(|bound| !bound.expressions.is_empty() && !bound.is_outdated())
     else {
         return Cow::Borrowed(expr);
     };
@@ -109,7 +109,7 @@ impl<'a> IndexConditions<'a> {
             .bound
             .0
             .get()
-            .filter(|own| index.options.build.is_none() && !own.is_outdated)?
+            .filter(|own| index.options.build.is_none() && !own.is_outdated())?
             .normalized;
         if let Some(predicate) = predicate {
             let all: Vec<Expr> = conjuncts.iter().map(Expr::normalized).collect();

@@ -183,12 +183,13 @@ pub(super) fn sorts_like_key(ty: &DataType) -> bool {
     }
 }
 
-/// Whether equal values of a type have equal keys. Those of json types do not.
+/// Whether equal values of a type have equal keys. Those of json types and `tsquery` do not.
 pub(super) fn is_like_key(ty: &DataType) -> bool {
     match ty {
         DataType::Json | DataType::Jsonb => false,
         DataType::Array(element) => is_like_key(element),
-        _ => true, // guaranteed by `value::codec`
+        DataType::Row(row) => row.types().all(is_like_key),
+_ => !ty.has_tsquery(), // guaranteed by `value::codec`
     }
 }
 

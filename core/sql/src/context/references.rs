@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use shardforge_value::expr::are_identical;
 use shardforge_base::key::Key;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::foreign_key::ForeignKeyDescriptor;
@@ -77,7 +78,7 @@ impl PendingReferences {
     pub(crate) fn add(&mut self, table: &TableDescriptor, row: &[Datum], old: Option<&[Datum]>) {
         for key in &table.foreign_keys {
             let values = values_of(table, key, row);
-            let is_new = old.is_none_or(|old| values_of(table, key, old) != values);
+            let is_new = old.is_none_or(|old| !are_identical(&values_of(table, key, old), &values));
             if is_new && !values.iter().all(Datum::is_null) {
                 self.added.entry((table.oid, key.oid)).or_default().add(values);
                 self.count += 1;

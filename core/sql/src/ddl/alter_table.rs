@@ -497,7 +497,7 @@ fn adopt_primary_key(change: &mut TableChange<'_>, at: usize) -> Result<(), SqlE
     } else if change.new.declared_key().is_some() {
         return Err(super::change::second_primary_key(&change.new));
     }
-    change.new.indexes[at].options.is_adopted_key = true;
+    change.new.indexes[at].options.is_adopted_key = true; super::index::omits_weights(&change.new, &change.new.indexes[at])?;
     for key in &change.new.indexes[at].columns {
         let column = &mut change.new.columns[usize::from(key.column)];
         if std::mem::take(&mut column.nullable) {

@@ -280,7 +280,7 @@ fn check_types(name: &str, from: &ColumnDescriptor, to: &ColumnDescriptor) -> Re
     let are_alike = from.ty.without_modifier() == to.ty.without_modifier()
         || is_integer(&from.ty) && is_integer(&to.ty)
         || is_text(&from.ty) && is_text(&to.ty);
-    if are_alike {
+    if are_alike && !from.ty.has_tsquery() {
         return Ok(());
     }
     let (one, other) = (from.ty.base_name(), to.ty.base_name());

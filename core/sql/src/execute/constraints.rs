@@ -230,7 +230,7 @@ pub(super) async fn keys(
         evaluator.values(bound.expressions.iter(), row).await.map(Some)
     });
     let revised = std::future::poll_fn(|task| {
-        revision::with_first(bound.is_outdated, || computing.as_mut().poll(task))
+        revision::with(bound.revision, || computing.as_mut().poll(task))
     });
     let Some(computed) = revised.await? else { return Ok(None) };
     let value = |key: &IndexColumn| match key.column.checked_sub(FIRST_EXPRESSION) {

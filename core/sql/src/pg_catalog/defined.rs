@@ -5,7 +5,7 @@ use super::rows::Source;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::routine_form::{AggregateSteps, OperatorHints, RoutineForm};
 use shardforge_value::datum::{Datum, Row};
-use shardforge_value::types::DataType;
+
 
 /// Returns the rows of the routines of a kind.
 pub(super) fn rows(source: &Source<'_>, kind: &str) -> Vec<Row> {

@@ -347,7 +347,7 @@ pub(super) fn partition_of(
         let row = &named.map_or_else(|| row.to_vec(), |named| table.row_from(named, row));
         let bound = bind_index(table, &own.key, &super::scope(context, &catalog))?;
         let value = |key: &IndexColumn| match key.column.checked_sub(FIRST_EXPRESSION) {
-            Some(at) => revision::with_first(bound.is_outdated, || {
+            Some(at) => revision::with(bound.revision, || {
                 eval(&bound.expressions[usize::from(at)], row, evaluation)
             }),
             None => Ok(row.get(usize::from(key.column)).cloned().unwrap_or_default()),

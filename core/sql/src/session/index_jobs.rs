@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use shardforge_value::revision::FunctionRevision;
 use super::instance::{Entrance, Instance};
 use super::replies::NoClient;
 use super::run::Completion;
@@ -224,8 +225,7 @@ impl Instance {
             if ClusterVersion::PARTITIONS <= version {
                 self.upgrade_partitions(&catalog, &mut tried).await;
             }
-            if ClusterVersion::PROPERTIES <= version {
-                self.rebuild_outdated(&catalog, &mut tried);
+            if ClusterVersion::COLLATIONS <= version { self.rebuild_outdated(&catalog, &mut tried);
             }
             let mut builds = unfinished(&catalog);
             checked = builds.is_empty().then_some((catalog.version(), version));
@@ -295,7 +295,7 @@ impl Instance {
                 for index in table
                     .indexes
                     .iter()
-                    .filter(|own| catalog.is_outdated(table, own) && tried.insert(own.oid))
+                    .filter(|own| catalog.revision_of(table, own) != FunctionRevision::Present && tried.insert(own.oid))
                 {
                     let (schema, name) = (quote_ident(&table.schema), quote_ident(&index.name));
                     all.push((

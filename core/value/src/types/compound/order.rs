@@ -1,10 +1,13 @@
 //! The order of compound values.
 //!
 //! Most values sort as their parts do. PostgreSQL sorts `hstore`, `tsvector` and `tsquery` by details of its storage
-//! format, which are computed here. The keys of these types decide only equality.
+//! format, which are computed here. The keys of these types decide at most equality.
 
 use std::cmp::{Ordering, Reverse};
 
+use crate::revision;
+use crate::types::DataType;
+use crate::types::record::Record;
 use super::tsquery::{self, TextQuery};
 use super::tsvector::{self, POSITION};
 use super::{Compound, CompoundType};
@@ -20,7 +23,16 @@ impl CompoundType {
 }
 
 impl Compound {
-    /// Compares two values. They are equal only if their compared parts are equal.
+/// Returns the text of a `tsquery` without weights and `:*`. Each word of that text is in quotes.
+#[cold]
+pub(crate) fn unweighted_text(&self) -> String {
+let mut is_quoted = false;
+let is_kept = |c: &char| { is_quoted ^= *c == '\''; is_quoted || !matches!(c, ':' | '*' | 'A'..='D') };
+self.text().chars().filter(is_kept).collect()
+}
+
+
+    /// Compares two values. They are equal if their compared parts are equal, except for the weights in a `tsquery`.
     #[inline(never)]
     pub(crate) fn compare(&self, other: &Self) -> Ordering {
         let by_parts = self.compared().cmp(other.compared());
@@ -29,11 +41,38 @@ impl Compound {
                 work::charge_bytes(
                     self.parts.iter().chain(&other.parts).map(Datum::size_bytes).sum(),
                 );
-                order(self, other).then(by_parts)
+                let ignores_rest = self.oid == oid::TSQUERY && revision::is_present();
+order(self, other).then(if ignores_rest { Ordering::Equal } else { by_parts })
             }
             _ => by_parts,
         }
     }
+}
+
+impl DataType {
+/// Whether the type, an element or a field is `tsquery`.
+pub fn has_tsquery(&self) -> bool {
+match self {
+Self::Compound(own) => own.oid == oid::TSQUERY,
+Self::Array(element) => element.has_tsquery(),
+Self::Row(row) => row.types().any(Self::has_tsquery),
+_ => false, // has no parts
+}
+}
+}
+
+impl Datum {
+/// Returns an equal value in which no `tsquery` has weights or `:*`.
+#[cold]
+pub fn without_weights(&self) -> Self {
+let all = |parts: &[Self]| parts.iter().map(Self::without_weights).collect();
+match self {
+Self::Compound(own) if own.oid == oid::TSQUERY => Compound::datum(own.oid, vec![Self::text(&own.unweighted_text())]),
+Self::Array(own) => own.with_items(own.element.clone(), all(&own.items)),
+Self::Record(own) => Record::datum(&own.ty, all(&own.values)),
+other => other.clone(),
+}
+}
 }
 
 fn own_order(ty: u32) -> Option<fn(&Compound, &Compound) -> Ordering> {

@@ -402,6 +402,11 @@ fn domain_expressions() {
 }
 
 #[test]
+fn body_columns() {
+    run(include_str!("../slt/body_columns.slt"));
+}
+
+#[test]
 fn renamed_casts() {
     run(include_str!("../slt/renamed_casts.slt"));
 }

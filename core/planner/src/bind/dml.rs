@@ -122,7 +122,7 @@ impl Binder<'_> {
         event: u8,
         reads: bool,
     ) -> Result<Rc<TableDescriptor>, SqlError> {
-        match self.relation(name)? {
+        let table = match self.relation(name)? {
             Relation::Table(table) if table.materialized.is_some() => Err(SqlError::new(
                 sqlstate::WRONG_OBJECT_TYPE,
                 format!("cannot change materialized view \"{}\"", table.name),
@@ -146,10 +146,9 @@ impl Binder<'_> {
             Relation::Other(what, _) => {
                 let message = format!("\"{}\" is {what}", name.name());
                 let state = sqlstate::WRONG_OBJECT_TYPE;
-                Err(SqlError::new(state, message).at(name.position()))
-            }
-        }
-    }
+                Err(SqlError::new(state, message).at(name.position())) } };
+if self.is_in_body() { self.target.former = Some(self.former_target(name)); }
+table }
 
     /// Sets the scope of a statement that changes a table. With other tables, returns the join with them, and the
     /// position of the changed table's first column in its rows.

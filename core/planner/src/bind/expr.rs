@@ -134,12 +134,12 @@ impl Binder<'_> {
                 [name] => self.levels[depth].scope.by_name(&name.text),
                 [table, name] => self.levels[depth].scope.by_table(None, &table.text, &name.text),
                 [schema, table, name] => {
-                    let schema = Some(schema.text.as_str());
+                    let schema = self.present_schema(schema, table);
                     self.levels[depth].scope.by_table(schema, &table.text, &name.text)
                 }
                 [database, schema, table, name] => {
                     self.check_database(database, names)?;
-                    self.levels[depth].scope.by_table(Some(&schema.text), &table.text, &name.text)
+                    self.levels[depth].scope.by_table(self.present_schema(schema, table), &table.text, &name.text)
                 }
                 _ => {
                     let message = format!(
@@ -153,7 +153,8 @@ impl Binder<'_> {
                 Lookup::Column(column) => {
                     let (index, ty) = (column.index, column.ty.clone());
                     let (number, rules) = ((column.table_oid, column.attnum), column.rules);
-                    self.note_column(number);
+                    self.respell(names, || self.present_name(column, depth).filter(|_| 2 < names.len() || self.sees_target()));
+self.note_column(number);
                     self.record_column(names, depth, Some(number.1));
                     return Ok(self.found(depth, index, ty, position).ruled(rules));
                 }
@@ -180,7 +181,13 @@ impl Binder<'_> {
         }
     }
 
-    pub(super) fn found(
+    /// Returns the schema in the name of a column. Returns `None` if the table of a resolved body has left that schema.
+fn present_schema<'n>(&self, schema: &'n Name, table: &Name) -> Option<&'n str> {
+let is_there = |level: &Level| level.scope.has_table(Some(&schema.text), &table.text);
+(!self.is_in_body() || self.levels.iter().any(is_there)).then_some(schema.text.as_str())
+}
+
+pub(super) fn found(
         &mut self,
         depth: usize,
         index: usize,

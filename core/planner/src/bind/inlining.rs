@@ -31,15 +31,14 @@ const BODY_BYTES_MAX: usize = 8 << 10;
 const ARGUMENT_NODES_MAX: usize = 64;
 
 /// The function whose query is being bound.
-pub(super) struct InlinedCall {
-    routine: Rc<RoutineDescriptor>,
+pub(super) struct InlinedCall { pub(super) routine: Rc<RoutineDescriptor>,
     args: Vec<Expr>,
     /// Whether the query has grouping sets. They would take an argument and an equal constant for the same key.
     pub(super) has_sets: bool,
     /// The position and the OID of each relation that the query names.
     pub(super) relations: std::cell::RefCell<Vec<(u32, u32)>>,
-    /// What its names refer to, if [`super::referents`] binds it.
-    pub(super) referents: Option<std::cell::RefCell<Vec<super::Referent>>>,
+    /// What its names refer to, if [`super::body_references`] binds it.
+    pub(super) references: Option<std::cell::RefCell<super::BodyReferences>>,
 }
 
 impl InlinedCall {
@@ -49,7 +48,7 @@ impl InlinedCall {
             args,
             has_sets: false,
             relations: Default::default(),
-            referents: None,
+            references: None,
         }
     }
 

@@ -9,7 +9,6 @@ use super::binder::{Binder, Clause, Typed};
 use super::scope::ColumnOrigin;
 use super::statement::BoundRoot;
 use super::stored::bind_default;
-use super::target::TargetPart;
 use crate::catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use crate::plan::{Field, LogicalPlan};
 use shardforge_base::auth::privilege;
@@ -28,7 +27,7 @@ impl Binder<'_> {
             insert.conflict.as_ref().is_some_and(|clause| clause.target != ConflictTarget::Any);
         let reads = names_key || !insert.returning.is_empty();
         let table = self.target_table(&insert.table, TriggerKind::INSERT, reads)?;
-        let targets = target_columns(&table, &self.target, insert)?;
+        let targets = target_columns(&table, self, insert)?;
         self.protect_change(&table, privilege::INSERT, reads)?;
         let source = match &insert.source {
             InsertSource::Defaults => {
@@ -227,10 +226,10 @@ fn takes_value(
 
 pub(super) fn target_columns(
     table: &TableDescriptor,
-    part: &TargetPart,
+    binder: &Binder<'_>,
     insert: &Insert,
 ) -> Result<Vec<usize>, SqlError> {
-    let names = &insert.columns;
+    let (names, part) = (&insert.columns, &binder.target);
     if names.is_empty() {
         return Ok(
             (0..part.views.first().map_or(table.columns.len(), |own| own.values.len())).collect()
@@ -238,7 +237,7 @@ pub(super) fn target_columns(
     }
     let mut targets: Vec<usize> = Vec::with_capacity(names.len());
     for name in names {
-        let ordinal = part.position(table, name)?;
+        let ordinal = part.position(table, name)?; binder.respell_assigned(name, ordinal);
         let first = targets.iter().position(|own| *own == ordinal);
         if first.is_some_and(|at| part_at(insert, at).and(part_at(insert, targets.len())).is_none())
         {

@@ -98,7 +98,7 @@ impl Binder<'_> {
                     InsertSource::Query(Query { body: SetBody::Values(rows), .. }) => self
                         .insert_values(
                             table,
-                            &target_columns(table, &self.target, insert)?,
+                            &target_columns(table, self, insert)?,
                             insert,
                             rows,
                         )?

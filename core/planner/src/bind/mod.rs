@@ -72,7 +72,7 @@ pub use defined::{bind_function, find_function};
 pub use names::{Names, Relation, ViewColumn};
 pub use polymorphic::{check_determined, is_generic};
 pub use resolution::{Definer, LiteralReader};
-pub use routine_body::{Referent, define_statement, referents};
+pub use routine_body::{BodyReferences, body_references, define_statement};
 pub use statement::{
     BoundChange, BoundConflict, BoundConflictUpdate, BoundJoin, BoundModify, BoundRoot,
     BoundStatement, bind,

@@ -217,7 +217,7 @@ impl<'a> Binder<'a> {
 
     /// Records a name that refers to level `depth`: a column by its number from 1, or else the whole row.
     pub(super) fn record_column(&mut self, names: &[Name], depth: usize, number: Option<i16>) {
-        self.trace(|| super::Referent::Level(depth));
+        
         if let NameResolver::New { resolved, has_table: true, .. } = &mut self.resolver
             && self.levels[..depth].iter().all(|level| level.scope.columns.is_empty())
             && let Some(first) = names.first()
@@ -250,11 +250,10 @@ impl<'a> Binder<'a> {
     /// Returns the position of the field in `(row).name`.
     pub(super) fn field_position(&mut self, row: &RowType, name: &str) -> Option<usize> {
         let table = self.names.scope().and_then(|scope| scope.catalog.table_by_oid(row.oid));
-        if let (NameResolver::Stored(resolved), Some(table)) = (&self.resolver, table)
+        if let NameResolver::Stored(resolved) = &self.resolver
             && let Some(id) = resolved.fields.get(&(row.oid, name.to_owned()))
         {
-            let name = &table.column_by_id(*id)?.name;
-            return row.fields.iter().position(|(own, _)| own == name);
+            return self.field_ids(row).iter().take(row.fields.len()).position(|own| own == id);
         }
         if let (NameResolver::New { resolved, .. }, Some(table)) = (&mut self.resolver, table)
             && let Some(at) = table.ordinal(name)
@@ -265,26 +264,22 @@ impl<'a> Binder<'a> {
         row.fields.iter().position(|(own, _)| own == name)
     }
 
-    /// Returns the type of a table's rows with the names that its columns had when the text was stored.
+    /// Returns the type of a table's rows with the names that its columns had when the text was stored. A later column
+/// has an empty name, if the text has recorded all columns.
     pub(super) fn with_former_names(&mut self, row: &RowType) -> RowType {
-        let mut former = row.clone();
+        let (mut former, ids) = (row.clone(), self.field_ids(row));
         let table = self.names.scope().and_then(|scope| scope.catalog.table_by_oid(row.oid));
         match (&mut self.resolver, table) {
             (NameResolver::New { resolved, .. }, Some(table)) => {
                 let columns = table.columns.iter();
                 resolved.fields.extend(columns.map(|own| ((row.oid, own.name.clone()), own.id)));
             }
-            (NameResolver::Stored(resolved), Some(table)) => {
-                let own = resolved.fields.iter().filter(|((oid, _), _)| *oid == row.oid);
-                let names: BTreeMap<_, _> = own.map(|((_, name), id)| (*id, name)).collect();
-                for ((name, _), column) in former.fields.iter_mut().zip(&table.columns) {
-                    if let Some(then) = names.get(&column.id) {
-                        name.clone_from(then);
-                    }
-                }
-                for id in Vec::from_iter(names.into_keys()) {
-                    self.trace_column(row.oid, id.wrapping_add(1).cast_signed());
-                }
+            (NameResolver::Stored(resolved), _) => {
+let (names, is_complete) = (resolved.field_names(row.oid), resolved.former_columns(row.oid).is_some());
+for ((name, _), id) in former.fields.iter_mut().zip(ids) {
+match names.get(&id) { Some(then) => name.clone_from(then), None if is_complete => name.clear(), None => {} }
+}
+for id in Vec::from_iter(names.into_keys()) { self.trace_column(row.oid, id.wrapping_add(1).cast_signed()); }
             }
             _ => {} // the names are the present ones
         }

@@ -8,7 +8,7 @@ use super::binder::{Binder, Typed};
 use super::call::types_of;
 use super::polymorphic::{ActualDomains, ActualTypes, is_generic};
 use super::registry::{self, Candidate, Choice};
-use super::row::field_named;
+use super::row::part;
 use super::stored::{StoredKind, bind_default, bind_stored};
 use super::types::restricted;
 use crate::catalog::objects::TypeRules;
@@ -302,13 +302,15 @@ impl Binder<'_> {
                 _ => error,
             });
         }
-        let field = |value: Typed, name: &Name| {
-            if let DataType::Row(row) = &value.ty
-                && let Some(at) = row.fields.iter().position(|(own, _)| *own == name.text)
-            {
-                self.trace_field(row, at);
-            }
-            field_named(&value, name).ok_or_else(|| {
+        let mut present = names[parts - 1..parts].to_vec();
+let field = |value: Typed, name: &Name| {
+let mut found = None;
+if let DataType::Row(row) = &value.ty && let Some(at) = self.field_position(row, &name.text) {
+self.trace_field(row, at);
+present.push(Name::new(&row.fields[at].0, true, 0));
+found = Some(part(&value, at, position));
+}
+found.ok_or_else(|| {
                 SqlError::new(
                     sqlstate::UNDEFINED_COLUMN,
                     format!("record \"{}\" has no field \"{name}\"", names[0]),
@@ -319,7 +321,12 @@ impl Binder<'_> {
         // In a resolved body, a column that is added later does not hide a parameter.
         let key = ObjectName { parts: vec![Name { text: String::new(), position }] };
         if precedence == NamePrecedence::Variable || self.resolved_routine(&key).is_some() {
-            return variable;
+            self.respell(names, || {
+let routine = self.inlined.as_ref().filter(|_| 1 < parts || self.sees_target()).map(|call| &call.routine.name);
+let all = routine.into_iter().chain(present.iter().map(|own| &own.text));
+Some(Vec::from_iter(all.map(|own| super::deparse::identifier(own))).join("."))
+});
+return variable;
         }
         match self.column(names, position) {
             Err(_) if !self.resolver.is_stored() => {

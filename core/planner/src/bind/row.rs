@@ -116,7 +116,9 @@ impl Binder<'_> {
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
         };
         match self.field_position(ty, &field.text).inspect(|at| self.trace_field(ty, *at)) {
-            Some(at) => Ok(part(&value, at, position)),
+            Some(at) => {
+self.respell(std::slice::from_ref(field), || Some(super::deparse::identifier(&ty.fields[at].0)));
+Ok(part(&value, at, position)) }
             None => {
                 let message = match (&value.expr, &operand.kind) {
                     (Expr::Row { is_whole: true, .. }, ast::ExprKind::Column(names)) => {
@@ -349,7 +351,7 @@ pub(super) fn is_constructor(value: &Typed) -> bool {
 }
 
 /// Returns a field of a row.
-fn part(row: &Typed, at: usize, position: u32) -> Typed {
+pub(super) fn part(row: &Typed, at: usize, position: u32) -> Typed {
     let ty = match &row.ty {
         DataType::Row(ty) => ty.fields.get(at).map_or(DataType::Unknown, |(_, ty)| ty.clone()),
         _ => DataType::Unknown, // the caller passes only rows

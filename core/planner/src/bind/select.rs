@@ -193,8 +193,7 @@ impl Binder<'_> {
                     out.values.push(value);
                 }
             }
-        }
-        Ok(out)
+        } self.respell_items(items); Ok(out)
     }
 
     fn field(&mut self, name: String, value: &Typed) -> Field {

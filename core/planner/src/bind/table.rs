@@ -53,7 +53,9 @@ impl Binder<'_> {
         }
         let relation = self.relation(name)?;
         let mut scope = relation_scope(&relation, &alias_name, alias.is_none());
-        if scope.columns.len() < renamed.len() {
+        let is_restored = self.is_in_body() && self.restore_names(&mut scope, (name, relation.oid()), renamed);
+let renamed = if is_restored { &[] } else { renamed };
+if scope.columns.len() < renamed.len() {
             let message = format!(
                 "table \"{alias_name}\" has {} columns available but {} columns specified",
                 scope.columns.len(),
@@ -98,7 +100,7 @@ impl Binder<'_> {
                 if self.is_statement
                     && !matches!(self.resolver, NameResolver::New { .. })
                     && table.materialized.as_ref().is_some_and(|view| !view.is_populated)
-                    && self.inlined.as_ref().is_none_or(|call| call.referents.is_none())
+                    && self.inlined.as_ref().is_none_or(|call| call.references.is_none())
                 {
                     let message = format!("materialized view \"{name}\" has not been populated");
                     return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)

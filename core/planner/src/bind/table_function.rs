@@ -242,13 +242,13 @@ fn flatten(exprs: &mut Vec<Expr>, fields: &mut Vec<Field>) -> bool {
     for at in (0..fields.len()).rev() {
         let DataType::Row(ty) = fields[at].ty.clone() else { continue };
         let record = Box::new(exprs[at].clone());
-        exprs.splice(
-            at..=at,
-            (0..ty.fields.len()).map(|at| Expr::Field { record: record.clone(), at }),
+        // The fields without a name are newer than a stored text, and come last.
+let count = ty.fields.iter().take_while(|own| ty.oid == 0 || !own.0.is_empty()).count();
+exprs.splice(at..=at, (0..count).map(|at| Expr::Field { record: record.clone(), at }),
         );
         fields.splice(
             at..=at,
-            ty.fields.iter().enumerate().map(|(at, (name, own))| Field {
+            ty.fields[..count].iter().enumerate().map(|(at, (name, own))| Field {
                 rules: ty.rules_at(at),
                 ..plain(name, own.clone())
             }),

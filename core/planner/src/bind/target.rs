@@ -29,6 +29,8 @@ pub(super) struct TargetPart {
     pub(super) oid: u32,
     /// The condition of the policies for existing rows.
     pub(super) guard: Option<Expr>,
+/// Its names in a resolved body.
+pub(super) former: Option<Box<super::routine_body::FormerTarget>>,
 }
 
 /// A view that only selects from one relation.
@@ -90,7 +92,8 @@ impl Binder<'_> {
             Some(view) => (Relation::UserView(Rc::clone(view)), &view.name),
             None => (Relation::Table(Rc::clone(table)), &table.name),
         };
-        let mut scope =
+        let name = self.target.former.as_ref().map_or(name, |own| &own.name.name().text);
+let mut scope =
             relation_scope(&relation, alias.map_or(name, |alias| &alias.text), alias.is_none());
         super::from::shift(&mut scope, first);
         for (column, mut value) in scope
@@ -108,10 +111,7 @@ impl Binder<'_> {
             } else {
                 computed.push(value);
                 COMPUTED_BASE + computed.len() - 1
-            };
-        }
-        scope
-    }
+            }; } self.restore_target(&mut scope, alias); scope }
 }
 
 impl TargetPart {
@@ -124,7 +124,8 @@ impl TargetPart {
             ),
             None => (table.ordinal(&name.text), &table.name),
         };
-        at.ok_or_else(|| {
+        let former = self.former.as_ref().and_then(|own| own.positions.as_ref());
+former.map_or(at, |all| all.get(&name.text).copied()).ok_or_else(|| {
             let message = format!("column \"{name}\" of relation \"{relation}\" does not exist");
             SqlError::new(sqlstate::UNDEFINED_COLUMN, message).at(name.position)
         })

@@ -316,8 +316,8 @@ impl Binder<'_> {
         relation: &Relation,
         scope: &Scope,
     ) {
-        let Some(mentions) = &mut self.views.mentions else { return };
-        let id = |at: usize| match relation {
+        if self.views.mentions.is_none() && self.references().is_none() { return; }
+let id = |at: usize| match relation {
             Relation::Table(table) => table.columns[at].id,
             _ => u16::try_from(at).unwrap_or(u16::MAX),
         };
@@ -328,34 +328,26 @@ impl Binder<'_> {
             oid,
             name: named.text.clone(),
             schema: first.and_then(|column| column.schema.clone()),
-            columns: scope.columns.iter().map(|c| (id(c.index), c.name.clone())).collect(),
+            columns: scope.columns.iter().filter(|c| !c.name.is_empty()).map(|c| (id(c.index), c.name.clone())).collect(),
         };
         let mention = TableMention { name: name.clone(), alias: alias.cloned() };
-        mentions.tables.insert(name.position(), (mention, table));
+        if let Some(mentions) = &mut self.views.mentions { mentions.tables.insert(name.position(), (mention, table)); } else if let Some(mut all) = self.references() { all.tables.push((mention, table)); }
     }
 
-    /// Returns the name of each field in `(row).*`. In a view, a column that its table got later has none.
+    /// Returns the name of each field in `(row).*`. In a view or body, a column that its relation got later has none.
     pub(super) fn expanded_names(&mut self, row: &RowType) -> Vec<Option<String>> {
-        (0..row.fields.len()).for_each(|at| self.trace_field(row, at));
-        let table = self.names.scope().and_then(|scope| scope.catalog.table_by_oid(row.oid));
-        let all = (row.oid, String::new());
-        match (&mut self.resolver, table) {
-            (NameResolver::New { resolved, .. }, Some(table)) if self.views.mentions.is_some() => {
-                resolved.fields.insert(all, u16::MAX);
-                for column in &table.columns {
-                    resolved.fields.insert((row.oid, column.name.clone()), column.id);
-                    self.views.note_field(row.oid, column.id);
-                }
-            }
-            (NameResolver::Stored(resolved), Some(table)) if resolved.fields.contains_key(&all) => {
-                let own = resolved.fields.iter().filter(|((oid, _), _)| *oid == row.oid);
-                let mut names: BTreeMap<u16, String> =
-                    own.map(|((_, name), id)| (*id, name.clone())).collect();
-                return table.columns.iter().map(|column| names.remove(&column.id)).collect();
-            }
-            _ => {} // the fields are the present ones
-        }
-        row.fields.iter().map(|(name, _)| Some(name.clone())).collect()
+        let ids = self.field_ids(row);
+if let (NameResolver::New { resolved, .. }, Some(scope)) = (&mut self.resolver, self.names.scope())
+&& (self.inlined.is_some() || self.views.mentions.is_some() && scope.catalog.table_by_oid(row.oid).is_some()) {
+resolved.record_columns(row.oid, scope.catalog);
+ids.iter().for_each(|id| self.views.note_field(row.oid, *id));
+}
+let names: Vec<_> = match self.resolver.resolved().and_then(|own| own.former_columns(row.oid)) {
+Some(mut former) => ids.iter().map(|id| former.remove(id).cloned()).collect(),
+None => row.fields.iter().map(|(name, _)| Some(name.clone())).collect(),
+};
+(0..names.len()).filter(|at| names[*at].is_some()).for_each(|at| self.trace_field(row, at));
+names
     }
 
     /// Binds the operand of `(operand).field`. A new view does not depend on the other columns of a table's whole row.

@@ -10,6 +10,7 @@ pub mod domain_default;
 mod first_table;
 mod first_view;
 pub mod foreign_key;
+mod former_columns;
 pub mod index;
 pub mod inheritance;
 pub mod inline_partition;

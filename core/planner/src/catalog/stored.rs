@@ -41,7 +41,7 @@ pub struct Resolutions {
     /// By the position of a column of the table to which the expression belongs: its id, or `None` for the whole row.
     pub columns: BTreeMap<u32, Option<u16>>,
     /// By the OID of a table and the name of a field of its rows: the id of the column. An entry with an empty name and
-    /// the id `u16::MAX` means that the other entries of the table are the fields of `(row).*`.
+    /// the id `u16::MAX` means that the other entries of the table are all columns that it had.
     pub fields: BTreeMap<(u32, String), u16>,
     /// By the position and the name of a call: the OID of the user-defined routine. In the body of a routine, a relation has an
     /// entry with an empty name. So has a parameter, with the OID 0.

@@ -2,6 +2,7 @@
 //!
 //! No stored value or expression is converted. A value that lacks the last fields has nulls there.
 
+use shardforge_planner::catalog::objects::ViewUse;
 use super::alter_domain::{in_use, lock_type, replace};
 use super::depend::{self, Object};
 use super::{domain, lock, names};
@@ -95,7 +96,9 @@ async fn update_users(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
-    for target in depend::targets(&catalog, context.facts.database.oid, &[Object::Type(oid)]) {
+    let refused = |user: &str| Err(SqlError::unsupported(format!("changing the fields of a type that {user} uses")));
+if let Some((_, user)) = super::routine_columns::users(ViewUse { oid, column: None }, context).await?.first() { return refused(user); }
+for target in depend::targets(&catalog, context.facts.database.oid, &[Object::Type(oid)]) {
         let is_affected = match target.object {
             Object::Column(table, at) => {
                 let find = |catalog: &Catalog| Ok(catalog.table_by_oid(table).cloned());
@@ -126,10 +129,7 @@ async fn update_users(
             part => part.table().is_some(),
         };
         if is_affected {
-            let user = depend::describe(context, &catalog, target.object);
-            return Err(SqlError::unsupported(format!(
-                "changing the fields of a type that {user} uses"
-            )));
+            return refused(&depend::describe(context, &catalog, target.object));
         }
     }
     Ok(())

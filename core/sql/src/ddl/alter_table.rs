@@ -294,14 +294,15 @@ pub(super) async fn drop_column(
     let ordinal = change.ordinal(&name.text)?;
     change.recursion.cascade |= cascade;
     let mut others = change.computed_from(ordinal).await?;
-    let mut views = Vec::new();
+    let (mut views, mut routines) = (Vec::new(), std::collections::BTreeMap::new());
     for at in others.iter().chain([&ordinal]) {
-        views.extend(change.views_of(*at).await?);
+        views.extend(change.views_of(*at).await?); routines.extend(change.routines_of(*at).await?);
     }
     let column = |at: &usize| format!("column {} of table {table}", change.new.columns[*at].name);
     let mut names: Vec<String> = others.iter().map(column).collect();
     names.extend(views.iter().map(|view| format!("view {}", view.name)));
-    let mut keys = Vec::new();
+    names.extend(routines.values().cloned());
+let mut keys = Vec::new();
     for at in others.iter().chain([&ordinal]) {
         let references = change.references_to(Some(change.new.columns[*at].id), None).await?;
         // A foreign key that refers to several of the columns is removed once.
@@ -317,29 +318,7 @@ pub(super) async fn drop_column(
     let triggers =
         change.new.triggers.iter().filter(|own| own.uses.contains(&change.new.columns[ordinal].id));
     names.extend(triggers.map(|own| format!("trigger {} on table {table}", own.name)));
-    if !names.is_empty() && !cascade {
-        let message = format!(
-            "cannot drop column {name} of table {table} because other objects depend on it"
-        );
-        let detail =
-            names.iter().map(|other| format!("{other} depends on column {name} of table {table}"));
-        return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
-            .detail(detail.collect::<Vec<_>>().join("\n"))
-            .hint("Use DROP ... CASCADE to drop the dependent objects too."));
-    }
-    let cascades = |other: &String| format!("drop cascades to {other}");
-    match names.as_slice() {
-        [] => {}
-        [one] => notice(change.context, cascades(one)),
-        many => {
-            let message = format!("drop cascades to {} other objects", many.len());
-            let detail: Vec<_> = many.iter().map(cascades).collect();
-            let notice = SqlError::new(sqlstate::SUCCESS, message).detail(detail.join("\n"));
-            change.context.notice(NoticeSeverity::Notice, notice);
-        }
-    }
-    for view in views {
-        drop::cascade_to_view(change.context, view.oid).await?;
+    report_dependents(change, name, &names, cascade)?; for oid in routines.into_keys().chain(views.iter().map(|own| own.oid)) { drop::cascade_to(change.context, oid).await?;
     }
     change.remove_references(&keys).await?;
     for at in others.iter().chain([&ordinal]) {
@@ -353,6 +332,32 @@ pub(super) async fn drop_column(
     }
     Ok(())
 }
+
+/// Reports the objects that depend on a dropped column. Fails with 2BP01 unless `cascade` is set.
+fn report_dependents(change: &TableChange<'_>, name: &Name, names: &[String], cascade: bool) -> Result<(), SqlError> {
+let table = &change.new.name;
+if !names.is_empty() && !cascade {
+        let message = format!(
+            "cannot drop column {name} of table {table} because other objects depend on it"
+        );
+        let detail =
+            names.iter().map(|other| format!("{other} depends on column {name} of table {table}"));
+        return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+            .detail(detail.collect::<Vec<_>>().join("\n"))
+            .hint("Use DROP ... CASCADE to drop the dependent objects too."));
+    }
+    let cascades = |other: &String| format!("drop cascades to {other}");
+    match names {
+        [] => {}
+        [one] => notice(change.context, cascades(one)),
+        many => {
+            let message = format!("drop cascades to {} other objects", many.len());
+            let detail: Vec<_> = many.iter().map(cascades).collect();
+            let notice = SqlError::new(sqlstate::SUCCESS, message).detail(detail.join("\n"));
+            change.context.notice(NoticeSeverity::Notice, notice);
+        }
+    }
+Ok(()) }
 
 async fn drop_constraint(
     change: &mut TableChange<'_>,
@@ -405,7 +410,7 @@ pub(super) async fn drop_key(
         notice(change.context, format!("drop cascades to {dependent}"));
     }
     for view in views {
-        drop::cascade_to_view(change.context, view.oid).await?;
+        drop::cascade_to(change.context, view.oid).await?;
     }
     change.remove_references(&keys).await?;
     change.remove_index(at).await

@@ -316,7 +316,13 @@ impl<'a> TableChange<'a> {
         Ok(views.cloned().map(Rc::new).collect())
     }
 
-    /// Returns the foreign keys that refer to a column, as its id, or to an index, as its number.
+    /// Returns the routines whose bodies use a column: the OID, and the name for messages.
+pub(super) async fn routines_of(&self, ordinal: usize) -> Result<Vec<(u32, String)>, SqlError> {
+let column = ViewUse { oid: self.new.oid, column: Some(self.new.columns[ordinal].id) };
+super::routine_columns::users(column, self.context).await
+}
+
+/// Returns the foreign keys that refer to a column, as its id, or to an index, as its number.
     pub(super) async fn references_to(
         &self,
         column: Option<u16>,

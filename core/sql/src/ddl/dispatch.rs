@@ -73,7 +73,7 @@ async fn authorized(
     if statement.properties().tag.starts_with("CREATE") {
         context.named_objects.borrow_mut().push(context.facts.user.oid); // the owner
     }
-    Box::pin(super::routine_columns::check(statement, &before, context)).await?;
+    Box::pin(super::routine_columns::complete(statement, &before, context)).await?;
     hold::named_objects(context, &before).await?;
     if before.version() != context.open.txn.catalog_version()
         && !context.authority(&before).is_superuser()

@@ -1,21 +1,23 @@
 //! Keeps the meaning of the columns in bodies with BEGIN ATOMIC or RETURN.
 //!
-//! The catalog does not store these columns, so each call finds them by name. A schema change fails if a body would
-//! find other columns after it.
+//! The catalog stores the names that these columns had. See `docs/decisions/0932-columns-of-bodies.md`.
 
 use std::rc::Rc;
 
-use super::depend::{self, Object};
+use super::depend::{Object, describe};
+use crate::store::rows;
+use shardforge_base::format::ClusterVersion;
+use shardforge_planner::catalog::objects::ViewUse;
 use super::lock::BINDS_MAX;
-use super::{hold, routine_rules};
+use super::{hold, lock, routine_rules};
 use crate::context::execution::ExecContext;
 use crate::execute::planned::PlanFacts;
-use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::error::SqlError;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::Statement;
-use shardforge_planner::bind::referents;
+use shardforge_planner::bind::body_references;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
-use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+use shardforge_planner::catalog::snapshot::Catalog;
 
 /// Resolves the body of a new routine. Its tables and views cannot change until the transaction ends.
 pub(super) async fn resolve(
@@ -24,21 +26,37 @@ pub(super) async fn resolve(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     for _ in 0..BINDS_MAX {
-        let version = context.open.catalog().await?.version();
+        let catalog = context.open.catalog().await?;
         routine.resolved = Some(Box::default());
         routine_rules::check_body(routine, offset, context).await?;
-        for oid in routine.uses() {
+        for oid in catalog.row_sources(routine) { routine.resolved.iter_mut().for_each(|own| own.record_columns(oid, &catalog));
             hold::relation(context, oid).await?;
         }
-        if context.open.catalog().await?.version() == version {
+        if context.open.catalog().await?.version() == catalog.version() {
             return Ok(());
         }
     }
     Err(TxnError::Serialization("other transactions changed the object too often").into())
 }
 
-/// Fails with 0A000 if a statement has changed the meaning of a body. It has begun with the catalog `before`.
-pub(super) async fn check(
+/// Returns the OIDs and names of the routines whose bodies use a column of a relation. Without a column, any field of a type counts.
+pub(super) async fn users(used: ViewUse, context: &ExecContext) -> Result<Vec<(u32, String)>, SqlError> {
+let (facts, mut found) = (PlanFacts::of(context).await?, Vec::new());
+for own in facts.catalog.routines(facts.database.oid).filter(|own| own.resolved.is_some()) {
+context.tick(1 + own.options.body.len() / 32).await;
+let is_used = match used.column {
+// A body that cannot be bound may use each column.
+Some(_) => facts.catalog.row_sources(own).contains(&used.oid) && body_references(own, &facts).is_none_or(|all| all.columns.contains(&used)),
+None => body_references(own, &facts).is_some_and(|all| all.columns.iter().any(|own| own.oid == used.oid)),
+};
+found.extend(is_used.then(|| (own.oid, describe(context, &facts.catalog, Object::Routine(own.oid)))));
+}
+Ok(found)
+}
+
+/// Records the columns of the relations that a statement has changed in the bodies of earlier programs. The statement has
+/// begun with the catalog `before`. Fails with 0A000 while such programs can run, because they use the present names.
+pub(super) async fn complete(
     statement: &Statement,
     before: &Rc<Catalog>,
     context: &ExecContext,
@@ -57,47 +75,28 @@ pub(super) async fn check(
     if before.version() == context.open.txn.catalog_version() && bodies(before).is_empty() {
         return Ok(());
     }
-    let new = PlanFacts::of(context).await?;
-    if !before.relations(database).any(|old| is_changed(old, &new.catalog)) {
-        return Ok(());
-    }
-    let old = PlanFacts { catalog: Rc::clone(before), ..new.clone() };
-    for routine in bodies(&new.catalog) {
-        // The parameters of the former descriptor have the former row types.
-        let former = before
-            .routine(routine.oid)
-            .filter(|own| own.standard_body() == routine.standard_body());
-        for site in &context.services.routines.parse_body(&routine, context).await?.sites {
-            context.tick(1 + routine.options.body.len() / 32).await;
-            let then = referents(&site.statement, former.unwrap_or(&routine), &old);
-            let now = referents(&site.statement, &routine, &new);
-            if former.is_none() && (then.is_none() || then != now) {
-                return Err(TxnError::Serialization(
-                    "a routine was defined during a schema change",
-                )
-                .into());
-            }
-            // A statement that could not be bound before does not prevent the change.
-            if then.is_some() && then != now {
-                let user = depend::describe(context, &new.catalog, Object::Routine(routine.oid));
-                let message = format!("cannot change the columns that {user} uses");
-                return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
-                    .hint("Drop the routine first, and create it again after the change."));
-            }
-        }
-    }
+    let now = context.open.catalog().await?;
+for routine in bodies(&now) {
+context.tick(1 + routine.options.body.len() / 32).await;
+let mut changed = now.row_sources(&routine);
+changed.retain(|oid| is_changed(*oid, before, &now));
+if !changed.is_empty() && context.services.config.node_services.cluster_version() < ClusterVersion::COLLATIONS {
+let what = format!("during an upgrade, a change of a relation that routine {} uses", routine.name);
+return Err(SqlError::unsupported(what).hint("Run `shardforge cluster finalize` first."));
+}
+changed.retain(|oid| routine.resolved.iter().any(|own| own.former_columns(*oid).is_none()));
+if changed.is_empty() { continue; }
+let find = |catalog: &Catalog| Ok(catalog.routine(routine.oid).cloned());
+let Some(locked) = lock::bind(context, find).await? else { continue };
+let mut new = (*locked.value).clone();
+for oid in changed { new.resolved.iter_mut().for_each(|own| own.record_columns(oid, before)); }
+rows::replace(&context.open.txn, &locked, &new).await?;
+context.open.catalog_changed();
+}
     Ok(())
 }
 
 /// Whether a table or view has another name or other columns in `catalog`.
-fn is_changed(old: &Relation, catalog: &Catalog) -> bool {
-    let Some(new) = catalog.relation_by_oid(old.oid()) else { return false };
-    let keeps_columns = match (old, new) {
-        (Relation::Table(old), Relation::Table(new)) => {
-            Rc::ptr_eq(old, new) || old.columns == new.columns
-        }
-        (Relation::View(old), Relation::View(new)) => old.columns == new.columns,
-        _ => return false, // an index or a sequence
-    };
-    !keeps_columns || (old.schema(), old.name()) != (new.schema(), new.name())
+fn is_changed(oid: u32, before: &Catalog, catalog: &Catalog) -> bool { let Some((old, new)) = before.relation_by_oid(oid).zip(catalog.relation_by_oid(oid)) else { return false };
+    before.column_names(oid) != catalog.column_names(oid) || (old.schema(), old.name()) != (new.schema(), new.name())
 }

@@ -398,8 +398,8 @@ fn routine_definition(context: &ExecContext, own: &RoutineDescriptor) -> String 
         lines.push(format!(" SET {} TO {}", identifier(&Settings::spelling(name)), quoted(value)));
     }
     lines.retain(|line| !line.is_empty());
-    if let Some(body) = own.standard_body() {
-        return format!("{}\n{}\n", lines.join("\n"), names::expression(context, &body));
+    if let Some(body) = super::definition::body(context, own) {
+        return format!("{}\n{}\n", lines.join("\n"), body);
     }
     let mut quote = format!("${}", own.kind());
     while options.body.contains(&quote) {
@@ -430,7 +430,7 @@ pub(super) fn routine_text(context: &ExecContext, oid: u32) -> Outcome {
 }
 
 pub(super) fn body_text(context: &ExecContext, oid: u32) -> Outcome {
-    of_routine(context, oid, |own| Some(names::expression(context, &own.standard_body()?)))
+    of_routine(context, oid, |own| super::definition::body(context, own))
 }
 
 pub(super) fn result_text(context: &ExecContext, oid: u32) -> Outcome {

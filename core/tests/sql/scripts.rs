@@ -407,6 +407,11 @@ fn body_columns() {
 }
 
 #[test]
+fn read_only_temporary() {
+    run(include_str!("../slt/read_only_temporary.slt"));
+}
+
+#[test]
 fn renamed_casts() {
     run(include_str!("../slt/renamed_casts.slt"));
 }

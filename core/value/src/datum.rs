@@ -474,8 +474,10 @@ impl Hash for Datum {
             Self::Uuid(value) => value.hash(state),
             Self::Array(array) => array.items.hash(state),
             Self::Record(record) => record.values.hash(state),
-            Self::Compound(value) if value.oid == crate::types::type_table::oid::TSQUERY => value.unweighted_text().hash(state),
-Self::Compound(value) => value.compared().hash(state),
+            Self::Compound(value) if value.oid == crate::types::type_table::oid::TSQUERY => {
+                value.unweighted_text().hash(state)
+            }
+            Self::Compound(value) => value.compared().hash(state),
             Self::Json(text) => json::hash(text, state),
             Self::Enum(value) => state.write_u64(value.place),
         }

@@ -9,12 +9,12 @@ use std::cell::Cell;
 /// The behaviour of all functions in some versions.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum FunctionRevision {
-/// Before cluster version 10.
-First,
-/// Before cluster version 11. Values of `tsquery` with other weights or `:*` are not equal.
-Second,
-/// That of queries.
-Present,
+    /// Before cluster version 10.
+    First,
+    /// Before cluster version 11. Values of `tsquery` with other weights or `:*` are not equal.
+    Second,
+    /// That of queries.
+    Present,
 }
 
 thread_local! {
@@ -51,4 +51,6 @@ pub(crate) fn is_first() -> bool {
 }
 
 /// Whether functions have to return their present results.
-pub(crate) fn is_present() -> bool { REVISION.get() == FunctionRevision::Present }
+pub(crate) fn is_present() -> bool {
+    REVISION.get() == FunctionRevision::Present
+}

@@ -24,7 +24,8 @@ impl Binder<'_> {
         let (mut row, mut subscripted) = (None, Vec::new());
         for assignment in assignments {
             let name = &assignment.column;
-            let place = self.target.position(table, name)?; self.respell_assigned(name, place);
+            let place = self.target.position(table, name)?;
+            self.respell_assigned(name, place);
             let ordinal = self.target.ordinal(place, "update")?;
             let has_subscripts = !assignment.subscripts.is_empty();
             if has_subscripts && subscripted.contains(&name) {

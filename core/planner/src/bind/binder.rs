@@ -104,8 +104,8 @@ pub(super) struct Level {
     pub(super) scope: Scope,
     /// The values of the computed columns of a view that the statement changes.
     pub(super) computed: Vec<Expr>,
-/// In a resolved body, the names that the target of the statement has in the scope.
-pub(super) targets: Vec<String>,
+    /// In a resolved body, the names that the target of the statement has in the scope.
+    pub(super) targets: Vec<String>,
     pub(super) clause: Clause,
     /// Values of outer rows that this level reads: (slot, value over the row of the next outer level).
     pub(super) captures: Vec<(usize, Expr)>,
@@ -139,7 +139,8 @@ impl Level {
     pub(super) fn new() -> Self {
         Self {
             scope: Scope::default(),
-            computed: Vec::new(), targets: Vec::new(),
+            computed: Vec::new(),
+            targets: Vec::new(),
             clause: Clause::Select,
             captures: Vec::new(),
             subqueries: Vec::new(),

@@ -146,9 +146,14 @@ impl Binder<'_> {
             Relation::Other(what, _) => {
                 let message = format!("\"{}\" is {what}", name.name());
                 let state = sqlstate::WRONG_OBJECT_TYPE;
-                Err(SqlError::new(state, message).at(name.position())) } };
-if self.is_in_body() { self.target.former = Some(self.former_target(name)); }
-table }
+                Err(SqlError::new(state, message).at(name.position()))
+            }
+        };
+        if self.is_in_body() {
+            self.target.former = Some(self.former_target(name));
+        }
+        table
+    }
 
     /// Sets the scope of a statement that changes a table. With other tables, returns the join with them, and the
     /// position of the changed table's first column in its rows.

@@ -139,7 +139,11 @@ impl Binder<'_> {
                 }
                 [database, schema, table, name] => {
                     self.check_database(database, names)?;
-                    self.levels[depth].scope.by_table(self.present_schema(schema, table), &table.text, &name.text)
+                    self.levels[depth].scope.by_table(
+                        self.present_schema(schema, table),
+                        &table.text,
+                        &name.text,
+                    )
                 }
                 _ => {
                     let message = format!(
@@ -153,8 +157,11 @@ impl Binder<'_> {
                 Lookup::Column(column) => {
                     let (index, ty) = (column.index, column.ty.clone());
                     let (number, rules) = ((column.table_oid, column.attnum), column.rules);
-                    self.respell(names, || self.present_name(column, depth).filter(|_| 2 < names.len() || self.sees_target()));
-self.note_column(number);
+                    self.respell(names, || {
+                        self.present_name(column, depth)
+                            .filter(|_| 2 < names.len() || self.sees_target())
+                    });
+                    self.note_column(number);
                     self.record_column(names, depth, Some(number.1));
                     return Ok(self.found(depth, index, ty, position).ruled(rules));
                 }
@@ -182,12 +189,12 @@ self.note_column(number);
     }
 
     /// Returns the schema in the name of a column. Returns `None` if the table of a resolved body has left that schema.
-fn present_schema<'n>(&self, schema: &'n Name, table: &Name) -> Option<&'n str> {
-let is_there = |level: &Level| level.scope.has_table(Some(&schema.text), &table.text);
-(!self.is_in_body() || self.levels.iter().any(is_there)).then_some(schema.text.as_str())
-}
+    fn present_schema<'n>(&self, schema: &'n Name, table: &Name) -> Option<&'n str> {
+        let is_there = |level: &Level| level.scope.has_table(Some(&schema.text), &table.text);
+        (!self.is_in_body() || self.levels.iter().any(is_there)).then_some(schema.text.as_str())
+    }
 
-pub(super) fn found(
+    pub(super) fn found(
         &mut self,
         depth: usize,
         index: usize,

@@ -31,7 +31,8 @@ const BODY_BYTES_MAX: usize = 8 << 10;
 const ARGUMENT_NODES_MAX: usize = 64;
 
 /// The function whose query is being bound.
-pub(super) struct InlinedCall { pub(super) routine: Rc<RoutineDescriptor>,
+pub(super) struct InlinedCall {
+    pub(super) routine: Rc<RoutineDescriptor>,
     args: Vec<Expr>,
     /// Whether the query has grouping sets. They would take an argument and an equal constant for the same key.
     pub(super) has_sets: bool,

@@ -237,7 +237,8 @@ pub(super) fn target_columns(
     }
     let mut targets: Vec<usize> = Vec::with_capacity(names.len());
     for name in names {
-        let ordinal = part.position(table, name)?; binder.respell_assigned(name, ordinal);
+        let ordinal = part.position(table, name)?;
+        binder.respell_assigned(name, ordinal);
         let first = targets.iter().position(|own| *own == ordinal);
         if first.is_some_and(|at| part_at(insert, at).and(part_at(insert, targets.len())).is_none())
         {

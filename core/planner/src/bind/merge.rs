@@ -96,12 +96,7 @@ impl Binder<'_> {
             MergeVerb::Insert(insert) => {
                 let row = match &insert.source {
                     InsertSource::Query(Query { body: SetBody::Values(rows), .. }) => self
-                        .insert_values(
-                            table,
-                            &target_columns(table, self, insert)?,
-                            insert,
-                            rows,
-                        )?
+                        .insert_values(table, &target_columns(table, self, insert)?, insert, rows)?
                         .concat(),
                     _ => self.defaults_row(table)?,
                 };

@@ -217,7 +217,6 @@ impl<'a> Binder<'a> {
 
     /// Records a name that refers to level `depth`: a column by its number from 1, or else the whole row.
     pub(super) fn record_column(&mut self, names: &[Name], depth: usize, number: Option<i16>) {
-        
         if let NameResolver::New { resolved, has_table: true, .. } = &mut self.resolver
             && self.levels[..depth].iter().all(|level| level.scope.columns.is_empty())
             && let Some(first) = names.first()
@@ -265,7 +264,7 @@ impl<'a> Binder<'a> {
     }
 
     /// Returns the type of a table's rows with the names that its columns had when the text was stored. A later column
-/// has an empty name, if the text has recorded all columns.
+    /// has an empty name, if the text has recorded all columns.
     pub(super) fn with_former_names(&mut self, row: &RowType) -> RowType {
         let (mut former, ids) = (row.clone(), self.field_ids(row));
         let table = self.names.scope().and_then(|scope| scope.catalog.table_by_oid(row.oid));
@@ -275,11 +274,18 @@ impl<'a> Binder<'a> {
                 resolved.fields.extend(columns.map(|own| ((row.oid, own.name.clone()), own.id)));
             }
             (NameResolver::Stored(resolved), _) => {
-let (names, is_complete) = (resolved.field_names(row.oid), resolved.former_columns(row.oid).is_some());
-for ((name, _), id) in former.fields.iter_mut().zip(ids) {
-match names.get(&id) { Some(then) => name.clone_from(then), None if is_complete => name.clear(), None => {} }
-}
-for id in Vec::from_iter(names.into_keys()) { self.trace_column(row.oid, id.wrapping_add(1).cast_signed()); }
+                let (names, is_complete) =
+                    (resolved.field_names(row.oid), resolved.former_columns(row.oid).is_some());
+                for ((name, _), id) in former.fields.iter_mut().zip(ids) {
+                    match names.get(&id) {
+                        Some(then) => name.clone_from(then),
+                        None if is_complete => name.clear(),
+                        None => {}
+                    }
+                }
+                for id in Vec::from_iter(names.into_keys()) {
+                    self.trace_column(row.oid, id.wrapping_add(1).cast_signed());
+                }
             }
             _ => {} // the names are the present ones
         }

@@ -303,14 +303,16 @@ impl Binder<'_> {
             });
         }
         let mut present = names[parts - 1..parts].to_vec();
-let field = |value: Typed, name: &Name| {
-let mut found = None;
-if let DataType::Row(row) = &value.ty && let Some(at) = self.field_position(row, &name.text) {
-self.trace_field(row, at);
-present.push(Name::new(&row.fields[at].0, true, 0));
-found = Some(part(&value, at, position));
-}
-found.ok_or_else(|| {
+        let field = |value: Typed, name: &Name| {
+            let mut found = None;
+            if let DataType::Row(row) = &value.ty
+                && let Some(at) = self.field_position(row, &name.text)
+            {
+                self.trace_field(row, at);
+                present.push(Name::new(&row.fields[at].0, true, 0));
+                found = Some(part(&value, at, position));
+            }
+            found.ok_or_else(|| {
                 SqlError::new(
                     sqlstate::UNDEFINED_COLUMN,
                     format!("record \"{}\" has no field \"{name}\"", names[0]),
@@ -322,11 +324,15 @@ found.ok_or_else(|| {
         let key = ObjectName { parts: vec![Name { text: String::new(), position }] };
         if precedence == NamePrecedence::Variable || self.resolved_routine(&key).is_some() {
             self.respell(names, || {
-let routine = self.inlined.as_ref().filter(|_| 1 < parts || self.sees_target()).map(|call| &call.routine.name);
-let all = routine.into_iter().chain(present.iter().map(|own| &own.text));
-Some(Vec::from_iter(all.map(|own| super::deparse::identifier(own))).join("."))
-});
-return variable;
+                let routine = self
+                    .inlined
+                    .as_ref()
+                    .filter(|_| 1 < parts || self.sees_target())
+                    .map(|call| &call.routine.name);
+                let all = routine.into_iter().chain(present.iter().map(|own| &own.text));
+                Some(Vec::from_iter(all.map(|own| super::deparse::identifier(own))).join("."))
+            });
+            return variable;
         }
         match self.column(names, position) {
             Err(_) if !self.resolver.is_stored() => {

@@ -10,14 +10,14 @@ use super::binder::Binder;
 use super::inlining::InlinedCall;
 use super::names::Names;
 use super::resolution::{Definer, NameResolver};
-use crate::catalog::objects::{ViewTable, ViewUse};
 use super::scope::{Scope, ScopeColumn};
-use shardforge_base::identifier::quote_ident;
-use shardforge_parser::TableMention;
+use crate::catalog::objects::{ViewTable, ViewUse};
 use crate::catalog::routine::RoutineDescriptor;
 use crate::catalog::stored::StoredSql;
 use shardforge_base::budget;
 use shardforge_base::error::SqlError;
+use shardforge_base::identifier::quote_ident;
+use shardforge_parser::TableMention;
 use shardforge_parser::ast::{ExprKind, Name, ObjectName, SelectItem, Statement};
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
@@ -62,166 +62,233 @@ fn binder_for<'a>(routine: &Rc<RoutineDescriptor>, names: &'a dyn Names) -> Bind
     binder
 }
 
-
 /// What a resolved body refers to.
 #[derive(Debug, Default)]
 pub struct BodyReferences {
-/// The columns and fields that it reads or writes.
-pub columns: BTreeSet<ViewUse>,
-/// Its tables in FROM.
-pub tables: Vec<(TableMention, ViewTable)>,
-/// The name and the OID of each target of a change that has no alias.
-pub targets: Vec<(ObjectName, u32)>,
-/// By the position of a name: the name, or `None` for a star, and a text that has its meaning now. No alias can give the columns
-/// of a target or the fields of a row their former names.
-pub spellings: BTreeMap<u32, (Option<ObjectName>, String)>,
+    /// The columns and fields that it reads or writes.
+    pub columns: BTreeSet<ViewUse>,
+    /// Its tables in FROM.
+    pub tables: Vec<(TableMention, ViewTable)>,
+    /// The name and the OID of each target of a change that has no alias.
+    pub targets: Vec<(ObjectName, u32)>,
+    /// By the position of a name: the name, or `None` for a star, and a text that has its meaning now. No alias can give the columns
+    /// of a target or the fields of a row their former names.
+    pub spellings: BTreeMap<u32, (Option<ObjectName>, String)>,
 }
 
 /// Returns the references of a resolved body, or `None` if it cannot be bound.
-pub fn body_references(routine: &Rc<RoutineDescriptor>, names: &dyn Names) -> Option<BodyReferences> {
-let mut binder = binder_for(routine, names);
-binder.resolver = NameResolver::Stored(routine.resolved.clone()?);
-binder.inlined.as_mut()?.references = Some(Default::default());
-budget::bounded(|| {
-let code = shardforge_parser::plpgsql::parse_standard(&routine.options.body, "", &[])?;
-code.sites.iter().try_for_each(|site| binder.nested(|binder| binder.statement(&site.statement)).map(drop))
-}).ok()?;
-Some(binder.inlined?.references?.take())
+pub fn body_references(
+    routine: &Rc<RoutineDescriptor>,
+    names: &dyn Names,
+) -> Option<BodyReferences> {
+    let mut binder = binder_for(routine, names);
+    binder.resolver = NameResolver::Stored(routine.resolved.clone()?);
+    binder.inlined.as_mut()?.references = Some(Default::default());
+    budget::bounded(|| {
+        let code = shardforge_parser::plpgsql::parse_standard(&routine.options.body, "", &[])?;
+        code.sites.iter().try_for_each(|site| {
+            binder.nested(|binder| binder.statement(&site.statement)).map(drop)
+        })
+    })
+    .ok()?;
+    Some(binder.inlined?.references?.take())
 }
 
 /// The target of a change in a resolved body.
 pub(super) struct FormerTarget {
-pub(super) name: ObjectName,
-/// The present position of each column, by its former name.
-pub(super) positions: Option<BTreeMap<String, usize>>,
+    pub(super) name: ObjectName,
+    /// The present position of each column, by its former name.
+    pub(super) positions: Option<BTreeMap<String, usize>>,
 }
 
 /// Returns the name of a column after that of its table.
-fn qualified(table: &str, column: &str) -> String { format!("{}.{}", quote_ident(table), quote_ident(column)) }
+fn qualified(table: &str, column: &str) -> String {
+    format!("{}.{}", quote_ident(table), quote_ident(column))
+}
 
 impl Binder<'_> {
-/// Whether the text is stored, and belongs to no view or policy.
-#[inline]
-pub(super) fn is_in_body(&self) -> bool { self.resolver.is_stored() && self.views.within.is_none() }
+    /// Whether the text is stored, and belongs to no view or policy.
+    #[inline]
+    pub(super) fn is_in_body(&self) -> bool {
+        self.resolver.is_stored() && self.views.within.is_none()
+    }
 
-/// Gives the columns of a relation their former names. Later columns get none. `aliases` replace the first names of that time.
-/// Returns false if the body has recorded no columns.
-pub(super) fn restore_names(&self, scope: &mut Scope, (name, oid): (&ObjectName, u32), aliases: &[Name]) -> bool {
-let Some(mut names) = self.resolver.resolved().and_then(|own| own.former_columns(oid)) else { return false };
-budget::steps(names.len());
-names.values_mut().zip(aliases).for_each(|(name, alias)| *name = &alias.text);
-for column in scope.columns.iter_mut().filter(|own| own.table.is_some()) {
-if let Some((own, written)) = column.schema.as_mut().zip(name.schema()) { own.clone_from(&written.text); }
-match names.get(&(column.attnum - 1).cast_unsigned()) {
-Some(name) => column.name.clone_from(name),
-None => *column = column.unnamed(),
-}
-}
-true
-}
+    /// Gives the columns of a relation their former names. Later columns get none. `aliases` replace the first names of that time.
+    /// Returns false if the body has recorded no columns.
+    pub(super) fn restore_names(
+        &self,
+        scope: &mut Scope,
+        (name, oid): (&ObjectName, u32),
+        aliases: &[Name],
+    ) -> bool {
+        let Some(mut names) = self.resolver.resolved().and_then(|own| own.former_columns(oid))
+        else {
+            return false;
+        };
+        budget::steps(names.len());
+        names.values_mut().zip(aliases).for_each(|(name, alias)| *name = &alias.text);
+        for column in scope.columns.iter_mut().filter(|own| own.table.is_some()) {
+            if let Some((own, written)) = column.schema.as_mut().zip(name.schema()) {
+                own.clone_from(&written.text);
+            }
+            match names.get(&(column.attnum - 1).cast_unsigned()) {
+                Some(name) => column.name.clone_from(name),
+                None => *column = column.unnamed(),
+            }
+        }
+        true
+    }
 
-/// Returns the present target with the names that the body uses.
-pub(super) fn former_target(&self, name: &ObjectName) -> Box<FormerTarget> {
-let positions = || {
-let former = self.resolver.resolved()?.former_columns(self.target.oid)?;
-let ids = self.names.scope()?.catalog.column_names(self.target.oid)?.into_keys();
-Some(ids.enumerate().filter_map(|(at, id)| Some(((*former.get(&id)?).clone(), at))).collect())
-};
-Box::new(FormerTarget { name: name.clone(), positions: positions() })
-}
+    /// Returns the present target with the names that the body uses.
+    pub(super) fn former_target(&self, name: &ObjectName) -> Box<FormerTarget> {
+        let positions = || {
+            let former = self.resolver.resolved()?.former_columns(self.target.oid)?;
+            let ids = self.names.scope()?.catalog.columns_by_id(self.target.oid)?.into_keys();
+            Some(
+                ids.enumerate()
+                    .filter_map(|(at, id)| Some(((*former.get(&id)?).clone(), at)))
+                    .collect(),
+            )
+        };
+        Box::new(FormerTarget { name: name.clone(), positions: positions() })
+    }
 
-/// Gives the columns of the target their former names.
-pub(super) fn restore_target(&mut self, scope: &mut Scope, alias: Option<&Name>) {
-let Some(FormerTarget { name, .. }) = self.target.former.as_deref() else { return };
-self.restore_names(scope, (name, self.target.oid), &[]);
-if let Some(mut all) = self.references().filter(|_| alias.is_none()) { all.targets.push((name.clone(), self.target.oid)); }
-let own = alias.unwrap_or(name.name()).text.clone();
-self.level().targets.push(own);
-}
+    /// Gives the columns of the target their former names.
+    pub(super) fn restore_target(&mut self, scope: &mut Scope, alias: Option<&Name>) {
+        let Some(FormerTarget { name, .. }) = self.target.former.as_deref() else { return };
+        self.restore_names(scope, (name, self.target.oid), &[]);
+        if let Some(mut all) = self.references().filter(|_| alias.is_none()) {
+            all.targets.push((name.clone(), self.target.oid));
+        }
+        let own = alias.unwrap_or(name.name()).text.clone();
+        self.level().targets.push(own);
+    }
 
-/// Returns the result of [`body_references`] so far. The views and policies that the body reads do not add to it.
-#[inline]
-pub(super) fn references(&self) -> Option<RefMut<'_, BodyReferences>> {
-let all = self.inlined.as_ref()?.references.as_ref()?;
-self.views.within.is_none().then(|| all.borrow_mut())
-}
+    /// Returns the result of [`body_references`] so far. The views and policies that the body reads do not add to it.
+    #[inline]
+    pub(super) fn references(&self) -> Option<RefMut<'_, BodyReferences>> {
+        let all = self.inlined.as_ref()?.references.as_ref()?;
+        self.views.within.is_none().then(|| all.borrow_mut())
+    }
 
-/// Adds a column to the references.
-#[inline]
-pub(super) fn trace_column(&self, oid: u32, attnum: i16) {
-if let Some(mut all) = self.references() { all.columns.insert(ViewUse { oid, column: attnum.cast_unsigned().checked_sub(1) }); }
-}
+    /// Adds a column to the references.
+    #[inline]
+    pub(super) fn trace_column(&self, oid: u32, attnum: i16) {
+        if let Some(mut all) = self.references() {
+            all.columns.insert(ViewUse { oid, column: attnum.cast_unsigned().checked_sub(1) });
+        }
+    }
 
-/// Returns the id of the column for each field of a row. Only in a table it can differ from the position.
-pub(super) fn field_ids(&self, row: &RowType) -> Vec<u16> {
-match self.names.scope().and_then(|scope| scope.catalog.table_by_oid(row.oid)) {
-Some(table) => table.columns.iter().map(|own| own.id).collect(),
-None => (0..u16::MAX).take(row.fields.len()).collect(),
-}
-}
+    /// Returns the id of the column for each field of a row. Only in a table it can differ from the position.
+    pub(super) fn field_ids(&self, row: &RowType) -> Vec<u16> {
+        match self.names.scope().and_then(|scope| scope.catalog.table_by_oid(row.oid)) {
+            Some(table) => table.columns.iter().map(|own| own.id).collect(),
+            None => (0..u16::MAX).take(row.fields.len()).collect(),
+        }
+    }
 
-/// Adds the field at a position to the references.
-pub(super) fn trace_field(&self, row: &RowType, at: usize) {
-if let Some(mut all) = self.references() { all.columns.insert(ViewUse { oid: row.oid, column: self.field_ids(row).get(at).copied() }); }
-}
+    /// Adds the field at a position to the references.
+    pub(super) fn trace_field(&self, row: &RowType, at: usize) {
+        if let Some(mut all) = self.references() {
+            all.columns
+                .insert(ViewUse { oid: row.oid, column: self.field_ids(row).get(at).copied() });
+        }
+    }
 
-/// Adds the present text of a name to the references.
-#[inline]
-pub(super) fn respell(&self, names: &[Name], text: impl FnOnce() -> Option<String>) {
-if let Some(mut all) = self.references() && let Some(text) = text() {
-all.spellings.insert(names[0].position, (Some(ObjectName { parts: names.to_vec() }), text));
-}
-}
+    /// Adds the present text of a name to the references.
+    #[inline]
+    pub(super) fn respell(&self, names: &[Name], text: impl FnOnce() -> Option<String>) {
+        if let Some(mut all) = self.references()
+            && let Some(text) = text()
+        {
+            all.spellings
+                .insert(names[0].position, (Some(ObjectName { parts: names.to_vec() }), text));
+        }
+    }
 
-/// Does so for the name of the target's column at a position.
-#[inline]
-pub(super) fn respell_assigned(&self, name: &Name, at: usize) {
-self.respell(std::slice::from_ref(name), || Some(quote_ident(self.names.scope()?.catalog.column_names(self.target.oid)?.values().nth(at)?)));
-}
+    /// Does so for the name of the target's column at a position.
+    #[inline]
+    pub(super) fn respell_assigned(&self, name: &Name, at: usize) {
+        self.respell(std::slice::from_ref(name), || {
+            Some(quote_ident(
+                self.names.scope()?.catalog.columns_by_id(self.target.oid)?.values().nth(at)?,
+            ))
+        });
+    }
 
-/// Whether a new column of a target could be found by a name without a qualifier.
-pub(super) fn sees_target(&self) -> bool { self.levels.iter().any(|level| !level.targets.is_empty()) }
+    /// Whether a new column of a target could be found by a name without a qualifier.
+    pub(super) fn sees_target(&self) -> bool {
+        self.levels.iter().any(|level| !level.targets.is_empty())
+    }
 
-/// Returns a text that refers to a column of the level `depth` now.
-pub(super) fn present_name(&self, column: &ScopeColumn, depth: usize) -> Option<String> {
-let mut name = &column.name;
-if column.table.as_ref().is_some_and(|own| self.levels[depth].targets.contains(own)) {
-name = self.names.scope()?.catalog.column_names(column.table_oid)?.remove(&(column.attnum - 1).cast_unsigned())?;
-}
-// A key of ON CONFLICT has no qualifier.
-Some(column.table.as_ref().filter(|_| self.is_statement).map_or_else(|| quote_ident(name), |table| qualified(table, name)))
-}
+    /// Returns a text that refers to a column of the level `depth` now.
+    pub(super) fn present_name(&self, column: &ScopeColumn, depth: usize) -> Option<String> {
+        let mut name = &column.name;
+        if column.table.as_ref().is_some_and(|own| self.levels[depth].targets.contains(own)) {
+            name = self
+                .names
+                .scope()?
+                .catalog
+                .columns_by_id(column.table_oid)?
+                .remove(&(column.attnum - 1).cast_unsigned())?;
+        }
+        // A key of ON CONFLICT has no qualifier.
+        Some(
+            column
+                .table
+                .as_ref()
+                .filter(|_| self.is_statement)
+                .map_or_else(|| quote_ident(name), |table| qualified(table, name)),
+        )
+    }
 
-/// Lets the items of a list keep their columns and names in the present text.
-pub(super) fn respell_items(&self, items: &[SelectItem]) {
-let Some(mut all) = self.references() else { return };
-let depth = self.levels.len() - 1;
-for item in items {
-match item {
-SelectItem::Star { table, position } if !self.levels[depth].targets.is_empty() => {
-let is_shown = |own: &&ScopeColumn| match table {
-Some(name) => !own.name.is_empty() && own.table.as_ref() == Some(&name.name().text),
-None => !own.merged,
-};
-let named = |own: &ScopeColumn| Some(format!("{} AS {}", self.present_name(own, depth)?, quote_ident(&own.name)));
-let list = Vec::from_iter(self.levels[depth].scope.columns.iter().filter(is_shown).filter_map(named));
-all.spellings.extend((!list.is_empty()).then(|| (*position, (None, list.join(", ")))));
-}
-SelectItem::Expr { expr, alias: None } => {
-if let ExprKind::Column(names) = &expr.kind && let Some((Some(name), text)) = all.spellings.get_mut(&names[0].position) && self.begins_item(name.position()) {
-text.push_str(&format!(" AS {}", quote_ident(&name.name().text)));
-}
-}
-_ => {} // has the same columns and names
-}
-}
-}
+    /// Lets the items of a list keep their columns and names in the present text.
+    pub(super) fn respell_items(&self, items: &[SelectItem]) {
+        let Some(mut all) = self.references() else { return };
+        let depth = self.levels.len() - 1;
+        for item in items {
+            match item {
+                SelectItem::Star { table, position } if !self.levels[depth].targets.is_empty() => {
+                    let is_shown = |own: &&ScopeColumn| match table {
+                        Some(name) => {
+                            !own.name.is_empty() && own.table.as_ref() == Some(&name.name().text)
+                        }
+                        None => !own.merged,
+                    };
+                    let named = |own: &ScopeColumn| {
+                        Some(format!(
+                            "{} AS {}",
+                            self.present_name(own, depth)?,
+                            quote_ident(&own.name)
+                        ))
+                    };
+                    let list = Vec::from_iter(
+                        self.levels[depth].scope.columns.iter().filter(is_shown).filter_map(named),
+                    );
+                    all.spellings
+                        .extend((!list.is_empty()).then(|| (*position, (None, list.join(", ")))));
+                }
+                SelectItem::Expr { expr, alias: None } => {
+                    if let ExprKind::Column(names) = &expr.kind
+                        && let Some((Some(name), text)) = all.spellings.get_mut(&names[0].position)
+                        && self.begins_item(name.position())
+                    {
+                        text.push_str(&format!(" AS {}", quote_ident(&name.name().text)));
+                    }
+                }
+                _ => {} // has the same columns and names
+            }
+        }
+    }
 
-/// Whether an alias can follow the item at a position. That is not so in parentheses and after RETURN.
-fn begins_item(&self, position: u32) -> bool {
-let text = self.inlined.as_ref().map_or("", |call| &call.routine.options.body);
-budget::search(position as usize);
-let before = String::from_iter(text.chars().take((position as usize).saturating_sub(1))).to_ascii_lowercase();
-[",", "select", "distinct", "returning"].iter().any(|word| before.trim_end().ends_with(word))
-}
+    /// Whether an alias can follow the item at a position. That is not so in parentheses and after RETURN.
+    fn begins_item(&self, position: u32) -> bool {
+        let text = self.inlined.as_ref().map_or("", |call| &call.routine.options.body);
+        budget::search(position as usize);
+        let before = String::from_iter(text.chars().take((position as usize).saturating_sub(1)))
+            .to_ascii_lowercase();
+        [",", "select", "distinct", "returning"]
+            .iter()
+            .any(|word| before.trim_end().ends_with(word))
+    }
 }

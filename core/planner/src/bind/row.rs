@@ -117,8 +117,11 @@ impl Binder<'_> {
         };
         match self.field_position(ty, &field.text).inspect(|at| self.trace_field(ty, *at)) {
             Some(at) => {
-self.respell(std::slice::from_ref(field), || Some(super::deparse::identifier(&ty.fields[at].0)));
-Ok(part(&value, at, position)) }
+                self.respell(std::slice::from_ref(field), || {
+                    Some(super::deparse::identifier(&ty.fields[at].0))
+                });
+                Ok(part(&value, at, position))
+            }
             None => {
                 let message = match (&value.expr, &operand.kind) {
                     (Expr::Row { is_whole: true, .. }, ast::ExprKind::Column(names)) => {

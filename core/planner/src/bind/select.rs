@@ -193,7 +193,9 @@ impl Binder<'_> {
                     out.values.push(value);
                 }
             }
-        } self.respell_items(items); Ok(out)
+        }
+        self.respell_items(items);
+        Ok(out)
     }
 
     fn field(&mut self, name: String, value: &Typed) -> Field {

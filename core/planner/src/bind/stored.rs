@@ -280,7 +280,9 @@ pub fn bind_index<'a>(
     if let Some(bound) = options.bound.0.get() {
         return Ok(bound);
     }
-    let revision = names.scope().map_or(revision::FunctionRevision::Present, |scope| scope.catalog.revision_of(table, index));
+    let revision = names.scope().map_or(revision::FunctionRevision::Present, |scope| {
+        scope.catalog.revision_of(table, index)
+    });
     let bind = |stored, is_predicate| {
         let kind = StoredKind::of_index(table, is_predicate);
         revision::with(revision, || bind_stored(stored, kind, names)).map(|(own, _)| own)
@@ -292,12 +294,7 @@ pub fn bind_index<'a>(
         expressions.iter().map(Expr::normalized).collect(),
         predicate.as_ref().map(Expr::normalized),
     );
-    Ok(options.bound.0.get_or_init(|| BoundIndex {
-        expressions,
-        predicate,
-        revision,
-        normalized,
-    }))
+    Ok(options.bound.0.get_or_init(|| BoundIndex { expressions, predicate, revision, normalized }))
 }
 
 impl Binder<'_> {

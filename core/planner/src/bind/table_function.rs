@@ -243,9 +243,8 @@ fn flatten(exprs: &mut Vec<Expr>, fields: &mut Vec<Field>) -> bool {
         let DataType::Row(ty) = fields[at].ty.clone() else { continue };
         let record = Box::new(exprs[at].clone());
         // The fields without a name are newer than a stored text, and come last.
-let count = ty.fields.iter().take_while(|own| ty.oid == 0 || !own.0.is_empty()).count();
-exprs.splice(at..=at, (0..count).map(|at| Expr::Field { record: record.clone(), at }),
-        );
+        let count = ty.fields.iter().take_while(|own| ty.oid == 0 || !own.0.is_empty()).count();
+        exprs.splice(at..=at, (0..count).map(|at| Expr::Field { record: record.clone(), at }));
         fields.splice(
             at..=at,
             ty.fields[..count].iter().enumerate().map(|(at, (name, own))| Field {

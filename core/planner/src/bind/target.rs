@@ -29,8 +29,8 @@ pub(super) struct TargetPart {
     pub(super) oid: u32,
     /// The condition of the policies for existing rows.
     pub(super) guard: Option<Expr>,
-/// Its names in a resolved body.
-pub(super) former: Option<Box<super::routine_body::FormerTarget>>,
+    /// Its names in a resolved body.
+    pub(super) former: Option<Box<super::routine_body::FormerTarget>>,
 }
 
 /// A view that only selects from one relation.
@@ -93,7 +93,7 @@ impl Binder<'_> {
             None => (Relation::Table(Rc::clone(table)), &table.name),
         };
         let name = self.target.former.as_ref().map_or(name, |own| &own.name.name().text);
-let mut scope =
+        let mut scope =
             relation_scope(&relation, alias.map_or(name, |alias| &alias.text), alias.is_none());
         super::from::shift(&mut scope, first);
         for (column, mut value) in scope
@@ -111,7 +111,11 @@ let mut scope =
             } else {
                 computed.push(value);
                 COMPUTED_BASE + computed.len() - 1
-            }; } self.restore_target(&mut scope, alias); scope }
+            };
+        }
+        self.restore_target(&mut scope, alias);
+        scope
+    }
 }
 
 impl TargetPart {
@@ -125,7 +129,7 @@ impl TargetPart {
             None => (table.ordinal(&name.text), &table.name),
         };
         let former = self.former.as_ref().and_then(|own| own.positions.as_ref());
-former.map_or(at, |all| all.get(&name.text).copied()).ok_or_else(|| {
+        former.map_or(at, |all| all.get(&name.text).copied()).ok_or_else(|| {
             let message = format!("column \"{name}\" of relation \"{relation}\" does not exist");
             SqlError::new(sqlstate::UNDEFINED_COLUMN, message).at(name.position)
         })

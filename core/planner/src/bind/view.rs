@@ -316,8 +316,10 @@ impl Binder<'_> {
         relation: &Relation,
         scope: &Scope,
     ) {
-        if self.views.mentions.is_none() && self.references().is_none() { return; }
-let id = |at: usize| match relation {
+        if self.views.mentions.is_none() && self.references().is_none() {
+            return;
+        }
+        let id = |at: usize| match relation {
             Relation::Table(table) => table.columns[at].id,
             _ => u16::try_from(at).unwrap_or(u16::MAX),
         };
@@ -328,26 +330,39 @@ let id = |at: usize| match relation {
             oid,
             name: named.text.clone(),
             schema: first.and_then(|column| column.schema.clone()),
-            columns: scope.columns.iter().filter(|c| !c.name.is_empty()).map(|c| (id(c.index), c.name.clone())).collect(),
+            columns: scope
+                .columns
+                .iter()
+                .filter(|c| !c.name.is_empty())
+                .map(|c| (id(c.index), c.name.clone()))
+                .collect(),
         };
         let mention = TableMention { name: name.clone(), alias: alias.cloned() };
-        if let Some(mentions) = &mut self.views.mentions { mentions.tables.insert(name.position(), (mention, table)); } else if let Some(mut all) = self.references() { all.tables.push((mention, table)); }
+        if let Some(mentions) = &mut self.views.mentions {
+            mentions.tables.insert(name.position(), (mention, table));
+        } else if let Some(mut all) = self.references() {
+            all.tables.push((mention, table));
+        }
     }
 
     /// Returns the name of each field in `(row).*`. In a view or body, a column that its relation got later has none.
     pub(super) fn expanded_names(&mut self, row: &RowType) -> Vec<Option<String>> {
         let ids = self.field_ids(row);
-if let (NameResolver::New { resolved, .. }, Some(scope)) = (&mut self.resolver, self.names.scope())
-&& (self.inlined.is_some() || self.views.mentions.is_some() && scope.catalog.table_by_oid(row.oid).is_some()) {
-resolved.record_columns(row.oid, scope.catalog);
-ids.iter().for_each(|id| self.views.note_field(row.oid, *id));
-}
-let names: Vec<_> = match self.resolver.resolved().and_then(|own| own.former_columns(row.oid)) {
-Some(mut former) => ids.iter().map(|id| former.remove(id).cloned()).collect(),
-None => row.fields.iter().map(|(name, _)| Some(name.clone())).collect(),
-};
-(0..names.len()).filter(|at| names[*at].is_some()).for_each(|at| self.trace_field(row, at));
-names
+        if let (NameResolver::New { resolved, .. }, Some(scope)) =
+            (&mut self.resolver, self.names.scope())
+            && (self.inlined.is_some()
+                || self.views.mentions.is_some() && scope.catalog.table_by_oid(row.oid).is_some())
+        {
+            resolved.record_columns(row.oid, scope.catalog);
+            ids.iter().for_each(|id| self.views.note_field(row.oid, *id));
+        }
+        let names: Vec<_> =
+            match self.resolver.resolved().and_then(|own| own.former_columns(row.oid)) {
+                Some(mut former) => ids.iter().map(|id| former.remove(id).cloned()).collect(),
+                None => row.fields.iter().map(|(name, _)| Some(name.clone())).collect(),
+            };
+        (0..names.len()).filter(|at| names[*at].is_some()).for_each(|at| self.trace_field(row, at));
+        names
     }
 
     /// Binds the operand of `(operand).field`. A new view does not depend on the other columns of a table's whole row.

@@ -9,45 +9,55 @@ use super::snapshot::{Catalog, Relation};
 use super::stored::Resolutions;
 
 impl Catalog {
-/// Returns the ids and names of the columns of a table or view. The id of a view's column is its position.
-pub fn column_names(&self, oid: u32) -> Option<BTreeMap<u16, &String>> {
-match self.relation_by_oid(oid)? {
-Relation::Table(own) => Some(own.columns.iter().map(|own| (own.id, &own.name)).collect()),
-Relation::View(own) => Some((0..).zip(own.columns.iter().map(|own| &own.name)).collect()),
-Relation::Index(..) | Relation::Sequence(_) => None,
-}
-}
+    /// Returns the ids and names of the columns of a table or view. The id of a view's column is its position.
+    pub fn columns_by_id(&self, oid: u32) -> Option<BTreeMap<u16, &String>> {
+        match self.relation_by_oid(oid)? {
+            Relation::Table(own) => {
+                Some(own.columns.iter().map(|own| (own.id, &own.name)).collect())
+            }
+            Relation::View(own) => {
+                Some((0..).zip(own.columns.iter().map(|own| &own.name)).collect())
+            }
+            Relation::Index(..) | Relation::Sequence(_) => None,
+        }
+    }
 
-/// Returns the OIDs of the tables and views whose rows a resolved body reads, writes, or gets from a parameter or call.
-pub fn row_sources(&self, routine: &RoutineDescriptor) -> BTreeSet<u32> {
-let Some(resolved) = &routine.resolved else { return BTreeSet::new() };
-let mut all = BTreeSet::from_iter(routine.uses());
-all.extend(resolved.routines.values().filter_map(|oid| self.routine(*oid)?.returns.user_oid()));
-all.extend(resolved.fields.keys().map(|(oid, _)| *oid));
-all.retain(|oid| matches!(self.relation_by_oid(*oid), Some(Relation::Table(_) | Relation::View(_))));
-all
-}
+    /// Returns the OIDs of the tables and views whose rows a resolved body reads, writes, or gets from a parameter or call.
+    pub fn row_sources(&self, routine: &RoutineDescriptor) -> BTreeSet<u32> {
+        let Some(resolved) = &routine.resolved else { return BTreeSet::new() };
+        let mut all = BTreeSet::from_iter(routine.uses());
+        all.extend(
+            resolved.routines.values().filter_map(|oid| self.routine(*oid)?.returns.user_oid()),
+        );
+        all.extend(resolved.fields.keys().map(|(oid, _)| *oid));
+        all.retain(|oid| {
+            matches!(self.relation_by_oid(*oid), Some(Relation::Table(_) | Relation::View(_)))
+        });
+        all
+    }
 }
 
 impl Resolutions {
-/// Returns the recorded names of the columns of a relation by their ids.
-pub fn field_names(&self, oid: u32) -> BTreeMap<u16, &String> {
-let own = self.fields.range((oid, String::new())..).take_while(|(key, _)| key.0 == oid);
-own.filter(|(key, _)| !key.1.is_empty()).map(|((_, name), id)| (*id, name)).collect()
-}
+    /// Returns the recorded names of the columns of a relation by their ids.
+    pub fn field_names(&self, oid: u32) -> BTreeMap<u16, &String> {
+        let own = self.fields.range((oid, String::new())..).take_while(|(key, _)| key.0 == oid);
+        own.filter(|(key, _)| !key.1.is_empty()).map(|((_, name), id)| (*id, name)).collect()
+    }
 
-/// As [`Self::field_names`]. Returns `None` unless all columns of that time are recorded.
-pub fn former_columns(&self, oid: u32) -> Option<BTreeMap<u16, &String>> {
-self.fields.contains_key(&(oid, String::new())).then(|| self.field_names(oid))
-}
+    /// As [`Self::field_names`]. Returns `None` unless all columns of that time are recorded.
+    pub fn former_columns(&self, oid: u32) -> Option<BTreeMap<u16, &String>> {
+        self.fields.contains_key(&(oid, String::new())).then(|| self.field_names(oid))
+    }
 
-/// Records all columns that a relation has in a catalog, unless this was done before.
-pub fn record_columns(&mut self, oid: u32, catalog: &Catalog) {
-let (None, Some(all)) = (self.former_columns(oid), catalog.column_names(oid)) else { return };
-let known = BTreeSet::from_iter(self.field_names(oid).into_keys());
-for (id, name) in all.into_iter().filter(|(id, _)| !known.contains(id)) {
-self.fields.entry((oid, name.clone())).or_insert(id);
-}
-self.fields.insert((oid, String::new()), u16::MAX);
-}
+    /// Records all columns that a relation has in a catalog, unless this was done before.
+    pub fn record_columns(&mut self, oid: u32, catalog: &Catalog) {
+        let (None, Some(all)) = (self.former_columns(oid), catalog.columns_by_id(oid)) else {
+            return;
+        };
+        let known = BTreeSet::from_iter(self.field_names(oid).into_keys());
+        for (id, name) in all.into_iter().filter(|(id, _)| !known.contains(id)) {
+            self.fields.entry((oid, name.clone())).or_insert(id);
+        }
+        self.fields.insert((oid, String::new()), u16::MAX);
+    }
 }

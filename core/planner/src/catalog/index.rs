@@ -2,12 +2,12 @@
 
 use std::sync::OnceLock;
 
-use shardforge_value::revision::FunctionRevision;
 use super::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use super::stored::StoredSql;
 use shardforge_base::id::IndexId;
 use shardforge_base::time::Wall;
 use shardforge_value::expr::Expr;
+use shardforge_value::revision::FunctionRevision;
 use shardforge_value::terms::TermKind;
 use shardforge_value::types::DataType;
 
@@ -42,11 +42,11 @@ pub struct IndexOptions {
     #[serde(skip)]
     pub is_covering: bool,
     /// Whether its expressions were first computed at cluster version 10 or later, and at version 11 or later.
-#[serde(skip)]
-pub is_revised: [bool; 2],
-/// Whether its keys contain each `tsquery` without weights and `:*`.
-#[serde(skip)]
-pub omits_weights: bool,
+    #[serde(skip)]
+    pub is_revised: [bool; 2],
+    /// Whether its keys contain each `tsquery` without weights and `:*`.
+    #[serde(skip)]
+    pub omits_weights: bool,
     /// Whether this secondary index is the primary key, because of USING INDEX or DEFERRABLE.
     #[serde(skip)]
     pub is_adopted_key: bool,
@@ -95,14 +95,16 @@ pub struct BoundIndex {
     pub expressions: Vec<Expr>,
     pub predicate: Option<Expr>,
     /// The result of `Catalog::revision_of`.
-pub revision: FunctionRevision,
+    pub revision: FunctionRevision,
     /// The expressions and the predicate in the form of [`Expr::normalized`].
     pub(crate) normalized: (Vec<Expr>, Option<Expr>),
 }
 
 impl BoundIndex {
-/// Whether it contains results of an earlier revision. Queries do not read such an index.
-pub fn is_outdated(&self) -> bool { self.revision != FunctionRevision::Present }
+    /// Whether it contains results of an earlier revision. Queries do not read such an index.
+    pub fn is_outdated(&self) -> bool {
+        self.revision != FunctionRevision::Present
+    }
 }
 
 /// A cache for the bound form of an index. A copy is empty, because its table may get other columns.

@@ -9,11 +9,19 @@ use shardforge_value::types::type_table::oid::CITEXT;
 
 impl Catalog {
     /// Returns the revision of the functions in an index. It is an earlier one only if the index may use something that has
-/// changed since, directly or through routines.
-pub fn revision_of(&self, table: &TableDescriptor, index: &IndexDescriptor) -> FunctionRevision {
-let [is_second, is_present] = index.options.is_revised;
-if is_present || index.options.stored().next().is_none() { return FunctionRevision::Present; }
-let mut has_tsquery = index.ordinals(table).any(|at| table.columns.get(at).is_some_and(|own| own.ty.has_tsquery()));
+    /// changed since, directly or through routines.
+    pub fn revision_of(
+        &self,
+        table: &TableDescriptor,
+        index: &IndexDescriptor,
+    ) -> FunctionRevision {
+        let [is_second, is_present] = index.options.is_revised;
+        if is_present || index.options.stored().next().is_none() {
+            return FunctionRevision::Present;
+        }
+        let mut has_tsquery = index
+            .ordinals(table)
+            .any(|at| table.columns.get(at).is_some_and(|own| own.ty.has_tsquery()));
         let called =
             index.options.stored().flat_map(|own| own.uses()).filter_map(|oid| self.routine(oid));
         let mut texts = Vec::from_iter(index.options.stored().map(|own| (&own.text, false)));
@@ -27,7 +35,7 @@ let mut has_tsquery = index.ordinals(table).any(|at| table.columns.get(at).is_so
             let words = BTreeSet::from_iter(text.split(|c: char| !c.is_alphanumeric() && c != '_'));
             has_citext |= words.contains("citext");
             has_tsquery |= text.contains("tsquery");
-if !is_second && words.iter().any(|word| revision::has_changed(word, has_citext)) {
+            if !is_second && words.iter().any(|word| revision::has_changed(word, has_citext)) {
                 return FunctionRevision::First;
             }
             // The names in a body are not resolved.
@@ -38,5 +46,7 @@ if !is_second && words.iter().any(|word| revision::has_changed(word, has_citext)
                     texts.push((&routine.options.body, true));
                 }
             }
-        } if has_tsquery { FunctionRevision::Second } else { FunctionRevision::Present } }
+        }
+        if has_tsquery { FunctionRevision::Second } else { FunctionRevision::Present }
+    }
 }

@@ -260,7 +260,9 @@ impl Described for TableDescriptor {
         let key = self.partitioning.iter_mut().map(|own| &mut own.key);
         for (at, index) in self.indexes.iter_mut().chain(key).enumerate() {
             all.field("index tuning", at, &mut index.options.tuning);
-            all.field("revised", at, &mut index.options.is_revised[0]); all.field("revised again", at, &mut index.options.is_revised[1]); all.field("omits weights", at, &mut index.options.omits_weights);
+            all.field("revised", at, &mut index.options.is_revised[0]);
+            all.field("revised again", at, &mut index.options.is_revised[1]);
+            all.field("omits weights", at, &mut index.options.omits_weights);
         }
     }
 

@@ -178,7 +178,9 @@ fn of_terms(planner: &ScanPlanner<'_>, at: usize) -> Option<Searched> {
             let column = column_of(&over_keys(own, operand))?;
             let key = own.columns.iter().position(|key| usize::from(key.column) == column)?;
             let ty = own.key_type(table, own.columns[key].column);
-own.options.term_kind(key, ty).filter(|kind| kind.supports(operator) && !ty.has_tsquery())?;
+            own.options
+                .term_kind(key, ty)
+                .filter(|kind| kind.supports(operator) && !ty.has_tsquery())?;
             IndexConditions::new(table, index, planner.conjuncts, planner.lowering)?;
             let keys = KeySearch::Terms { index, key, operator, value: value.clone() };
             Some(Searched {

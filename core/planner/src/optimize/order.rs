@@ -189,7 +189,7 @@ pub(super) fn is_like_key(ty: &DataType) -> bool {
         DataType::Json | DataType::Jsonb => false,
         DataType::Array(element) => is_like_key(element),
         DataType::Row(row) => row.types().all(is_like_key),
-_ => !ty.has_tsquery(), // guaranteed by `value::codec`
+        _ => !ty.has_tsquery(), // guaranteed by `value::codec`
     }
 }
 

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use shardforge_value::expr::are_identical;
 use shardforge_base::key::Key;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::foreign_key::ForeignKeyDescriptor;
 use shardforge_value::codec::encode_key_column;
 use shardforge_value::datum::{Datum, Row};
+use shardforge_value::expr::are_identical;
 
 /// Number of new values from which on they are checked before the end of the statement, if that is possible.
 const CHECKED_EARLY: usize = 10_000;

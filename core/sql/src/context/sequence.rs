@@ -68,7 +68,7 @@ pub(crate) async fn perform(context: &ExecContext, call: SequenceCall, args: &[D
 
 async fn next_value(context: &ExecContext, sequence: &Rc<SequenceDescriptor>) -> Outcome {
     let (open, services) = (&context.open, &context.services);
-    open.check_writable("nextval()")?;
+    open.check_writable_in(&sequence.schema, "nextval()")?;
     // Other sessions may use up the new values first.
     loop {
         let drawn = open.draw_restarted(sequence.oid).transpose()?;
@@ -94,7 +94,7 @@ async fn set_value(
     args: &[Datum],
 ) -> Outcome {
     let (open, services, memory) = (&context.open, &context.services, &context.facts.sequences);
-    open.check_writable("setval()")?;
+    open.check_writable_in(&sequence.schema, "setval()")?;
     let value = args.get(1).and_then(Datum::as_i64).unwrap_or(0);
     let called = args.get(2).and_then(Datum::as_bool).unwrap_or(true);
     if !(sequence.min..=sequence.max).contains(&value) {

@@ -50,6 +50,8 @@ pub struct OpenTransaction {
     pub(crate) unsent: UnsentWrites,
     /// Whether writes are refused.
     pub(crate) read_only: Cell<bool>,
+    /// Whether it reads an imported snapshot or an earlier time.
+    pub(crate) reads_past: Cell<bool>,
     /// Whether it consists of a single statement.
     autocommit: bool,
     /// Tables whose shards have refused the statement before. It must wait for the end of their schema changes.
@@ -118,6 +120,7 @@ impl OpenTransaction {
             volatile: VolatileEffects::default(),
             unsent: UnsentWrites::default(),
             read_only: Cell::new(read_only),
+            reads_past: Cell::new(false),
             autocommit,
             refused: RefCell::new(refused),
             catalog: RefCell::default(),
@@ -378,6 +381,15 @@ impl OpenTransaction {
         }
         let message = format!("cannot execute {what} in a read-only transaction");
         Err(SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, message))
+    }
+
+    /// As [`Self::check_writable`], for the data of a relation in a schema. Temporary data only needs a present snapshot.
+    #[inline]
+    pub(crate) fn check_writable_in(&self, schema: &str, what: &str) -> Result<(), SqlError> {
+        let is_exempt = self.read_only.get()
+            && super::temporary::is_temporary(schema)
+            && !(self.reads_past.get() || self.txn.is_stale());
+        if is_exempt { Ok(()) } else { self.check_writable(what) }
     }
 
     /// Records that this transaction has created a sequence. No other transaction can see it yet.

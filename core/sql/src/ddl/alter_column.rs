@@ -390,11 +390,11 @@ async fn check_users(change: &TableChange<'_>, ordinal: usize) -> Result<(), Sql
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).detail(detail));
     }
     if let Some((_, user)) = change.routines_of(ordinal).await?.first() {
-let message = "cannot alter type of a column used by a function or procedure";
-let detail = format!("{user} depends on column \"{}\"", column.name);
-return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).detail(detail));
-}
-if change.new.triggers.iter().any(|trigger| trigger.uses.contains(&column.id)) {
+        let message = "cannot alter type of a column used by a function or procedure";
+        let detail = format!("{user} depends on column \"{}\"", column.name);
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).detail(detail));
+    }
+    if change.new.triggers.iter().any(|trigger| trigger.uses.contains(&column.id)) {
         let message = "cannot alter type of a column used in a trigger definition";
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
     }

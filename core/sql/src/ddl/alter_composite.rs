@@ -2,7 +2,6 @@
 //!
 //! No stored value or expression is converted. A value that lacks the last fields has nulls there.
 
-use shardforge_planner::catalog::objects::ViewUse;
 use super::alter_domain::{in_use, lock_type, replace};
 use super::depend::{self, Object};
 use super::{domain, lock, names};
@@ -12,6 +11,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::{AttributeChange, Name, ObjectName};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::objects::ViewUse;
 use shardforge_planner::catalog::objects::{TypeRules, TypeShape};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::types::DataType;
@@ -96,9 +96,15 @@ async fn update_users(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
-    let refused = |user: &str| Err(SqlError::unsupported(format!("changing the fields of a type that {user} uses")));
-if let Some((_, user)) = super::routine_columns::users(ViewUse { oid, column: None }, context).await?.first() { return refused(user); }
-for target in depend::targets(&catalog, context.facts.database.oid, &[Object::Type(oid)]) {
+    let refused = |user: &str| {
+        Err(SqlError::unsupported(format!("changing the fields of a type that {user} uses")))
+    };
+    if let Some((_, user)) =
+        super::routine_columns::users(ViewUse { oid, column: None }, context).await?.first()
+    {
+        return refused(user);
+    }
+    for target in depend::targets(&catalog, context.facts.database.oid, &[Object::Type(oid)]) {
         let is_affected = match target.object {
             Object::Column(table, at) => {
                 let find = |catalog: &Catalog| Ok(catalog.table_by_oid(table).cloned());

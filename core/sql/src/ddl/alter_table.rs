@@ -296,13 +296,14 @@ pub(super) async fn drop_column(
     let mut others = change.computed_from(ordinal).await?;
     let (mut views, mut routines) = (Vec::new(), std::collections::BTreeMap::new());
     for at in others.iter().chain([&ordinal]) {
-        views.extend(change.views_of(*at).await?); routines.extend(change.routines_of(*at).await?);
+        views.extend(change.views_of(*at).await?);
+        routines.extend(change.routines_of(*at).await?);
     }
     let column = |at: &usize| format!("column {} of table {table}", change.new.columns[*at].name);
     let mut names: Vec<String> = others.iter().map(column).collect();
     names.extend(views.iter().map(|view| format!("view {}", view.name)));
     names.extend(routines.values().cloned());
-let mut keys = Vec::new();
+    let mut keys = Vec::new();
     for at in others.iter().chain([&ordinal]) {
         let references = change.references_to(Some(change.new.columns[*at].id), None).await?;
         // A foreign key that refers to several of the columns is removed once.
@@ -318,7 +319,9 @@ let mut keys = Vec::new();
     let triggers =
         change.new.triggers.iter().filter(|own| own.uses.contains(&change.new.columns[ordinal].id));
     names.extend(triggers.map(|own| format!("trigger {} on table {table}", own.name)));
-    report_dependents(change, name, &names, cascade)?; for oid in routines.into_keys().chain(views.iter().map(|own| own.oid)) { drop::cascade_to(change.context, oid).await?;
+    report_dependents(change, name, &names, cascade)?;
+    for oid in routines.into_keys().chain(views.iter().map(|own| own.oid)) {
+        drop::cascade_to(change.context, oid).await?;
     }
     change.remove_references(&keys).await?;
     for at in others.iter().chain([&ordinal]) {
@@ -334,9 +337,14 @@ let mut keys = Vec::new();
 }
 
 /// Reports the objects that depend on a dropped column. Fails with 2BP01 unless `cascade` is set.
-fn report_dependents(change: &TableChange<'_>, name: &Name, names: &[String], cascade: bool) -> Result<(), SqlError> {
-let table = &change.new.name;
-if !names.is_empty() && !cascade {
+fn report_dependents(
+    change: &TableChange<'_>,
+    name: &Name,
+    names: &[String],
+    cascade: bool,
+) -> Result<(), SqlError> {
+    let table = &change.new.name;
+    if !names.is_empty() && !cascade {
         let message = format!(
             "cannot drop column {name} of table {table} because other objects depend on it"
         );
@@ -357,7 +365,8 @@ if !names.is_empty() && !cascade {
             change.context.notice(NoticeSeverity::Notice, notice);
         }
     }
-Ok(()) }
+    Ok(())
+}
 
 async fn drop_constraint(
     change: &mut TableChange<'_>,
@@ -502,7 +511,8 @@ fn adopt_primary_key(change: &mut TableChange<'_>, at: usize) -> Result<(), SqlE
     } else if change.new.declared_key().is_some() {
         return Err(super::change::second_primary_key(&change.new));
     }
-    change.new.indexes[at].options.is_adopted_key = true; super::index::omits_weights(&change.new, &change.new.indexes[at])?;
+    change.new.indexes[at].options.is_adopted_key = true;
+    super::index::omits_weights(&change.new, &change.new.indexes[at])?;
     for key in &change.new.indexes[at].columns {
         let column = &mut change.new.columns[usize::from(key.column)];
         if std::mem::take(&mut column.nullable) {

@@ -317,12 +317,12 @@ impl<'a> TableChange<'a> {
     }
 
     /// Returns the routines whose bodies use a column: the OID, and the name for messages.
-pub(super) async fn routines_of(&self, ordinal: usize) -> Result<Vec<(u32, String)>, SqlError> {
-let column = ViewUse { oid: self.new.oid, column: Some(self.new.columns[ordinal].id) };
-super::routine_columns::users(column, self.context).await
-}
+    pub(super) async fn routines_of(&self, ordinal: usize) -> Result<Vec<(u32, String)>, SqlError> {
+        let column = ViewUse { oid: self.new.oid, column: Some(self.new.columns[ordinal].id) };
+        super::routine_columns::users(column, self.context).await
+    }
 
-/// Returns the foreign keys that refer to a column, as its id, or to an index, as its number.
+    /// Returns the foreign keys that refer to a column, as its id, or to an index, as its number.
     pub(super) async fn references_to(
         &self,
         column: Option<u16>,
@@ -362,12 +362,17 @@ super::routine_columns::users(column, self.context).await
     ) -> Result<(), SqlError> {
         let (context, table, database) = (self.context, self.new.oid, self.new.database);
         let (id, catalog) = (self.new.columns[ordinal].id, context.open.catalog().await?);
+        let is_dropped_below =
+            !self.recursion.only && self.new.columns[ordinal].generated.is_none();
         for sequence in owned_sequences(&catalog, table, id) {
             drop::exclude_references(context, &[sequence.oid]).await?;
             lock::see_dependents(context).await?;
+            let name = self.new.columns[ordinal].name.clone();
             let others = |catalog: &Catalog| {
+                let mut copies = super::inheritance::lost_defaults(table, &name, catalog);
+                copies.retain(|_| is_dropped_below);
                 let mut users = depend::users(catalog, database, sequence.oid);
-                users.retain(|user| user.table() != Some(table));
+                users.retain(|user| user.table() != Some(table) && !copies.contains(user));
                 users
             };
             let now = context.open.catalog().await?;

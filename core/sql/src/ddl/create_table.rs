@@ -482,7 +482,9 @@ pub(super) fn add_key(
     };
     let ascending =
         |column: &u16| IndexColumn { column: *column, descending: false, nulls_first: false };
-    let mut index = IndexDescriptor { id, oid,
+    let mut index = IndexDescriptor {
+        id,
+        oid,
         name: name.clone(),
         unique: !options.is_checked_later(),
         // Rows cannot be stored under a key that may have duplicates until the commit.
@@ -491,7 +493,8 @@ pub(super) fn add_key(
         options: IndexOptions { is_adopted_key: primary && options.deferred.is_some(), ..options },
         columns: columns.iter().map(ascending).collect(),
     };
-    super::index::check_keys(table, &index)?; index.options.omits_weights = super::index::omits_weights(table, &index)?;
+    super::index::check_keys(table, &index)?;
+    index.options.omits_weights = super::index::omits_weights(table, &index)?;
     if primary {
         for column in &columns {
             table.columns[usize::from(*column)].nullable = false;

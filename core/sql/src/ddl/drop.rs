@@ -120,7 +120,8 @@ pub(super) async fn exclude_references(
 /// Drops a view or routine and all that depends on it, if it still exists.
 pub(super) async fn cascade_to(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
     let locate = |catalog: &Catalog| {
-        let found = catalog.relation_by_oid(oid).map(|_| Object::Relation(oid)); let found = found.or(catalog.routine(oid).map(|_| Object::Routine(oid)));
+        let found = catalog.relation_by_oid(oid).map(|_| Object::Relation(oid));
+        let found = found.or(catalog.routine(oid).map(|_| Object::Routine(oid)));
         Ok((found.into_iter().collect(), Vec::new()))
     };
     Box::pin(drop_objects(&locate, true, context)).await

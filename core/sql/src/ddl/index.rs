@@ -40,7 +40,9 @@ pub(super) fn describe(
     if create.unique {
         let plain =
             columns.iter().filter_map(|key| Some(&table.columns.get(usize::from(key.column))?.ty));
-        let mut types = plain.chain(options.expressions.iter().map(|(_, ty)| ty)); types.clone().try_for_each(check_unique)?; options.omits_weights = types.any(DataType::has_tsquery);
+        let mut types = plain.chain(options.expressions.iter().map(|(_, ty)| ty));
+        types.clone().try_for_each(check_unique)?;
+        options.omits_weights = types.any(DataType::has_tsquery);
     }
     if let Some(source) = &create.predicate {
         let (stored, (bound, _)) = resolve(source, StoredKind::Predicate(table), context)?;
@@ -111,8 +113,9 @@ pub(super) fn describe_keys(
 
 /// Returns [`IndexOptions::is_revised`] for an index that is built now.
 pub(super) fn is_revised(options: &IndexOptions, context: &ExecContext) -> [bool; 2] {
-let version = context.services.config.node_services.cluster_version();
-[ClusterVersion::PROPERTIES, ClusterVersion::COLLATIONS].map(|first| options.stored().next().is_some() && first <= version)
+    let version = context.services.config.node_services.cluster_version();
+    [ClusterVersion::PROPERTIES, ClusterVersion::COLLATIONS]
+        .map(|first| options.stored().next().is_some() && first <= version)
 }
 
 /// Whether the entries of an index get its included values if it is built now. Those of a unique index do not: they are
@@ -200,8 +203,11 @@ pub(super) fn retype(
         super::vector_index::check(&shared, &index.columns, &index.options)?;
         if index.options.has_entries() {
             check_keys(&shared, index)?;
-// Only another type is certain to give the index new entries.
-if before.columns[ordinal].ty.has_tsquery() != shared.columns[ordinal].ty.has_tsquery() { index.options.omits_weights = omits_weights(&shared, index)?; }
+            // Only another type is certain to give the index new entries.
+            if before.columns[ordinal].ty.has_tsquery() != shared.columns[ordinal].ty.has_tsquery()
+            {
+                index.options.omits_weights = omits_weights(&shared, index)?;
+            }
         }
     }
     Ok(())
@@ -281,10 +287,18 @@ fn has_inner_json(ty: &DataType) -> bool {
 }
 
 /// Whether a new index needs keys without the weights of `tsquery`. Fails with 0A000 for a primary key that does.
-pub(super) fn omits_weights(table: &TableDescriptor, index: &IndexDescriptor) -> Result<bool, SqlError> {
-let has_tsquery = index.columns.iter().any(|key| index.key_type(table, key.column).has_tsquery());
-if has_tsquery && index.is_declared_key() { return Err(SqlError::unsupported("a primary key of type tsquery").hint("Use UNIQUE and NOT NULL.")); }
-Ok(has_tsquery && (index.unique || index.constraint))
+pub(super) fn omits_weights(
+    table: &TableDescriptor,
+    index: &IndexDescriptor,
+) -> Result<bool, SqlError> {
+    let has_tsquery =
+        index.columns.iter().any(|key| index.key_type(table, key.column).has_tsquery());
+    if has_tsquery && index.is_declared_key() {
+        return Err(
+            SqlError::unsupported("a primary key of type tsquery").hint("Use UNIQUE and NOT NULL.")
+        );
+    }
+    Ok(has_tsquery && (index.unique || index.constraint))
 }
 
 /// Checks that the types of the keys have an order, and the operators of an exclusion constraint.

@@ -164,6 +164,10 @@ pub(super) async fn replaced(
     for oid in children {
         let find = |catalog: &Catalog| {
             needed.map_or(Ok(()), |own| context.authorize(catalog, own, oid))?;
+            if how.is_named && context.check_session(catalog, oid).is_err() {
+                let message = "cannot alter temporary tables of other sessions";
+                return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+            }
             Ok(catalog.table_by_oid(oid).cloned())
         };
         let Some(locked) = lock::bind_against(context, against, find).await? else { continue };

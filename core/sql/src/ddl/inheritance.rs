@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use super::depend::Object;
 use super::{lock, names, partition_rules, permit};
 use crate::context::execution::ExecContext;
 use crate::context::temporary::is_temporary;
@@ -129,6 +130,29 @@ pub(super) fn take_orphans(
         columns.map(|column| column.name.clone()).collect(),
         checks.map(|check| check.name.clone()).collect(),
     ]
+}
+
+/// Returns the default of a column in each descendant that loses the column together with a table.
+pub(super) fn lost_defaults(table: u32, column: &str, catalog: &Catalog) -> Vec<Object> {
+    let (mut losing, mut open, mut defaults) = (BTreeSet::from([table]), vec![table], Vec::new());
+    while let Some(parent) = open.pop().and_then(|oid| catalog.table_by_oid(oid)) {
+        for child in
+            catalog.children(parent).into_iter().filter_map(|oid| catalog.table_by_oid(oid))
+        {
+            if let Some(at) = child.ordinal(column)
+                && (child.parent.is_some()
+                    || child.inheritance.columns.contains(&child.columns[at].id))
+                && catalog
+                    .parents(child)
+                    .all(|own| losing.contains(&own.oid) || own.ordinal(column).is_none())
+                && losing.insert(child.oid)
+            {
+                open.push(child.oid);
+                defaults.push(Object::Default(child.oid, at as u16));
+            }
+        }
+    }
+    defaults
 }
 
 /// Returns a table or one of its descendants, if it has a column or constraint from a parent that is not among them.

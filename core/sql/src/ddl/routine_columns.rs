@@ -5,17 +5,17 @@
 use std::rc::Rc;
 
 use super::depend::{Object, describe};
-use crate::store::rows;
-use shardforge_base::format::ClusterVersion;
-use shardforge_planner::catalog::objects::ViewUse;
 use super::lock::BINDS_MAX;
 use super::{hold, lock, routine_rules};
 use crate::context::execution::ExecContext;
 use crate::execute::planned::PlanFacts;
+use crate::store::rows;
 use shardforge_base::error::SqlError;
+use shardforge_base::format::ClusterVersion;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::Statement;
 use shardforge_planner::bind::body_references;
+use shardforge_planner::catalog::objects::ViewUse;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
 
@@ -29,7 +29,8 @@ pub(super) async fn resolve(
         let catalog = context.open.catalog().await?;
         routine.resolved = Some(Box::default());
         routine_rules::check_body(routine, offset, context).await?;
-        for oid in catalog.row_sources(routine) { routine.resolved.iter_mut().for_each(|own| own.record_columns(oid, &catalog));
+        for oid in catalog.row_sources(routine) {
+            routine.resolved.iter_mut().for_each(|own| own.record_columns(oid, &catalog));
             hold::relation(context, oid).await?;
         }
         if context.open.catalog().await?.version() == catalog.version() {
@@ -40,18 +41,27 @@ pub(super) async fn resolve(
 }
 
 /// Returns the OIDs and names of the routines whose bodies use a column of a relation. Without a column, any field of a type counts.
-pub(super) async fn users(used: ViewUse, context: &ExecContext) -> Result<Vec<(u32, String)>, SqlError> {
-let (facts, mut found) = (PlanFacts::of(context).await?, Vec::new());
-for own in facts.catalog.routines(facts.database.oid).filter(|own| own.resolved.is_some()) {
-context.tick(1 + own.options.body.len() / 32).await;
-let is_used = match used.column {
-// A body that cannot be bound may use each column.
-Some(_) => facts.catalog.row_sources(own).contains(&used.oid) && body_references(own, &facts).is_none_or(|all| all.columns.contains(&used)),
-None => body_references(own, &facts).is_some_and(|all| all.columns.iter().any(|own| own.oid == used.oid)),
-};
-found.extend(is_used.then(|| (own.oid, describe(context, &facts.catalog, Object::Routine(own.oid)))));
-}
-Ok(found)
+pub(super) async fn users(
+    used: ViewUse,
+    context: &ExecContext,
+) -> Result<Vec<(u32, String)>, SqlError> {
+    let (facts, mut found) = (PlanFacts::of(context).await?, Vec::new());
+    for own in facts.catalog.routines(facts.database.oid).filter(|own| own.resolved.is_some()) {
+        context.tick(1 + own.options.body.len() / 32).await;
+        let is_used = match used.column {
+            // A body that cannot be bound may use each column.
+            Some(_) => {
+                facts.catalog.row_sources(own).contains(&used.oid)
+                    && body_references(own, &facts).is_none_or(|all| all.columns.contains(&used))
+            }
+            None => body_references(own, &facts)
+                .is_some_and(|all| all.columns.iter().any(|own| own.oid == used.oid)),
+        };
+        found.extend(
+            is_used.then(|| (own.oid, describe(context, &facts.catalog, Object::Routine(own.oid)))),
+        );
+    }
+    Ok(found)
 }
 
 /// Records the columns of the relations that a statement has changed in the bodies of earlier programs. The statement has
@@ -76,27 +86,42 @@ pub(super) async fn complete(
         return Ok(());
     }
     let now = context.open.catalog().await?;
-for routine in bodies(&now) {
-context.tick(1 + routine.options.body.len() / 32).await;
-let mut changed = now.row_sources(&routine);
-changed.retain(|oid| is_changed(*oid, before, &now));
-if !changed.is_empty() && context.services.config.node_services.cluster_version() < ClusterVersion::COLLATIONS {
-let what = format!("during an upgrade, a change of a relation that routine {} uses", routine.name);
-return Err(SqlError::unsupported(what).hint("Run `shardforge cluster finalize` first."));
-}
-changed.retain(|oid| routine.resolved.iter().any(|own| own.former_columns(*oid).is_none()));
-if changed.is_empty() { continue; }
-let find = |catalog: &Catalog| Ok(catalog.routine(routine.oid).cloned());
-let Some(locked) = lock::bind(context, find).await? else { continue };
-let mut new = (*locked.value).clone();
-for oid in changed { new.resolved.iter_mut().for_each(|own| own.record_columns(oid, before)); }
-rows::replace(&context.open.txn, &locked, &new).await?;
-context.open.catalog_changed();
-}
+    for routine in bodies(&now) {
+        context.tick(1 + routine.options.body.len() / 32).await;
+        let mut changed = now.row_sources(&routine);
+        changed.retain(|oid| is_changed(*oid, before, &now));
+        if !changed.is_empty()
+            && context.services.config.node_services.cluster_version() < ClusterVersion::COLLATIONS
+        {
+            let what = format!(
+                "during an upgrade, a change of a relation that routine {} uses",
+                routine.name
+            );
+            return Err(
+                SqlError::unsupported(what).hint("Run `shardforge cluster finalize` first.")
+            );
+        }
+        changed.retain(|oid| routine.resolved.iter().any(|own| own.former_columns(*oid).is_none()));
+        if changed.is_empty() {
+            continue;
+        }
+        let find = |catalog: &Catalog| Ok(catalog.routine(routine.oid).cloned());
+        let Some(locked) = lock::bind(context, find).await? else { continue };
+        let mut new = (*locked.value).clone();
+        for oid in changed {
+            new.resolved.iter_mut().for_each(|own| own.record_columns(oid, before));
+        }
+        rows::replace(&context.open.txn, &locked, &new).await?;
+        context.open.catalog_changed();
+    }
     Ok(())
 }
 
 /// Whether a table or view has another name or other columns in `catalog`.
-fn is_changed(oid: u32, before: &Catalog, catalog: &Catalog) -> bool { let Some((old, new)) = before.relation_by_oid(oid).zip(catalog.relation_by_oid(oid)) else { return false };
-    before.column_names(oid) != catalog.column_names(oid) || (old.schema(), old.name()) != (new.schema(), new.name())
+fn is_changed(oid: u32, before: &Catalog, catalog: &Catalog) -> bool {
+    let Some((old, new)) = before.relation_by_oid(oid).zip(catalog.relation_by_oid(oid)) else {
+        return false;
+    };
+    before.columns_by_id(oid) != catalog.columns_by_id(oid)
+        || (old.schema(), old.name()) != (new.schema(), new.name())
 }

@@ -75,7 +75,7 @@ pub(super) async fn insert(
     known: Option<&Rc<TableAccess>>,
     run: &PlanState,
 ) -> Result<Changed, SqlError> {
-    run.context.open.check_writable("INSERT")?;
+    run.context.open.check_writable_in(&plan.table.schema, "INSERT")?;
     let access = access_of(known, &plan.table);
     if let Some(conflict) = &plan.conflict {
         return Box::pin(conflict::insert(plan, conflict, access, run)).await;
@@ -113,7 +113,7 @@ pub(super) async fn update(
     known: Option<&Rc<TableAccess>>,
     run: &PlanState,
 ) -> Result<Changed, SqlError> {
-    run.context.open.check_writable("UPDATE")?;
+    run.context.open.check_writable_in(&plan.source.table().schema, "UPDATE")?;
     let access = access_of(known, plan.source.table());
     let mut finder = RowFinder::new(&plan.source, &access, LockMode::NoKeyExclusive);
     let mut changed = Changed::default();
@@ -217,7 +217,7 @@ pub(super) async fn delete(
     known: Option<&Rc<TableAccess>>,
     run: &PlanState,
 ) -> Result<Changed, SqlError> {
-    run.context.open.check_writable("DELETE")?;
+    run.context.open.check_writable_in(&plan.source.table().schema, "DELETE")?;
     let access = access_of(known, plan.source.table());
     let mut finder = RowFinder::new(&plan.source, &access, LockMode::Exclusive);
     let mut changed = Changed::default();
@@ -314,7 +314,7 @@ async fn instead(root: &PlanRoot, run: &PlanState) -> Result<(&'static str, Chan
         }
         _ => unreachable!("the binder makes no other change of a view"),
     };
-    run.context.open.check_writable(verb.trim_end_matches(" 0"))?;
+    run.context.open.check_writable_in(&view.schema, verb.trim_end_matches(" 0"))?;
     let ((event, assignments), columns) = (root.events()[0], first..first + view.columns.len());
     let mut changed = Changed::default();
     let access = TableAccess::new(Rc::clone(view));

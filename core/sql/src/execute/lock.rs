@@ -181,7 +181,8 @@ impl Table {
         rows: Vec<Row>,
         run: &PlanState,
     ) -> Result<Vec<Row>, SqlError> {
-        let (txn, how) = (&run.context.open.txn, lock_mode(self.lock, run)?);
+        let (txn, how) =
+            (&run.context.open.txn, lock_mode(self.lock, &self.access.descriptor, run)?);
         let mut kept = Vec::with_capacity(rows.len());
         for row in rows {
             if let Some((_, key)) = row.get(self.column).and_then(named_row)
@@ -215,7 +216,7 @@ impl Table {
         if keys.is_empty() {
             return Ok(Ok(()));
         }
-        let how = lock_mode(self.lock, run)?;
+        let how = lock_mode(self.lock, &self.access.descriptor, run)?;
         let newest = lock_rows(&self.access, keys, (how, run.command), &run.context).await?;
         let is_same = newest
             .into_iter()
@@ -232,7 +233,7 @@ impl Operator for LockOp {
                 return Ok(None);
             }
             for table in &self.tables {
-                lock_mode(table.lock, run)?;
+                lock_mode(table.lock, &table.access.descriptor, run)?;
             }
             let (skip, give) = limits(self.limit.as_ref(), self.offset.as_ref(), run).await?;
             if give == 0 {

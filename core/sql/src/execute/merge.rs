@@ -36,7 +36,7 @@ pub(super) async fn merge(
     known: Option<&Rc<TableAccess>>,
     run: &PlanState,
 ) -> Result<Changed, SqlError> {
-    run.context.open.check_writable("MERGE")?;
+    run.context.open.check_writable_in(&plan.source.table.schema, "MERGE")?;
     let access = access_of(known, &plan.source.table);
     let mut conditions = plan.actions.iter().filter_map(|action| action.condition.as_ref());
     if run.context.nesting.goes_row_by_row.get() && conditions.any(Expr::is_volatile) {

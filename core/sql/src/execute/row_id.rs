@@ -9,6 +9,7 @@ use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::LockWait;
 use shardforge_parser::ast::{LockStrength, LockWait as WaitClause};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::RowLock;
 use shardforge_value::datum::Datum;
 
@@ -42,8 +43,12 @@ pub(super) fn named_row(id: &Datum) -> Option<(Option<Timestamp>, Key)> {
 ///
 /// # Errors
 ///
-/// 25006 in a read-only transaction.
-pub(super) fn lock_mode(lock: RowLock, run: &PlanState) -> Result<(LockMode, LockWait), SqlError> {
+/// 25006 in a read-only transaction, unless the table is temporary.
+pub(super) fn lock_mode(
+    lock: RowLock,
+    table: &TableDescriptor,
+    run: &PlanState,
+) -> Result<(LockMode, LockWait), SqlError> {
     let mode = match lock.strength {
         LockStrength::KeyShare => LockMode::KeyShared,
         LockStrength::Share => LockMode::Shared,
@@ -51,7 +56,9 @@ pub(super) fn lock_mode(lock: RowLock, run: &PlanState) -> Result<(LockMode, Loc
         LockStrength::Update => LockMode::Exclusive,
     };
     if run.context.open.read_only.get() || run.context.open.txn.is_stale() {
-        run.context.open.check_writable(&format!("SELECT {}", lock.strength.clause()))?;
+        run.context
+            .open
+            .check_writable_in(&table.schema, &format!("SELECT {}", lock.strength.clause()))?;
     }
     Ok(match lock.wait {
         WaitClause::Wait => (mode, run.context.facts.wait),

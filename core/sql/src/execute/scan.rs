@@ -121,7 +121,7 @@ impl Scanner {
         run: &PlanState,
     ) -> Result<Self, SqlError> {
         let (lock, wait) = match scan.lock {
-            Some(lock) => lock_mode(lock, run)?,
+            Some(lock) => lock_mode(lock, &scan.table, run)?,
             None => (LockMode::None, run.context.facts.wait),
         };
         let all = scan.needed.iter().all(|needed| *needed);

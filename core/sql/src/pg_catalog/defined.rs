@@ -6,7 +6,6 @@ use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::routine_form::{AggregateSteps, OperatorHints, RoutineForm};
 use shardforge_value::datum::{Datum, Row};
 
-
 /// Returns the rows of the routines of a kind.
 pub(super) fn rows(source: &Source<'_>, kind: &str) -> Vec<Row> {
     let all = source.catalog.routines(source.database).filter(|own| own.kind() == kind);

@@ -4,15 +4,14 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::execute::planned::PlanFacts;
-use shardforge_parser::{TableMention, table_ends};
-use shardforge_planner::bind::body_references;
-use shardforge_planner::catalog::routine::RoutineDescriptor;
 use super::fixed::operator_class;
 use super::names::{expression, relation_name, scope, spelling};
 use crate::context::execution::ExecContext;
+use crate::execute::planned::PlanFacts;
 use shardforge_parser::ast::{ExprKind, ObjectName};
 use shardforge_parser::parse_expression;
+use shardforge_parser::{TableMention, table_ends};
+use shardforge_planner::bind::body_references;
 use shardforge_planner::bind::deparse::identifier;
 use shardforge_planner::bind::{StoredKind, bind_stored, print};
 use shardforge_planner::catalog::descriptor::{
@@ -20,6 +19,7 @@ use shardforge_planner::catalog::descriptor::{
 };
 use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions};
 use shardforge_planner::catalog::objects::{ViewDescriptor, ViewTable, ViewUse};
+use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_value::types::DataType;
@@ -253,45 +253,69 @@ pub(super) fn policy_condition(
 
 /// Returns the body of a routine, or `None` if it is a string.
 pub(super) fn body(context: &ExecContext, routine: &RoutineDescriptor) -> Option<String> {
-let (mut body, facts) = (routine.standard_body()?, PlanFacts::held(context).ok()?);
-let parts = changed_parts(context, &facts, routine).unwrap_or_default();
-// The parts contain the names of fields. Several relations can have a column with one name.
-body.resolved.fields.clear();
-Some(spelling(context, &facts.catalog).shown(&body, &parts, |_| None))
+    let (mut body, facts) = (routine.standard_body()?, PlanFacts::held(context).ok()?);
+    let parts = changed_parts(context, &facts, routine).unwrap_or_default();
+    // The parts contain the names of fields. Several relations can have a column with one name.
+    body.resolved.fields.clear();
+    Some(spelling(context, &facts.catalog).shown(&body, &parts, |_| None))
 }
 
 /// Returns the ends and the new texts of the names in a body by their positions. Returns `None` if no relation has changed.
-fn changed_parts(context: &ExecContext, facts: &PlanFacts, routine: &RoutineDescriptor) -> Option<BTreeMap<u32, (usize, String)>> {
-let (catalog, resolved, text) = (&*facts.catalog, routine.resolved.as_ref()?, &routine.options.body);
-let all = body_references(&Rc::new(routine.clone()), facts)?;
-let mut is_changed = catalog.row_sources(routine).into_iter().any(|oid| match resolved.former_columns(oid) {
-None => !resolved.field_names(oid).is_empty(),
-former => former != catalog.column_names(oid),
-});
-let (uses, mut named, mut parts) = (Vec::from_iter(all.columns), Vec::new(), BTreeMap::new());
-for (mention, table) in all.tables {
-let Some(relation) = catalog.relation_by_oid(table.oid) else { continue };
-is_changed |= relation.name() != mention.name.name().text;
-named.push((mention, aliased(relation_name(context, catalog, relation), relation, &table, (text, &uses))));
-}
-for (name, oid) in all.targets {
-let Some(relation) = catalog.relation_by_oid(oid).filter(|own| own.name() != name.name().text) else { continue };
-let new = format!("{} AS {}", relation_name(context, catalog, relation), identifier(&name.name().text));
-named.push((TableMention { name, alias: None }, new));
-is_changed = true;
-}
-let stars = BTreeMap::from_iter((1u32..).zip(text.char_indices()).filter(|own| own.1.1 == '*').map(|(position, (at, _))| (position, at + 1)));
-for (position, (name, new)) in all.spellings {
-is_changed |= name.as_ref().is_some_and(|own| 2 < own.parts.len());
-match name {
-Some(name) => named.push((TableMention { name, alias: None }, new)),
-None => parts.extend(stars.range(position..).next().map(|(_, end)| (position, (*end, new)))),
-}
-}
-let (mentions, texts): (Vec<_>, Vec<_>) = named.into_iter().unzip();
-let ends = table_ends(text, &mentions).ok()?;
-parts.extend(mentions.iter().map(|own| own.name.position()).zip(ends.into_iter().zip(texts)));
-is_changed.then_some(parts)
+fn changed_parts(
+    context: &ExecContext,
+    facts: &PlanFacts,
+    routine: &RoutineDescriptor,
+) -> Option<BTreeMap<u32, (usize, String)>> {
+    let (catalog, resolved, text) =
+        (&*facts.catalog, routine.resolved.as_ref()?, &routine.options.body);
+    let all = body_references(&Rc::new(routine.clone()), facts)?;
+    let mut is_changed =
+        catalog.row_sources(routine).into_iter().any(|oid| match resolved.former_columns(oid) {
+            None => !resolved.field_names(oid).is_empty(),
+            former => former != catalog.columns_by_id(oid),
+        });
+    let (uses, mut named, mut parts) = (Vec::from_iter(all.columns), Vec::new(), BTreeMap::new());
+    for (mention, table) in all.tables {
+        let Some(relation) = catalog.relation_by_oid(table.oid) else { continue };
+        is_changed |= relation.name() != mention.name.name().text;
+        named.push((
+            mention,
+            aliased(relation_name(context, catalog, relation), relation, &table, (text, &uses)),
+        ));
+    }
+    for (name, oid) in all.targets {
+        let Some(relation) =
+            catalog.relation_by_oid(oid).filter(|own| own.name() != name.name().text)
+        else {
+            continue;
+        };
+        let new = format!(
+            "{} AS {}",
+            relation_name(context, catalog, relation),
+            identifier(&name.name().text)
+        );
+        named.push((TableMention { name, alias: None }, new));
+        is_changed = true;
+    }
+    let stars = BTreeMap::from_iter(
+        (1u32..)
+            .zip(text.char_indices())
+            .filter(|own| own.1.1 == '*')
+            .map(|(position, (at, _))| (position, at + 1)),
+    );
+    for (position, (name, new)) in all.spellings {
+        is_changed |= name.as_ref().is_some_and(|own| 2 < own.parts.len());
+        match name {
+            Some(name) => named.push((TableMention { name, alias: None }, new)),
+            None => {
+                parts.extend(stars.range(position..).next().map(|(_, end)| (position, (*end, new))))
+            }
+        }
+    }
+    let (mentions, texts): (Vec<_>, Vec<_>) = named.into_iter().unzip();
+    let ends = table_ends(text, &mentions).ok()?;
+    parts.extend(mentions.iter().map(|own| own.name.position()).zip(ends.into_iter().zip(texts)));
+    is_changed.then_some(parts)
 }
 
 /// Returns the end and the new text of each table of a view, by its position.
@@ -301,7 +325,12 @@ fn tables_of(
     view: &ViewDescriptor,
 ) -> BTreeMap<u32, (usize, String)> {
     let shown = |table: &ViewTable| match catalog.relation_by_oid(table.oid) {
-        Some(relation) => aliased(relation_name(context, catalog, relation), relation, table, (&view.query.text, &view.uses)),
+        Some(relation) => aliased(
+            relation_name(context, catalog, relation),
+            relation,
+            table,
+            (&view.query.text, &view.uses),
+        ),
         None => super::views::by_oid(table.oid)
             .map(|view| format!("{}.{} {}", view.schema, view.name, identifier(&table.name)))
             .unwrap_or_default(), // a system view
@@ -313,7 +342,12 @@ fn tables_of(
 }
 
 /// Returns the name of a relation with the alias that gives it and its columns the names that a view uses.
-fn aliased(name: String, relation: &Relation, table: &ViewTable, (text, uses): (&str, &[ViewUse])) -> String {
+fn aliased(
+    name: String,
+    relation: &Relation,
+    table: &ViewTable,
+    (text, uses): (&str, &[ViewUse]),
+) -> String {
     let present: Vec<(u16, &str)> = match relation {
         Relation::Table(own) => own.columns.iter().map(|c| (c.id, c.name.as_str())).collect(),
         Relation::View(own) => (0..).zip(own.columns.iter().map(|c| c.name.as_str())).collect(),
@@ -331,10 +365,7 @@ fn aliased(name: String, relation: &Relation, table: &ViewTable, (text, uses): (
             || uses.contains(&ViewUse { oid: table.oid, column: Some(*id) })
     };
     let former = pairs.iter().map(|(_, former)| former.as_str()).collect::<Vec<_>>().join(", ");
-    if pairs.len() < present.len()
-        && text.contains('*')
-        && table.columns.iter().all(is_used)
-    {
+    if pairs.len() < present.len() && text.contains('*') && table.columns.iter().all(is_used) {
         // `*` must not return the new columns.
         let now: Vec<_> = pairs.iter().map(|(now, _)| now.as_str()).collect();
         format!("(SELECT {} FROM {name}) {alias}({former})", now.join(", "))

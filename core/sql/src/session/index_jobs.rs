@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use shardforge_value::revision::FunctionRevision;
 use super::instance::{Entrance, Instance};
 use super::replies::NoClient;
 use super::run::Completion;
@@ -26,6 +25,7 @@ use shardforge_base::time::Wall;
 use shardforge_parser::ast::IsolationLevel;
 use shardforge_planner::catalog::index::BuildPhase;
 use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_value::revision::FunctionRevision;
 
 /// How often a step is repeated after a conflict, and the pause before each attempt.
 const ATTEMPTS_MAX: u32 = 500;
@@ -225,7 +225,8 @@ impl Instance {
             if ClusterVersion::PARTITIONS <= version {
                 self.upgrade_partitions(&catalog, &mut tried).await;
             }
-            if ClusterVersion::COLLATIONS <= version { self.rebuild_outdated(&catalog, &mut tried);
+            if ClusterVersion::COLLATIONS <= version {
+                self.rebuild_outdated(&catalog, &mut tried);
             }
             let mut builds = unfinished(&catalog);
             checked = builds.is_empty().then_some((catalog.version(), version));
@@ -292,11 +293,10 @@ impl Instance {
                     && !is_temporary(&own.schema)
                     && own.indexes.iter().all(|index| index.options.build.is_none())
             }) {
-                for index in table
-                    .indexes
-                    .iter()
-                    .filter(|own| catalog.revision_of(table, own) != FunctionRevision::Present && tried.insert(own.oid))
-                {
+                for index in table.indexes.iter().filter(|own| {
+                    catalog.revision_of(table, own) != FunctionRevision::Present
+                        && tried.insert(own.oid)
+                }) {
                     let (schema, name) = (quote_ident(&table.schema), quote_ident(&index.name));
                     all.push((
                         table.owner,

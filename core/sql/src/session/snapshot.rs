@@ -47,6 +47,7 @@ impl Session {
         (modes.read_only, modes.allows_stale) = (true, false);
         self.transactions.enter(Block::Explicit, Some(modes));
         let open = self.open_transaction(false).await?;
+        open.reads_past.set(true);
         let choose = |now: Timestamp| match point {
             Point::Exact(at) => at,
             Point::Relative(micros) => timestamp_of(i128::from(now.unix_ms()) * 1_000 + micros),

@@ -279,8 +279,9 @@ impl TableAccess {
     /// If a value of the primary key is missing.
     pub(crate) fn complete_key(&self, index: &IndexDescriptor, values: &[Datum]) -> RoutedKey {
         if !index.primary {
-            let hash = if index.options.is_one_group() { hash16(&[]) } else { hash_in(index, &values[0]) };
-return (self.index_prefix(index, values).into(), hash);
+            let hash =
+                if index.options.is_one_group() { hash16(&[]) } else { hash_in(index, &values[0]) };
+            return (self.index_prefix(index, values).into(), hash);
         }
         match self.point(values) {
             (key, Route::Hash(hash)) => (key, hash),
@@ -488,7 +489,13 @@ return (self.index_prefix(index, values).into(), hash);
 /// Returns a value in the form that the entries of an index contain.
 #[inline]
 fn keyed<'v>(index: &IndexDescriptor, value: &'v Datum) -> Cow<'v, Datum> {
-    if index.options.omits_weights { Cow::Owned(value.without_weights()) } else if index.unique || index.constraint { Cow::Borrowed(value) } else { value.as_written() }
+    if index.options.omits_weights {
+        Cow::Owned(value.without_weights())
+    } else if index.unique || index.constraint {
+        Cow::Borrowed(value)
+    } else {
+        value.as_written()
+    }
 }
 
 #[inline]

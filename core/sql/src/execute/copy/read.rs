@@ -59,7 +59,7 @@ impl<'a> CopyIn<'a> {
         names: &[Name],
         copy: &ast::Copy,
     ) -> Result<Self, SqlError> {
-        context.open.check_writable("COPY FROM")?;
+        context.open.check_writable_in(&table.schema, "COPY FROM")?;
         let columns = columns(&table, names)?;
         let facts = PlanFacts::of(context).await?;
         let options = &options_for(

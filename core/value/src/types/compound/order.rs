@@ -5,13 +5,13 @@
 
 use std::cmp::{Ordering, Reverse};
 
-use crate::revision;
-use crate::types::DataType;
-use crate::types::record::Record;
 use super::tsquery::{self, TextQuery};
 use super::tsvector::{self, POSITION};
 use super::{Compound, CompoundType};
 use crate::datum::Datum;
+use crate::revision;
+use crate::types::DataType;
+use crate::types::record::Record;
 use crate::types::type_table::oid;
 use shardforge_base::work;
 
@@ -23,14 +23,16 @@ impl CompoundType {
 }
 
 impl Compound {
-/// Returns the text of a `tsquery` without weights and `:*`. Each word of that text is in quotes.
-#[cold]
-pub(crate) fn unweighted_text(&self) -> String {
-let mut is_quoted = false;
-let is_kept = |c: &char| { is_quoted ^= *c == '\''; is_quoted || !matches!(c, ':' | '*' | 'A'..='D') };
-self.text().chars().filter(is_kept).collect()
-}
-
+    /// Returns the text of a `tsquery` without weights and `:*`. Each word of that text is in quotes.
+    #[cold]
+    pub(crate) fn unweighted_text(&self) -> String {
+        let mut is_quoted = false;
+        let is_kept = |c: &char| {
+            is_quoted ^= *c == '\'';
+            is_quoted || !matches!(c, ':' | '*' | 'A'..='D')
+        };
+        self.text().chars().filter(is_kept).collect()
+    }
 
     /// Compares two values. They are equal if their compared parts are equal, except for the weights in a `tsquery`.
     #[inline(never)]
@@ -42,7 +44,7 @@ self.text().chars().filter(is_kept).collect()
                     self.parts.iter().chain(&other.parts).map(Datum::size_bytes).sum(),
                 );
                 let ignores_rest = self.oid == oid::TSQUERY && revision::is_present();
-order(self, other).then(if ignores_rest { Ordering::Equal } else { by_parts })
+                order(self, other).then(if ignores_rest { Ordering::Equal } else { by_parts })
             }
             _ => by_parts,
         }
@@ -50,29 +52,31 @@ order(self, other).then(if ignores_rest { Ordering::Equal } else { by_parts })
 }
 
 impl DataType {
-/// Whether the type, an element or a field is `tsquery`.
-pub fn has_tsquery(&self) -> bool {
-match self {
-Self::Compound(own) => own.oid == oid::TSQUERY,
-Self::Array(element) => element.has_tsquery(),
-Self::Row(row) => row.types().any(Self::has_tsquery),
-_ => false, // has no parts
-}
-}
+    /// Whether the type, an element or a field is `tsquery`.
+    pub fn has_tsquery(&self) -> bool {
+        match self {
+            Self::Compound(own) => own.oid == oid::TSQUERY,
+            Self::Array(element) => element.has_tsquery(),
+            Self::Row(row) => row.types().any(Self::has_tsquery),
+            _ => false, // has no parts
+        }
+    }
 }
 
 impl Datum {
-/// Returns an equal value in which no `tsquery` has weights or `:*`.
-#[cold]
-pub fn without_weights(&self) -> Self {
-let all = |parts: &[Self]| parts.iter().map(Self::without_weights).collect();
-match self {
-Self::Compound(own) if own.oid == oid::TSQUERY => Compound::datum(own.oid, vec![Self::text(&own.unweighted_text())]),
-Self::Array(own) => own.with_items(own.element.clone(), all(&own.items)),
-Self::Record(own) => Record::datum(&own.ty, all(&own.values)),
-other => other.clone(),
-}
-}
+    /// Returns an equal value in which no `tsquery` has weights or `:*`.
+    #[cold]
+    pub fn without_weights(&self) -> Self {
+        let all = |parts: &[Self]| parts.iter().map(Self::without_weights).collect();
+        match self {
+            Self::Compound(own) if own.oid == oid::TSQUERY => {
+                Compound::datum(own.oid, vec![Self::text(&own.unweighted_text())])
+            }
+            Self::Array(own) => own.with_items(own.element.clone(), all(&own.items)),
+            Self::Record(own) => Record::datum(&own.ty, all(&own.values)),
+            other => other.clone(),
+        }
+    }
 }
 
 fn own_order(ty: u32) -> Option<fn(&Compound, &Compound) -> Ordering> {

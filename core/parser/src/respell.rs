@@ -63,7 +63,10 @@ pub struct TableMention {
 /// The text between two parentheses, or outside of all.
 #[derive(Default)]
 struct Bracket {
-    is_cast: bool,
+    /// The token before the opening parenthesis, in lower case.
+    opener: String,
+    /// The tokens define the columns of JSON_TABLE or XMLTABLE.
+    has_columns: bool,
     has_select: bool,
     /// The tokens belong to a select list or to FROM.
     is_list: bool,
@@ -71,6 +74,26 @@ struct Bracket {
     item: Option<usize>,
     /// The former name of the function whose arguments the parentheses contain, if its call begins an item of a list.
     former_name: Option<String>,
+}
+
+impl Bracket {
+    /// Whether the name at the token `at` is that of a type.
+    fn has_type_at(&self, scan: &Scan, at: usize) -> bool {
+        let is =
+            |back: usize, word: &str| scan.raw(at.wrapping_sub(back)).eq_ignore_ascii_case(word);
+        is(1, "::")
+            || is(1, "as") && matches!(&*self.opener, "cast" | "xmlserialize")
+            || is(1, "returning") && self.opener.starts_with("json_")
+            || self.has_columns
+                && !is(1, ")")
+                && (is(2, ",") || is(2, "(") || is(2, "columns") && !is(1, "("))
+    }
+
+    /// Whether the tokens from `first` to `end` are a column that gives its name to an element or attribute.
+    fn names_xml(&self, scan: &Scan, first: usize, end: usize) -> bool {
+        matches!(&*self.opener, "xmlforest" | "xmlattributes")
+            && matches!((scan.raw(first - 1), scan.raw(end)), ("(" | ",", "," | ")"))
+    }
 }
 
 /// Returns a copy of an expression or query. `replace` returns the new text of a part, or `None` to keep it. `tables`
@@ -134,9 +157,9 @@ fn copy(
             }
             continue;
         };
-        let (is_cast, is_list) = brackets.last().map_or((false, false), |b| (b.is_cast, b.is_list));
+        let Some(bracket) = brackets.last() else { break };
         let part = match cursor.peek_is_open() && !follows("as") {
-            _ if follows("::") || follows("as") && is_cast => TextPart::Type(&name),
+            _ if bracket.has_type_at(scan, first) => TextPart::Type(&name),
             _ if follows(".") => TextPart::Field(&name),
             true => TextPart::Function(&name),
             false => TextPart::Name(&name),
@@ -144,9 +167,11 @@ fn copy(
         let Some(new) = replace(part) else { continue };
         put(bytes.start, scan.places[cursor.index() - 1].bytes.end, &new);
         let old = quote_ident(&name.name().text);
-        let begins_item = is_list && (follows(",") || LIST_WORDS.into_iter().any(follows));
+        let begins_item = bracket.is_list && (follows(",") || LIST_WORDS.into_iter().any(follows));
         let is_same = new == old || new.ends_with(&format!(".{old}"));
-        if !is_same && matches!(part, TextPart::Type(_) | TextPart::Function(_)) {
+        if !is_same && bracket.names_xml(scan, first, cursor.index()) {
+            aliases.insert(cursor.index(), old.clone());
+        } else if !is_same && matches!(part, TextPart::Type(_) | TextPart::Function(_)) {
             aliases.extend(item_alias(cursor, &mut brackets));
         }
         former_name =
@@ -214,7 +239,8 @@ fn track(
     }
     if is(at, &["(", "["]) {
         brackets.push(Bracket {
-            is_cast: is(before, &["cast"]),
+            opener: scan.raw(before).to_ascii_lowercase(),
+            has_columns: is(before, &["columns"]),
             former_name,
             ..Bracket::default()
         });
@@ -224,6 +250,9 @@ fn track(
         let own = brackets.last_mut()?;
         own.has_select |= is(at, &["select"]);
         own.is_list = own.has_select && !is(before, &["distinct"]);
+    } else if is(at, &["columns"]) {
+        let own = brackets.last_mut()?;
+        own.has_columns |= own.opener == "xmltable";
     } else if is(at, &["where", "group", "having", "window", "order"]) {
         brackets.last_mut()?.is_list = false;
     }

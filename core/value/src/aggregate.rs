@@ -23,6 +23,7 @@ use crate::types::bounds::check_array;
 use crate::types::dimensions::accumulated;
 use crate::types::interval::Interval;
 use crate::types::numeric::Numeric;
+use crate::types::xml;
 use moving::{exact_number, widest_after};
 use ordered::{MostFrequent, Percentiles};
 use pairs::PairSums;
@@ -115,6 +116,8 @@ pub enum AggregateKind {
     RangeAgg,
     /// `avg` of vectors.
     AvgVector,
+    /// `xmlagg`.
+    XmlAgg,
 }
 
 impl AggregateKind {
@@ -125,8 +128,8 @@ impl AggregateKind {
 
     /// Whether the result contains the arguments of all rows, in their order.
     pub fn keeps_arguments(self) -> bool {
-        use AggregateKind::{ArrayAgg, JsonAgg, JsonObjectAgg, StringAgg};
-        matches!(self, StringAgg | ArrayAgg | JsonAgg { .. } | JsonObjectAgg { .. })
+        use AggregateKind::{ArrayAgg, JsonAgg, JsonObjectAgg, StringAgg, XmlAgg};
+        matches!(self, StringAgg | XmlAgg | ArrayAgg | JsonAgg { .. } | JsonObjectAgg { .. })
     }
 }
 
@@ -229,7 +232,7 @@ impl Accumulator {
             Kind::Pairs(_) => State::Pairs(PairSums::default()),
             Kind::Percentile { .. } => State::Percentile(Box::default()),
             Kind::Mode => State::Mode(Box::default()),
-            Kind::RangeAgg | Kind::ArrayAgg => State::Items { items: Vec::new(), bytes: 0 },
+            Kind::RangeAgg | Kind::ArrayAgg | Kind::XmlAgg => State::Items { items: Vec::new(), bytes: 0 },
         };
         let element = call.args.first().cloned().unwrap_or(DataType::Unknown);
         Self { kind: call.kind, element, state }
@@ -463,6 +466,7 @@ impl Accumulator {
                 }),
             },
             State::Items { items, .. } if items.is_empty() => Datum::Null,
+            State::Items { items, .. } if self.kind == Kind::XmlAgg => xml::text::concat(items)?,
             State::Items { items, .. } if self.kind == Kind::RangeAgg => RangeSet::union(0, items)?,
             State::Items { items, bytes } => {
                 work::charge_bytes(*bytes);

@@ -22,6 +22,7 @@ mod properties;
 pub mod record;
 mod type_names;
 pub mod type_table;
+pub mod xml;
 
 use std::fmt;
 use std::sync::Arc;

@@ -53,6 +53,7 @@ impl PartialEq for TableRef {
             Self::Query { lateral, query, alias, position: _ } => matches!(other,
                 Self::Query { lateral: l, query: q, alias: a, .. } if (lateral, alias, query) == (l, a, q)),
             Self::Function(table) => matches!(other, Self::Function(t) if table == t),
+            Self::Document(table) => matches!(other, Self::Document(t) if table == t),
             Self::Join(join) => matches!(other, Self::Join(j) if join == j),
             Self::Stored(oid) => matches!(other, Self::Stored(o) if oid == o),
         }

@@ -1,6 +1,6 @@
 //! Syntax trees of expressions.
 
-use super::{Name, ObjectName, OrderItem, Query, TypeName, Window};
+use super::{FormCall, Name, ObjectName, OrderItem, Query, TypeName, Window};
 
 /// An expression. Errors refer to its position, which is that of the operator if there is one, otherwise that
 /// of the first character.
@@ -82,6 +82,26 @@ pub struct FunctionCall {
     pub over: Option<Box<Window>>,
     /// Whether there are no parentheses, as in `current_date` and `current_user`.
     pub bare: bool,
+}
+
+impl FunctionCall {
+    /// Creates a call without clauses.
+    pub fn plain(name: ObjectName, args: Vec<Expr>) -> Self {
+        let (variadic, star, distinct, order_by, within_group, filter, over, bare) =
+            Default::default();
+        Self { name, args, variadic, star, distinct, order_by, within_group, filter, over, bare }
+    }
+}
+
+impl ExprKind {
+    /// Returns the call of a function, or that of a form which begins with its name.
+    pub fn call(&self) -> Option<&FunctionCall> {
+        match self {
+            Self::Function(call) => Some(call),
+            Self::Form(form) if !form.kind.is_test() => Some(&form.call),
+            _ => None, // no call
+        }
+    }
 }
 
 /// Kinds of expressions.
@@ -214,6 +234,8 @@ pub enum ExprKind {
     },
     /// A function or aggregate call.
     Function(FunctionCall),
+    /// An expression of SQL/JSON or SQL/XML.
+    Form(Box<FormCall>),
     /// `CASE [operand] WHEN … THEN … [ELSE …] END`
     Case {
         /// The operand, if the branches compare it with values.

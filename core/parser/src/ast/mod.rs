@@ -9,6 +9,7 @@ mod conflict;
 mod ddl;
 mod equality;
 mod expr;
+mod form;
 mod lock;
 mod merge;
 mod name;
@@ -34,6 +35,7 @@ pub use ddl::{
     RenamedPart, SequenceOptions, SourceExpr, StorageOption, TableConstraint, TableConstraintKind,
 };
 pub use expr::{CaseBranch, Expr, ExprKind, FunctionCall, GroupingKind, LikeKind, Literal};
+pub use form::{DocumentColumn, DocumentTable, FormCall, FormClauses, FormKind, JsonBehavior};
 pub use lock::{LockTables, TableLockMode};
 pub use merge::{MergeClause, MergeStatement, MergeVerb};
 pub use name::{INTERVAL_FIELDS, Name, ObjectName, TypeName};

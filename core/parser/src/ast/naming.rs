@@ -16,7 +16,7 @@ fn figure(expr: &Expr) -> (Option<String>, u8) {
             Some(name) => strong(&name.text),
             None => (None, 0),
         },
-        ExprKind::Function(call) => strong(&call.name.name().text),
+        kind if let Some(call) = kind.call() => strong(&call.name.name().text),
         ExprKind::Cast { operand, ty } => match figure(operand) {
             (name, 2) => (name, 2),
             _ => weak(&ty.name.name().text),

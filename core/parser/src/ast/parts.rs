@@ -1,6 +1,6 @@
 //! Walks over the parts of an expression.
 
-use super::{Expr, ExprKind, Name, Query};
+use super::{Expr, ExprKind, JsonBehavior, Name, Query};
 
 impl Expr {
     /// Creates a reference to a column.
@@ -65,6 +65,14 @@ impl Expr {
                 [&**operand, &**pattern].into_iter().chain(escape.as_deref()).collect()
             }
             ExprKind::Function(call) => call.args.iter().chain(call.filter.as_deref()).collect(),
+            ExprKind::Form(form) => {
+                let defaults =
+                    form.clauses.behaviors.iter().filter_map(|behavior| match behavior {
+                        Some(JsonBehavior::Default(value)) => Some(value),
+                        _ => None, // has only keywords
+                    });
+                form.call.args.iter().chain(form.call.filter.as_deref()).chain(defaults).collect()
+            }
             ExprKind::Case { operand, branches, otherwise } => operand
                 .as_deref()
                 .into_iter()

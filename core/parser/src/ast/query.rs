@@ -201,6 +201,8 @@ pub enum TableRef {
     },
     /// `[LATERAL] function(args) [WITH ORDINALITY]`, `[LATERAL] ROWS FROM (…)`
     Function(FunctionTable),
+    /// `JSON_TABLE(…)`, `XMLTABLE(…)`
+    Document(Box<super::DocumentTable>),
     /// `left JOIN right`
     Join(Box<Join>),
     /// The stored query of the materialized view or of the policy's condition with this OID. The parser never produces

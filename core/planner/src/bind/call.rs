@@ -34,6 +34,9 @@ impl Binder<'_> {
         {
             return Ok(value);
         }
+        if is_built_in && let Some(kind) = super::form::plain_form(call) {
+            return self.form(kind, call, &Default::default());
+        }
         let has_routines = !routines.is_empty();
         let built_in = self.built_ins_named(&call.name, has_routines);
         let built_in = if is_procedure && has_routines { &[] } else { built_in };

@@ -72,6 +72,7 @@ impl Binder<'_> {
                 self.hypothetical(call, position)
             }
             ExprKind::Function(call) => self.call(call, position),
+            ExprKind::Form(form) => self.form(form.kind, &form.call, &form.clauses),
             ExprKind::Case { operand, branches, otherwise } => self
                 .without_sets("CASE", |binder| {
                     binder.case(operand.as_deref(), branches, otherwise.as_deref(), position)

@@ -114,6 +114,7 @@ impl Binder<'_> {
                 Ok((bound.plan, captures))
             }
             TableRef::Function(function) => self.table_function(function, left),
+            TableRef::Document(table) => self.document_table(table, left),
             TableRef::Join(join) => {
                 let bound = self.join(join, lock, left)?;
                 name_join(join, &mut self.level().scope).map(|()| bound)
@@ -455,6 +456,7 @@ pub(super) fn check_duplicates(
                 TableRef::Table { name, alias: None, .. } => name.position(),
                 TableRef::Query { position, .. } => *position,
                 TableRef::Function(function) => function.position(),
+                TableRef::Document(table) => table.alias.name.position,
                 TableRef::Join(_) | TableRef::Stored(_) => 0,
             };
             let message = format!("table name \"{table}\" specified more than once");

@@ -217,6 +217,9 @@ impl Printer<'_> {
                 }
                 return self.listed(&spelling.routine_name(*oid), args);
             }
+            _ if functions::FormFunction::includes(*function) => {
+                return Err(SqlError::unsupported("SQL/JSON or SQL/XML in the catalog"));
+            }
             _ => {} // a built-in function
         }
         let args = &*written_arguments(*function, args);

@@ -11,7 +11,7 @@ use super::output::SelectClauses;
 use super::select::OutputKey;
 use crate::plan::SubqueryKind;
 use shardforge_base::budget;
-use shardforge_parser::ast::{self, Distinct, ExprKind, Query, Select, SelectItem, Window};
+use shardforge_parser::ast::{self, Distinct, Query, Select, SelectItem, Window};
 use shardforge_value::expr::Expr;
 
 /// For each subquery that repeats an earlier one, the number of the first.
@@ -81,7 +81,7 @@ fn mentions<'q>(select: &'q Select, query: &'q Query) -> Vec<&'q Query> {
     while let Some(expr) = open.pop() {
         for part in expr.parts() {
             found.extend(part.subquery());
-            if let ExprKind::Function(call) = &part.kind {
+            if let Some(call) = part.kind.call() {
                 open.extend(call.over.as_deref().into_iter().flat_map(window_keys));
             }
         }

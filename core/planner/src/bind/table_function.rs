@@ -24,7 +24,7 @@ struct Rows {
     is_scalar: bool,
 }
 
-fn plain(name: &str, ty: DataType) -> Field {
+pub(super) fn plain(name: &str, ty: DataType) -> Field {
     Field { name: name.to_owned(), ty, table_oid: 0, column: 0, rules: Default::default() }
 }
 

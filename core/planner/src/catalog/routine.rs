@@ -175,6 +175,7 @@ impl Described for RoutineDescriptor {
     }
 
     fn properties(&mut self, all: &mut PropertyVisitor) {
+        super::stored::HasStoredSql::text_properties(self, all);
         all.field("clauses", 0, &mut self.options.clauses);
         all.field("form", 0, &mut self.form);
         all.field("declared key", 0, &mut self.has_declared_key);

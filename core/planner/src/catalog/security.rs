@@ -113,6 +113,10 @@ impl Described for Protection {
         let (version, parts) = split_version(Self::FORMAT, row)?;
         decode_resolved(parts, 1 < version, |own: Self| own)
     }
+
+    fn properties(&mut self, all: &mut super::property::PropertyVisitor) {
+        super::stored::HasStoredSql::text_properties(self, all);
+    }
 }
 
 /// The part of a catalog that decides on access.

@@ -15,6 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::descriptor::{FIRST_USER_OID, TableDescriptor};
 use super::objects::{TypeDescriptor, TypeShape, ViewDescriptor};
+use super::property::PropertyVisitor;
 use super::routine::RoutineDescriptor;
 use super::security::Protection;
 use shardforge_base::codec::{CodecError, from_postcard};
@@ -53,6 +54,9 @@ pub struct Resolutions {
     /// Set if an earlier program has stored the text and the upgrade has not resolved it yet. For a view it contains the
     /// search path of that time.
     pub pending: Option<Vec<String>>,
+    /// Whether the text has a form of SQL/JSON or SQL/XML, which earlier programs cannot read. It is a property.
+    #[serde(skip)]
+    pub has_forms: bool,
 }
 
 /// The value of a string whose conversion depends on the session, the time or the catalog.
@@ -155,6 +159,13 @@ impl StoredSql {
 pub trait HasStoredSql: Clone {
     /// Returns them in the order in which their resolutions are stored.
     fn stored_mut(&mut self) -> Vec<&mut StoredSql>;
+
+    /// Lists the properties of its texts.
+    fn text_properties(&mut self, all: &mut PropertyVisitor) {
+        for (at, text) in self.stored_mut().into_iter().enumerate() {
+            all.field("SQL/JSON or SQL/XML", at, &mut text.resolved.has_forms);
+        }
+    }
 }
 
 /// Returns the resolutions that follow a descriptor in its row.

@@ -245,6 +245,7 @@ impl Described for TableDescriptor {
     }
 
     fn properties(&mut self, all: &mut PropertyVisitor) {
+        super::stored::HasStoredSql::text_properties(self, all);
         all.field("skips references", 0, &mut self.skips_references);
         self.triggers.iter_mut().enumerate().for_each(|(at, own)| own.properties(at, all));
         all.field("tuning", 0, &mut self.tuning);
@@ -402,6 +403,7 @@ impl Described for TypeDescriptor {
     const FORMAT: Format = format::TYPE;
 
     fn properties(&mut self, all: &mut PropertyVisitor) {
+        super::stored::HasStoredSql::text_properties(self, all);
         all.field("field rules", 0, &mut self.field_rules);
     }
 
@@ -459,6 +461,7 @@ impl Described for ViewDescriptor {
     }
 
     fn properties(&mut self, all: &mut PropertyVisitor) {
+        super::stored::HasStoredSql::text_properties(self, all);
         self.settings.properties(all);
     }
     fn key(&self) -> Key {

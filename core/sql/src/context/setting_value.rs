@@ -263,6 +263,7 @@ pub(super) fn style_of(date: &str, interval: &str, bytea: &str, digits: &str) ->
         },
         bytea_hex: bytea != "escape",
         extra_float_digits: digits.parse().unwrap_or(1),
+        ..TextStyle::default()
     }
 }
 

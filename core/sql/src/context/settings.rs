@@ -60,7 +60,9 @@ impl Values {
     fn style(&self) -> TextStyle {
         let names = ["DateStyle", "IntervalStyle", "bytea_output", "extra_float_digits"];
         let [date, interval, bytea, digits] = names.map(|name| self.of(name));
-        style_of(date, interval, bytea, digits)
+        let (xml_document, xml_hex) =
+            (self.of("xmloption") == "document", self.of("xmlbinary") == "hex");
+        TextStyle { xml_document, xml_hex, ..style_of(date, interval, bytea, digits) }
     }
 }
 

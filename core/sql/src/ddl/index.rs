@@ -241,7 +241,7 @@ pub(super) fn key_options(
 pub(super) fn key_name(expr: &Expr) -> &str {
     match &expr.kind {
         ExprKind::Column(names) => names.last().map_or("expr", |name| &name.text),
-        ExprKind::Function(call) => &call.name.name().text,
+        kind if let Some(call) = kind.call() => &call.name.name().text,
         ExprKind::Cast { operand, .. } => key_name(operand),
         _ => "expr",
     }

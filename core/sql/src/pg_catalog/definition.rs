@@ -8,7 +8,7 @@ use super::fixed::operator_class;
 use super::names::{expression, relation_name, scope, spelling};
 use crate::context::execution::ExecContext;
 use crate::execute::planned::PlanFacts;
-use shardforge_parser::ast::{ExprKind, ObjectName};
+use shardforge_parser::ast::{ObjectName};
 use shardforge_parser::parse_expression;
 use shardforge_parser::{TableMention, table_ends};
 use shardforge_planner::bind::body_references;
@@ -106,7 +106,7 @@ pub(super) fn key(
     let Some(at) = key.column.checked_sub(FIRST_EXPRESSION) else { return column(table, key) };
     let text = over_table(context, table, &index.options.expressions[usize::from(at)].0, pretty);
     if !text.starts_with('(')
-        && parse_expression(&text).is_ok_and(|expr| matches!(expr.kind, ExprKind::Function(_)))
+        && parse_expression(&text).is_ok_and(|expr| expr.kind.call().is_some())
     {
         text
     } else {

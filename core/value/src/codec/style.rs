@@ -1,4 +1,4 @@
-//! Settings for the text form of values: `DateStyle`, `IntervalStyle`, `bytea_output` and `extra_float_digits`.
+//! Settings for the text form of values, such as `DateStyle` and `bytea_output`.
 
 /// The first part of `DateStyle`: how dates are printed.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -51,6 +51,10 @@ pub struct TextStyle {
     pub interval: IntervalFormat,
     /// Whether `bytea` is printed as `\x…` instead of with escapes.
     pub bytea_hex: bool,
+    /// `xmloption`: whether a text must be a whole document to become `xml`.
+    pub xml_document: bool,
+    /// `xmlbinary`: whether XML contains `bytea` as hexadecimal digits instead of base64.
+    pub xml_hex: bool,
     /// Above zero, floats are printed in the shortest form that converts back to the same value.
     pub extra_float_digits: i32,
 }
@@ -62,6 +66,8 @@ impl Default for TextStyle {
             order: DateOrder::default(),
             interval: IntervalFormat::default(),
             bytea_hex: true,
+            xml_document: false,
+            xml_hex: false,
             extra_float_digits: 1,
         }
     }

@@ -11,6 +11,7 @@ use crate::revision;
 use crate::types::DataType;
 use crate::types::datetime::Zone;
 use crate::types::dimensions::stacked_type;
+use crate::types::type_table::oid;
 use shardforge_base::{budget, work};
 
 /// A value that is this much larger than its operands is not kept in a plan.
@@ -203,7 +204,8 @@ fn is_immutable_cast(from: &DataType, to: &DataType) -> bool {
             | DataType::Interval
     );
     let styled_text = (is_styled || from.is_geometric()) && to.is_string();
-    let words = from.is_string() && reads_words(to);
+    // `xmloption` decides which texts are valid XML.
+    let words = from.is_string() && (reads_words(to) || to.oid() == oid::XML);
     // The text of these types contains dates or times.
     let has_times = |ty: &DataType| {
         matches!(ty, DataType::Row(_))

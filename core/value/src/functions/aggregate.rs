@@ -190,6 +190,8 @@ declarations! {
     => Aggregate(Kind::SpreadFloat { population: true, root: true });
     #[sql(3538 string_agg(TEXT, TEXT) -> TEXT, Immutable)]
     => Aggregate(Kind::StringAgg);
+    #[sql(2901 xmlagg(XML) -> XML, Immutable)]
+    => Aggregate(Kind::XmlAgg);
     #[sql(2107 sum(INT8) -> NUMERIC, Immutable)]
     => Aggregate(Kind::SumBigint);
     #[sql(2108 sum(INT4) -> INT8, Immutable)]

@@ -23,7 +23,7 @@ functions!(
             }
             "base64" => {
                 check_size(bytes.len() / 3 * 4)?;
-                text(encode_base64(bytes))
+                text(base64_lines(bytes, 76))
             }
             "escape" => {
                 let mut out = String::with_capacity(bytes.len());
@@ -188,11 +188,11 @@ fn unknown(encoding: &str) -> SqlError {
     SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
 }
 
-/// Encodes bytes as base64. As in PostgreSQL, lines have 76 characters.
-fn encode_base64(bytes: &[u8]) -> String {
+/// Encodes bytes as base64. Lines have `width` characters.
+pub(super) fn base64_lines(bytes: &[u8], width: usize) -> String {
     let mut out = String::with_capacity(bytes.len() * 4 / 3 + 4);
     for (at, chunk) in bytes.chunks(3).enumerate() {
-        if at != 0 && at % 19 == 0 {
+        if at != 0 && at % (width / 4) == 0 {
             out.push('\n');
         }
         let byte = |i: usize| u32::from(chunk.get(i).copied().unwrap_or(0));

@@ -150,7 +150,7 @@ impl FunctionDef {
 const fn is_sized(mut args: &[u32]) -> bool {
     use oid::*;
     while let [first, rest @ ..] = args {
-        if matches!(*first, TEXT | BPCHAR | VARCHAR | BYTEA | BIT | VARBIT | NUMERIC)
+        if matches!(*first, TEXT | BPCHAR | VARCHAR | BYTEA | BIT | VARBIT | NUMERIC | XML)
             || matches!(*first, JSON | JSONB | TEXT_ARRAY | RECORD | TSVECTOR | TSQUERY | HSTORE)
             || matches!(
                 *first,

@@ -19,6 +19,8 @@ functions!(
     #[sql(3153 array_to_json(ANYARRAY) -> JSON, Stable)]
     #[sql(3155 row_to_json(RECORD) -> JSON, Stable)]
     #[sql(3176 to_json(ANYELEMENT) -> JSON, Stable)]
+    #[sql(9662 json_scalar(ANY) -> JSON, Immutable, internal)]
+    #[sql(9663 json_scalar(ANY) -> JSON, Stable, internal)]
     pub(super) fn to_json(value: &Datum, context: &EvalContext<'_>) -> Outcome {
         let mut out = String::new();
         write(&mut out, value, context)?;
@@ -182,7 +184,7 @@ fn iso<'a>(context: &EvalContext<'a>) -> EvalContext<'a> {
 }
 
 /// Returns an object whose keys and values alternate in the arguments.
-fn object(
+pub(super) fn object(
     type_name: &str,
     values: &[Datum],
     context: &EvalContext<'_>,
@@ -220,7 +222,7 @@ fn object(
     Ok(out)
 }
 
-fn array(values: &[Datum], context: &EvalContext<'_>) -> Result<String, SqlError> {
+pub(super) fn array(values: &[Datum], context: &EvalContext<'_>) -> Result<String, SqlError> {
     let mut out = String::from("[");
     for (at, item) in values.iter().enumerate() {
         out.push_str(if at == 0 { "" } else { ", " });

@@ -60,11 +60,11 @@ fn json(text: String) -> Datum {
 }
 
 /// The values that a path selects, up to the first error of the data.
-struct Selection {
-    values: Vec<String>,
-    error: Option<SqlError>,
-    is_silent: bool,
-    is_strict: bool,
+pub(super) struct Selection {
+    pub(super) values: Vec<String>,
+    pub(super) error: Option<SqlError>,
+    pub(super) is_silent: bool,
+    pub(super) is_strict: bool,
 }
 
 impl Selection {

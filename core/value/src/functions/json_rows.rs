@@ -127,7 +127,7 @@ functions!(
 );
 
 /// Converts a JSON value to a type. The fields of a row that the value lacks come from `base`.
-fn typed(
+pub(super) fn typed(
     key: &str,
     value: &str,
     ty: &DataType,

@@ -30,6 +30,7 @@ mod digest;
 mod distance;
 mod embedding;
 mod enumeration;
+mod form;
 mod geometry;
 mod geometry_predicates;
 mod hook;
@@ -40,6 +41,7 @@ mod json_path;
 mod json_path_run;
 mod json_path_time;
 mod json_rows;
+mod json_standard;
 mod log_position;
 mod ltree;
 mod math;
@@ -71,6 +73,7 @@ mod unaccent;
 mod unicode;
 mod uuid;
 mod window;
+mod xml;
 
 #[cfg(test)]
 mod tests;
@@ -79,6 +82,7 @@ mod tests;
 pub(crate) use digest::md5_hex;
 
 pub use arguments::{Arguments, FromArguments, FromDatum};
+pub use form::FormFunction;
 pub use hook::BindHook;
 pub use password::crypt;
 pub(crate) use registry::call_id;

@@ -183,6 +183,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::json_creation::FUNCTIONS,
     super::json_path::FUNCTIONS,
     super::json_rows::FUNCTIONS,
+    super::json_standard::FUNCTIONS,
     super::log_position::FUNCTIONS,
     super::ltree::FUNCTIONS,
     super::math::FUNCTIONS,
@@ -216,6 +217,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::uuid::FUNCTIONS,
     super::unicode::FUNCTIONS,
     super::window::DECLARATIONS,
+    super::xml::FUNCTIONS,
 ];
 
 struct Registry {

@@ -52,6 +52,7 @@ pub mod oid {
     pub const REGNAMESPACE: u32 = 4089;
     pub const REGROLE: u32 = 4096;
     pub const XML: u32 = 142;
+    pub const XML_ARRAY: u32 = 143;
     pub const POINT: u32 = 600;
     pub const LSEG: u32 = 601;
     pub const PATH: u32 = 602;

@@ -5,14 +5,25 @@ use sqlparser::tokenizer::Token;
 
 use super::literal::number;
 use super::window::over;
-use crate::ast::{Expr, ExprKind, FunctionCall, Literal, Name, ObjectName};
+use super::{json, xml};
+use crate::ast::{Expr, ExprKind, FormKind, FunctionCall, Literal, Name, ObjectName};
 use crate::cursor::Cursor;
 use crate::error::unsupported;
 use crate::grammar::query::order_by;
 
 /// Parses the arguments and the clauses after the name of a function.
 pub(super) fn call(cursor: &mut Cursor, name: ObjectName) -> Result<Expr, SqlError> {
-    let mut call = with_arguments(cursor, name)?;
+    if let Some(kind) = FormKind::of_json(&name) {
+        return json::call(cursor, name, kind);
+    }
+    with_arguments(cursor, name).and_then(|call| call_clauses(cursor, call)).map(expression)
+}
+
+/// Parses the clauses after the arguments.
+pub(super) fn call_clauses(
+    cursor: &mut Cursor,
+    mut call: FunctionCall,
+) -> Result<FunctionCall, SqlError> {
     if cursor.eat_all(&["within", "group"]) {
         call.within_group = cursor.enclosed(|cursor| match cursor.at_word("order") {
             true => order_by(cursor),
@@ -26,44 +37,50 @@ pub(super) fn call(cursor: &mut Cursor, name: ObjectName) -> Result<Expr, SqlErr
     }
     cursor.refuse(&["IGNORE NULLS", "RESPECT NULLS OVER"])?;
     call.over = over(cursor)?.map(Box::new);
-    Ok(expression(call))
+    Ok(call)
 }
 
 /// Parses a function in FROM or after CALL. No clause follows its arguments.
 pub(crate) fn table_call(cursor: &mut Cursor) -> Result<FunctionCall, SqlError> {
     cursor.refuse(&["CAST"])?;
-    let call = match special(cursor)? {
-        Some(Expr { kind: ExprKind::Function(call), .. }) => call,
-        _ => cursor.function_name().and_then(|name| with_arguments(cursor, name))?,
+    let found = match special(cursor)? {
+        Some(found) => found,
+        None => cursor.function_name().and_then(|name| match FormKind::of_json(&name) {
+            Some(kind) => json::call(cursor, name, kind),
+            None => with_arguments(cursor, name).map(expression),
+        })?,
     };
-    if call.bare || call.star || call.distinct || !call.order_by.is_empty() {
-        return Err(unsupported("this kind of call in FROM or CALL", call.name.position()));
+    match found.kind {
+        ExprKind::Function(call)
+            if !(call.bare || call.star || call.distinct) && call.order_by.is_empty() =>
+        {
+            Ok(call)
+        }
+        _ => Err(unsupported("this kind of call in FROM or CALL", found.position)),
     }
-    Ok(call)
 }
 
 fn with_arguments(cursor: &mut Cursor, name: ObjectName) -> Result<FunctionCall, SqlError> {
-    let mut call = plain_call(name, Vec::new());
-    cursor.enclosed(|cursor| {
-        call.star = cursor.eat_token(&Token::Mul);
-        if !call.star && cursor.peek() != Some(&Token::RParen) {
-            call.distinct = !cursor.eat("all") && cursor.eat("distinct");
-            loop {
-                call.variadic = cursor.eat("variadic");
-                call.args.push(argument(cursor)?);
-                if call.variadic || !cursor.eat_token(&Token::Comma) {
-                    break;
-                }
-            }
-            call.order_by = order_by(cursor)?;
-        }
-        // Clauses of SQL/JSON, which later versions of PostgreSQL have.
-        if cursor.peek() == Some(&Token::Colon) {
-            return Err(cursor.unsupported("a pair of a key and a value"));
-        }
-        cursor.refuse(&["VALUE", "RETURNING", "PASSING", "COLUMNS", "NULL ON", "ABSENT ON"])
-    })?;
+    let mut call = FunctionCall::plain(name, Vec::new());
+    cursor.enclosed(|cursor| arguments(cursor, &mut call))?;
     Ok(call)
+}
+
+/// Parses what an ordinary call has between its parentheses.
+pub(super) fn arguments(cursor: &mut Cursor, call: &mut FunctionCall) -> Result<(), SqlError> {
+    call.star = cursor.eat_token(&Token::Mul);
+    if !call.star && cursor.peek() != Some(&Token::RParen) {
+        call.distinct = !cursor.eat("all") && cursor.eat("distinct");
+        loop {
+            call.variadic = cursor.eat("variadic");
+            call.args.push(argument(cursor)?);
+            if call.variadic || !cursor.eat_token(&Token::Comma) {
+                break;
+            }
+        }
+        call.order_by = order_by(cursor)?;
+    }
+    Ok(())
 }
 
 fn at_named_argument(cursor: &Cursor) -> bool {
@@ -93,7 +110,7 @@ pub(super) fn special(cursor: &mut Cursor) -> Result<Option<Expr>, SqlError> {
         | ("current_schema", false)
         | ("current_catalog" | "current_date" | "current_role" | "current_user", _)
         | ("session_user" | "user", _) => {
-            let call = plain_call(ObjectName { parts: vec![cursor.label()?] }, Vec::new());
+            let call = FunctionCall::plain(ObjectName { parts: vec![cursor.label()?] }, Vec::new());
             return Ok(Some(expression(FunctionCall { bare: true, ..call })));
         }
         ("extract", true) => extract,
@@ -112,8 +129,15 @@ pub(super) fn special(cursor: &mut Cursor) -> Result<Option<Expr>, SqlError> {
         ("collation", _) if cursor.keyword_at(1) == "for" => {
             return Err(cursor.unsupported("COLLATION FOR"));
         }
-        ("treat" | "unique" | "xmlelement" | "xmlexists" | "xmlforest" | "xmlparse", true)
-        | ("xmlpi" | "xmlroot" | "xmlserialize" | "xmltable", true) => {
+        ("xmlexists", true) => |cursor: &mut Cursor| xml::path_and_document(cursor).map(Vec::from),
+        ("xmlconcat", true) => return xml::call(cursor, FormKind::XmlConcat).map(Some),
+        ("xmlelement", true) => return xml::call(cursor, FormKind::XmlElement).map(Some),
+        ("xmlforest", true) => return xml::call(cursor, FormKind::XmlForest).map(Some),
+        ("xmlparse", true) => return xml::call(cursor, FormKind::XmlParse).map(Some),
+        ("xmlpi", true) => return xml::call(cursor, FormKind::XmlPi).map(Some),
+        ("xmlroot", true) => return xml::call(cursor, FormKind::XmlRoot).map(Some),
+        ("xmlserialize", true) => return xml::call(cursor, FormKind::XmlSerialize).map(Some),
+        ("treat" | "unique", true) => {
             return Err(cursor.unsupported(&name.to_ascii_uppercase()));
         }
         _ => return Ok(None),
@@ -196,31 +220,20 @@ fn trim(cursor: &mut Cursor) -> Result<Vec<Expr>, SqlError> {
 
 /// Returns a call without clauses.
 pub(crate) fn named_call(name: &str, position: u32, args: Vec<Expr>) -> Expr {
-    expression(plain_call(ObjectName { parts: vec![Name::new(name, false, position)] }, args))
+    expression(keyword_call(name, position, args))
 }
 
-fn plain_call(name: ObjectName, args: Vec<Expr>) -> FunctionCall {
-    let (star, distinct, order_by, within_group, filter, over, bare) = Default::default();
-    FunctionCall {
-        name,
-        args,
-        variadic: false,
-        star,
-        distinct,
-        order_by,
-        within_group,
-        filter,
-        over,
-        bare,
-    }
+/// Returns a call without clauses whose name is a keyword.
+pub(super) fn keyword_call(name: &str, position: u32, args: Vec<Expr>) -> FunctionCall {
+    FunctionCall::plain(ObjectName { parts: vec![Name::new(name, false, position)] }, args)
 }
 
-fn expression(call: FunctionCall) -> Expr {
+pub(super) fn expression(call: FunctionCall) -> Expr {
     Expr { position: call.name.position(), kind: ExprKind::Function(call) }
 }
 
 /// Parses CAST in FROM, as a call that returns its argument.
 pub(crate) fn table_cast(cursor: &mut Cursor) -> Result<FunctionCall, SqlError> {
     let name = Name::new("coalesce", false, cursor.position());
-    Ok(plain_call(ObjectName { parts: vec![name] }, vec![super::operand::word(cursor)?]))
+    Ok(FunctionCall::plain(ObjectName { parts: vec![name] }, vec![super::operand::word(cursor)?]))
 }

@@ -135,17 +135,17 @@ fn test(cursor: &mut Cursor, operand: Box<Expr>) -> Result<Expr, SqlError> {
         let right = right(cursor, Precedence::Is)?;
         return Ok(Expr { kind: ExprKind::IsDistinct { left: operand, right, negated }, position });
     }
-    cursor.refuse(&["DOCUMENT", "JSON"])?;
+    let signed =
+        |test| if negated { Expr { kind: ExprKind::Not(Box::new(test)), position } } else { test };
+    if cursor.at_word("document") || cursor.at_word("json") {
+        return Ok(signed(super::json::test(cursor, *operand)));
+    }
     let form = super::call::normal_form(cursor);
     if form.is_some() || cursor.at_word("normalized") {
         cursor.expect("normalized")?;
         let call =
             named_call("is_normalized", position, [*operand].into_iter().chain(form).collect());
-        return Ok(if negated {
-            Expr { kind: ExprKind::Not(Box::new(call)), position }
-        } else {
-            call
-        });
+        return Ok(signed(call));
     }
     let value =
         cursor.choose(&[("true", Some(true)), ("false", Some(false)), ("unknown", None)])?;

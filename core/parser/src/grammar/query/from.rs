@@ -101,6 +101,9 @@ fn item(cursor: &mut Cursor) -> Result<TableRef, SqlError> {
         };
     }
     if at_call(cursor) {
+        if cursor.second_is_open() && super::document::is_next(cursor) {
+            return super::document::table(cursor).map(Box::new).map(TableRef::Document);
+        }
         let call = table_call(cursor)?;
         return functions(cursor, vec![call]);
     }
@@ -151,7 +154,7 @@ fn parentheses(cursor: &mut Cursor, lateral: bool) -> Result<TableRef, SqlError>
 }
 
 /// Parses `[AS] name [(columns)]`, if it is next.
-fn alias(cursor: &mut Cursor) -> Result<Option<TableAlias>, SqlError> {
+pub(super) fn alias(cursor: &mut Cursor) -> Result<Option<TableAlias>, SqlError> {
     if !cursor.eat("as") && !cursor.at_name() {
         return Ok(None);
     }

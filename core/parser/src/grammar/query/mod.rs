@@ -2,6 +2,7 @@
 
 mod clauses;
 mod compound;
+mod document;
 mod from;
 mod select;
 

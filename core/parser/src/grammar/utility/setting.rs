@@ -76,7 +76,10 @@ pub(super) fn set(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         let name = if is_session { "session_authorization" } else { "role" }.to_owned();
         return Ok(Statement::Set(Setting { name, value, scope }));
     }
-    cursor.refuse(&["XML OPTION"])?;
+    if cursor.eat_all(&["xml", "option"]) {
+        let value = Some(cursor.choose(&["document", "content"].map(|own| (own, own)))?.to_owned());
+        return Ok(Statement::Set(Setting { name: "xmloption".to_owned(), value, scope }));
+    }
     let name = parameter(cursor)?;
     cursor.refuse(&["FROM CURRENT"])?;
     if !cursor.eat_token(&Token::Eq) {

@@ -179,7 +179,7 @@ pub(crate) fn cast_through(value: &Compound, to: &DataType) -> Result<Option<Dat
             DataType::Float4,
             embedding::elements(value).into_iter().map(Datum::Float4).collect(),
         ),
-        (oid::CITEXT, _) => Datum::text(value.text()),
+        (oid::CITEXT | oid::XML, _) => Datum::text(value.text()),
         (oid::XID8, DataType::Xid) => Datum::Oid(value.number(1) as u32),
         (oid::INET, _) => Datum::text(&InetAddress::of(value).text(true)),
         (oid::MONEY, DataType::Numeric { .. }) => {

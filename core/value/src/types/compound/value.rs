@@ -17,6 +17,7 @@ use crate::types::geometry::format::is_geometric;
 use crate::types::geometry::shape::Figure;
 use crate::types::json::path_text::normal_path;
 use crate::types::type_table::oid;
+use crate::types::xml::{self, text::DeclaredXml};
 use shardforge_base::error::{SqlError, sqlstate};
 use std::sync::Arc;
 
@@ -87,7 +88,9 @@ impl CompoundType {
         context: &ParseContext<'_>,
     ) -> Result<Datum, SqlError> {
         match self.oid {
-            oid::REFCURSOR | oid::XML => Ok(Compound::datum(self.oid, vec![Datum::text(text)])),
+            oid::XML => xml::read::check(text, context.style.xml_document)
+                .and_then(|()| xml::text::datum(text)),
+            oid::REFCURSOR => Ok(Compound::datum(self.oid, vec![Datum::text(text)])),
             oid::JSONPATH => Ok(Compound::datum(self.oid, vec![Datum::text(&normal_path(text)?)])),
             oid::CITEXT => Ok(simple::citext(text)),
             oid::BIT | oid::VARBIT => simple::parse_bits(self, text, explicit),
@@ -215,6 +218,7 @@ impl Compound {
             (oid::SPARSEVEC, _) => sparse::write(self, out),
             (oid::HSTORE, _) => hstore::write(self, out),
             (oid::TSVECTOR, _) => tsvector::write(self, out),
+            (oid::XML, _) => out.push_str(&DeclaredXml::of(self.text()).shown()),
             (_, [.., Datum::Text(text)]) => out.push_str(text),
             (ty, _) if range::member_oid(ty).is_some() => multirange::write(self, options, out),
             _ => RangeValue::of(self).write(options, out),
@@ -243,6 +247,7 @@ impl Compound {
             (oid::JSONPATH | oid::LTREE | oid::LQUERY | oid::LTXTQUERY, _) => {
                 out.extend([1].into_iter().chain(self.text().bytes()))
             }
+            (oid::XML, _) => out.extend(DeclaredXml::of(self.text()).shown().bytes()),
             (_, [last] | [_, last]) => last.write_binary(&last.natural_type(), out),
             _ => RangeValue::of(self).send(out),
         }

@@ -1,0 +1,154 @@
+//! Binds `JSON_TABLE` and `XMLTABLE`: a function finds the rows, and a projection computes their columns.
+
+use std::collections::BTreeSet;
+
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::limit;
+use shardforge_parser::ast::{
+    self, DocumentColumn, DocumentTable, ExprKind, FormKind, JsonBehavior, Literal,
+};
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::Expr;
+use shardforge_value::functions::{FormFunction, FunctionId};
+use shardforge_value::types::type_table::oid;
+use shardforge_value::types::{CastContext, DataType, json};
+
+use super::binder::{Binder, Clause, Typed, rename};
+use super::coerce::cast_to;
+use super::form::{flag, syntax, word};
+use super::from::derived;
+use super::scope::Scope;
+use super::table_function::plain;
+use crate::plan::{Field, LogicalPlan, SetCall};
+
+impl Binder<'_> {
+    /// Returns the plan of the table, and the values that it reads from the items to its left.
+    pub(super) fn document_table(
+        &mut self,
+        table: &DocumentTable,
+        left: &Scope,
+    ) -> Result<(LogicalPlan, Vec<(usize, Expr)>), SqlError> {
+        if limit::COLUMNS_MAX < table.columns.len().max(table.paths.len()) {
+            let message =
+                format!("functions in FROM can return at most {} columns", limit::COLUMNS_MAX);
+            return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message));
+        }
+        self.record_form();
+        self.level().scope = left.clone();
+        let rows = |binder: &mut Self| {
+            binder.without_sets("table functions", |own| own.document_rows(table))
+        };
+        let ((plan, mut fields), captures) =
+            self.nested(|binder| binder.within(Clause::From, rows))?;
+        rename(&mut fields, &table.alias.columns, &table.alias.name.text)?;
+        self.level().scope = derived(&table.alias.name.text, &fields);
+        Ok((plan, self.own_captures(captures, true)?))
+    }
+
+    fn document_rows(
+        &mut self,
+        table: &DocumentTable,
+    ) -> Result<(LogicalPlan, Vec<Field>), SqlError> {
+        let mut call = if table.is_xml { self.xml_rows(table)? } else { self.json_rows(table)? };
+        let input =
+            self.apply_subqueries(LogicalPlan::one_row(), &mut Vec::from_iter(&mut call.args));
+        let (first, input) = (input.width(), Box::new(input));
+        let (mut exprs, mut fields, mut counted) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for (at, column) in table.columns.iter().enumerate() {
+            let value = match &column.clauses.returning {
+                Some(_) if table.is_xml => self.xml_column(column, first + at)?,
+                Some(_) => self.json_column(column, first)?,
+                None if counted.insert(column.level) => {
+                    let at = if table.is_xml { at } else { 2 * column.level + 2 };
+                    Typed::new(Expr::Column(first + at), DataType::Int4, 0)
+                }
+                None => {
+                    return Err(syntax(
+                        "only one FOR ORDINALITY column is allowed",
+                        column.name.position,
+                    ));
+                }
+            };
+            let value = self.with_rules(value, column.clauses.returning.as_ref());
+            exprs.push(value.expr);
+            fields.push(Field { rules: value.rules, ..plain(&column.name.text, value.ty) });
+        }
+        let rows = LogicalPlan::Expand { input, calls: vec![call], ordinality: false };
+        let input = Box::new(self.apply_subqueries(rows, &mut Vec::from_iter(&mut exprs)));
+        Ok((LogicalPlan::Project { input, exprs }, fields))
+    }
+
+    fn json_rows(&mut self, table: &DocumentTable) -> Result<SetCall, SqlError> {
+        let document = self.json_document(&table.document, &DataType::Jsonb)?.expr;
+        let mut args = vec![document, self.json_variables(&table.passing)?, flag(table.raises)];
+        for (path, outer) in &table.paths {
+            args.extend([self.json_path(path)?, Expr::constant(Datum::Int8(*outer as i64))]);
+        }
+        let function = Some(FunctionId(FormFunction::JsonTable as u32));
+        Ok(SetCall { function, args, width: 1 + 2 * table.paths.len() })
+    }
+
+    fn json_column(&mut self, column: &DocumentColumn, first: usize) -> Result<Typed, SqlError> {
+        use DataType::{Array, Json, Jsonb, Row};
+        let own = &column.clauses;
+        let kind = match self.returned_type(own, DataType::Text)? {
+            _ if column.is_test => FormKind::JsonExists,
+            Json | Jsonb | Array(_) | Row(_) => FormKind::JsonQuery,
+            _ if own.format.or(own.omits_quotes).is_some() || own.wrapper.is_some() => {
+                FormKind::JsonQuery
+            }
+            _ => FormKind::JsonValue,
+        };
+        let (mut member, position) = (String::from("$."), column.name.position);
+        json::quote(&mut member, &column.name.text);
+        let member = ast::Expr { kind: ExprKind::Literal(Literal::String(member)), position };
+        let source = [first + 2 * column.level + 1, first].map(Expr::Column);
+        self.json_query(kind, source, column.path.as_ref().unwrap_or(&member), own)
+    }
+
+    fn xml_rows(&mut self, table: &DocumentTable) -> Result<SetCall, SqlError> {
+        let text = |binder: &mut Self, expr| binder.xml_argument(expr, &DataType::Text, "XMLTABLE");
+        let (mut items, mut names) = (Vec::new(), BTreeSet::new());
+        for item in &table.passing {
+            let ExprKind::Named { name, value } = &item.kind else { continue };
+            if !names.insert(&name.text) {
+                return Err(syntax(
+                    format!("namespace name \"{name}\" is not unique"),
+                    item.position,
+                ));
+            }
+            items.extend([word(&name.text), text(self, &**value)?]);
+        }
+        let mut args = vec![
+            text(self, &table.paths[0].0)?,
+            self.xml_argument(&table.document, &DataType::compound(oid::XML), "XMLTABLE")?,
+            Expr::Array { element: DataType::Text, items },
+        ];
+        for column in &table.columns {
+            let mode = match self.returned_type(&column.clauses, DataType::Void)? {
+                DataType::Void => "ordinality",
+                ty if ty.oid() == oid::XML => "xml",
+                ty if ty.category() == b'N' => "number",
+                _ => "text",
+            };
+            let path = column.path.as_ref().map(|path| text(self, path)).transpose()?;
+            args.extend([word(mode), path.unwrap_or_else(|| word(&column.name.text))]);
+        }
+        let function = Some(FunctionId(FormFunction::XmlTable as u32));
+        Ok(SetCall { function, args, width: table.columns.len() })
+    }
+
+    fn xml_column(&mut self, column: &DocumentColumn, at: usize) -> Result<Typed, SqlError> {
+        let ty = self.returned_type(&column.clauses, DataType::Text)?;
+        let found = Typed::new(Expr::Column(at), DataType::Text, 0);
+        let mut choices = vec![cast_to(found, &ty, CastContext::Assignment)?.expr];
+        if let Some(JsonBehavior::Default(expr)) = &column.clauses.behaviors[0] {
+            choices.push(self.xml_argument(expr, &ty, "XMLTABLE")?);
+        }
+        if column.is_required {
+            let message = format!("null is not allowed in column \"{}\"", column.name);
+            choices.push(Expr::Error(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message)));
+        }
+        Ok(Typed::new(Expr::Coalesce(choices), ty, 0))
+    }
+}

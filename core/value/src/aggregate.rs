@@ -232,7 +232,9 @@ impl Accumulator {
             Kind::Pairs(_) => State::Pairs(PairSums::default()),
             Kind::Percentile { .. } => State::Percentile(Box::default()),
             Kind::Mode => State::Mode(Box::default()),
-            Kind::RangeAgg | Kind::ArrayAgg | Kind::XmlAgg => State::Items { items: Vec::new(), bytes: 0 },
+            Kind::RangeAgg | Kind::ArrayAgg | Kind::XmlAgg => {
+                State::Items { items: Vec::new(), bytes: 0 }
+            }
         };
         let element = call.args.first().cloned().unwrap_or(DataType::Unknown);
         Self { kind: call.kind, element, state }

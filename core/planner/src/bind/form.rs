@@ -117,7 +117,9 @@ impl Binder<'_> {
             }
             _ if ty == DataType::Bytea => return Ok(ty),
             Some(true) => "cannot set JSON encoding for non-bytea output types",
-            Some(false) if !is_json && !ty.is_string() => "cannot use JSON format with non-string output types",
+            Some(false) if !is_json && !ty.is_string() => {
+                "cannot use JSON format with non-string output types"
+            }
             _ => return Ok(ty),
         };
         Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, refused).at(name.position))

@@ -144,7 +144,8 @@ impl Binder<'_> {
             ty => Err(mismatch(
                 format!("cannot use type {ty} in RETURNING clause of JSON_SERIALIZE()"),
                 &value,
-            ).hint("Try returning a string type or bytea.")),
+            )
+            .hint("Try returning a string type or bytea.")),
         }
     }
 
@@ -255,8 +256,7 @@ impl Binder<'_> {
     fn json_default(&mut self, expr: &ast::Expr, ty: &DataType) -> Result<Expr, SqlError> {
         let value = self.expr(expr)?;
         if !value.expr.columns().is_empty() || expr.subquery_position().is_some() {
-            let message =
-                "can only specify a constant, non-aggregate function, or operator expression for DEFAULT";
+            let message = "can only specify a constant, non-aggregate function, or operator expression for DEFAULT";
             return Err(mismatch(message.into(), &value));
         }
         match value.ty {
@@ -282,13 +282,14 @@ impl Binder<'_> {
                 (Some(_), _) => true,
             };
             if !is_valid {
-let (name, valid) = match kind {
-FormKind::JsonExists => ("EXISTS", "TRUE, FALSE, or UNKNOWN"),
-FormKind::JsonValue => ("VALUE", "NULL, or DEFAULT expression"),
-_ => ("QUERY", "NULL, EMPTY ARRAY, EMPTY OBJECT, or DEFAULT expression"),
-};
-let only = format!("Only ERROR, {valid} is allowed in ON {event} for JSON_{name}().");
-return Err(syntax(format!("invalid ON {event} behavior"), 0).detail(only));
+                let (name, valid) = match kind {
+                    FormKind::JsonExists => ("EXISTS", "TRUE, FALSE, or UNKNOWN"),
+                    FormKind::JsonValue => ("VALUE", "NULL, or DEFAULT expression"),
+                    _ => ("QUERY", "NULL, EMPTY ARRAY, EMPTY OBJECT, or DEFAULT expression"),
+                };
+                let only =
+                    format!("Only ERROR, {valid} is allowed in ON {event} for JSON_{name}().");
+                return Err(syntax(format!("invalid ON {event} behavior"), 0).detail(only));
             }
         }
         if kind == FormKind::JsonValue && clauses.format.is_some() {

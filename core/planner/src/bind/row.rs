@@ -41,7 +41,7 @@ impl Binder<'_> {
         }
         let mut all = Vec::new();
         for item in items {
-            if !item.is_all_fields() {
+            if !item.is_all_fields() || self.is_scalar_function(item) {
                 all.push(item.clone());
                 continue;
             }
@@ -55,6 +55,15 @@ impl Binder<'_> {
             all.extend(self.fields_of(item)?.into_iter().map(field));
         }
         Ok(Cow::Owned(all))
+    }
+
+    /// Whether `name.*` names a function in FROM that returns no rows of a composite type. Its value is its only field.
+    fn is_scalar_function(&self, item: &ast::Expr) -> bool {
+        let ast::ExprKind::Field { operand, .. } = &item.kind else { return false };
+        let ast::ExprKind::Column(names) = &operand.kind else { return false };
+        let mut columns =
+            self.levels.iter().rev().flat_map(|level| level.scope.of_table(None, &names[0].text));
+        names.len() == 1 && columns.next().is_some_and(|own| own.is_whole)
     }
 
     /// Binds a composite value, and returns its fields with their names.

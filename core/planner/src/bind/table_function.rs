@@ -68,7 +68,12 @@ impl Binder<'_> {
             field.name = self.output_name(call).unwrap_or_else(|| name.clone());
         }
         let populates = calls.iter().any(|call| hook_of(call) == Some(BindHook::PopulateRecord));
-        let defined = self.defined_type(function, &fields)?;
+        let defined = match &fields[..] {
+            [Field { ty: DataType::Row(row), .. }] if populates && row.oid == 0 => {
+                self.check_defined(function, row).map(|()| None)?
+            }
+            _ => self.defined_type(function, &fields)?,
+        };
         defined.iter().for_each(|ty| populate(&mut calls[0], ty));
         let ordinality = function.ordinality;
         let width = input.width();
@@ -104,6 +109,29 @@ impl Binder<'_> {
         scope.columns.iter_mut().for_each(|column| column.is_whole = is_scalar && !ordinality);
         self.level().scope = scope;
         Ok((plan, self.own_captures(captures, true)?))
+    }
+
+    /// Fails if a list of columns has other types than the record that a function fills.
+    fn check_defined(&mut self, function: &FunctionTable, row: &RowType) -> Result<(), SqlError> {
+        let (count, wanted) = (row.fields.len(), function.types.len());
+        let message = "function return row and query-specified return row do not match";
+        let wrong =
+            |detail| Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).detail(detail));
+        if wanted != 0 && wanted != count {
+            let noun = if count == 1 { "attribute" } else { "attributes" };
+            return wrong(format!(
+                "Returned row contains {count} {noun}, but query expects {wanted}."
+            ));
+        }
+        for ((own, name), at) in row.types().zip(&function.types).zip(1..) {
+            let ty = self.data_type(name)?;
+            if ty.oid() != own.oid() {
+                return wrong(format!(
+                    "Returned type {own} at ordinal position {at}, but query expects {ty}."
+                ));
+            }
+        }
+        Ok(())
     }
 
     fn add_former_names(&mut self, field: &mut Field) {

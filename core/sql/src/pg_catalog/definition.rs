@@ -8,7 +8,7 @@ use super::fixed::operator_class;
 use super::names::{expression, relation_name, scope, spelling};
 use crate::context::execution::ExecContext;
 use crate::execute::planned::PlanFacts;
-use shardforge_parser::ast::{ObjectName};
+use shardforge_parser::ast::ObjectName;
 use shardforge_parser::parse_expression;
 use shardforge_parser::{TableMention, table_ends};
 use shardforge_planner::bind::body_references;

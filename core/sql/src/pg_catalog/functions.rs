@@ -158,7 +158,6 @@ implementations! {
     // The queries of tools contain these functions, mostly over tables without rows.
     inet_server_addr(2198) => unsupported(_);
     inet_server_port(2199) => unsupported(_);
-    pg_column_size(1269) => unsupported(_);
     pg_conf_load_time(2034) => unsupported(_);
     pg_filenode_relation(3454) => unsupported(_);
     pg_get_ruledef(1573 | 2504) => unsupported(_);

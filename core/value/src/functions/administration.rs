@@ -25,6 +25,14 @@ fn split_number(text: &str) -> Option<(&str, &str)> {
 }
 
 functions!(
+    /// Returns the bytes of a value in a stored row, before compression.
+    #[sql(1269 pg_column_size(ANY) -> INT4, Stable)]
+    fn column_size(value: &Datum) -> Outcome {
+        let mut bytes = Vec::new();
+        let is_stored = crate::codec::encode_field(&mut bytes, &value.natural_type(), value);
+        Ok(super::registry::int(if is_stored { bytes.len() } else { value.size_bytes() }))
+    }
+
     /// `pg_size_pretty`: a number of bytes in a readable unit.
     #[sql(2288 pg_size_pretty(INT8) -> TEXT, Immutable)]
     #[sql(3166 pg_size_pretty(NUMERIC) -> TEXT, Immutable)]
@@ -123,7 +131,6 @@ declarations! {
     #[sql(2561 pg_blocking_pids(INT4) -> INT4_ARRAY, Volatile)]
     #[sql(3378 pg_isolation_test_session_is_blocked(INT4, INT4_ARRAY) -> BOOL, Volatile)]
     #[sql(2171 pg_cancel_backend(INT4) -> BOOL, Volatile)]
-    #[sql(1269 pg_column_size(ANY) -> INT4, Stable)]
     #[sql(2168 pg_database_size(NAME) -> INT8, Volatile)]
     #[sql(2324 pg_database_size(OID) -> INT8, Volatile)]
     #[sql(3809 pg_export_snapshot() -> TEXT, Volatile)]

@@ -23,7 +23,8 @@ use crate::types::json::{JsonKind, canonical, check, kind, parts, scalar_text};
 use crate::types::record::Record;
 
 const NO_SCALAR: &str = "JSON path expression in JSON_VALUE must return single scalar item";
-const NO_WRAPPER: &str = "JSON path expression in JSON_QUERY must return single item when no wrapper is requested";
+const NO_WRAPPER: &str =
+    "JSON path expression in JSON_QUERY must return single item when no wrapper is requested";
 
 functions!(
     #[sql(9660 is_json(TEXT, TEXT, BOOL) -> BOOL, Immutable, internal)]
@@ -163,9 +164,9 @@ fn check_keys(text: &str, descends: bool, allowance: Allowance) -> Result<(), Sq
     for (key, value) in parts(text).into_iter().flatten() {
         allowance.spend(1)?;
         if key.is_some_and(|key| !keys.insert(key.text().unwrap_or(key.inner.into()))) {
-let shown = key.filter(|_| !descends).map(|key| format!(": \"{}\"", key.inner));
-let message = format!("duplicate JSON object key value{}", shown.unwrap_or_default());
-return fail("22030", &message);
+            let shown = key.filter(|_| !descends).map(|key| format!(": \"{}\"", key.inner));
+            let message = format!("duplicate JSON object key value{}", shown.unwrap_or_default());
+            return fail("22030", &message);
         }
         if descends {
             check_keys(value, true, allowance)?;
@@ -187,9 +188,7 @@ fn single(mut items: Vec<String>, wrapper: i64, mode: &str) -> Result<String, Sq
 fn converted(item: &str, mode: &str, ty: &DataType, context: &EvalContext<'_>) -> Outcome {
     let read = |text: &str| cast(&Datum::text(text), &DataType::Unknown, ty, false, context);
     match (mode, kind(item), ty) {
-        ("value", ..) if !is_scalar(item) => {
-            fail("2203F", NO_SCALAR)
-        }
+        ("value", ..) if !is_scalar(item) => fail("2203F", NO_SCALAR),
         ("value", JsonKind::Null, _) => Ok(Datum::Null),
         ("value" | "keep", _, DataType::Json | DataType::Jsonb) => Ok(Datum::Json(item.into())),
         ("value", JsonKind::Bool, _) => read(&item[..1]),

@@ -77,7 +77,9 @@ fn reference(text: &str) -> Result<(Reference<'_>, &str), String> {
     let found = stream.consume_reference().map_err(|error| error.to_string())?;
     let (own, rest) = text.split_at(stream.pos());
     // `xmlparser` returns U+FFFD for a number that is no character.
-    let is_written = || ["fffd;", "65533;"].contains(&own.to_lowercase().trim_start_matches(['&', '#', 'x', '0']));
+    let is_written = || {
+        ["fffd;", "65533;"].contains(&own.to_lowercase().trim_start_matches(['&', '#', 'x', '0']))
+    };
     require(found != Reference::Char('\u{fffd}') || is_written(), "A character is invalid.")?;
     Ok((found, rest))
 }

@@ -432,6 +432,11 @@ fn multiranges() {
 }
 
 #[test]
+fn defined_ranges() {
+    run(include_str!("../slt/defined_ranges.slt"));
+}
+
+#[test]
 fn small_types() {
     run(include_str!("../slt/small_types.slt"));
 }

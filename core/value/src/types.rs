@@ -31,6 +31,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::types::compound::CompoundType;
+use crate::types::compound::range_type::DefinedRange;
 use crate::types::enums::{EnumType, USER_TYPES_START, shown_name};
 use crate::types::record::RowType;
 use crate::types::type_table::{CASTS, TYPES, TypeRow, oid};
@@ -134,6 +135,8 @@ pub enum DataType {
     AnyEnum,
     /// `regprocedure`, `regoper`, `regoperator` or `regcollation`, by its OID.
     Reg(u32),
+    /// A range or multirange type that a user has defined.
+    Range(Arc<DefinedRange>),
 }
 
 /// Where a cast is allowed. A cast that is allowed in one context is also allowed in the following ones.
@@ -216,10 +219,12 @@ impl DataType {
             Self::Unknown => oid::UNKNOWN,
             Self::Array(element) => match &**element {
                 Self::Enum(ty) => ty.array_oid,
+                Self::Range(ty) => ty.own().array_oid,
                 Self::Row(ty) if ty.oid != 0 => ty.array_oid,
                 element => array_oid(element.oid()),
             },
             Self::Enum(ty) => ty.oid,
+            Self::Range(ty) => ty.own().oid,
             Self::Void => oid::VOID,
             Self::Compound(ty) => ty.oid,
             Self::Trigger => oid::TRIGGER,
@@ -322,6 +327,7 @@ impl DataType {
         match self {
             Self::Array(element) => format!("_{}", element.typname()),
             Self::Enum(ty) => ty.name.clone(),
+            Self::Range(ty) => ty.own().name.clone(),
             Self::Row(ty) if ty.oid != 0 => ty.name.clone(),
             _ => self.row().map_or("unknown", |row| row.typname).to_owned(),
         }
@@ -348,6 +354,7 @@ impl DataType {
         match self {
             Self::Array(element) => format!("{}[]", element.base_name()).into(),
             Self::Enum(ty) => ty.shown().into(),
+            Self::Range(ty) => ty.own().shown().into(),
             Self::Row(ty) if ty.oid != 0 => shown_name(&ty.schema, &ty.name).into(),
             _ => self.row().map_or("unknown", |row| row.name).into(),
         }
@@ -357,6 +364,7 @@ impl DataType {
     pub fn category(&self) -> u8 {
         match self {
             Self::Enum(_) => b'E',
+            Self::Range(_) => b'R',
             // The rows of tables and views cannot be stored in columns.
             Self::Row(ty) => {
                 if USER_TYPES_START <= ty.array_oid {
@@ -485,6 +493,9 @@ pub fn can_cast(from: &DataType, to: &DataType, context: CastContext) -> bool {
         (DataType::Row(_), DataType::Record) | (DataType::Record, DataType::Row(_)) => return true,
         (DataType::Row(from), DataType::Row(to)) => {
             return from.oid == 0 && from.fields.len() == to.fields.len();
+        }
+        (DataType::Range(from), DataType::Range(to)) => {
+            return context == CastContext::Explicit && to.is_multirange && from.names == to.names;
         }
         (_, DataType::AnyEnum) => return matches!(from, DataType::Enum(_)),
         (DataType::Array(from), DataType::Array(to)) => return can_cast(from, to, context),

@@ -13,6 +13,11 @@ SELECT 'object', t.oid, format('CREATE TYPE %s AS ENUM (%s)', format_type(t.oid,
     string_agg(quote_literal(e.enumlabel), ', ' ORDER BY e.enumsortorder))
 FROM pg_type t LEFT JOIN pg_enum e ON e.enumtypid = t.oid WHERE t.typtype = 'e' GROUP BY t.oid;
 
+SELECT 'object', rngtypid, concat('CREATE TYPE ', format_type(rngtypid, NULL), ' AS RANGE (SUBTYPE = ', format_type(rngsubtype, NULL),
+    ', MULTIRANGE_TYPE_NAME = ', format_type(rngmultitypid, NULL), ', SUBTYPE_DIFF = ' || nullif(rngsubdiff::text, '-'),
+    (SELECT format(', COLLATION = %I', collname) FROM pg_collation WHERE oid = rngcollation), ')')
+FROM pg_range WHERE 16384 <= rngtypid;
+
 SELECT 'object', oid, concat('CREATE DOMAIN ', format_type(oid, NULL), ' AS ', format_type(typbasetype, typtypmod),
     ' DEFAULT ' || typdefault, CASE WHEN typnotnull THEN ' NOT NULL' END,
     (SELECT string_agg(format(' CONSTRAINT %I %s', k.conname, pg_get_constraintdef(k.oid)), '' ORDER BY k.oid) FROM pg_constraint k WHERE k.contypid = t.oid AND k.convalidated))
@@ -24,7 +29,8 @@ FROM pg_constraint WHERE contypid <> 0 AND NOT convalidated ORDER BY oid;
 -- A routine with SECURITY DEFINER gets the privileges of the role that runs the file, so no other role may call it.
 SELECT 'object', p.oid, concat(pg_get_functiondef(p.oid), CASE WHEN p.prosecdef THEN
     format(E';\nREVOKE ALL ON ROUTINE %I.%I(%s) FROM PUBLIC', n.nspname, p.proname, pg_get_function_identity_arguments(p.oid)) END)
-FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace WHERE 16384 <= p.oid AND left(n.nspname, 3) <> 'pg_' AND p.prokind <> 'a';
+FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace WHERE 16384 <= p.oid AND left(n.nspname, 3) <> 'pg_' AND p.prokind <> 'a'
+    AND p.prolang <> (SELECT oid FROM pg_language WHERE lanname = 'internal');
 
 SELECT 'object', p.oid, concat(format('CREATE AGGREGATE %I.%I(%s) (SFUNC = %s, STYPE = %s', n.nspname, p.proname,
         coalesce(nullif(pg_get_function_identity_arguments(p.oid), ''), '*'), a.aggtransfn::text, format_type(a.aggtranstype, NULL)),

@@ -42,8 +42,8 @@ pub use name::{INTERVAL_FIELDS, Name, ObjectName, TypeName};
 pub use naming::column_name;
 pub use objects::{
     AlterObject, Comment, CommentTarget, CreateEnum, CreateExtension, CreateSchema, CreateTableAs,
-    CreateView, LikePart, ObjectChange, OnCommit, PartitionBound, PartitionStrategy, RangeEnd,
-    TableLike,
+    CreateView, LikePart, ObjectChange, OnCommit, PartitionBound, PartitionStrategy,
+    RangeAttributes, RangeEnd, TableLike,
 };
 pub use properties::{Repeats, Runner};
 pub use query::{

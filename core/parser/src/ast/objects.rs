@@ -24,6 +24,15 @@ pub struct CreateEnum {
     pub labels: Vec<String>,
 }
 
+/// The attributes in `CREATE TYPE name AS RANGE (…)`
+#[derive(Clone, Debug, PartialEq)]
+pub struct RangeAttributes {
+    /// `SUBTYPE`
+    pub subtype: super::TypeName,
+    /// The other attributes, by their names in lower case.
+    pub names: std::collections::BTreeMap<String, ObjectName>,
+}
+
 /// `CREATE [OR REPLACE] [TEMPORARY] VIEW name [(columns)] AS query`
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct CreateView {

@@ -13,6 +13,8 @@ pub enum ObjectStatement {
     Statistics(super::StatisticsStatement),
     /// `CLUSTER [table [USING index]]`
     Cluster(Option<ObjectName>, Option<Name>),
+    /// `CREATE TYPE name AS RANGE`
+    CreateRange(ObjectName, super::RangeAttributes),
     /// `CREATE FUNCTION` and `CREATE PROCEDURE`
     CreateRoutine(CreateRoutine),
     /// `CREATE AGGREGATE`, `CREATE OPERATOR` and `CREATE CAST`
@@ -106,7 +108,7 @@ impl ObjectStatement {
             Self::RenameTrigger(..) => "ALTER TRIGGER",
             Self::DropTrigger(..) => "DROP TRIGGER",
             Self::CreateDomain(..) => "CREATE DOMAIN",
-            Self::CreateComposite(..) => "CREATE TYPE",
+            Self::CreateComposite(..) | Self::CreateRange(..) => "CREATE TYPE",
             Self::AlterDomain(..) => "ALTER DOMAIN",
             Self::AlterComposite(..) => "ALTER TYPE",
             Self::CreateMaterialized { .. } => "CREATE MATERIALIZED VIEW",

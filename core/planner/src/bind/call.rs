@@ -47,7 +47,7 @@ impl Binder<'_> {
         };
         let is_aggregate = call.over.is_none()
             && (built_in.iter().any(|def| def.aggregate().is_some())
-                || routines.iter().any(|own| own.form != RoutineForm::Code));
+                || routines.iter().any(|own| own.form.is_aggregate()));
         let captures: Vec<usize> =
             self.levels.iter().filter(|_| is_aggregate).map(|level| level.captures.len()).collect();
         if call.over.is_some() {

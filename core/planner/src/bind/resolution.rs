@@ -125,6 +125,7 @@ fn place_literals(text: &str, resolved: &mut Resolutions) {
 fn has_labels(ty: &DataType) -> bool {
     match ty {
         DataType::Enum(_) => true,
+        DataType::Range(own) => has_labels(&own.bound),
         DataType::Array(element) => has_labels(element),
         DataType::Row(row) => row.types().any(has_labels),
         _ => false, // has no user-defined parts

@@ -174,6 +174,23 @@ pub enum TypeShape {
     Domain(DomainDefinition),
     /// A composite type, with its fields.
     Composite(Vec<(String, DataType)>),
+    /// A range type or a multirange type.
+    Range(RangeDefinition),
+}
+
+/// A range type or a multirange type. They are created and dropped as a pair.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct RangeDefinition {
+    /// The type of the bounds.
+    pub bound: DataType,
+    /// Whether it is the multirange type.
+    pub is_multirange: bool,
+    /// The OID of the other type of the pair.
+    pub partner: u32,
+    /// The OID of a collation with the order of bytes, or 0.
+    pub collation: u32,
+    /// The OID of SUBTYPE_DIFF, or 0. It is only shown.
+    pub difference: u32,
 }
 
 /// A domain.

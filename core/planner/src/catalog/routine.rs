@@ -150,7 +150,7 @@ impl RoutineDescriptor {
     pub fn kind(&self) -> &'static str {
         match self.form {
             RoutineForm::Code if self.options.is_procedure => "procedure",
-            RoutineForm::Code => "function",
+            RoutineForm::Code | RoutineForm::Constructor => "function",
             RoutineForm::Aggregate(..) => "aggregate",
             RoutineForm::Operator(..) => "operator",
             RoutineForm::Cast(..) => "cast",

@@ -17,6 +17,8 @@ pub enum RoutineForm {
     Operator(u32, Box<OperatorHints>),
     /// A cast from the type of the first parameter to that of the second. Without a function it converts the text.
     Cast(Option<u32>, CastContext),
+    /// A function that creates a value of a range or multirange type. It is a part of the range type.
+    Constructor,
 }
 
 /// How an aggregate is computed.
@@ -60,15 +62,20 @@ pub const ESTIMATORS: [(u32, &str); 16] = [
 ];
 
 impl RoutineForm {
+    /// Whether the routine is an aggregate.
+    pub fn is_aggregate(&self) -> bool {
+        matches!(self, Self::Aggregate(..))
+    }
+
     /// Whether a call can name the routine. It then has a row in `pg_proc`.
     pub fn is_callable(&self) -> bool {
-        matches!(self, Self::Code | Self::Aggregate(..))
+        matches!(self, Self::Code | Self::Constructor | Self::Aggregate(..))
     }
 
     /// Returns the OID of the system table that lists the routine.
     pub fn class(&self) -> u32 {
         match self {
-            Self::Code | Self::Aggregate(..) => 1255,
+            Self::Code | Self::Constructor | Self::Aggregate(..) => 1255,
             Self::Operator(..) => 2617,
             Self::Cast(..) => 2605,
         }
@@ -77,7 +84,7 @@ impl RoutineForm {
     /// Returns the OIDs of the user-defined functions and types in it.
     pub fn uses(&self) -> Vec<u32> {
         let all = match self {
-            Self::Code => Vec::new(),
+            Self::Code | Self::Constructor => Vec::new(),
             Self::Aggregate(plain, moving) => moving
                 .iter()
                 .chain([plain])

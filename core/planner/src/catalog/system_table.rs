@@ -405,11 +405,12 @@ impl Described for TypeDescriptor {
     fn properties(&mut self, all: &mut PropertyVisitor) {
         super::stored::HasStoredSql::text_properties(self, all);
         all.field("field rules", 0, &mut self.field_rules);
+        all.feature("range type", matches!(self.shape, TypeShape::Range(_)));
     }
 
     fn has_type(&self, test: fn(&DataType) -> bool) -> bool {
         match &self.shape {
-            TypeShape::Enum => false,
+            TypeShape::Enum | TypeShape::Range(_) => false,
             TypeShape::Domain(domain) => test(&domain.base),
             TypeShape::Composite(fields) => fields.iter().any(|(_, ty)| test(ty)),
         }

@@ -11,8 +11,8 @@ use bytes::Bytes;
 
 use super::descriptor::{DatabaseDescriptor, SequenceDescriptor, TableDescriptor};
 use super::objects::{
-    CommentDescriptor, DefaultSetting, ExtensionDescriptor, SchemaDescriptor, TableLineage,
-    TypeDescriptor, TypeShape, ViewDescriptor,
+    CommentDescriptor, DefaultSetting, ExtensionDescriptor, RangeDefinition, SchemaDescriptor,
+    TableLineage, TypeDescriptor, TypeShape, ViewDescriptor,
 };
 use super::routine::RoutineDescriptor;
 use super::security::Protection;
@@ -24,6 +24,7 @@ use shardforge_base::key::Key;
 use shardforge_base::shared_map::SharedMap;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_value::types::DataType;
+use shardforge_value::types::compound::range_type::DefinedRange;
 use shardforge_value::types::enums::EnumType;
 use shardforge_value::types::record::RowType;
 
@@ -219,6 +220,7 @@ impl Catalog {
         links.defines.extend([own.oid, own.array_oid, descriptor.database]);
         let ty = match &mut descriptor.shape {
             TypeShape::Enum => DataType::Enum(Arc::new(own)),
+            TypeShape::Range(range) => self.pair_range(own, range, links),
             TypeShape::Domain(domain) => {
                 self.complete(&mut domain.base, links);
                 domain.base.clone()
@@ -232,6 +234,30 @@ impl Catalog {
         };
         let oid = descriptor.definition.oid;
         self.types.set(oid, is_added.then(|| UserType { descriptor: Rc::new(descriptor), ty }));
+    }
+
+    /// Returns a range or multirange type. The other type of its pair gets its present name.
+    fn pair_range(
+        &mut self,
+        own: EnumType,
+        range: &mut RangeDefinition,
+        links: &mut RowLinks,
+    ) -> DataType {
+        self.complete(&mut range.bound, links);
+        links.defines.push(range.partner);
+        let (partner, is_multirange) =
+            (self.types.get(&range.partner).cloned(), range.is_multirange);
+        let other = partner.as_ref().map_or_else(
+            || EnumType::unresolved(range.partner),
+            |known| known.descriptor.definition.clone(),
+        );
+        let names = if is_multirange { [other, own] } else { [own, other] };
+        let ty = DefinedRange { names, bound: range.bound.clone(), is_multirange };
+        self.types.set(
+            range.partner,
+            partner.map(|known| UserType { ty: ty.member(!is_multirange), ..known }),
+        );
+        DataType::Range(Arc::new(ty))
     }
 
     fn complete_table(&self, mut table: TableDescriptor, links: &mut RowLinks) -> TableDescriptor {

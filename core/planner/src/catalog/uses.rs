@@ -1,8 +1,11 @@
 //! The user-defined types and routines that other objects use.
 
+use super::descriptor::FIRST_USER_OID;
 use super::descriptor::{ColumnDescriptor, TableDescriptor};
 use super::objects::{TypeDescriptor, TypeShape};
 use super::routine::RoutineDescriptor;
+use super::routine_form::RoutineForm;
+use super::snapshot::Catalog;
 use super::stored::StoredSql;
 use shardforge_value::types::DataType;
 
@@ -64,6 +67,14 @@ impl TypeDescriptor {
     pub fn uses(&self) -> Vec<u32> {
         match &self.shape {
             TypeShape::Enum => Vec::new(),
+            TypeShape::Range(own) if own.is_multirange => vec![own.partner],
+            TypeShape::Range(own) => own
+                .bound
+                .user_oid()
+                .into_iter()
+                .chain([own.difference])
+                .filter(|oid| FIRST_USER_OID <= *oid)
+                .collect(),
             TypeShape::Composite(fields) => {
                 let domains = self.field_rules.iter().filter_map(|own| own.domain);
                 fields.iter().filter_map(|(_, ty)| ty.user_oid()).chain(domains).collect()
@@ -77,5 +88,16 @@ impl TypeDescriptor {
                     .collect()
             }
         }
+    }
+}
+
+impl Catalog {
+    /// Returns the OID of the range type to which a multirange type or a constructor belongs.
+    pub fn range_of_part(&self, oid: u32) -> Option<u32> {
+        if let Some(own) = self.routine(oid).filter(|own| own.form == RoutineForm::Constructor) {
+            return Some(own.returns.range_family()?.range.oid());
+        }
+        let TypeShape::Range(own) = &self.types.get(&oid)?.descriptor.shape else { return None };
+        own.is_multirange.then_some(own.partner)
     }
 }

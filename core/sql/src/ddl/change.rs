@@ -452,7 +452,11 @@ impl<'a> TableChange<'a> {
         keys.filter(|key| key.column < FIRST_EXPRESSION).for_each(|key| later(&mut key.column));
         self.new.triggers.retain(|trigger| !trigger.uses.contains(&column.id));
         // A stored type that a user has defined is skipped like an enum, unless it is an array.
-        let ty = if matches!(column.ty, DataType::Row(_)) { DataType::Bytea } else { column.ty };
+        let ty = if matches!(column.ty, DataType::Row(_) | DataType::Range(_)) {
+            DataType::Bytea
+        } else {
+            column.ty
+        };
         self.new.dropped.push(DroppedColumn { id: column.id, ty });
         self.new.dropped.sort_by_key(|column| column.id);
         Ok(())

@@ -128,6 +128,10 @@ impl Search<'_> {
         let mut dependent = self.dependent(target.object);
         dependent.sort_by_key(|(object, _)| std::cmp::Reverse(object.order()));
         for (object, is_part) in dependent {
+            // A part of a range type is removed only with that type.
+            let whole =
+                object.oid().and_then(|oid| self.catalog.range_of_part(oid)).filter(|_| !is_part);
+            let object = whole.map_or(object, Object::Type);
             self.visit(Target { object, because: Some(target.object), is_part });
         }
         self.open.pop();
@@ -170,6 +174,11 @@ impl Search<'_> {
             }
             Object::Type(oid) => {
                 let mut found = self.users_of(oid);
+                let whole = self.catalog.range_of_part(oid).unwrap_or(oid);
+                for (user, is_part) in &mut found {
+                    *is_part |=
+                        user.oid().and_then(|oid| self.catalog.range_of_part(oid)) == Some(whole);
+                }
                 found.push((Object::ArrayOf(oid), true));
                 let typed =
                     self.catalog.tables(self.database).filter(|own| own.of_type == Some(oid));
@@ -346,6 +355,24 @@ pub(super) fn describe(context: &ExecContext, catalog: &Catalog, object: Object)
             format!("{kind} {}", name(&DataType::Regclass, oid))
         }
     }
+}
+
+/// Fails with 2BP01 if a statement names a part of a range type without that type.
+pub(super) fn check_whole(
+    context: &ExecContext,
+    catalog: &Catalog,
+    roots: &[Object],
+) -> Result<(), SqlError> {
+    for root in roots {
+        let whole = root.oid().and_then(|oid| catalog.range_of_part(oid)).map(Object::Type);
+        if let Some(whole) = whole.filter(|whole| !roots.contains(whole)) {
+            let [part, whole] = [*root, whole].map(|own| describe(context, catalog, own));
+            let message = format!("cannot drop {part} because {whole} requires it");
+            return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+                .hint(format!("You can drop {whole} instead.")));
+        }
+    }
+    Ok(())
 }
 
 /// Fails with 0A000 if a cascade would remove a column because one field of its composite type is dropped. PostgreSQL keeps the

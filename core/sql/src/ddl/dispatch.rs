@@ -260,6 +260,7 @@ async fn object(
             )
             .await?
         }
+        ObjectStatement::CreateRange(name, own) => super::range::create(name, own, context).await?,
         ObjectStatement::Statistics(own) => super::statistics::run(own, context).await?,
         ObjectStatement::Cluster(on, index) => {
             super::tuning::cluster(on.as_ref(), index.as_ref(), context).await?

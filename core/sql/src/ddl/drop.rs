@@ -67,6 +67,7 @@ pub(super) async fn drop_objects(
     for _ in 0..BINDS_MAX {
         let catalog = context.open.catalog().await?;
         let (roots, missing) = locate(&catalog)?;
+        depend::check_whole(context, &catalog, &roots)?;
         let targets = depend::targets(&catalog, database, &roots);
         if !cascade {
             depend::report(context, &catalog, &targets, false)?;

@@ -13,7 +13,7 @@ use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions};
 use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_planner::catalog::tuning::IndexTuning;
 use shardforge_value::types::DataType;
-use shardforge_value::types::compound::range;
+use shardforge_value::types::type_table::oid;
 use std::rc::Rc;
 
 /// Returns the keys and options of CREATE INDEX.
@@ -311,7 +311,7 @@ pub(super) fn check_keys(table: &TableDescriptor, index: &IndexDescriptor) -> Re
         }
         match index.options.operators.get(at).map(String::as_str) {
             None | Some("=" | "<>") => {}
-            Some("&&" | "-|-") if range::subtype(ty.oid()).is_some() => {}
+            Some("&&" | "-|-") if ty.range_kind() == Some(oid::ANYRANGE) => {}
             Some(other) => {
                 return Err(SqlError::unsupported(format!(
                     "operator {other} for type {ty} in an exclusion constraint"

@@ -46,6 +46,7 @@ mod partition_bound;
 mod partition_rules;
 mod permit;
 mod policy;
+mod range;
 mod reindex;
 mod rename;
 mod role;

@@ -44,7 +44,11 @@ pub(super) fn key(
     for ty in own.key.columns.iter().map(|key| own.key.key_type(table, key.column)) {
         if matches!(
             ty,
-            DataType::Compound(_) | DataType::Row(_) | DataType::Array(_) | DataType::Jsonb
+            DataType::Range(_)
+                | DataType::Compound(_)
+                | DataType::Row(_)
+                | DataType::Array(_)
+                | DataType::Jsonb
         ) {
             return Err(SqlError::unsupported(format!("a partition key of type {ty}")));
         }

@@ -139,6 +139,7 @@ impl Permit<'_> {
             ObjectStatement::CreateRoutine(_)
             | ObjectStatement::DefineRoutine(_)
             | ObjectStatement::CreateDomain(..)
+            | ObjectStatement::CreateRange(..)
             | ObjectStatement::CreateComposite(..)
             | ObjectStatement::CreateMaterialized { .. } => Ok(()),
             ObjectStatement::AlterDomain(name, _) | ObjectStatement::AlterComposite(name, _) => {

@@ -358,7 +358,7 @@ pub(super) async fn change(
     let Some(locked) = lock::bind(context, find).await? else { return Ok(()) };
     let mut new = (*locked.value).clone();
     context.authorize(&*context.open.catalog().await?, Operation::Own, new.oid)?;
-    if new.form != RoutineForm::Code {
+    if new.form.is_aggregate() {
         return Err(is_aggregate(&new));
     }
     clauses.iter().try_for_each(|own| routine_rules::apply(own, &mut new.options, context))?;
@@ -396,7 +396,7 @@ pub(super) async fn drop(
                     .hint("Drop the domain first."));
                 }
                 Ok(routine)
-                    if name.kind == RoutineKind::Function && routine.form != RoutineForm::Code =>
+                    if name.kind == RoutineKind::Function && routine.form.is_aggregate() =>
                 {
                     return Err(is_aggregate(&routine)
                         .hint("Use DROP AGGREGATE to drop aggregate functions."));

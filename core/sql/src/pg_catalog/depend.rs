@@ -26,7 +26,11 @@ const POLICY: u32 = 3256;
 pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
     let (catalog, database, mut rows) = (&source.catalog, source.database, Vec::new());
     let mut add = |(class, oid): (u32, u32), used: BTreeSet<u32>| {
-        let kind = |used| if (class, oid) == (RELATION, used) { "i" } else { "n" };
+        let whole = catalog
+            .range_of_part(oid)
+            .map(|range| catalog.routine(oid).map_or(range, |own| own.returns.oid()));
+        let kind =
+            |used| if (class, oid) == (RELATION, used) || whole == Some(used) { "i" } else { "n" };
         let wanted = used.into_iter().filter(|used| is_wanted(source, oid, *used));
         rows.extend(wanted.map(|used| edge(source, (class, oid), (used, 0), kind(used))));
     };

@@ -154,6 +154,8 @@ const OPERATOR_CLASSES: &[(u32, &str, u32, u32, bool)] = &[
     (10034, "record_ops", 2994, 2249, true), (10036, "record_image_ops", 3194, 2249, false),
     (10038, "time_ops", 1996, 1083, true), (10044, "varchar_ops", 1994, 25, false),
     (10065, "uuid_ops", 2968, 2950, true), (10069, "enum_ops", 3522, 3500, true),
+    (10015, "inet_ops", 1974, 869, true), (10041, "timetz_ops", 2000, 1266, true),
+    (10047, "money_ops", 2099, 790, true),
     (10088, "jsonb_ops", 4033, 3802, true), (10091, "jsonb_path_ops", 4033, 3802, false),
     (14450, "gin_trgm_ops", 1994, 25, false), (14451, "gist_trgm_ops", 1994, 25, false),
 ];
@@ -166,6 +168,7 @@ const OPERATOR_FAMILIES: &[(u32, &str)] = &[
     (1982, "interval_ops"), (1988, "numeric_ops"), (1989, "oid_ops"), (1991, "oidvector_ops"),
     (1994, "text_ops"), (1996, "time_ops"), (2095, "text_pattern_ops"),
     (2097, "bpchar_pattern_ops"), (2968, "uuid_ops"), (2994, "record_ops"),
+    (1974, "network_ops"), (2000, "timetz_ops"), (2099, "money_ops"),
     (3194, "record_image_ops"), (3522, "enum_ops"), (4033, "jsonb_ops"),
 ];
 
@@ -221,6 +224,12 @@ pub(super) fn operator_class(ty: &DataType, name: Option<&str>) -> u32 {
     {
         return own.oid;
     }
+    // Types that consist of parts sort like records.
+    default_class(ty).map_or(10_034, |(oid, _)| oid)
+}
+
+/// Returns the OID and the name of a type's default operator class, if `pg_opclass` lists it.
+pub(crate) fn default_class(ty: &DataType) -> Option<(u32, &'static str)> {
     let oid = match ty {
         DataType::Array(_) => 2277,
         DataType::Varchar(_) => 25,
@@ -228,8 +237,7 @@ pub(super) fn operator_class(ty: &DataType, name: Option<&str>) -> u32 {
         ty => ty.oid(),
     };
     let found = OPERATOR_CLASSES.iter().find(|(.., ty, default)| *default && *ty == oid);
-    // Types that consist of parts sort like records.
-    found.map_or(10_034, |(oid, ..)| *oid)
+    found.map(|(oid, name, ..)| (*oid, *name))
 }
 
 pub(super) fn operator_classes(source: &Source<'_>) -> Vec<Row> {

@@ -43,6 +43,7 @@ mod views;
 pub(crate) use cluster::index_methods;
 pub(crate) use comments::EXTENSIONS;
 #[cfg(test)]
+pub(crate) use fixed::default_class;
 pub(crate) use functions::implementation;
 pub(crate) use keys::WantedValues;
 pub(crate) use names::{name_of, scope, spelling};

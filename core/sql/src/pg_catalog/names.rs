@@ -224,7 +224,7 @@ pub(super) fn format_type(context: &ExecContext, oid: Option<u32>, typmod: Optio
         }
         _ if oid == 0 => Datum::text("-"),
         None => Datum::text("???"),
-        Some(ty @ (DataType::Enum(_) | DataType::Array(_))) => {
+        Some(ty @ (DataType::Enum(_) | DataType::Range(_) | DataType::Array(_))) => {
             Datum::text(&type_name(context, &catalog, &ty))
         }
         Some(ty) if typmod.is_some() => Datum::text(&ty.name()),

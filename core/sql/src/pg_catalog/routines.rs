@@ -14,6 +14,7 @@ use shardforge_planner::catalog::lookup::CatalogScope;
 use shardforge_planner::catalog::routine::{
     RoutineDescriptor, RoutineParameter, TriggerDescriptor,
 };
+use shardforge_planner::catalog::routine_form::RoutineForm;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::types::DataType;
 use std::rc::Rc;
@@ -21,6 +22,15 @@ use std::rc::Rc;
 /// OIDs of the languages.
 pub(super) const SQL: u32 = 14;
 pub(super) const PLPGSQL: u32 = 13_546;
+
+/// Returns the OID and the name of a routine's language.
+fn language(routine: &RoutineDescriptor) -> (u32, &'static str) {
+    match routine.form {
+        RoutineForm::Constructor => (12, "internal"),
+        _ if routine.options.is_plpgsql => (PLPGSQL, "plpgsql"),
+        _ => (SQL, "sql"),
+    }
+}
 
 fn type_name(context: &ExecContext, ty: &DataType) -> String {
     if let DataType::Char(_) = ty {
@@ -77,7 +87,7 @@ pub(super) fn routines(source: &Source<'_>) -> Vec<Row> {
             .text("proname", &own.name)
             .oid("pronamespace", source.namespace(&own.schema))
             .oid("proowner", own.owner)
-            .oid("prolang", if options.is_plpgsql { PLPGSQL } else { SQL })
+            .oid("prolang", language(own).0)
             .text("prokind", &own.kind()[..1])
             .bool("prosecdef", options.security_definer)
             .bool("proisstrict", options.strict)
@@ -165,7 +175,7 @@ pub(super) fn standard_routines(source: &Source<'_>) -> Vec<Row> {
             .text("routine_type", &own.kind().to_uppercase())
             .text("data_type", &own.returns.base_name())
             .text("routine_definition", &own.options.body)
-            .text("external_language", if own.options.is_plpgsql { "PLPGSQL" } else { "SQL" })
+            .text("external_language", &language(own).1.to_uppercase())
             .done()
     };
     source
@@ -374,7 +384,7 @@ fn routine_definition(context: &ExecContext, own: &RoutineDescriptor) -> String 
     let mut lines =
         vec![format!("CREATE OR REPLACE {name}({})", listed(context, own, false, true))];
     lines.extend(result(context, own).map(|result| format!(" RETURNS {result}")));
-    lines.push(format!(" LANGUAGE {}", if options.is_plpgsql { "plpgsql" } else { "sql" }));
+    lines.push(format!(" LANGUAGE {}", language(own).1));
     let cost = options.clauses.cost.as_ref().map(|own| format!(" COST {own}"));
     let rows = options.clauses.rows.as_ref().map(|own| format!(" ROWS {own}"));
     let flags = [

@@ -1,6 +1,6 @@
 //! System views of types: `pg_type` and `pg_enum`.
 
-use super::fixed::type_functions;
+use super::fixed::{default_class, type_functions};
 use super::line::Line;
 use super::relations::{Attribute, attribute};
 use super::rows::Source;
@@ -84,6 +84,8 @@ fn line(source: &Source<'_>, ty: &DataType, schema: &str, owner: u32) -> Line {
     // Enums and composite types show the functions of `anyenum` and `record`.
     let [input, output, receive, send] = type_functions(match ty {
         DataType::Enum(_) => oid::ANYENUM,
+        DataType::Range(own) if own.is_multirange => oid::INT4MULTIRANGE,
+        DataType::Range(_) => oid::INT4RANGE,
         DataType::Row(_) => oid::RECORD,
         _ => ty.oid(),
     });
@@ -301,16 +303,22 @@ pub(super) fn check_definition(
 
 /// `pg_range`
 pub(super) fn ranges(source: &Source<'_>) -> Vec<Row> {
+    let line = |ty: &DataType| {
+        let own = ty.range_family().filter(|own| own.range == *ty)?;
+        let class = default_class(&own.bound).map_or(0, |class| class.0);
+        let line = source.line().oid("rngtypid", ty.oid()).oid("rngsubtype", own.bound.oid());
+        Some(line.oid("rngmultitypid", own.multirange.oid()).oid("rngsubopc", class))
+    };
+    let defined = source.catalog.types(source.database).filter_map(|known| {
+        let TypeShape::Range(own) = &known.descriptor.shape else { return None };
+        Some(line(&known.ty)?.oid("rngcollation", own.collation).oid("rngsubdiff", own.difference))
+    });
     RANGES
-        .map(|[range, bound, multirange]| {
-            source
-                .line()
-                .oid("rngtypid", range)
-                .oid("rngsubtype", bound)
-                .oid("rngmultitypid", multirange)
-                .done()
-        })
-        .into()
+        .iter()
+        .filter_map(|own| line(&DataType::compound(own[0])))
+        .chain(defined)
+        .map(Line::done)
+        .collect()
 }
 
 pub(super) fn labels(source: &Source<'_>) -> Vec<Row> {

@@ -134,6 +134,9 @@ pub(super) async fn call(
     if let RoutineForm::Aggregate(steps, _) = &routine.form {
         return Box::pin(super::aggregate::compute(steps, &args, context)).await;
     }
+    if let (RoutineForm::Constructor, DataType::Range(ty)) = (&routine.form, &routine.returns) {
+        return ty.construct(&args);
+    }
     if routine.returns == DataType::Trigger {
         let message = "trigger functions can only be called as triggers";
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));

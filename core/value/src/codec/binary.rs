@@ -193,6 +193,7 @@ fn read(ty: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlError> {
         | DataType::Regnamespace
         | DataType::Regrole => Datum::Oid(u32::from_be_bytes(fixed(reader)?)),
         DataType::Array(element) => read_array(element, reader)?,
+        DataType::Range(ty) => ty.receive(rest(reader)?)?,
         DataType::Enum(ty) => Datum::Enum(ty.parse(read_text(rest(reader)?)?)?),
         DataType::Int2Vector => read_vector(&DataType::Int2, reader)?,
         DataType::OidVector => read_vector(&DataType::Oid, reader)?,

@@ -74,6 +74,9 @@ pub fn encode_field(out: &mut Vec<u8>, ty: &DataType, datum: &Datum) -> bool {
         (DataType::Compound(ty), Datum::Compound(value)) if ty.oid == value.oid => {
             return encode_parts(out, ty.parts().iter(), &value.parts);
         }
+        (DataType::Range(ty), Datum::Compound(value)) if ty.value_oid() == value.oid => {
+            return encode_parts(out, ty.parts().iter(), &value.parts);
+        }
         (DataType::Row(ty), Datum::Record(record)) => {
             return encode_parts(out, ty.types(), &record.values);
         }
@@ -269,6 +272,9 @@ pub fn decode_field(reader: &mut Reader<'_>, ty: &DataType) -> Result<Datum, Cod
         DataType::Array(_) | DataType::Int2Vector | DataType::OidVector => {
             let element = element_of(ty).ok_or(CodecError::Malformed("array of arrays"))?;
             Datum::Array(decode_items(element, reader.blob(limit::ROW_BYTES_MAX)?)?.into())
+        }
+        DataType::Range(ty) => {
+            Compound::datum(ty.value_oid(), decode_parts(reader, ty.parts().iter())?)
         }
         DataType::Enum(ty) => Datum::Enum(ty.at(u64::from_le_bytes(little(reader)?))?),
         DataType::Compound(ty) => Compound::datum(ty.oid, decode_parts(reader, ty.parts().iter())?),

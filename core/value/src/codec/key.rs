@@ -310,6 +310,9 @@ fn decode(reader: &mut KeyReader<'_>, ty: &DataType) -> Result<Datum, CodecError
         DataType::Array(element) => decode_array(reader, element)?,
         DataType::Int2Vector => decode_array(reader, &DataType::Int2)?,
         DataType::OidVector => decode_array(reader, &DataType::Oid)?,
+        DataType::Range(ty) => {
+            Compound::datum(ty.value_oid(), decode_all(reader, ty.parts().iter())?)
+        }
         DataType::Enum(ty) => Datum::Enum(ty.at(u64::from_be_bytes(reader.array()?))?),
         DataType::Compound(ty) => decode_compound(reader, *ty)?,
         DataType::Row(ty) => Record::datum(ty, decode_all(reader, ty.types())?),

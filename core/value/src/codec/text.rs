@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use super::style::TextStyle;
 use crate::datum::{Array, Datum, Text};
 use crate::types::DataType;
+use crate::types::compound::multirange;
 use crate::types::datetime::{
     Moment, Zone, parse_date, parse_interval_as, parse_time, parse_timestamp, parse_timestamptz,
     write_time,
@@ -265,6 +266,7 @@ pub fn parse_text(
         | DataType::Regnamespace
         | DataType::Regrole => Datum::Oid(parse_named_oid(ty, text)?),
         DataType::Array(element) => array::parse(element, text, context)?,
+        DataType::Range(_) => multirange::parse(ty, text, context)?,
         DataType::Enum(ty) => Datum::Enum(ty.parse(text)?),
         DataType::Int2Vector => parse_vector(&DataType::Int2, text, context)?,
         DataType::OidVector => parse_vector(&DataType::Oid, text, context)?,

@@ -86,6 +86,13 @@ pub fn cast(
             return call_id(id, std::slice::from_ref(datum), context);
         }
         (_, DataType::Compound(ty)) => cast_into(datum, *ty, explicit, context)?,
+        (Datum::Compound(_), DataType::Range(ty)) if from.oid() != oid::CITEXT => {
+            Some(if ty.is_multirange {
+                ty.construct(std::slice::from_ref(datum))?
+            } else {
+                datum.clone()
+            })
+        }
         (Datum::Compound(value), _) => {
             let simple = cast_through(value, to)?
                 .unwrap_or_else(|| Datum::text(&datum.to_text(from, &context.render_options())));

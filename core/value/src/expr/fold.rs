@@ -177,6 +177,17 @@ fn is_immutable(expr: &Expr) -> bool {
 /// Whether a cast always has the same result. Casts that use the time zone, the current date or names in the
 /// catalog do not.
 fn is_immutable_cast(from: &DataType, to: &DataType) -> bool {
+    // The text of a range consists of those of its bounds.
+    match (from, to) {
+        (DataType::Range(_), DataType::Range(_)) => return true,
+        (DataType::Range(_), _) => return false,
+        (_, DataType::Range(own)) => {
+            return *from == DataType::Unknown
+                && own.bound != DataType::Interval
+                && is_immutable_cast(from, &own.bound);
+        }
+        _ => {}
+    }
     let depends = |ty: &DataType| {
         matches!(
             ty,

@@ -1,7 +1,5 @@
 //! Functions and operators of multiranges.
 
-use shardforge_base::error::{SqlError, sqlstate};
-
 use super::registry::{FunctionDef, Outcome, SetOutcome};
 use crate::datum::Datum;
 use crate::types::compound::Compound;
@@ -20,11 +18,7 @@ functions!(
     fn union(values: &[Datum], function: &FunctionDef) -> Outcome {
         match values {
             [Datum::Null] => Ok(Datum::Null),
-            _ if values.iter().any(Datum::is_null) => {
-                let message = "multirange values cannot contain null members";
-                Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message))
-            }
-            _ => RangeSet::union(member_oid(function.returns).unwrap_or_default(), values),
+            _ => RangeSet::of_members(member_oid(function.returns).unwrap_or_default(), values),
         }
     }
 

@@ -21,15 +21,7 @@ functions!(
     #[sql(3945 int8range(INT8, INT8) -> INT8RANGE, Immutable, lax)]
     #[sql(3946 int8range(INT8, INT8, TEXT) -> INT8RANGE, Immutable, lax)]
     fn new(low: &Datum, high: &Datum, flags: &[Datum], function: &FunctionDef) -> Outcome {
-        let flags = flags.first().map_or(Some("[)"), Datum::as_str);
-        let Some(flags @ ("[)" | "[]" | "(]" | "()")) = flags else {
-            return Err(SqlError::new(sqlstate::SYNTAX_ERROR, "invalid range bound flags"));
-        };
-        range::checked(
-            function.returns,
-            (low.clone(), flags.starts_with('[')),
-            (high.clone(), flags.ends_with(']')),
-        )
+        range::with_flags(function.returns, [low, high], flags.first())
     }
 
     #[sql(3848 lower(ANYRANGE) -> ANYELEMENT, Immutable)]

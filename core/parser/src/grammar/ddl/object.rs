@@ -2,13 +2,14 @@
 
 use crate::ast::{
     AlterObject, CreateEnum, CreateExtension, CreateSchema, CreateView, Name, ObjectChange,
-    ObjectKind, ObjectName, ObjectStatement, Statement, StorageOption,
+    ObjectKind, ObjectName, ObjectStatement, RangeAttributes, Statement, StorageOption,
 };
 use crate::cursor::Cursor;
 use crate::grammar::query;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::identifier::quote_ident;
 use sqlparser::tokenizer::Token;
+use std::collections::BTreeMap;
 
 /// Parses the rest of a CREATE statement for one of these objects. Returns `None` and reads nothing for others.
 pub(super) fn create(cursor: &mut Cursor) -> Result<Option<Statement>, SqlError> {
@@ -84,16 +85,46 @@ fn enumeration(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         })?;
         return Ok(Statement::Object(Box::new(ObjectStatement::CreateComposite(name, fields))));
     }
+    if cursor.eat_all(&["as", "range"]) {
+        return Ok(Statement::Object(Box::new(ObjectStatement::CreateRange(name, range(cursor)?))));
+    }
     if !cursor.eat_all(&["as", "enum"]) {
-        return Err(match cursor.peek_word_at(1).as_deref() {
-            Some("range") => cursor.unsupported("a range type"),
-
-            _ if cursor.at_end() || cursor.peek_is_open() => cursor.unsupported("a base type"),
-            _ => cursor.unexpected(),
+        return Err(match cursor.at_end() || cursor.peek_is_open() {
+            true => cursor
+                .unsupported("a base type")
+                .hint("Create a domain, an enum, a range or a composite type."),
+            false => cursor.unexpected(),
         });
     }
     let labels = cursor.parens_or_empty(Cursor::string)?;
     Ok(Statement::CreateEnum(CreateEnum { name, labels }))
+}
+
+fn range(cursor: &mut Cursor) -> Result<RangeAttributes, SqlError> {
+    let wrong = |message: &str| SqlError::new(sqlstate::SYNTAX_ERROR, message);
+    let (mut subtype, mut names) = (None, BTreeMap::new());
+    cursor.parens(|cursor| {
+        let Name { text, position } = cursor.label()?;
+        cursor.expect_token(&Token::Eq)?;
+        let is_repeated = match text.as_str() {
+            "subtype" => subtype.replace(cursor.type_name()?).is_some(),
+            "subtype_opclass"
+            | "collation"
+            | "canonical"
+            | "subtype_diff"
+            | "multirange_type_name" => names.insert(text, cursor.function_name()?).is_some(),
+            _ => return Err(wrong(&format!("type attribute \"{text}\" not recognized"))),
+        };
+        if is_repeated {
+            Err(wrong("conflicting or redundant options").at(position))
+        } else {
+            Ok(())
+        }
+    })?;
+    Ok(RangeAttributes {
+        subtype: subtype.ok_or_else(|| wrong("type attribute \"subtype\" is required"))?,
+        names,
+    })
 }
 
 fn extension(cursor: &mut Cursor) -> Result<Statement, SqlError> {

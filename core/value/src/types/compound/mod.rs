@@ -10,6 +10,7 @@ pub(crate) mod network;
 mod order;
 pub(crate) mod position;
 pub mod range;
+pub mod range_type;
 pub(crate) mod simple;
 pub(crate) mod sparse;
 pub(crate) mod tsquery;

@@ -51,6 +51,15 @@ impl RangeSet {
         Self { member, ranges }.datum()
     }
 
+    /// Does the same for the arguments of a constructor. Fails with 22004 if one is null.
+    pub(crate) fn of_members(member: u32, values: &[Datum]) -> Result<Datum, SqlError> {
+        if values.iter().any(Datum::is_null) {
+            let message = "multirange values cannot contain null members";
+            return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message));
+        }
+        Self::union(member, values)
+    }
+
     pub(crate) fn intersection(&self, with: &Self) -> Self {
         let (mut mine, mut theirs, mut ranges) = (&self.ranges[..], &with.ranges[..], Vec::new());
         while let ([a, after_a @ ..], [b, after_b @ ..]) = (mine, theirs) {
@@ -94,7 +103,7 @@ pub(crate) fn parse(
         let message = format!("cannot accept a value of type {ty}");
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
     };
-    let member = family.range.oid();
+    let member = family.value_oid();
     if family.range == *ty {
         return range::parse(member, &family.bound, whole, context);
     }
@@ -137,7 +146,7 @@ pub(crate) fn parse(
 /// Converts the binary format to a value of a range or multirange type. Returns `None` if it is malformed.
 pub(crate) fn receive(ty: &DataType, bytes: &[u8]) -> Option<Result<Datum, SqlError>> {
     let family = ty.range_family()?;
-    let member = family.range.oid();
+    let member = family.value_oid();
     if family.range == *ty {
         return range::receive(member, &family.bound, bytes);
     }

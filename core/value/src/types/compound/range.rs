@@ -1,4 +1,4 @@
-//! Range types. Ranges of integers and dates include their lower and exclude their upper bound.
+//! Range types. The built-in ranges of integers and dates include their lower and exclude their upper bound.
 //!
 //! # Source
 //!
@@ -47,10 +47,21 @@ pub struct RangeFamily {
     pub multirange: DataType,
 }
 
+impl RangeFamily {
+    /// Returns the OID in the values of the range type.
+    pub(super) fn value_oid(&self) -> u32 {
+        if let DataType::Range(ty) = &self.range { ty.value_oid() } else { self.range.oid() }
+    }
+}
+
 impl DataType {
     /// Returns the family of a range or multirange type, or `None` for another type.
     pub fn range_family(&self) -> Option<RangeFamily> {
-        let Self::Compound(ty) = self else { return None };
+        let ty = match self {
+            Self::Compound(ty) => ty,
+            Self::Range(ty) => return Some(ty.family()),
+            _ => return None,
+        };
         let [range, bound, multirange] =
             *RANGES.iter().find(|own| own[0] == ty.oid || own[2] == ty.oid)?;
         Some(RangeFamily {
@@ -205,11 +216,29 @@ pub(crate) fn checked(
         return Err(SqlError::new(sqlstate::DATA_EXCEPTION, message));
     }
     let range = RangeValue::between(low, high);
-    if range.is_empty() {
+    // A user-defined type has no canonical form.
+    if range.is_empty() || oid == oid::ANYRANGE {
         return Ok(range.datum(oid));
     }
     let RangeValue { low, high } = range;
     Ok(RangeValue { low: low.canonical()?, high: high.canonical()? }.datum(oid))
+}
+
+/// Creates a value from the arguments of a constructor.
+pub(crate) fn with_flags(
+    oid: u32,
+    [low, high]: [&Datum; 2],
+    flags: Option<&Datum>,
+) -> Result<Datum, SqlError> {
+    let Some(flags @ ("[)" | "[]" | "(]" | "()")) = flags.map_or(Some("[)"), Datum::as_str) else {
+        return Err(SqlError::new(sqlstate::SYNTAX_ERROR, "invalid range bound flags"));
+    };
+    checked(oid, (low.clone(), flags.starts_with('[')), (high.clone(), flags.ends_with(']')))
+}
+
+/// Returns the types of the parts of a range.
+pub(super) fn parts(bound: DataType) -> Vec<DataType> {
+    vec![DataType::Int2, bound.clone(), DataType::Bool, bound, DataType::Bool]
 }
 
 /// Converts text to a range with bounds of type `ty`.

@@ -75,8 +75,7 @@ impl CompoundType {
             ty if let Some(member) = range::member_oid(ty) => {
                 vec![DataType::array_of(DataType::compound(member))]
             }
-            other => range::subtype(other)
-                .map_or_else(Vec::new, |ty| vec![Int2, ty.clone(), Bool, ty, Bool]),
+            other => range::subtype(other).map_or_else(Vec::new, range::parts),
         }
     }
 

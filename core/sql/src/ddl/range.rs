@@ -1,0 +1,216 @@
+//! CREATE TYPE … AS RANGE: the range type, its multirange type and their constructors.
+
+use super::{enumeration, names, permit, routine};
+use crate::context::execution::ExecContext;
+use crate::execute::planned::PlanFacts;
+use crate::pg_catalog::{default_class, layout};
+use shardforge_base::auth::principal::SUPERUSER_OID;
+use shardforge_base::auth::privilege;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{Name, ObjectName, ParameterMode, RangeAttributes, RoutineOptions};
+use shardforge_planner::bind::{bind_function, find_function, resolve_type, rules_in};
+use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::objects::{RangeDefinition, TypeDescriptor, TypeShape};
+use shardforge_planner::catalog::routine::{RoutineDescriptor, RoutineParameter};
+use shardforge_planner::catalog::routine_form::RoutineForm;
+use shardforge_planner::catalog::tuning::STORED_COLLATIONS;
+use shardforge_value::types::DataType;
+use shardforge_value::types::compound::range_type::DefinedRange;
+use shardforge_value::types::enums::EnumType;
+
+/// The bytes of a range type's name that fit before `_multirange`.
+const PREFIX_BYTES_MAX: usize = 52;
+
+pub(super) async fn create(
+    name: &ObjectName,
+    given: &RangeAttributes,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let range = reserve(name, context).await?;
+    let facts = PlanFacts::of(context).await?;
+    let bound = subtype(given, &facts)?;
+    let collation = given
+        .names
+        .get("collation")
+        .map_or(Ok(layout(&bound).2), |name| collation(name, &bound))?;
+    if given.names.contains_key("canonical") {
+        return Err(SqlError::unsupported("a canonical function")
+            .hint("It needs a function in C. Leave out CANONICAL."));
+    }
+    let difference = given
+        .names
+        .get("subtype_diff")
+        .map_or(Ok(0), |name| difference(name, &bound, &facts, context))?;
+    names::hold_type(context, bound.user_oid()).await?;
+    let chosen = given.names.get("multirange_type_name");
+    let other = chosen.cloned().unwrap_or_else(|| multirange_name(&range));
+    let multirange = reserve(&other, context).await.map_err(|error| match (error.state, chosen) {
+        (sqlstate::DUPLICATE_OBJECT, None) => {
+            let hint = "You can manually specify a multirange type name using the \"multirange_type_name\" attribute.";
+            let detail = format!("Failed while creating a multirange type for type \"{}\".", range.name);
+            error.detail(detail).hint(hint)
+        }
+        _ => error,
+    })?;
+    let (database, owner) = (context.facts.database.oid, context.facts.user.oid);
+    for (is_multirange, own, partner) in
+        [(false, &range, multirange.oid), (true, &multirange, range.oid)]
+    {
+        let shape = TypeShape::Range(RangeDefinition {
+            bound: bound.clone(),
+            is_multirange,
+            partner,
+            collation,
+            difference,
+        });
+        enumeration::insert(
+            context,
+            &TypeDescriptor {
+                database,
+                owner,
+                definition: own.clone(),
+                shape,
+                field_rules: Vec::new(),
+            },
+        )
+        .await?;
+    }
+    constructors(&DefinedRange { names: [range, multirange], bound, is_multirange: false }, context)
+        .await
+}
+
+/// Returns the names and numbers of a new type.
+async fn reserve(name: &ObjectName, context: &ExecContext) -> Result<EnumType, SqlError> {
+    let catalog = context.open.catalog().await?;
+    let (schema, name) =
+        (names::schema_for_new(context, &catalog, name)?, name.name().text.clone());
+    enumeration::check_free(context, &catalog, &schema, &name)?;
+    names::hold_schema(context, &schema).await?;
+    let (oid, array_oid) = (context.new_number().await?, context.new_number().await?);
+    Ok(EnumType { oid, array_oid, schema, name, labels: Vec::new() })
+}
+
+fn multirange_name(EnumType { schema, name, .. }: &EnumType) -> ObjectName {
+    let name = match name.contains("range") {
+        true => name.replacen("range", "multirange", 1),
+        false => format!("{}_multirange", &name[..name.floor_char_boundary(PREFIX_BYTES_MAX)]),
+    };
+    ObjectName { parts: vec![Name::new(schema, true, 0), Name::new(&name, true, 0)] }
+}
+
+fn subtype(given: &RangeAttributes, facts: &PlanFacts) -> Result<DataType, SqlError> {
+    let ty = resolve_type(&given.subtype, facts)?.without_modifier();
+    if ty.is_pseudo() || ty == DataType::Unknown {
+        return Err(SqlError::new(
+            sqlstate::DATATYPE_MISMATCH,
+            format!("range subtype cannot be {ty}"),
+        ));
+    }
+    super::index::check_type(&ty)?;
+    // The keys of the bounds must have the order of their values. Nested quotes would make texts grow exponentially.
+    let is_plain = match ty.element().as_ref().unwrap_or(&ty) {
+        DataType::Row(_) | DataType::Range(_) | DataType::Jsonb | DataType::Char(_) => false,
+        DataType::Compound(own) => own.sorts_like_parts(),
+        own => !own.names_objects(),
+    };
+    let class =
+        default_class(&ty).filter(|_| is_plain && rules_in(&given.subtype, facts).domain.is_none());
+    let Some((_, class)) = class else {
+        return Err(SqlError::unsupported(format!("a range of type {}", given.subtype.name)));
+    };
+    match given.names.get("subtype_opclass") {
+        Some(name) if name.name().text != class => {
+            Err(SqlError::unsupported(format!("a range with operator class \"{name}\"")))
+        }
+        _ => Ok(ty),
+    }
+}
+
+fn collation(name: &ObjectName, bound: &DataType) -> Result<u32, SqlError> {
+    if layout(bound).2 == 0 {
+        let message = "range collation specified but subtype does not support collation";
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+    }
+    let is_built_in = name.schema().is_none_or(|schema| schema.text == "pg_catalog");
+    let found = STORED_COLLATIONS.iter().find(|own| is_built_in && own.1 == name.name().text);
+    found
+        .map(|own| own.0)
+        .ok_or_else(|| SqlError::unsupported(format!("a range with collation \"{name}\"")))
+}
+
+/// Returns the OID of SUBTYPE_DIFF. The role needs the privilege to call it.
+fn difference(
+    name: &ObjectName,
+    bound: &DataType,
+    facts: &PlanFacts,
+    context: &ExecContext,
+) -> Result<u32, SqlError> {
+    let (types, shown) =
+        ([bound.clone(), bound.clone()], format!("function {name}({bound}, {bound})"));
+    let Some(oid) = find_function(name, (&types, &[None; 2]), facts) else {
+        return Err(SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("{shown} does not exist")));
+    };
+    if let Some(own) = facts.catalog.routine(oid) {
+        permit::authorize_schema(context, &facts.catalog, &own.schema, privilege::USAGE)?;
+        context.authorize(&facts.catalog, Operation::Whole(privilege::EXECUTE), oid)?;
+        context.named_objects.borrow_mut().push(oid);
+    }
+    let problem = match bind_function(oid, &types, facts)? {
+        (call, DataType::Float8) if call.is_indexable() => return Ok(oid),
+        (_, DataType::Float8) => "be immutable",
+        _ => "return type double precision",
+    };
+    Err(SqlError::new(
+        sqlstate::INVALID_OBJECT_DEFINITION,
+        format!("range subtype diff {shown} must {problem}"),
+    ))
+}
+
+/// Creates the five constructors. As in PostgreSQL, they belong to the first superuser, and to the schema of the range type.
+async fn constructors(ty: &DefinedRange, context: &ExecContext) -> Result<(), SqlError> {
+    let input = |ty| RoutineParameter {
+        mode: ParameterMode::In,
+        name: String::new(),
+        ty,
+        default: None,
+        domain: None,
+    };
+    let bound = || input(ty.bound.clone());
+    let ranges = RoutineParameter {
+        mode: ParameterMode::Variadic,
+        ..input(DataType::array_of(ty.member(false)))
+    };
+    let all = [
+        ("range_constructor2", vec![bound(), bound()]),
+        ("range_constructor3", vec![bound(), bound(), input(DataType::Text)]),
+        ("multirange_constructor0", Vec::new()),
+        ("multirange_constructor1", vec![input(ty.member(false))]),
+        ("multirange_constructor2", vec![ranges]),
+    ];
+    for (body, parameters) in all {
+        let is_multirange = parameters.len() < 2;
+        let options = RoutineOptions {
+            body: body.to_owned(),
+            volatility: 'i',
+            parallel: 's',
+            strict: is_multirange,
+            ..RoutineOptions::default()
+        };
+        let new = RoutineDescriptor {
+            oid: context.new_number().await?,
+            database: context.facts.database.oid,
+            schema: ty.names[0].schema.clone(),
+            name: ty.names[usize::from(is_multirange)].name.clone(),
+            owner: SUPERUSER_OID,
+            parameters,
+            returns: ty.member(is_multirange),
+            domain: None,
+            options,
+            resolved: None,
+            has_declared_key: false,
+            form: RoutineForm::Constructor,
+        };
+        routine::store(new, false, context).await?;
+    }
+    Ok(())
+}

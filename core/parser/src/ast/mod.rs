@@ -42,7 +42,7 @@ pub use name::{INTERVAL_FIELDS, Name, ObjectName, TypeName};
 pub use naming::column_name;
 pub use objects::{
     AlterObject, Comment, CommentTarget, CreateEnum, CreateExtension, CreateSchema, CreateTableAs,
-    CreateView, LikePart, ObjectChange, OnCommit, PartitionBound, PartitionStrategy,
+    CreateView, DropAbsent, LikePart, ObjectChange, OnCommit, PartitionBound, PartitionStrategy,
     RangeAttributes, RangeEnd, TableLike,
 };
 pub use properties::{Repeats, Runner};

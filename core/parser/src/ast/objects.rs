@@ -166,6 +166,19 @@ pub struct AlterObject {
     pub change: ObjectChange,
 }
 
+/// `DROP` for a kind of object that users cannot create.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DropAbsent {
+    /// The command tag, which names the kind.
+    pub tag: &'static str,
+    /// The objects. For a user mapping it is the server.
+    pub names: Vec<ObjectName>,
+    /// The table of a rule, or the access method of an operator class or family.
+    pub within: Option<ObjectName>,
+    /// `IF EXISTS`
+    pub if_exists: bool,
+}
+
 /// A change of an object.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ObjectChange {

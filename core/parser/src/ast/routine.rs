@@ -31,6 +31,8 @@ pub enum ObjectStatement {
     RenameTrigger(Name, ObjectName, Name),
     /// `DROP TRIGGER name ON table`
     DropTrigger(Name, ObjectName, DropOptions),
+    /// `DROP RULE`, `DROP SERVER` and similar statements
+    DropAbsent(super::DropAbsent),
     /// `CREATE DOMAIN`, with its type and constraints as those of a column.
     CreateDomain(ObjectName, ColumnDefinition),
     /// `CREATE TYPE name AS (fields)`
@@ -107,6 +109,7 @@ impl ObjectStatement {
             Self::CreateTrigger(_) => "CREATE TRIGGER",
             Self::RenameTrigger(..) => "ALTER TRIGGER",
             Self::DropTrigger(..) => "DROP TRIGGER",
+            Self::DropAbsent(own) => own.tag,
             Self::CreateDomain(..) => "CREATE DOMAIN",
             Self::CreateComposite(..) | Self::CreateRange(..) => "CREATE TYPE",
             Self::AlterDomain(..) => "ALTER DOMAIN",

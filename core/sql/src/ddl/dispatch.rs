@@ -265,6 +265,7 @@ async fn object(
         ObjectStatement::Cluster(on, index) => {
             super::tuning::cluster(on.as_ref(), index.as_ref(), context).await?
         }
+        ObjectStatement::DropAbsent(own) => super::absent::drop(own, context).await?,
         ObjectStatement::Detach(table, name) => partition::detach(table, name, context).await?,
         ObjectStatement::AttachIndex(name, copy) => {
             partition::attach_index([name, copy], context).await?

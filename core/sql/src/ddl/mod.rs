@@ -3,6 +3,7 @@
 //! Each statement locks the objects that it changes and reads their newest descriptors ([`lock`]). It writes the new
 //! descriptors as rows of the system tables. New indexes and rewritten tables are filled with a bulk load.
 
+mod absent;
 mod alter;
 mod alter_column;
 mod alter_composite;

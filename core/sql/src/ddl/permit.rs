@@ -182,7 +182,7 @@ impl Permit<'_> {
                 self.attribute(|_| false, "alter settings globally")
             }
             ObjectStatement::AlterSystem(_) => self.attribute(|_| false, "run ALTER SYSTEM"),
-            ObjectStatement::Do(_) => Ok(()),
+            ObjectStatement::Do(_) | ObjectStatement::DropAbsent(_) => Ok(()),
             ObjectStatement::Statistics(_) => Ok(()), // authorized when its table is found
             ObjectStatement::Cluster(table, _) => table.iter().try_for_each(|name| self.own(name)),
             ObjectStatement::Reindex {

@@ -401,6 +401,12 @@ pub(super) async fn drop(
                     return Err(is_aggregate(&routine)
                         .hint("Use DROP AGGREGATE to drop aggregate functions."));
                 }
+                Err(_)
+                    if options.if_exists
+                        && let Err(error) = names::find(context, catalog, &name.name) =>
+                {
+                    missing.push(format!("{}, skipping", error.message))
+                }
                 Err(error)
                     if options.if_exists
                         && name.kind == RoutineKind::Operator

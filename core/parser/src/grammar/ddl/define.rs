@@ -17,7 +17,6 @@ fn input(ty: TypeReference) -> ParameterDefinition {
 
 /// Parses `[schema.]symbol`.
 fn operator_name(cursor: &mut Cursor) -> Result<ObjectName, SqlError> {
-    cursor.refuse(&["CLASS", "FAMILY"])?;
     let mut parts = Vec::new();
     if cursor.at_name() {
         parts.push(cursor.name()?);

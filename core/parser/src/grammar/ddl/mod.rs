@@ -1,5 +1,6 @@
 //! Parsers for CREATE, DROP, ALTER and TRUNCATE, based on the cursor.
 
+mod absent;
 mod alter;
 mod alter_type;
 mod comment;

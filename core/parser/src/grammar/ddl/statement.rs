@@ -11,6 +11,8 @@ use shardforge_base::error::SqlError;
 pub(crate) fn statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if cursor.eat("call") {
         routine::call(cursor)
+    } else if let Some(statement) = super::absent::statement(cursor)? {
+        Ok(Statement::Object(Box::new(statement)))
     } else if let Some(statement) = super::security::statement(cursor)? {
         Ok(Statement::Object(Box::new(ObjectStatement::Security(statement))))
     } else if let Some(statement) = super::statistics::statement(cursor)? {
@@ -67,43 +69,30 @@ fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 /// any other word.
 fn unknown_object(cursor: &Cursor, verb: &str) -> SqlError {
     const KNOWN: &[&str] = &[
-        "access",
         "aggregate",
         "cast",
         "collation",
-        "conversion",
         "default",
         "domain",
-        "event",
         "extension",
-        "foreign",
         "function",
         "global",
         "group",
-        "language",
         "large",
         "local",
         "materialized",
         "operator",
-        "or",
         "owned",
         "policy",
         "procedure",
-        "publication",
         "recursive",
         "routine",
-        "rule",
         "schema",
-        "server",
         "statistics",
-        "subscription",
-        "tablespace",
         "temp",
         "temporary",
         "text",
-        "transform",
         "trigger",
-        "trusted",
         "type",
         "unlogged",
         "view",
@@ -124,7 +113,6 @@ fn create_database(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 fn drop_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
-    cursor.refuse(&["USER MAPPING FOR", "USER MAPPING IF"])?;
     let kind = match cursor.peek_word().as_deref() {
         Some("table") => ObjectKind::Table,
         Some("index") => ObjectKind::Index,

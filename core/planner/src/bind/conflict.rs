@@ -54,12 +54,15 @@ impl Binder<'_> {
                 found
             }
         };
-        if let Some(index) =
-            indexes.iter().map(|at| &table.indexes[*at]).find(|index| !index.unique)
-        {
+        let is_refused = |index: &&IndexDescriptor| {
+            !index.unique && (index.options.deferred.is_some() || clause.update.is_some())
+        };
+        if let Some(index) = indexes.iter().map(|at| &table.indexes[*at]).find(is_refused) {
             return Err(match index.options.deferred {
-                None => SqlError::unsupported("ON CONFLICT for an exclusion constraint")
-                    .hint("Name a unique key."),
+                None => SqlError::new(
+                    sqlstate::WRONG_OBJECT_TYPE,
+                    "ON CONFLICT DO UPDATE not supported with exclusion constraints",
+                ),
                 Some(_) => SqlError::new(
                     sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
                     "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters",

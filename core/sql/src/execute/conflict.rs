@@ -69,6 +69,8 @@ struct Upsert<'a> {
     /// The table or partition of the current batch, and the positions of its indexes whose duplicates are handled.
     access: Rc<TableAccess>,
     indexes: Vec<usize>,
+    /// The same for exclusion constraints.
+    exclusions: Vec<usize>,
     run: &'a PlanState,
     writer: TableWriter<'a>,
     subqueries: Subqueries,
@@ -81,7 +83,9 @@ struct Upsert<'a> {
 impl<'a> Upsert<'a> {
     fn new(plan: &'a ConflictPlan, access: Rc<TableAccess>, run: &'a PlanState) -> Self {
         let mut writer = TableWriter::for_changes(&run.context, Rc::clone(&access));
-        writer.set_locked_keys(&plan.indexes);
+        let (indexes, exclusions): (Vec<usize>, _) =
+            plan.indexes.iter().partition(|at| access.descriptor.indexes[**at].unique);
+        writer.set_locked_keys(&indexes);
         writer.refuse_moves();
         let update = plan.update.as_ref();
         let changes_key = update.is_some_and(|update| {
@@ -92,7 +96,8 @@ impl<'a> Upsert<'a> {
         Self {
             plan,
             named: Rc::clone(&access),
-            indexes: plan.indexes.clone(),
+            indexes,
+            exclusions,
             access,
             run,
             writer,
@@ -141,10 +146,12 @@ impl<'a> Upsert<'a> {
     fn enter(&mut self, part: Rc<TableAccess>) -> Result<(), SqlError> {
         let (catalog, table) = (self.run.context.catalog()?, &part.descriptor);
         let copy = |at: &usize| catalog.index_in(table, self.named.descriptor.indexes[*at].oid);
-        self.indexes = match self.plan.takes_all {
+        let all: Vec<usize> = match self.plan.takes_all {
             true => (0..table.indexes.len())
                 .filter(|at| {
-                    table.indexes[*at].unique && table.indexes[*at].options.build.is_none()
+                    let own = &table.indexes[*at];
+                    (own.unique || own.constraint && own.options.deferred.is_none())
+                        && own.options.build.is_none()
                 })
                 .collect(),
             false => self
@@ -155,6 +162,7 @@ impl<'a> Upsert<'a> {
                 .collect::<Option<_>>()
                 .ok_or_else(changed_in_use)?,
         };
+        (self.indexes, self.exclusions) = all.into_iter().partition(|at| table.indexes[*at].unique);
         self.writer.set_locked_keys(&self.indexes);
         self.access = part;
         Ok(())
@@ -219,9 +227,31 @@ impl<'a> Upsert<'a> {
                 }
             };
         }
+        if !self.exclusions.is_empty() && Box::pin(self.is_excluded(&row)).await? {
+            return Ok(None);
+        }
         self.writer.insert(&row).await?;
         self.note(&row, true).await?;
         Ok(Some((row, false)))
+    }
+
+    /// Whether a row would violate one of the exclusion constraints.
+    async fn is_excluded(&mut self, row: &Row) -> Result<bool, SqlError> {
+        self.writer.finish().await?; // the earlier rows of the statement count, too
+        let (table, context) = (&self.access.descriptor, &self.run.context);
+        let own = self.writer.converts().then(|| table.row_from(&self.named.descriptor, row));
+        for at in &self.exclusions {
+            let index = &table.indexes[*at];
+            let values =
+                super::constraints::keys(&self.access, context, index, own.as_ref().unwrap_or(row))
+                    .await?;
+            if let Some(values) = values.filter(|all| !all.iter().any(Datum::is_null))
+                && super::exclusion::is_excluded(&self.access, index, &values, context).await?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Whether a row was written before the statement began, and not by one of its routines or of its changes in WITH.

@@ -17,6 +17,8 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
 use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::types::Isolation;
 use shardforge_kv::txn::types::ScanRequest;
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_value::codec::hash16;
@@ -78,27 +80,92 @@ pub(super) async fn check_new(
         );
     }
     for groups in Vec::from_iter(groups).chunks(limit::KEYS_READ_MAX) {
-        // B80: the group is not locked.
-        if bug!(
-            context.services.config.faults,
-            80,
-            false,
-            !context.open.is_new(access.descriptor.id)
-        ) {
-            let locks: Vec<_> = groups
-                .iter()
-                .map(|group| {
-                    (access.index_prefix(index, group).into(), hash16(&group[..group.len().min(1)]))
-                })
-                .collect();
-            txn.lock_removed(access.index_ref(index.id), &locks, context.facts.wait).await?;
-        }
+        lock_groups(access, index, groups, context).await?;
         let _view = txn.view_newest().await?;
         for group in groups {
             check_entries(access, index, group, Some(new), context).await?;
         }
     }
     Ok(())
+}
+
+async fn lock_groups(
+    access: &TableAccess,
+    index: &IndexDescriptor,
+    groups: &[Row],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    // B80: the group is not locked.
+    if bug!(context.services.config.faults, 80, false, !context.open.is_new(access.descriptor.id)) {
+        let locks: Vec<_> = groups
+            .iter()
+            .map(|group| {
+                (access.index_prefix(index, group).into(), hash16(&group[..group.len().min(1)]))
+            })
+            .collect();
+        context
+            .open
+            .txn
+            .lock_removed(access.index_ref(index.id), &locks, context.facts.wait)
+            .await?;
+    }
+    Ok(())
+}
+
+/// Whether an entry conflicts with the keys of a new row, for ON CONFLICT. Their group stays locked.
+///
+/// # Errors
+///
+/// 40001 above READ COMMITTED, if the snapshot lacks that entry.
+pub(super) async fn is_excluded(
+    access: &TableAccess,
+    index: &IndexDescriptor,
+    new: &Row,
+    context: &ExecContext,
+) -> Result<bool, SqlError> {
+    let group = &new[..group_width(index)];
+    lock_groups(access, index, &[group.to_vec()], context).await?;
+    let Some(key) = newest_conflict(access, index, new, context).await? else { return Ok(false) };
+    // The commit validates this read, unlike those at a new timestamp.
+    let again = request(access, index, (group, Span::point(key)), context);
+    if context.open.isolation != Isolation::ReadCommitted
+        && context.open.txn.scan(again).await?.rows.is_empty()
+    {
+        return Err(TxnError::Serialization("a conflicting row is newer than the snapshot").into());
+    }
+    Ok(true)
+}
+
+/// Returns the key of an entry that conflicts with `new` at a new timestamp.
+async fn newest_conflict(
+    access: &TableAccess,
+    index: &IndexDescriptor,
+    new: &Row,
+    context: &ExecContext,
+) -> Result<Option<Key>, SqlError> {
+    let _view = context.open.txn.view_newest().await?;
+    let group = &new[..group_width(index)];
+    let (all, place): (_, Key) = (
+        Span::prefix(access.index_prefix(index, group).into()),
+        access.index_prefix(index, new).into(),
+    );
+    let rows_max = if is_disjoint(index) { 1 } else { limit::SCAN_ROWS_MAX };
+    for (start, end, reverse) in [(all.start, place.clone(), true), (place, all.end, false)] {
+        let mut left = (start < end).then_some(Span { start, end });
+        while let Some(span) = left {
+            let whole = request(access, index, (group, span), context);
+            let batch = context.open.txn.scan(ScanRequest { reverse, rows_max, ..whole }).await?;
+            left = batch.resume.filter(|_| batch.rows.is_empty() || !is_disjoint(index));
+            for found in batch.rows {
+                context.tick(1).await;
+                if values(access, index, &found.key)?.is_some_and(|old| conflicts(index, new, &old))
+                {
+                    return Ok(Some(found.key));
+                }
+            }
+        }
+    }
+    Ok(None)
 }
 
 /// Whether the entries of a group are ranges in ascending order that may not overlap.

@@ -39,7 +39,7 @@ pub struct PartitionOf {
     /// The partitioned table.
     pub table: ObjectName,
     /// Its keys.
-    pub bound: super::PartitionBound<Box<Expr>>,
+    pub bound: super::WrittenBound,
 }
 
 /// A column of CREATE TABLE.

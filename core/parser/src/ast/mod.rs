@@ -43,7 +43,7 @@ pub use naming::column_name;
 pub use objects::{
     AlterObject, Comment, CommentTarget, CreateEnum, CreateExtension, CreateSchema, CreateTableAs,
     CreateView, DropAbsent, LikePart, ObjectChange, OnCommit, PartitionBound, PartitionStrategy,
-    RangeAttributes, RangeEnd, TableLike,
+    RangeAttributes, RangeEnd, TableLike, WrittenBound,
 };
 pub use properties::{Repeats, Runner};
 pub use query::{

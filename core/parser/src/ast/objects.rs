@@ -239,6 +239,17 @@ pub enum RangeEnd<T> {
     Max,
 }
 
+/// `FOR VALUES …` or `DEFAULT`
+#[derive(Clone, Debug, PartialEq)]
+pub struct WrittenBound {
+    /// The keys.
+    pub keys: PartitionBound<Box<super::Expr>>,
+    /// The position of the word IN, FROM, WITH or DEFAULT.
+    pub position: u32,
+    /// The position of each value of a list or a range.
+    pub places: Vec<u32>,
+}
+
 /// The keys that belong to a partition.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd, serde::Serialize, serde::Deserialize)]
 pub enum PartitionBound<T> {

@@ -1,8 +1,7 @@
 //! Syntax trees of statements for routines, triggers, domains, composite types and materialized views.
 
 use super::{
-    ColumnDefinition, CreateView, Expr, Name, ObjectChange, ObjectName, PartitionBound, Setting,
-    SourceExpr, TypeName,
+    ColumnDefinition, CreateView, Name, ObjectChange, ObjectName, Setting, SourceExpr, TypeName,
 };
 use std::collections::BTreeMap;
 
@@ -82,7 +81,7 @@ pub enum ObjectStatement {
     /// `DO`, with its code.
     Do(String),
     /// ATTACH PARTITION: the table, the partition and its bound.
-    Attach(ObjectName, ObjectName, PartitionBound<Box<Expr>>),
+    Attach(ObjectName, ObjectName, super::WrittenBound),
     /// DETACH PARTITION: the table and the partition.
     Detach(ObjectName, ObjectName),
     /// ALTER INDEX … ATTACH PARTITION: the index of the table, and that of the partition.

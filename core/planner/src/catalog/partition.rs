@@ -22,6 +22,7 @@ use shardforge_value::expr::{CompareOp, Expr};
 use super::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use super::index::IndexOptions;
 use super::snapshot::Catalog;
+use shardforge_value::types::DataType;
 
 /// The partition key of a table, and its partitions.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -43,7 +44,37 @@ pub struct TablePartition {
     /// The OID of the partition.
     pub oid: u32,
     /// The keys that belong to it.
+    #[serde(serialize_with = "store_bound")]
     pub bound: PartitionBound<Datum>,
+}
+
+/// Returns the values of a bound, each with the number of its key.
+fn values_mut(bound: &mut PartitionBound<Datum>) -> Vec<(usize, &mut Datum)> {
+    match bound {
+        PartitionBound::List(all) => all.iter_mut().map(|value| (0, value)).collect(),
+        PartitionBound::Range(low, high) => {
+            let ends = low.iter_mut().enumerate().chain(high.iter_mut().enumerate());
+            ends.filter_map(
+                |(at, end)| if let RangeEnd::Value(own) = end { Some((at, own)) } else { None },
+            )
+            .collect()
+        }
+        PartitionBound::Hash(..) | PartitionBound::Default => Vec::new(),
+    }
+}
+
+/// A compound value has no serialized form of its own. It is stored as an array with one element.
+fn store_bound<S: serde::Serializer>(
+    bound: &PartitionBound<Datum>,
+    out: S,
+) -> Result<S::Ok, S::Error> {
+    let mut bound = bound.clone();
+    for (_, value) in values_mut(&mut bound) {
+        if let Datum::Compound(_) = value {
+            *value = Datum::array(value.natural_type(), vec![value.clone()]);
+        }
+    }
+    bound.serialize(out)
 }
 
 /// The partitioned table in the descriptor of a partition.
@@ -135,6 +166,26 @@ impl Partitioning {
 }
 
 impl TableDescriptor {
+    /// Takes the compound values of stored bounds out of their arrays. Returns whether a key has a compound type.
+    pub(super) fn restore_bounds(&mut self) -> bool {
+        let Some(own) = &self.partitioning else { return false };
+        let types = own.key.columns.iter().map(|key| {
+            match key.column.checked_sub(super::index::FIRST_EXPRESSION) {
+                Some(at) => own.key.options.expressions.get(usize::from(at)).map(|own| &own.1),
+                None => self.columns.get(usize::from(key.column)).map(|own| &own.ty),
+            }
+        });
+        let are_compound =
+            Vec::from_iter(types.map(|ty| matches!(ty, Some(DataType::Compound(_)))));
+        let parts = self.partitioning.iter_mut().flat_map(|own| &mut own.parts);
+        for (at, value) in parts.flat_map(|part| values_mut(&mut part.bound)) {
+            if let (Datum::Array(stored), Some(true)) = (&*value, are_compound.get(at)) {
+                *value = stored.items.first().cloned().unwrap_or_default();
+            }
+        }
+        are_compound.contains(&true)
+    }
+
     /// Returns the key and the partitions, if these store the rows of the table.
     #[inline]
     pub fn routing(&self) -> Option<&Partitioning> {

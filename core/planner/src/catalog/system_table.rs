@@ -256,6 +256,7 @@ impl Described for TableDescriptor {
         }
         all.feature("vector index", self.indexes.iter().any(|own| own.options.is_approximate()));
         all.field("inheritance", 0, &mut self.inheritance);
+        all.feature("compound partition key", self.restore_bounds());
         self.parent.iter_mut().for_each(|link| all.field("reordered", 0, &mut link.is_reordered));
         all.feature("deferrable primary key", self.declared_key().is_some_and(|key| !key.unique));
         let key = self.partitioning.iter_mut().map(|own| &mut own.key);

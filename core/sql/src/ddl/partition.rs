@@ -69,7 +69,7 @@ async fn change_parts(
 /// Makes a locked table a partition of another one.
 pub(super) async fn attach(
     [parent, table]: [u32; 2],
-    bound: &PartitionBound<Box<ast::Expr>>,
+    bound: &ast::WrittenBound,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let (parent, table) =
@@ -80,6 +80,7 @@ pub(super) async fn attach(
             format!("\"{}\" is not partitioned", parent.name),
         ));
     };
+    partition_bound::check_strategy(bound, own.strategy)?;
     partition_rules::check_attachable(&table, &parent, &PlanFacts::of(context).await?)?;
     let bound = partition_bound::bound((&parent, own), &table.name, bound, context).await?;
     // B119: the default partition keeps rows that belong to the new one.

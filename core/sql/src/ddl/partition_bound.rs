@@ -8,7 +8,9 @@ use crate::execute::evaluator::Evaluator;
 use crate::execute::planned::PlanFacts;
 use shardforge_base::error::SqlError;
 use shardforge_base::error::sqlstate;
-use shardforge_parser::ast::{Expr, IndexElement, PartitionBound, PartitionStrategy, RangeEnd};
+use shardforge_parser::ast::{
+    Expr, IndexElement, PartitionBound, PartitionStrategy, RangeEnd, WrittenBound,
+};
 use shardforge_planner::bind::StoredKind;
 use shardforge_planner::bind::bind_written;
 use shardforge_planner::bind::restricted;
@@ -37,24 +39,27 @@ pub(super) fn key(
     if *strategy == PartitionStrategy::List && 1 < keys.len() {
         return Err(invalid("cannot use \"list\" partition strategy with more than one column"));
     }
+    keys.iter().try_for_each(|key| check_columns(key, table))?;
     let mut options = IndexOptions::default();
     let columns =
         super::index::describe_keys(keys, &Rc::new(table.clone()), &mut options, context)?;
     let own = Partitioning::new(*strategy, columns, options);
     for ty in own.key.columns.iter().map(|key| own.key.key_type(table, key.column)) {
-        if matches!(
+        let has_parts = matches!(
             ty,
             DataType::Range(_)
                 | DataType::Compound(_)
                 | DataType::Row(_)
                 | DataType::Array(_)
                 | DataType::Jsonb
-        ) {
-            return Err(SqlError::unsupported(format!("a partition key of type {ty}")));
+        );
+        // A bound is decoded without the catalog, and these types lack PostgreSQL's hash.
+        if has_parts && (ty.user_oid().is_some() || *strategy == PartitionStrategy::Hash) {
+            return Err(SqlError::unsupported(format!(
+                "a {} partition key of type {ty}",
+                strategy.word()
+            )));
         }
-    }
-    if own.key.ordinals(table).any(|at| table.columns[at].is_computed()) {
-        return Err(invalid("cannot use generated column in partition key"));
     }
     if own.key.options.stored().any(|text| text.columns().next().is_none()) {
         return Err(invalid("cannot use constant expression as partition key"));
@@ -62,11 +67,28 @@ pub(super) fn key(
     Ok(Box::new(own))
 }
 
+/// Fails if a key is a missing column, or reads a computed one.
+fn check_columns(key: &IndexElement, table: &TableDescriptor) -> Result<(), SqlError> {
+    for name in key.value.expr.column_references().iter().filter_map(|names| names.last()) {
+        let is_whole = table.ordinal(&name.text).is_none() && name.text == table.name;
+        let mut read = table.columns.iter().filter(|own| is_whole || own.name == name.text);
+        if let Some(own) = read.find(|own| own.is_computed()) {
+            let error =
+                invalid("cannot use generated column in partition key").at(key.value.position);
+            return Err(error.detail(format!("Column \"{}\" is a generated column.", own.name)));
+        } else if name.position == key.value.position && table.ordinal(&name.text).is_none() {
+            let message = format!("column \"{name}\" named in partition key does not exist");
+            return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message).at(name.position));
+        }
+    }
+    Ok(())
+}
+
 /// Computes the bound of the partition `name`, and checks it against the other partitions.
 pub(super) async fn bound(
     (table, own): (&TableDescriptor, &Partitioning),
     name: &str,
-    written: &PartitionBound<Box<Expr>>,
+    written: &WrittenBound,
     context: &ExecContext,
 ) -> Result<PartitionBound<Datum>, SqlError> {
     let wrong = |message: String| SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message);
@@ -83,7 +105,7 @@ pub(super) async fn bound(
         );
         Evaluator::of(context).value(&value, &[]).await.map(|value| value.without_padding())
     };
-    let end = async |written: &[RangeEnd<Box<Expr>>], word: &str| {
+    let end = async |written: &[RangeEnd<Box<Expr>>], word: &str, places: &[u32]| {
         if written.len() != own.key.columns.len() {
             return Err(wrong(format!(
                 "{word} must specify exactly one value per partitioning column"
@@ -97,33 +119,29 @@ pub(super) async fn bound(
                 RangeEnd::Max => RangeEnd::Max,
             });
         }
-        check_end(&all).map(|()| all)
+        check_end(&all, places).map(|()| all)
     };
-    let bound = match (written, own.strategy) {
-        (PartitionBound::Default, PartitionStrategy::List | PartitionStrategy::Range) => {
-            PartitionBound::Default
+    let mut bound = match &written.keys {
+        PartitionBound::Default => PartitionBound::Default,
+        PartitionBound::Range(low, high) => {
+            let (first, second) = written.places.split_at(low.len());
+            PartitionBound::Range(end(low, "FROM", first).await?, end(high, "TO", second).await?)
         }
-        (PartitionBound::Range(low, high), PartitionStrategy::Range) => {
-            PartitionBound::Range(end(low, "FROM").await?, end(high, "TO").await?)
-        }
-        (PartitionBound::Hash(modulus, remainder), PartitionStrategy::Hash)
-            if remainder < modulus =>
-        {
-            PartitionBound::Hash(*modulus, *remainder)
-        }
-        (PartitionBound::List(exprs), PartitionStrategy::List) => {
-            let (mut all, mut seen) = (Vec::new(), BTreeSet::new());
+        PartitionBound::Hash(modulus, remainder) => PartitionBound::Hash(*modulus, *remainder),
+        PartitionBound::List(exprs) => {
+            let mut all = Vec::new();
             for expr in exprs {
-                all.extend(
-                    Some(value(expr, &own.key.columns[0]).await?)
-                        .filter(|value| seen.insert(value.clone())),
-                );
+                all.push(value(expr, &own.key.columns[0]).await?);
             }
             PartitionBound::List(all)
         }
-        (_, strategy) => return Err(wrong(mismatch(written, strategy))),
     };
-    check_free(own, (name, &bound), context).await.map(|()| bound)
+    check_free(own, (name, &bound), written, context).await?;
+    if let PartitionBound::List(all) = &mut bound {
+        let mut seen = BTreeSet::new();
+        all.retain(|value| seen.insert(value.clone()));
+    }
+    Ok(bound)
 }
 
 fn check_constant(expr: &Expr) -> Result<(), SqlError> {
@@ -138,31 +156,42 @@ fn check_constant(expr: &Expr) -> Result<(), SqlError> {
     Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(position))
 }
 
-/// Returns why a table cannot have a bound.
-fn mismatch(bound: &PartitionBound<Box<Expr>>, strategy: PartitionStrategy) -> String {
-    match (bound, strategy) {
-        (PartitionBound::Default, _) => {
-            "a hash-partitioned table may not have a default partition".into()
+/// Fails with 42P16 if a table with this strategy cannot have a bound.
+pub(super) fn check_strategy(
+    bound: &WrittenBound,
+    strategy: PartitionStrategy,
+) -> Result<(), SqlError> {
+    use PartitionStrategy::{Hash, List, Range};
+    let wrong = |message: &str| SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message);
+    Err(match (&bound.keys, strategy) {
+        (PartitionBound::Default, Hash) => {
+            wrong("a hash-partitioned table may not have a default partition")
         }
-        (PartitionBound::Hash(0, _), PartitionStrategy::Hash) => {
-            "modulus for hash partition must be an integer value greater than zero".into()
+        (PartitionBound::Hash(0, _), Hash) => {
+            wrong("modulus for hash partition must be an integer value greater than zero")
         }
-        (PartitionBound::Hash(..), PartitionStrategy::Hash) => {
-            "remainder for hash partition must be less than modulus".into()
+        (PartitionBound::Hash(modulus, remainder), Hash) if modulus <= remainder => {
+            wrong("remainder for hash partition must be less than modulus")
         }
-        _ => format!("invalid bound specification for a {} partition", strategy.word()),
-    }
+        (PartitionBound::Default, _)
+        | (PartitionBound::Hash(..), Hash)
+        | (PartitionBound::List(_), List)
+        | (PartitionBound::Range(..), Range) => return Ok(()),
+        _ => wrong(&format!("invalid bound specification for a {} partition", strategy.word()))
+            .at(bound.position),
+    })
 }
 
-fn check_end(end: &[RangeEnd<Datum>]) -> Result<(), SqlError> {
+fn check_end(end: &[RangeEnd<Datum>], places: &[u32]) -> Result<(), SqlError> {
     if end.contains(&RangeEnd::Value(Datum::Null)) {
         return Err(invalid("cannot specify NULL in range bound"));
     }
-    if end.windows(2).any(|pair| !matches!(pair[0], RangeEnd::Value(_)) && pair[0] != pair[1]) {
-        return Err(SqlError::new(
-            sqlstate::DATATYPE_MISMATCH,
-            "every bound following MINVALUE or MAXVALUE must be the same",
-        ));
+    if let Some(at) =
+        end.windows(2).position(|pair| !matches!(pair[0], RangeEnd::Value(_)) && pair[0] != pair[1])
+    {
+        let word = end_text(&end[at]);
+        let message = format!("every bound following {word} must also be {word}");
+        return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).at(places[at + 1]));
     }
     Ok(())
 }
@@ -170,6 +199,7 @@ fn check_end(end: &[RangeEnd<Datum>]) -> Result<(), SqlError> {
 async fn check_free(
     own: &Partitioning,
     (name, bound): (&str, &PartitionBound<Datum>),
+    written: &WrittenBound,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     if PARTITIONS_MAX <= own.parts.len() {
@@ -181,7 +211,16 @@ async fn check_free(
     let listed: BTreeSet<_> = match bound {
         PartitionBound::List(values) => values.iter().collect(),
         PartitionBound::Range(low, high) if high <= low => {
-            return Err(invalid(format!("empty range bound specified for partition \"{name}\"")));
+            let [from, to] =
+                [low, high].map(|end| Vec::from_iter(end.iter().map(end_text)).join(", "));
+            let detail = format!(
+                "Specified lower bound ({from}) is greater than or equal to upper bound ({to})."
+            );
+            let error = invalid(format!("empty range bound specified for partition \"{name}\""));
+            return Err(error.detail(detail).at(written.places[first_difference(low, high)]));
+        }
+        PartitionBound::Hash(modulus, _) => {
+            check_modulus(own, *modulus, context).map(|()| BTreeSet::new())?
         }
         _ => BTreeSet::new(),
     };
@@ -193,19 +232,14 @@ async fn check_free(
                 values.iter().any(|value| listed.contains(value))
             }
             (PartitionBound::Range(a, b), PartitionBound::Range(c, d)) => a < d && c < b,
-            (PartitionBound::Hash(a, _), PartitionBound::Hash(b, _))
-                if a.max(b) % a.min(b) != 0 =>
-            {
-                return Err(invalid(
-                    "every hash partition modulus must be a factor of the next larger modulus",
-                ));
-            }
             (PartitionBound::Hash(a, one), PartitionBound::Hash(b, other)) => {
                 one % a.min(b) == other % a.min(b)
             }
             (one, other) => one == other,
         };
         if overlaps {
+            let position =
+                overlapping(bound, &other.bound).map_or(written.position, |at| written.places[at]);
             let other = context
                 .catalog()?
                 .table_by_oid(other.oid)
@@ -216,7 +250,58 @@ async fn check_free(
             } else {
                 "would overlap"
             };
-            return Err(invalid(format!("partition \"{name}\" {problem} partition \"{other}\"")));
+            return Err(invalid(format!("partition \"{name}\" {problem} partition \"{other}\""))
+                .at(position));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the number of the value by which a bound overlaps another one.
+fn overlapping(new: &PartitionBound<Datum>, old: &PartitionBound<Datum>) -> Option<usize> {
+    match (new, old) {
+        (PartitionBound::List(new), PartitionBound::List(old)) => {
+            let old = BTreeSet::from_iter(old);
+            new.iter().position(|value| old.contains(value))
+        }
+        (PartitionBound::Range(low, high), PartitionBound::Range(start, _)) if low < start => {
+            Some(low.len() + first_difference(high, start))
+        }
+        (PartitionBound::Range(low, _), PartitionBound::Range(start, _)) => {
+            Some(first_difference(low, start))
+        }
+        _ => None,
+    }
+}
+
+fn first_difference(one: &[RangeEnd<Datum>], other: &[RangeEnd<Datum>]) -> usize {
+    one.iter().zip(other).position(|(one, other)| one != other).unwrap_or(0)
+}
+
+fn end_text(end: &RangeEnd<Datum>) -> String {
+    match end {
+        RangeEnd::Min => "MINVALUE".to_owned(),
+        RangeEnd::Value(value) => crate::pg_catalog::bound_literal(value, &value.natural_type()),
+        RangeEnd::Max => "MAXVALUE".to_owned(),
+    }
+}
+
+/// Compares a modulus with the next smaller and the next larger one.
+fn check_modulus(own: &Partitioning, new: u32, context: &ExecContext) -> Result<(), SqlError> {
+    let at = own.parts.partition_point(|part| part.bound < PartitionBound::Hash(new, 0));
+    for part in own.parts.iter().skip(at.saturating_sub(1)).take(2) {
+        if let PartitionBound::Hash(old, _) = part.bound
+            && !old.max(new).is_multiple_of(old.min(new))
+        {
+            let (catalog, relation) =
+                (context.catalog()?, if old < new { "divisible by" } else { "a factor of" });
+            let name = catalog.table_by_oid(part.oid).map_or("", |table| &table.name);
+            let detail = format!(
+                "The new modulus {new} is not {relation} {old}, the modulus of existing partition \"{name}\"."
+            );
+            let message =
+                "every hash partition modulus must be a factor of the next larger modulus";
+            return Err(invalid(message).detail(detail));
         }
     }
     Ok(())

@@ -88,7 +88,7 @@ async fn part_for(
     own.find(&key).ok_or_else(|| {
         let shown = |(column, value): (&IndexColumn, _)| {
             (
-                own.key.key_name(table, column.column),
+                crate::pg_catalog::key_text(context, table, &own.key, column, true),
                 shortened(value, own.key.key_type(table, column.column)),
             )
         };

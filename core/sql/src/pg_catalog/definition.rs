@@ -96,7 +96,7 @@ fn nulls(options: &IndexOptions) -> &'static str {
 }
 
 /// Returns the column or expression of a key.
-pub(super) fn key(
+pub(crate) fn key(
     context: &ExecContext,
     table: &Rc<TableDescriptor>,
     index: &IndexDescriptor,

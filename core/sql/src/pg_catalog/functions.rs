@@ -101,11 +101,11 @@ implementations! {
     pg_get_function_arg_default(3808) => routines::argument_default(_, _);
     pg_get_partkeydef(3352) => of_table(_, partition_key_text);
     pg_get_partition_constraintdef(3408) => of_table(_, constraint_text);
-    pg_partition_tree(3423) => of_table(_, tree);
+    pg_partition_tree(3423) => tree(_);
     ctid(9289) => address::of_row(_, _);
     tableoid(9226) => partition_of(_, _, _);
-    pg_partition_root(3424) => of_table(_, root);
-    pg_partition_ancestors(3425) => of_table(_, ancestors);
+    pg_partition_root(3424) => root(_);
+    pg_partition_ancestors(3425) => ancestors(_);
 
     pg_table_is_visible(2079) => is_visible(_);
     pg_type_is_visible(2080) => names::type_is_visible(_);

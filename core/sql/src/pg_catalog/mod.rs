@@ -42,11 +42,13 @@ mod views;
 
 pub(crate) use cluster::index_methods;
 pub(crate) use comments::EXTENSIONS;
-#[cfg(test)]
+pub(crate) use definition::key as key_text;
 pub(crate) use fixed::default_class;
+#[cfg(test)]
 pub(crate) use functions::implementation;
 pub(crate) use keys::WantedValues;
 pub(crate) use names::{name_of, scope, spelling};
+pub(crate) use partitions::literal as bound_literal;
 pub(crate) use routines::routine_signature;
 pub(crate) use rows::rows;
 pub(crate) use types::layout;

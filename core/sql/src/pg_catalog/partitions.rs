@@ -14,6 +14,7 @@ use shardforge_planner::catalog::descriptor::{CheckDescriptor, ColumnDescriptor}
 use shardforge_planner::catalog::index::FIRST_EXPRESSION;
 use shardforge_planner::catalog::partition::Partitioning;
 use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::EvalContext;
 use shardforge_value::expr::eval;
@@ -135,7 +136,7 @@ pub(super) fn bound_text(catalog: &Catalog, part: &TableDescriptor) -> Option<Da
     }))
 }
 
-fn literal(value: &Datum, ty: &DataType) -> String {
+pub(crate) fn literal(value: &Datum, ty: &DataType) -> String {
     match value {
         Datum::Null => "NULL".to_owned(),
         Datum::Bool(own) => own.to_string(),
@@ -282,54 +283,57 @@ impl BoundText<'_> {
     }
 }
 
-fn is_in_tree(table: &TableDescriptor) -> bool {
-    table.parent.is_some() || table.partitioning.is_some()
+/// Returns the table of a table or index, if it is partitioned or a partition.
+fn table_in_tree(catalog: &Catalog, oid: u32) -> Option<&Rc<TableDescriptor>> {
+    let (Relation::Table(table) | Relation::Index(table, _)) = catalog.relation_by_oid(oid)? else {
+        return None;
+    };
+    (table.partitioning.is_some() || parent(catalog, oid).is_some()).then_some(table)
 }
 
-/// `pg_partition_root`. Returns `None` for a table that neither is nor has partitions.
-pub(super) fn root(
-    _: &ExecContext,
-    catalog: &Catalog,
-    table: &Rc<TableDescriptor>,
-) -> Option<Datum> {
-    catalog.ancestors(table).last().filter(|_| is_in_tree(table)).map(|own| Datum::Oid(own.oid))
+fn parent(catalog: &Catalog, oid: u32) -> Option<u32> {
+    match catalog.relation_by_oid(oid)? {
+        Relation::Table(table) => Some(table.parent.as_ref()?.oid),
+        Relation::Index(table, _) => table.original_of(oid),
+        Relation::Sequence(_) | Relation::View(_) => None,
+    }
 }
 
-/// `pg_partition_ancestors`, as an array.
-pub(super) fn ancestors(
-    _: &ExecContext,
-    catalog: &Catalog,
-    table: &Rc<TableDescriptor>,
-) -> Option<Datum> {
-    is_in_tree(table).then(|| {
-        Datum::array(
-            DataType::Regclass,
-            catalog.ancestors(table).map(|own| Datum::Oid(own.oid)).collect(),
-        )
+/// Returns a table or index and those above it.
+fn path(catalog: &Catalog, oid: u32) -> impl Iterator<Item = u32> {
+    std::iter::successors(table_in_tree(catalog, oid).map(|_| oid), move |own| {
+        parent(catalog, *own)
     })
 }
 
-/// Returns the rows of `pg_partition_tree` as four values each.
-pub(super) fn tree(
-    _: &ExecContext,
-    catalog: &Catalog,
-    table: &Rc<TableDescriptor>,
-) -> Option<Datum> {
-    let level = |own: &TableDescriptor| {
-        catalog.ancestors(own).take_while(|above| above.oid != table.oid).count() as i32
+/// `pg_partition_root`
+pub(super) fn root(context: &ExecContext, oid: u32) -> Result<Datum, SqlError> {
+    Ok(path(&*context.catalog()?, oid).last().map_or(Datum::Null, Datum::Oid))
+}
+
+/// `pg_partition_ancestors`
+pub(super) fn ancestors(context: &ExecContext, oid: u32) -> Result<Datum, SqlError> {
+    Ok(Datum::array(DataType::Regclass, path(&*context.catalog()?, oid).map(Datum::Oid).collect()))
+}
+
+/// `pg_partition_tree`
+pub(super) fn tree(context: &ExecContext, oid: u32) -> Result<Datum, SqlError> {
+    let catalog = &*context.catalog()?;
+    let Some(table) = table_in_tree(catalog, oid) else { return Ok(Datum::Null) };
+    let mut all = Vec::from_iter(catalog.partition_tree(table).filter_map(|part| {
+        let own = if table.oid == oid {
+            part.oid
+        } else {
+            part.indexes[catalog.index_in(part, oid)?].oid
+        };
+        Some((path(catalog, own).position(|above| above == oid)?, own, part.partitioning.is_none()))
+    }));
+    all.sort_unstable();
+    let row = |(level, own, is_leaf): (usize, u32, bool)| {
+        let parent = parent(catalog, own).map_or(Datum::Null, Datum::Oid);
+        [Datum::Oid(own), parent, Datum::Bool(is_leaf), Datum::Int4(level as i32)]
     };
-    let mut all = Vec::from_iter(catalog.partition_tree(table));
-    all.sort_by_key(|own| (level(own), own.oid));
-    let row = |own: &Rc<TableDescriptor>| {
-        [
-            Datum::Oid(own.oid),
-            own.parent.as_ref().map_or(Datum::Null, |own| Datum::Oid(own.oid)),
-            Datum::Bool(own.partitioning.is_none()),
-            Datum::Int4(level(own)),
-        ]
-    };
-    is_in_tree(table)
-        .then(|| Datum::array(DataType::Unknown, all.into_iter().flat_map(row).collect()))
+    Ok(Datum::array(DataType::Unknown, all.into_iter().flat_map(row).collect()))
 }
 
 /// `tableoid` in a partitioned table. `row` has the values of the columns in partition keys.

@@ -1,6 +1,6 @@
 //! Parses partition keys and bounds.
 
-use crate::ast::{Expr, ExprKind, PartitionBound};
+use crate::ast::{Expr, ExprKind, PartitionBound, WrittenBound};
 use crate::ast::{IndexElement, Literal, PartitionStrategy, RangeEnd};
 use crate::cursor::Cursor;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -28,9 +28,16 @@ pub(super) fn partition_key(
 }
 
 /// Parses DEFAULT or FOR VALUES.
-pub(super) fn partition_bound(cursor: &mut Cursor) -> Result<PartitionBound<Box<Expr>>, SqlError> {
+pub(super) fn partition_bound(cursor: &mut Cursor) -> Result<WrittenBound, SqlError> {
+    let ahead = if cursor.at_word("for") { 2 } else { 0 };
+    let (position, mut places) = (cursor.scan.position(cursor.index() + ahead), Vec::new());
+    Ok(WrittenBound { keys: keys(cursor, &mut places)?, position, places })
+}
+
+fn keys(cursor: &mut Cursor, places: &mut Vec<u32>) -> Result<PartitionBound<Box<Expr>>, SqlError> {
     let value = |cursor: &mut Cursor| cursor.expr().map(Box::new);
-    let end = |cursor: &mut Cursor| {
+    let mut end = |cursor: &mut Cursor| {
+        places.push(cursor.position());
         if cursor.eat("minvalue") {
             Ok(RangeEnd::Min)
         } else if cursor.eat("maxvalue") {
@@ -45,12 +52,14 @@ pub(super) fn partition_bound(cursor: &mut Cursor) -> Result<PartitionBound<Box<
     cursor.expect("for")?;
     cursor.expect("values")?;
     if cursor.eat("in") {
-        return cursor.parens(value).map(PartitionBound::List);
+        let all = cursor.parens(value)?;
+        places.extend(all.iter().map(|own| own.position));
+        return Ok(PartitionBound::List(all));
     } else if cursor.eat("with") {
         return hash_bound(cursor);
     }
     cursor.expect("from")?;
-    let low = cursor.parens(end)?;
+    let low = cursor.parens(&mut end)?;
     cursor.expect("to")?;
     Ok(PartitionBound::Range(low, cursor.parens(end)?))
 }

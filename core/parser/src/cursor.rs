@@ -478,7 +478,8 @@ impl<'a, 'p> Cursor<'a, 'p> {
         self.with_source(Self::expr)
     }
 
-    fn with_source(
+    /// Returns the expression that `read` parses, with its text.
+    pub(crate) fn with_source(
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<Expr, SqlError>,
     ) -> Result<SourceExpr, SqlError> {

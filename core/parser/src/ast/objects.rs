@@ -138,6 +138,10 @@ pub enum CommentTarget {
     Constraint(Name, ObjectName),
     /// `TRIGGER name ON table`
     Trigger(Name, ObjectName),
+    /// `POLICY name ON table`
+    Policy(Name, ObjectName),
+    /// `STATISTICS name`
+    Statistics(ObjectName),
     /// `FUNCTION` or `PROCEDURE`
     Routine(super::RoutineName),
 }

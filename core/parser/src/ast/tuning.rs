@@ -47,7 +47,7 @@ pub struct StatisticsStatement {
 #[derive(Clone, Debug, PartialEq)]
 pub enum StatisticsAction {
     /// CREATE, with the kinds, the columns and the table.
-    Create(Vec<Name>, Vec<Name>, ObjectName),
+    Create(Vec<Name>, Vec<super::SourceExpr>, ObjectName),
     /// `SET STATISTICS`
     Target(i64),
     /// Another form of ALTER.

@@ -249,6 +249,7 @@ impl Described for TableDescriptor {
         all.field("skips references", 0, &mut self.skips_references);
         self.triggers.iter_mut().enumerate().for_each(|(at, own)| own.properties(at, all));
         all.field("tuning", 0, &mut self.tuning);
+        self.tuning.statistics.iter_mut().enumerate().for_each(|(at, own)| own.properties(at, all));
         all.field("of type", 0, &mut self.of_type);
         for (at, column) in self.columns.iter_mut().enumerate() {
             all.field("column tuning", at, &mut column.tuning);

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::property::PropertyVisitor;
+use super::stored::StoredSql;
+
 /// Names and values, in the order in which they were set.
 pub type StorageParameters = Vec<(String, String)>;
 
@@ -54,6 +57,25 @@ pub struct StatisticsObject {
     pub kinds: [bool; 3],
     /// `SET STATISTICS`
     pub target: Option<i32>,
+    /// Its expressions.
+    #[serde(skip)]
+    pub expressions: Vec<StoredSql>,
+}
+
+impl StatisticsObject {
+    /// Whether it names the column with an id.
+    pub fn reads(&self, id: u16) -> bool {
+        self.columns.contains(&id)
+            || self.expressions.iter().flat_map(StoredSql::columns).any(|own| own == id)
+    }
+
+    pub(super) fn properties(&mut self, at: usize, all: &mut PropertyVisitor) {
+        let mut stored =
+            Vec::from_iter(self.expressions.drain(..).map(|own| (own.text, own.resolved)));
+        all.field("statistics expressions", at, &mut stored);
+        self.expressions
+            .extend(stored.into_iter().map(|(text, resolved)| StoredSql { text, resolved }));
+    }
 }
 
 /// The settings of a column. `None` stands for the default.

@@ -17,7 +17,7 @@ impl ColumnDescriptor {
 }
 
 impl TableDescriptor {
-    /// Returns the checks, indexes and triggers: OID, kind, name, and the OIDs that each uses.
+    /// Returns the checks, indexes, triggers and statistics objects: OID, kind, name, and the OIDs that each uses.
     pub fn parts(&self) -> impl Iterator<Item = (u32, &'static str, &str, Vec<u32>)> {
         let checks = self
             .checks
@@ -39,7 +39,11 @@ impl TableDescriptor {
                 own.condition.iter().flat_map(StoredSql::uses).chain([own.function]).collect(),
             )
         });
-        checks.chain(indexes).chain(triggers)
+        let statistics = self.tuning.statistics.iter().map(|own| {
+            let uses = own.expressions.iter().flat_map(StoredSql::uses).collect();
+            (own.oid, "statistics object", own.name.as_str(), uses)
+        });
+        checks.chain(indexes).chain(triggers).chain(statistics)
     }
 }
 

@@ -304,6 +304,10 @@ fn resolve_users(
     for check in change.new.checks.iter_mut().filter(|check| check.columns.contains(&column.id)) {
         check.expr = resolve_again(&check.expr, (before, StoredKind::Check(&table)), context)?.0;
     }
+    let statistics = change.new.tuning.statistics.iter_mut().filter(|own| own.reads(column.id));
+    for text in statistics.flat_map(|own| &mut own.expressions) {
+        *text = resolve_again(text, (before, StoredKind::Key(&table)), context)?.0;
+    }
     if let (true, Some(own)) = (column.is_computed(), &mut column.default) {
         *own = resolve_again(own, (before, StoredKind::Computed(&table, ordinal)), context)?.0;
     }

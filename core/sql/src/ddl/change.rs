@@ -437,7 +437,7 @@ impl<'a> TableChange<'a> {
         let column = self.new.columns.remove(ordinal);
         self.values.remove(ordinal);
         self.not_null.remove(&column.id);
-        self.new.tuning.statistics.retain(|own| !own.columns.contains(&column.id));
+        self.new.tuning.statistics.retain(|own| !own.reads(column.id));
         self.new.inheritance.columns.remove(&column.id);
         self.new.checks.retain(|check| !check.columns.contains(&column.id));
         self.new.foreign_keys.retain(|key| !key.columns.contains(&column.id));

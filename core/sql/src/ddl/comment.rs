@@ -20,6 +20,8 @@ const CONSTRAINT: u32 = 2606;
 const EXTENSION: u32 = 3079;
 
 const TRIGGER: u32 = 2620;
+const POLICY: u32 = 3256;
+const STATISTICS: u32 = 3381;
 
 pub(super) async fn comment(comment: &Comment, context: &ExecContext) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
@@ -39,6 +41,12 @@ pub(super) async fn comment(comment: &Comment, context: &ExecContext) -> Result<
             let table =
                 found.cloned().map_or_else(|| names::table(context, &catalog, table), Ok)?;
             (TRIGGER, table.triggers[super::trigger::find(&table, name)?].oid, 0)
+        }
+        CommentTarget::Policy(name, table) => {
+            (POLICY, super::policy::find(name, table, &catalog, context)?, 0)
+        }
+        CommentTarget::Statistics(name) => {
+            (STATISTICS, super::statistics::owned(name, &catalog, context)?, 0)
         }
         CommentTarget::Column(table, column) => column_of(context, &catalog, table, column)?,
         CommentTarget::Constraint(name, table) => {

@@ -338,6 +338,7 @@ pub(super) fn describe(context: &ExecContext, catalog: &Catalog, object: Object)
             .table_or_view(table)
             .and_then(|table| table.parts().find(|part| part.0 == oid))
         {
+            Some((_, kind @ "statistics object", own, _)) => format!("{kind} {own}"),
             Some((_, kind, own, _)) if kind != "index" => {
                 format!("{kind} {own} on {} {}", word(table), name(&DataType::Regclass, table))
             }

@@ -559,6 +559,7 @@ async fn remove_part(
         Object::Part(_, oid) => {
             change.new.checks.retain(|own| own.oid != oid);
             change.new.triggers.retain(|own| own.oid != oid);
+            change.new.tuning.statistics.retain(|own| own.oid != oid);
             if let Some(at) = change.new.indexes.iter().position(|own| own.oid == oid) {
                 change.remove_index(at).await?;
             }

@@ -141,6 +141,9 @@ impl Draft<'_> {
             .cloned()
         {
             own.columns.iter_mut().for_each(|id| *id = from.id_in(&self.table, *id));
+            own.expressions
+                .iter_mut()
+                .for_each(|text| text.move_columns(|id| from.id_in(&self.table, id)));
             own.columns.sort_unstable();
             self.table.tuning.statistics.push(own);
         }

@@ -482,6 +482,8 @@ pub(super) fn authorize_comment(
         CommentTarget::Routine(_) => permit.need(Some(oid), Operation::Own),
         CommentTarget::Column(table, _)
         | CommentTarget::Constraint(_, table)
+        | CommentTarget::Policy(_, table)
         | CommentTarget::Trigger(_, table) => permit.own(table),
+        CommentTarget::Statistics(_) => Ok(()), // authorized when it is found
     }
 }

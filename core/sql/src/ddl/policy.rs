@@ -81,17 +81,11 @@ pub(super) async fn change(
         };
         grant::edit((table.database, table.oid, None), context, |protection| {
             let mut take = |name: &Name| {
-                protection.policies.extract_if(.., |own| own.name == name.text).next().ok_or_else(
-                    || {
-                        SqlError::new(
-                            sqlstate::UNDEFINED_OBJECT,
-                            format!(
-                                "policy \"{name}\" for table \"{}\" does not exist",
-                                table.name
-                            ),
-                        )
-                    },
-                )
+                protection
+                    .policies
+                    .extract_if(.., |own| own.name == name.text)
+                    .next()
+                    .ok_or_else(|| missing(name, &table))
             };
             let mut old = None;
             match change {
@@ -109,6 +103,24 @@ pub(super) async fn change(
         .await?;
     }
     Ok(())
+}
+
+/// Returns the OID of a policy.
+pub(super) fn find(
+    name: &Name,
+    table: &ObjectName,
+    catalog: &Catalog,
+    context: &ExecContext,
+) -> Result<u32, SqlError> {
+    let table = names::table(context, catalog, table)?;
+    let protection = catalog.present().security.protections.get(&(table.database, table.oid, None));
+    let found = protection.and_then(|all| all.policies.iter().find(|own| own.name == name.text));
+    found.map(|own| own.oid).ok_or_else(|| missing(name, &table))
+}
+
+fn missing(name: &Name, table: &TableDescriptor) -> SqlError {
+    let message = format!("policy \"{name}\" for table \"{}\" does not exist", table.name);
+    SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
 }
 
 fn add(

@@ -9,12 +9,15 @@ use crate::context::execution::ExecContext;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{
-    Name, ObjectChange, ObjectName, StatisticsAction, StatisticsStatement,
+    Name, ObjectChange, ObjectName, SourceExpr, StatisticsAction, StatisticsStatement,
 };
+use shardforge_planner::bind::StoredKind;
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_planner::catalog::tuning::{STATISTICS_KINDS, StatisticsObject};
+use shardforge_value::expr::Expr;
 
 const COLUMNS_MAX: usize = 8;
 
@@ -25,27 +28,17 @@ pub(super) async fn run(
 ) -> Result<(), SqlError> {
     for name in &statement.names {
         let find = |catalog: &Catalog| {
-            let holder = |schema: &String| {
-                holder(catalog, (context.facts.database.oid, schema), &name.name().text)
+            let found = match &statement.action {
+                StatisticsAction::Create(.., table) => Some(names::table(context, catalog, table)?),
+                _ => table_of(name, catalog, context),
             };
-            let found = match (&statement.action, name.schema()) {
-                (StatisticsAction::Create(.., table), _) => {
-                    Some(names::table(context, catalog, table)?)
+            match (&found, &statement.action) {
+                (Some(table), StatisticsAction::Create(..)) => {
+                    permit::authorize_schema(context, catalog, &table.schema, privilege::USAGE)?;
+                    context.authorize(catalog, Operation::Own, table.oid)?;
                 }
-                (_, Some(schema)) => holder(&schema.text),
-                (_, None) => context.facts.search_path.iter().find_map(holder),
-            };
-            if let Some(table) = &found {
-                permit::authorize_schema(context, catalog, &table.schema, privilege::USAGE)?;
-                context.authorize(catalog, Operation::Own, table.oid).map_err(|error| {
-                    match statement.action {
-                        StatisticsAction::Create(..) => error,
-                        _ => SqlError::new(
-                            error.state,
-                            format!("must be owner of statistics object {}", name.name()),
-                        ),
-                    }
-                })?;
+                (Some(_), _) => owned(name, catalog, context).map(drop)?,
+                (None, _) => {}
             }
             Ok(found)
         };
@@ -63,6 +56,40 @@ pub(super) async fn run(
         change.finish().await?;
     }
     Ok(())
+}
+
+fn table_of(
+    name: &ObjectName,
+    catalog: &Catalog,
+    context: &ExecContext,
+) -> Option<Rc<TableDescriptor>> {
+    let holder =
+        |schema: &String| holder(catalog, (context.facts.database.oid, schema), &name.name().text);
+    match name.schema() {
+        Some(schema) => holder(&schema.text),
+        None => context.facts.search_path.iter().find_map(holder),
+    }
+}
+
+/// Returns the OID of a statistics object. Fails with 42501 unless the role owns it.
+pub(super) fn owned(
+    name: &ObjectName,
+    catalog: &Catalog,
+    context: &ExecContext,
+) -> Result<u32, SqlError> {
+    let found = table_of(name, catalog, context)
+        .and_then(|table| Some((position(&table, &name.name().text)?, table)));
+    let Some((at, table)) = found else {
+        return Err(SqlError::new(
+            sqlstate::UNDEFINED_OBJECT,
+            format!("statistics object \"{name}\" does not exist"),
+        ));
+    };
+    permit::authorize_schema(context, catalog, &table.schema, privilege::USAGE)?;
+    context.authorize(catalog, Operation::Own, table.oid).map_err(|error| {
+        SqlError::new(error.state, format!("must be owner of statistics object {}", name.name()))
+    })?;
+    Ok(table.tuning.statistics[at].oid)
 }
 
 /// Returns the table whose statistics have a name in a schema.
@@ -102,7 +129,9 @@ async fn apply(
             if is_taken(text) {
                 return names::skip_or_fail(context, exists(text), statement.skips);
             }
-            let (columns, kinds) = (column_ids(table, columns)?, chosen_kinds(kinds)?);
+            let (count, (columns, expressions)) =
+                (columns.len(), keys(&Rc::new(table.clone()), columns, context)?);
+            let kinds = chosen_kinds(kinds, count)?;
             let (oid, name) = (context.new_number().await?, text.clone());
             table.tuning.statistics.push(StatisticsObject {
                 oid,
@@ -110,6 +139,7 @@ async fn apply(
                 columns,
                 kinds,
                 target: None,
+                expressions,
             });
         }
         (StatisticsAction::Target(target), Some(at)) => {
@@ -134,42 +164,57 @@ async fn apply(
     Ok(())
 }
 
-fn column_ids(table: &TableDescriptor, columns: &[Name]) -> Result<Vec<u16>, SqlError> {
+/// Returns the ids of the columns, and the other expressions.
+fn keys(
+    table: &Rc<TableDescriptor>,
+    columns: &[SourceExpr],
+    context: &ExecContext,
+) -> Result<(Vec<u16>, Vec<StoredSql>), SqlError> {
     if COLUMNS_MAX < columns.len() {
         return Err(SqlError::new(
             sqlstate::TOO_MANY_COLUMNS,
             format!("cannot have more than {COLUMNS_MAX} columns in statistics"),
         ));
     }
-    let mut ids = BTreeSet::new();
-    for name in columns {
-        let Some(at) = table.ordinal(&name.text) else {
-            return Err(SqlError::new(
-                sqlstate::UNDEFINED_COLUMN,
-                format!("column \"{name}\" does not exist"),
-            ));
+    let (mut ids, mut expressions, mut seen) = (BTreeSet::new(), Vec::new(), Vec::new());
+    for source in columns {
+        let (stored, (bound, _)) =
+            super::definition::resolve(source, StoredKind::Key(table), context)
+                .map_err(SqlError::without_position)?;
+        let kind = if let Expr::Column(at) = bound {
+            ids.insert(table.columns[at].id);
+            "column name"
+        } else {
+            expressions.push(stored);
+            "expression"
         };
-        if !ids.insert(table.columns[at].id) {
+        if seen.contains(&bound) {
             return Err(SqlError::new(
                 sqlstate::DUPLICATE_COLUMN,
-                "duplicate column name in statistics definition",
+                format!("duplicate {kind} in statistics definition"),
             ));
         }
+        seen.push(bound);
     }
-    if ids.len() < 2 {
+    if ids.len() < 2 && expressions.is_empty() {
         return Err(SqlError::new(
             sqlstate::INVALID_OBJECT_DEFINITION,
             "extended statistics require at least 2 columns",
         ));
     }
-    Ok(ids.into_iter().collect())
+    Ok((ids.into_iter().collect(), expressions))
 }
 
-fn chosen_kinds(names: &[Name]) -> Result<[bool; 3], SqlError> {
+fn chosen_kinds(names: &[Name], keys: usize) -> Result<[bool; 3], SqlError> {
     match names.iter().find(|name| STATISTICS_KINDS.iter().all(|own| own.0 != name.text)) {
         Some(name) => Err(SqlError::new(
             sqlstate::SYNTAX_ERROR,
             format!("unrecognized statistics kind \"{name}\""),
+        )),
+        None if keys == 1 && names.is_empty() => Ok([false; 3]),
+        None if keys == 1 => Err(SqlError::new(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            "when building statistics on a single expression, statistics kinds may not be specified",
         )),
         None => Ok(STATISTICS_KINDS
             .map(|own| names.is_empty() || names.iter().any(|name| name.text == own.0))),
@@ -184,7 +229,10 @@ pub(super) async fn name_copies(
     for own in std::mem::take(&mut table.tuning.statistics) {
         let catalog = context.open.catalog().await?;
         let columns = Vec::from_iter(
-            own.columns.iter().filter_map(|id| Some(&*table.column_by_id(*id)?.name)),
+            own.columns
+                .iter()
+                .filter_map(|id| Some(&*table.column_by_id(*id)?.name))
+                .chain(own.expressions.iter().map(|_| "expr")),
         )
         .join("_");
         let is_taken = |name: &str| {

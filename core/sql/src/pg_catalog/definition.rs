@@ -104,7 +104,11 @@ pub(crate) fn key(
     pretty: bool,
 ) -> String {
     let Some(at) = key.column.checked_sub(FIRST_EXPRESSION) else { return column(table, key) };
-    let text = over_table(context, table, &index.options.expressions[usize::from(at)].0, pretty);
+    as_key(over_table(context, table, &index.options.expressions[usize::from(at)].0, pretty))
+}
+
+/// Puts an expression in parentheses, unless it is a call.
+pub(super) fn as_key(text: String) -> String {
     if !text.starts_with('(')
         && parse_expression(&text).is_ok_and(|expr| expr.kind.call().is_some())
     {

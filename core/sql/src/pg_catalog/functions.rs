@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use super::partitions::{ancestors, constraint_text, partition_key_text, partition_of, root, tree};
 use super::privileges::Inquired::*;
-use super::tuning::statistics_text;
+use super::tuning::{statistics_are_visible, statistics_expressions, statistics_text};
 use super::{
     activity, comments, counters, definition, description, names, paths, privileges, properties,
     references, routines, server, signatures, statistics, telemetry, views,
@@ -147,10 +147,10 @@ implementations! {
 
     // Conversions, extended statistics and BEGIN ATOMIC do not exist, so no OID has a result.
     pg_conversion_is_visible(2093) => null();
-    pg_statistics_obj_is_visible(3403) => null();
+    pg_statistics_obj_is_visible(3403) => statistics_are_visible(_);
     pg_get_statisticsobjdef(3415) => statistics_text(_, true);
     pg_get_statisticsobjdef_columns(6174) => statistics_text(_, false);
-    pg_get_statisticsobjdef_expressions(6173) => null();
+    pg_get_statisticsobjdef_expressions(6173) => statistics_expressions(_);
     pg_get_function_sqlbody(6197) => routines::body_text(_);
     // Old versions are not counted by table.
     pg_stat_get_dead_tuples(2879) => null();

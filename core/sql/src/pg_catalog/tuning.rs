@@ -1,5 +1,6 @@
 //! The settings of tables, columns and indexes in the system views.
 
+use super::definition::{as_key, over_table};
 use super::line::Line;
 use super::rows::Source;
 use super::types::layout;
@@ -7,12 +8,14 @@ use crate::context::execution::ExecContext;
 use shardforge_base::error::SqlError;
 use shardforge_planner::bind::deparse::{identifier, quoted};
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_planner::catalog::tuning::{ColumnTuning, collation_name};
 use shardforge_planner::catalog::tuning::{STATISTICS_KINDS, StatisticsObject};
 use shardforge_value::datum::Datum;
 use shardforge_value::datum::Row;
 use shardforge_value::types::DataType;
+use std::rc::Rc;
 
 /// Returns parameters as an array, or NULL without any. Those of TOAST tables belong to no relation here.
 fn listed(parameters: &[(String, String)]) -> Datum {
@@ -66,7 +69,10 @@ pub(super) fn statistics(source: &Source<'_>) -> Vec<Row> {
     for table in source.tables() {
         for own in &table.tuning.statistics {
             let keys = own.columns.iter().map(|id| Datum::Int2(*id as i16 + 1));
-            let letters = kinds(own).map(|kind| Datum::text(kind.1));
+            let letters = kinds(own)
+                .map(|kind| kind.1)
+                .chain(own.expressions.first().map(|_| "e"))
+                .map(Datum::text);
             let line = source
                 .line()
                 .oid("oid", own.oid)
@@ -83,6 +89,43 @@ pub(super) fn statistics(source: &Source<'_>) -> Vec<Row> {
     rows
 }
 
+fn statistics_object<'a>(
+    context: &ExecContext,
+    catalog: &'a Catalog,
+    oid: u32,
+) -> Option<(&'a Rc<TableDescriptor>, &'a StatisticsObject)> {
+    let mut tables = catalog.tables(context.facts.database.oid);
+    tables
+        .find_map(|table| Some((table, table.tuning.statistics.iter().find(|own| own.oid == oid)?)))
+}
+
+/// `pg_statistics_obj_is_visible`
+pub(super) fn statistics_are_visible(context: &ExecContext, oid: u32) -> Result<Datum, SqlError> {
+    let catalog = context.catalog()?;
+    let Some((table, own)) = statistics_object(context, &catalog, oid) else {
+        return Ok(Datum::Null);
+    };
+    let has_name = |schema: &&String| {
+        let tables = catalog.tables(table.database).filter(|other| other.schema == **schema);
+        tables.flat_map(|other| &other.tuning.statistics).any(|other| other.name == own.name)
+    };
+    Ok(Datum::Bool(context.path(&catalog).iter().find(has_name) == Some(&table.schema)))
+}
+
+/// `pg_get_statisticsobjdef_expressions`
+pub(super) fn statistics_expressions(context: &ExecContext, oid: u32) -> Result<Datum, SqlError> {
+    let catalog = context.catalog()?;
+    let found =
+        statistics_object(context, &catalog, oid).filter(|(_, own)| !own.expressions.is_empty());
+    Ok(found.map_or(Datum::Null, |(table, own)| {
+        let texts = own
+            .expressions
+            .iter()
+            .map(|text| Datum::text(&over_table(context, table, text, false)));
+        Datum::array(DataType::Text, texts.collect())
+    }))
+}
+
 /// `pg_get_statisticsobjdef`, or only its columns.
 pub(super) fn statistics_text(
     context: &ExecContext,
@@ -90,18 +133,18 @@ pub(super) fn statistics_text(
     is_whole: bool,
 ) -> Result<Datum, SqlError> {
     let catalog = context.catalog()?;
-    let found = catalog.tables(context.facts.database.oid).find_map(|table| {
-        Some((table, table.tuning.statistics.iter().find(|own| own.oid == oid)?))
-    });
-    let Some((table, own)) = found else { return Ok(Datum::Null) };
-    let columns = Vec::from_iter(
-        own.columns.iter().filter_map(|id| Some(identifier(&table.column_by_id(*id)?.name))),
-    )
-    .join(", ");
+    let Some((table, own)) = statistics_object(context, &catalog, oid) else {
+        return Ok(Datum::Null);
+    };
+    let names =
+        own.columns.iter().filter_map(|id| Some(identifier(&table.column_by_id(*id)?.name)));
+    let expressions =
+        own.expressions.iter().map(|text| as_key(over_table(context, table, text, true)));
+    let columns = Vec::from_iter(names.chain(expressions)).join(", ");
     if !is_whole {
         return Ok(Datum::text(&columns));
     }
-    let listed = if own.kinds == [true; 3] {
+    let listed = if own.kinds == [true; 3] || own.kinds == [false; 3] {
         String::new()
     } else {
         format!(" ({})", Vec::from_iter(kinds(own).map(|kind| kind.0)).join(", "))

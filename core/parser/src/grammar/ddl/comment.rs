@@ -6,24 +6,7 @@ use crate::error::unsupported;
 use shardforge_base::error::SqlError;
 
 /// Objects of PostgreSQL that are not supported.
-const OTHERS: &[&str] = &[
-    "access",
-    "collation",
-    "conversion",
-    "event",
-    "foreign",
-    "language",
-    "large",
-    "policy",
-    "publication",
-    "rule",
-    "server",
-    "statistics",
-    "subscription",
-    "tablespace",
-    "text",
-    "transform",
-];
+const OTHERS: &[&str] = &["collation", "large", "text"];
 
 /// Parses the rest of `COMMENT ON object IS text`.
 pub(super) fn comment(cursor: &mut Cursor) -> Result<Statement, SqlError> {
@@ -56,11 +39,16 @@ fn target(cursor: &mut Cursor) -> Result<CommentTarget, SqlError> {
             cursor.skip(1);
             return super::routine::name(cursor, &word).map(CommentTarget::Routine);
         }
-        "trigger" => {
+        "trigger" | "policy" => {
             cursor.skip(1);
             let name = cursor.name()?;
             cursor.expect("on")?;
-            return Ok(CommentTarget::Trigger(name, cursor.object_name()?));
+            let target =
+                if word == "policy" { CommentTarget::Policy } else { CommentTarget::Trigger };
+            return Ok(target(name, cursor.object_name()?));
+        }
+        "statistics" if cursor.eat("statistics") => {
+            return cursor.object_name().map(CommentTarget::Statistics);
         }
         "column" => {
             cursor.skip(1);

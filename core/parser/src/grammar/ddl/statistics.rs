@@ -1,8 +1,8 @@
 //! Parses CREATE, ALTER and DROP STATISTICS.
 
-use crate::ast::{ObjectKind, StatisticsAction, StatisticsStatement};
+use crate::ast::{Expr, ObjectKind, StatisticsAction, StatisticsStatement, TableRef};
 use crate::cursor::Cursor;
-use shardforge_base::error::SqlError;
+use shardforge_base::error::{SqlError, sqlstate};
 
 /// Parses such a statement, if one is next.
 pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<StatisticsStatement>, SqlError> {
@@ -23,12 +23,19 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<StatisticsStatemen
 fn definition(cursor: &mut Cursor) -> Result<StatisticsAction, SqlError> {
     let kinds = cursor.column_names()?;
     cursor.expect("on")?;
-    let columns = cursor.list(|cursor| match cursor.peek_is_open() || cursor.second_is_open() {
-        true => Err(cursor.unsupported("an expression in CREATE STATISTICS")),
-        false => cursor.name(),
+    let columns = cursor.list(|cursor| {
+        match cursor.peek_is_open() || matches!(cursor.scan.raw(cursor.index() + 1), "(" | ".") {
+            true if cursor.peek_is_open() => cursor.enclosed(Cursor::source_expr),
+            true => cursor.source_expr(),
+            false => cursor.with_source(|cursor| Ok(Expr::column(vec![cursor.name()?]))),
+        }
     })?;
     cursor.expect("from")?;
-    Ok(StatisticsAction::Create(kinds, columns, cursor.object_name()?))
+    let TableRef::Table { name, .. } = crate::grammar::query::table(cursor)? else {
+        let message = "CREATE STATISTICS only supports relation names in the FROM clause";
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+    };
+    Ok(StatisticsAction::Create(kinds, columns, name))
 }
 
 fn change(cursor: &mut Cursor) -> Result<StatisticsAction, SqlError> {

@@ -73,7 +73,7 @@ fn unsupported_statements_fail_with_0a000() {
         "create extension postgis",
         "create table j (k jsonb[] unique)",
         "create table j (k jsonb[]); create unique index on j (k)",
-        "select 1 between symmetric 3 and 0",
+        "create server elsewhere foreign data wrapper files",
         "create rule r as on insert to t do nothing",
         "set client_encoding = 'latin1'",
         "create table e (a int) with (shard_key = b)",

@@ -181,6 +181,8 @@ pub enum ExprKind {
     },
     /// `[NOT] BETWEEN low AND high`
     Between {
+        /// `SYMMETRIC`
+        is_symmetric: bool,
         /// The operand.
         operand: Box<Expr>,
         /// Lower bound, inclusive.

@@ -62,6 +62,8 @@ pub enum ObjectStatement {
     Reindex {
         /// An index, a table, a schema or a database.
         kind: super::ObjectKind,
+        /// `VERBOSE`
+        verbose: bool,
         /// Its name.
         name: ObjectName,
         /// `CONCURRENTLY`
@@ -411,6 +413,8 @@ pub struct CreateTrigger {
     pub arguments: Vec<String>,
     /// REFERENCING, and the timing of a constraint trigger.
     pub clauses: TriggerClauses,
+    /// `FROM table` of a constraint trigger
+    pub referenced: Option<ObjectName>,
 }
 
 /// The clauses of a trigger that are stored as a property.
@@ -424,6 +428,9 @@ pub struct TriggerClauses {
     pub deferred: Option<bool>,
     /// `R` after ENABLE REPLICA, and `A` after ENABLE ALWAYS.
     pub mode: Option<char>,
+    /// The OID of the table in `FROM`. The parser does not set it.
+    #[serde(skip)]
+    pub referenced: Option<u32>,
 }
 
 /// The triggers that ENABLE or DISABLE names.

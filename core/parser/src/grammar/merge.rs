@@ -69,7 +69,6 @@ fn insert(cursor: &mut Cursor, table: ObjectName) -> Result<Insert, SqlError> {
     let columns =
         if cursor.peek_is_open() { cursor.parens(assignment::target)? } else { Vec::new() };
     let (columns, parts): (Vec<_>, Vec<_>) = columns.into_iter().unzip();
-    cursor.refuse(&["OVERRIDING USER"])?;
     let overriding = dml::overriding(cursor)?;
     let source = if cursor.eat_all(&["default", "values"]) {
         InsertSource::Defaults

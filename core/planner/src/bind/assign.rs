@@ -115,19 +115,9 @@ impl Binder<'_> {
         changes: impl Iterator<Item = &'e Assignment>,
         row: &mut Option<(&'e ast::Expr, Typed)>,
     ) -> Result<Expr, SqlError> {
-        let column @ ColumnDescriptor { id, name, ty, .. } = &table.columns[ordinal];
-        let own = self
-            .level()
-            .scope
-            .columns
-            .iter()
-            .find(|own| own.table_oid == table.oid && own.attnum == *id as i16 + 1)
-            .map(|own| own.index);
-        let Some(at) = own else {
-            return Err(SqlError::unsupported(format!("a subscript of column \"{name}\" here")));
-        };
+        let column = &table.columns[ordinal];
         self.require_column(table, ordinal, privilege::SELECT);
-        let mut whole = changed(Expr::Column(at), ty);
+        let mut whole = changed(Expr::Column(self.target.first + ordinal), &column.ty);
         for change in changes {
             let target = (&change.column, change.subscripts.as_slice());
             check_not_default(target, &change.value)?;

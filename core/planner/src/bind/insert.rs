@@ -1,7 +1,7 @@
 //! Binds INSERT.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::assign_part::{check_not_default, part_type};
@@ -166,8 +166,13 @@ impl Binder<'_> {
             .iter()
             .map(|at| self.target.ordinal(*at, "insert into"))
             .collect::<Result<Vec<_>, _>>()?;
-        let mut seen = BTreeSet::new();
-        let Some(&at) = all.iter().find(|at| !seen.insert(**at)) else { return Ok(all.into()) };
+        // One column of the view may be repeated, with subscripts or fields.
+        let mut seen = BTreeMap::new();
+        let Some((&at, _)) =
+            all.iter().zip(targets).find(|(at, own)| *seen.entry(**at).or_insert(**own) != **own)
+        else {
+            return Ok(all.into());
+        };
         let message = format!("multiple assignments to same column \"{}\"", table.columns[at].name);
         Err(SqlError::new(sqlstate::SYNTAX_ERROR, message))
     }
@@ -184,6 +189,8 @@ impl Binder<'_> {
                 {
                     takes_value(&table.columns[ordinal], None)?;
                     defaults[ordinal] = Some(Cow::Owned(text));
+                } else if own.below[at].is_none() && own.view.settings.defaults.contains_key(&at) {
+                    return Err(own.not_updatable(at, "insert into"));
                 }
             }
         }

@@ -86,15 +86,8 @@ impl Binder<'_> {
                 let not = |value: Typed| boolean(Expr::Not(Box::new(value.expr)), position);
                 Ok(if *negated { not(value) } else { value })
             }
-            ExprKind::Between { operand, low, high, negated } => {
-                let mut locals = Locals::default();
-                let value = locals.small(self.collatable(operand)?);
-                let (low, high) = (self.collatable(low)?, self.collatable(high)?);
-                let above = self.compare(">=", CompareOp::Ge, value.clone(), low, position)?;
-                let below = self.compare("<=", CompareOp::Le, value, high, position)?;
-                let both = Expr::And(vec![above.expr, below.expr]);
-                let expr = if *negated { Expr::Not(Box::new(both)) } else { both };
-                Ok(locals.around(boolean(expr, position)))
+            ExprKind::Between { operand, low, high, negated, is_symmetric } => {
+                self.between([operand, low, high], (*negated, *is_symmetric), position)
             }
             ExprKind::Like { kind, operand, pattern, escape, negated } => {
                 let like = self.like(*kind, [operand, pattern], escape.as_deref(), *negated)?;
@@ -112,6 +105,32 @@ impl Binder<'_> {
             }
             _ => Err(SqlError::unsupported("this predicate").at(position)), // the caller passes only predicates
         }
+    }
+
+    fn between(
+        &mut self,
+        [operand, low, high]: [&ast::Expr; 3],
+        (negated, is_symmetric): (bool, bool),
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let mut locals = Locals::default();
+        let value = locals.small(self.collatable(operand)?);
+        let (low, high) = (self.collatable(low)?, self.collatable(high)?);
+        let mut within = |value: Typed, low, high| {
+            let above = self.compare(">=", CompareOp::Ge, value.clone(), low, position)?;
+            let below = self.compare("<=", CompareOp::Le, value, high, position)?;
+            Ok::<_, SqlError>(Expr::And(vec![above.expr, below.expr]))
+        };
+        let test = if is_symmetric {
+            let (low, high) = (locals.small(low), locals.small(high));
+            Expr::Or(vec![
+                within(value.clone(), low.clone(), high.clone())?,
+                within(value, high, low)?,
+            ])
+        } else {
+            within(value, low, high)?
+        };
+        Ok(locals.around(boolean(if negated { Expr::Not(Box::new(test)) } else { test }, position)))
     }
 
     fn is_distinct(

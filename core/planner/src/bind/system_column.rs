@@ -68,6 +68,10 @@ impl Binder<'_> {
                 ];
                 (Expr::Call { function: FunctionId::ROW_ADDRESS, args, ty: tid.clone() }, tid)
             }
+            // A change through a view fails only if it reads this column.
+            (CTID, ColumnOrigin::Row) if self.views.within.is_some() => {
+                (Expr::Error(SqlError::unsupported("system column \"ctid\" in this place")), tid)
+            }
             // The statement is bound again. Until then only the type matters.
             (CTID, ColumnOrigin::Scan(None)) => {
                 self.addressed.extend(first.table);

@@ -118,6 +118,22 @@ impl Binder<'_> {
     }
 }
 
+impl TargetView {
+    /// Returns the error for a value in a column that the view computes.
+    pub(super) fn not_updatable(&self, at: usize, verb: &str) -> SqlError {
+        let message = format!(
+            "cannot {verb} column \"{}\" of view \"{}\"",
+            self.view.columns[at].name, self.view.name
+        );
+        let which = match self.values[at] {
+            Expr::Error(_) => "refer to system columns",
+            _ => "are not columns of their base relation",
+        };
+        SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+            .detail(format!("View columns that {which} are not updatable."))
+    }
+}
+
 impl TargetPart {
     /// Returns the position of a column in the relation that the statement names.
     pub(super) fn position(&self, table: &TableDescriptor, name: &Name) -> Result<usize, SqlError> {
@@ -137,16 +153,8 @@ impl TargetPart {
 
     /// Returns the table's ordinal for such a position. Fails with 0A000 for a computed column. `verb` is for the message.
     pub(super) fn ordinal(&self, position: usize, verb: &str) -> Result<usize, SqlError> {
-        self.views.iter().try_fold(position, |at, TargetView { view, below, .. }| {
-            below[at].ok_or_else(|| {
-                let message = format!(
-                    "cannot {verb} column \"{}\" of view \"{}\"",
-                    view.columns[at].name, view.name
-                );
-                let detail =
-                    "View columns that are not columns of their base relation are not updatable.";
-                SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).detail(detail)
-            })
-        })
+        self.views
+            .iter()
+            .try_fold(position, |at, own| own.below[at].ok_or_else(|| own.not_updatable(at, verb)))
     }
 }

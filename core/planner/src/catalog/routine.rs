@@ -236,6 +236,7 @@ impl TriggerDescriptor {
 
     pub(super) fn properties(&mut self, at: usize, all: &mut PropertyVisitor) {
         all.field("trigger clauses", at, &mut self.clauses);
+        all.field("referenced table", at, &mut self.clauses.referenced);
         all.field("built-in trigger", at, &mut (self.function < super::descriptor::FIRST_USER_OID));
     }
 }

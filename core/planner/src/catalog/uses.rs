@@ -36,7 +36,12 @@ impl TableDescriptor {
                 own.oid,
                 "trigger",
                 own.name.as_str(),
-                own.condition.iter().flat_map(StoredSql::uses).chain([own.function]).collect(),
+                own.condition
+                    .iter()
+                    .flat_map(StoredSql::uses)
+                    .chain([own.function])
+                    .chain(own.clauses.referenced)
+                    .collect(),
             )
         });
         let statistics = self.tuning.statistics.iter().map(|own| {

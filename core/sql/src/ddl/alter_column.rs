@@ -328,14 +328,14 @@ async fn check_references(
         count += 1;
         if let Some(parent) = catalog.table_by_oid(key.table) {
             let parent = if parent.oid == table.oid { table } else { &**parent };
-            foreign_key::check_columns(table, parent, key)?;
+            foreign_key::check_columns(table, parent, key, change.context)?;
         }
     }
     for (other, at) in change.references_to(Some(id), None).await? {
         count += 1;
         let other = if other.oid == table.oid { table } else { &*other };
         if let Some(key) = other.foreign_keys.get(at) {
-            foreign_key::check_columns(other, table, key)?;
+            foreign_key::check_columns(other, table, key, change.context)?;
         }
     }
     if 0 < count && !stays_equal {

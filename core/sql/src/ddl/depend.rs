@@ -144,6 +144,9 @@ impl Search<'_> {
             Object::Schema(oid) => self.in_schema(oid),
             Object::Relation(oid) => {
                 let mut found = self.users_of(oid);
+                found
+                    .iter_mut()
+                    .for_each(|(user, is_part)| *is_part |= self.is_trigger_from(*user, oid));
                 found.extend(
                     self.catalog
                         .table_by_oid(oid)
@@ -193,6 +196,14 @@ impl Search<'_> {
             | Object::Default(..)
             | Object::ForeignKey(..) => Vec::new(),
         }
+    }
+
+    /// Whether an object is a constraint trigger with a table in FROM. It is removed with that table.
+    fn is_trigger_from(&self, object: Object, from: u32) -> bool {
+        let Object::Part(table, oid) = object else { return false };
+        let mut triggers =
+            self.catalog.table_by_oid(table).into_iter().flat_map(|own| &own.triggers);
+        triggers.any(|own| own.oid == oid && own.clauses.referenced == Some(from))
     }
 
     fn in_schema(&self, oid: u32) -> Vec<(Object, bool)> {

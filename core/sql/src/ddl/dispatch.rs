@@ -242,8 +242,8 @@ async fn object(
         ObjectStatement::Refresh { name, with_data, concurrently } => {
             materialized::refresh(name, (*with_data, *concurrently), context).await?
         }
-        ObjectStatement::Reindex { kind, name, concurrently } => {
-            super::reindex::reindex(*kind, name, *concurrently, context).await?
+        ObjectStatement::Reindex { kind, name, concurrently, verbose } => {
+            super::reindex::reindex(*kind, name, (*concurrently, *verbose), context).await?
         }
         ObjectStatement::SetDefault { database, role, setting } => {
             database::set_default(database.as_ref(), role.as_ref(), setting.as_ref(), context)

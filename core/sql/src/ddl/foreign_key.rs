@@ -20,6 +20,7 @@ use crate::store::rows::Locked;
 use crate::store::table_access::TableAccess;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::format::ClusterVersion;
 use shardforge_kv::replica::request::TableUse;
 use shardforge_parser::ast::{Name, ReferenceAction, References};
 use shardforge_planner::catalog::authorize::Operation;
@@ -67,6 +68,7 @@ pub(super) async fn add(
     let parent = locked.as_ref().map_or(&*table, |locked| &*locked.value);
     let name = chosen_name(&catalog, table, name.as_ref(), columns)?;
     let key = describe(table, parent, (oid, name), columns, clause)?;
+    check_columns(table, parent, &key, context)?;
     permit::authorize_reference(context, &*context.open.catalog().await?, table.oid, &key)?;
     if locked.is_some() {
         raise_versions(key.table, table.oid, context).await?;
@@ -155,9 +157,6 @@ fn describe(
         let message = "number of referencing and referenced columns for foreign key disagree";
         return Err(SqlError::new(sqlstate::INVALID_FOREIGN_KEY, message));
     }
-    for (from, to) in referring.iter().zip(&referenced) {
-        check_types(&name, from, to)?;
-    }
     let sets = |action| matches!(action, ReferenceAction::SetNull | ReferenceAction::SetDefault);
     let updates = sets(clause.on_update) || clause.on_update == ReferenceAction::Cascade;
     if (updates || sets(clause.on_delete)) && referring.iter().any(|own| own.is_computed()) {
@@ -178,7 +177,9 @@ fn describe(
             );
             return Err(SqlError::new(sqlstate::INVALID_COLUMN_REFERENCE, message));
         }
-        set_columns.push(column.id);
+        if !set_columns.contains(&column.id) {
+            set_columns.push(column.id);
+        }
     }
     Ok(ForeignKeyDescriptor {
         oid,
@@ -274,13 +275,24 @@ fn referenced<'a>(
 }
 
 /// Fails unless values of the two columns can be compared as keys.
-fn check_types(name: &str, from: &ColumnDescriptor, to: &ColumnDescriptor) -> Result<(), SqlError> {
+fn check_types(
+    name: &str,
+    from: &ColumnDescriptor,
+    to: &ColumnDescriptor,
+    version: ClusterVersion,
+) -> Result<(), SqlError> {
     let is_integer = |ty: &DataType| matches!(ty, DataType::Int2 | DataType::Int4 | DataType::Int8);
     let is_text = |ty: &DataType| matches!(ty, DataType::Text | DataType::Varchar(_));
     let are_alike = from.ty.without_modifier() == to.ty.without_modifier()
         || is_integer(&from.ty) && is_integer(&to.ty)
         || is_text(&from.ty) && is_text(&to.ty);
-    if are_alike && !from.ty.has_tsquery() {
+    // Each of these integers equals exactly one value of the other type.
+    let is_exact = matches!(
+        (&from.ty, &to.ty),
+        (DataType::Int2 | DataType::Int4 | DataType::Int8, DataType::Numeric { .. })
+            | (DataType::Int2 | DataType::Int4, DataType::Float8)
+    );
+    if are_alike && !from.ty.has_tsquery() || is_exact && ClusterVersion::COLLATIONS <= version {
         return Ok(());
     }
     let (one, other) = (from.ty.base_name(), to.ty.base_name());
@@ -351,10 +363,16 @@ pub(super) fn check_columns(
     table: &TableDescriptor,
     parent: &TableDescriptor,
     key: &ForeignKeyDescriptor,
+    context: &ExecContext,
 ) -> Result<(), SqlError> {
     for (from, to) in key.columns.iter().zip(&key.referenced) {
         if let (Some(from), Some(to)) = (table.column_by_id(*from), parent.column_by_id(*to)) {
-            check_types(&key.name, from, to)?;
+            check_types(
+                &key.name,
+                from,
+                to,
+                context.services.config.node_services.cluster_version(),
+            )?;
         }
     }
     Ok(())

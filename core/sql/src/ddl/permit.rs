@@ -157,7 +157,9 @@ impl Permit<'_> {
                 )
             }),
             ObjectStatement::CreateTrigger(create) => {
-                self.relation(&create.table, Operation::Whole(privilege::TRIGGER))?;
+                for table in [&create.table].into_iter().chain(&create.referenced) {
+                    self.relation(table, Operation::Whole(privilege::TRIGGER))?;
+                }
                 let mut found = pg_catalog::scope(self.context, self.catalog)
                     .routines(&create.function)
                     .into_iter()

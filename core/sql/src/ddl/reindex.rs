@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 pub(super) async fn reindex(
     kind: ObjectKind,
     name: &ObjectName,
-    concurrently: bool,
+    (concurrently, verbose): (bool, bool),
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let (catalog, database, last) =
@@ -62,8 +62,18 @@ pub(super) async fn reindex(
         }
         let copy =
             only.and_then(|oid| catalog.index_in(table, oid)).map(|at| table.indexes[at].oid);
-        rebuild(table.oid, copy.or(only), concurrently && index_job::is_possible(context), context)
-            .await?;
+        if kind == ObjectKind::Table && table.indexes.is_empty() && tables == [table.oid] {
+            let which =
+                if concurrently { "that can be reindexed concurrently" } else { "to reindex" };
+            super::alter_table::notice(context, format!("table \"{last}\" has no indexes {which}"));
+        }
+        rebuild(
+            table.oid,
+            copy.or(only),
+            (concurrently && index_job::is_possible(context), verbose),
+            context,
+        )
+        .await?;
     }
     Ok(())
 }
@@ -72,7 +82,7 @@ pub(super) async fn reindex(
 async fn rebuild(
     table: u32,
     only: Option<u32>,
-    is_online: bool,
+    (is_online, verbose): (bool, bool),
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let find = |catalog: &Catalog| Ok(catalog.table_by_oid(table).cloned());
@@ -140,5 +150,17 @@ async fn rebuild(
         lock::fence(context, &locked).await?;
         fill::table(context, old, &new, &filling).await?;
     }
+    if verbose {
+        report(old, &new, context);
+    }
     alter::replace(context, &locked, &new).await
+}
+
+/// Names the indexes that get new entries. A build with CONCURRENTLY follows the commit.
+fn report(old: &TableDescriptor, new: &TableDescriptor, context: &ExecContext) {
+    for index in new.indexes.iter().filter(|own| !old.indexes.contains(own)) {
+        let state = if index.options.build.is_some() { "is being built" } else { "was reindexed" };
+        let message = format!("index \"{}\" {state}", index.name);
+        context.notice(NoticeSeverity::Info, SqlError::new(sqlstate::SUCCESS, message));
+    }
 }

@@ -33,6 +33,12 @@ pub(super) async fn create(create: &CreateTrigger, context: &ExecContext) -> Res
     }
     let (oid, name, arguments) =
         (context.new_number().await?, create.name.text.clone(), create.arguments.clone());
+    let mut clauses = create.clauses.clone();
+    if let Some(name) = &create.referenced {
+        clauses.referenced =
+            Some(names::table(context, &*context.open.catalog().await?, name)?.oid);
+        context.named_objects.borrow_mut().extend(clauses.referenced);
+    }
     let new = TriggerDescriptor {
         oid,
         name,
@@ -41,7 +47,7 @@ pub(super) async fn create(create: &CreateTrigger, context: &ExecContext) -> Res
         condition,
         uses,
         function,
-        clauses: create.clauses.clone(),
+        clauses,
         arguments,
         enabled: true,
     };

@@ -204,6 +204,7 @@ pub(super) fn triggers(source: &Source<'_>) -> Vec<Row> {
             .oid("tgparentid", table.original_of(own.oid).unwrap_or(0))
             .text("tgname", &own.name)
             .oid("tgfoid", own.function)
+            .oid("tgconstrrelid", own.clauses.referenced.unwrap_or(0))
             .int2("tgtype", own.kind.0.into())
             .text("tgenabled", &own.mode().to_string())
             .oid("tgconstraint", if own.clauses.is_constraint { own.oid } else { 0 })
@@ -318,6 +319,10 @@ fn trigger_definition(
     .to_owned();
     for (word, name) in ["OLD", "NEW"].into_iter().zip(&own.clauses.tables) {
         clauses.extend(name.iter().map(|name| format!(" {word} TABLE AS {}", identifier(name))));
+    }
+    if let Some(from) = own.clauses.referenced.and_then(|oid| scope.catalog.table_by_oid(oid)) {
+        let name = super::scope(context, scope.catalog).qualified(&from.schema, &from.name);
+        clauses.insert_str(0, &format!(" FROM {name}"));
     }
     let kind = if own.clauses.is_constraint { "CONSTRAINT TRIGGER" } else { "TRIGGER" };
     format!(

@@ -434,6 +434,8 @@ fn trigger(
     }
     cursor.expect("on")?;
     let table = cursor.object_name()?;
+    let referenced =
+        (is_constraint && cursor.eat("from")).then(|| cursor.object_name()).transpose()?;
     let clauses = super::trigger::clauses(cursor, is_constraint)?;
     if cursor.eat("for") {
         cursor.eat("each");
@@ -460,5 +462,6 @@ fn trigger(
         function,
         arguments,
         clauses,
+        referenced,
     }))
 }

@@ -11,7 +11,6 @@ pub(super) fn clauses(
 ) -> Result<TriggerClauses, SqlError> {
     let mut all = TriggerClauses { is_constraint, ..TriggerClauses::default() };
     if is_constraint {
-        cursor.refuse(&["FROM"])?;
         all.deferred = super::reference::timing(cursor)?;
     } else if cursor.eat("referencing") {
         while all.tables == [None, None] || matches!(cursor.keyword(), "old" | "new") {

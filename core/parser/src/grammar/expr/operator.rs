@@ -162,13 +162,11 @@ fn predicate(cursor: &mut Cursor, operand: Box<Expr>) -> Result<ExprKind, SqlErr
         });
     }
     if cursor.eat("between") {
-        if cursor.at_word("symmetric") {
-            return Err(cursor.unsupported("BETWEEN SYMMETRIC"));
-        }
-        cursor.eat("asymmetric");
+        let is_symmetric = !cursor.eat("asymmetric") && cursor.eat("symmetric");
         let low = Box::new(cursor.restricted_expr()?);
         cursor.expect("and")?;
         return Ok(ExprKind::Between {
+            is_symmetric,
             operand,
             low,
             high: right(cursor, Precedence::Predicate)?,

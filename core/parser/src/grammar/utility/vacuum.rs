@@ -41,17 +41,30 @@ pub(super) fn analyze(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     Ok(Statement::Analyze(vacuum))
 }
 
-/// Parses `REINDEX [(CONCURRENTLY)] {INDEX | TABLE | SCHEMA | DATABASE} [CONCURRENTLY] name`.
+/// Parses `REINDEX [(options)] {INDEX | TABLE | SCHEMA | DATABASE} [CONCURRENTLY] name`.
 pub(super) fn reindex(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
-    let has_option = cursor.peek_is_open();
-    if has_option {
-        cursor.enclosed(|cursor| {
-            match cursor.eat("concurrently") && cursor.peek() == Some(&Token::RParen) {
-                true => Ok(()),
-                false => Err(cursor.unsupported("this option of REINDEX")),
+    let (mut concurrently, mut verbose) = (false, false);
+    let options = if cursor.peek_is_open() { cursor.parens(named_value)? } else { Vec::new() };
+    for (Name { text, position }, value) in options {
+        let wrong = |message: String| SqlError::new(sqlstate::SYNTAX_ERROR, message);
+        let is_on = || match value.as_str() {
+            "true" | "on" | "1" => Ok(true),
+            "false" | "off" | "0" => Ok(false),
+            _ => Err(wrong(format!("{text} requires a Boolean value"))),
+        };
+        match text.as_str() {
+            "concurrently" => concurrently = is_on()?,
+            "verbose" => verbose = is_on()?,
+            "tablespace" if value == "pg_default" => {}
+            "tablespace" => {
+                return Err(SqlError::new(
+                    sqlstate::UNDEFINED_OBJECT,
+                    format!("tablespace \"{value}\" does not exist"),
+                ));
             }
-        })?;
+            _ => return Err(wrong(format!("unrecognized REINDEX option \"{text}\"")).at(position)),
+        }
     }
     cursor.refuse(&["SYSTEM"])?;
     let kind = cursor.choose(&[
@@ -60,9 +73,20 @@ pub(super) fn reindex(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         ("schema", ObjectKind::Schema),
         ("database", ObjectKind::Database),
     ])?;
-    let concurrently = cursor.eat("concurrently") || has_option;
+    concurrently |= cursor.eat("concurrently");
     Ok(Statement::Object(
-        ObjectStatement::Reindex { kind, name: cursor.object_name()?, concurrently }.into(),
+        ObjectStatement::Reindex { kind, name: cursor.object_name()?, concurrently, verbose }
+            .into(),
+    ))
+}
+
+/// Parses `name [value]` in a list of options. The value is in lower case.
+fn named_value(cursor: &mut Cursor) -> Result<(Name, String), SqlError> {
+    let name = cursor.label()?;
+    let has_value = !matches!(cursor.peek(), Some(Token::Comma | Token::RParen));
+    Ok((
+        name,
+        if has_value { cursor.option_value()?.to_ascii_lowercase() } else { "true".to_owned() },
     ))
 }
 

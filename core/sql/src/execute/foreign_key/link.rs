@@ -26,6 +26,8 @@ use shardforge_planner::catalog::foreign_key::ForeignKeyDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::plan::TableScan;
 use shardforge_value::datum::{Datum, Row};
+use shardforge_value::types::DataType;
+use shardforge_value::types::numeric::Numeric;
 
 /// A foreign key with both of its tables.
 pub(crate) struct ForeignLink {
@@ -52,6 +54,26 @@ pub(super) struct ReferencedKeys {
 
 fn ordinals(table: &TableDescriptor, ids: &[u16]) -> Option<Vec<usize>> {
     ids.iter().map(|id| table.columns.iter().position(|column| column.id == *id)).collect()
+}
+
+/// Returns the value of type `ty` that equals one of the other table, or `None` if there is none.
+fn equal_value(value: &Datum, ty: &DataType) -> Option<Datum> {
+    use DataType::{Int2, Int4, Int8};
+    let whole = match (value, ty) {
+        (Datum::Int2(_) | Datum::Int4(_) | Datum::Int8(_), DataType::Numeric { .. }) => {
+            return Some(Datum::Numeric(value.as_i64()?.into()));
+        }
+        (Datum::Int2(_) | Datum::Int4(_), DataType::Float8) => {
+            return Some(Datum::Float8(value.as_i64()? as f64));
+        }
+        (Datum::Numeric(own), Int2 | Int4 | Int8) => own
+            .to_integer("bigint")
+            .ok()
+            .filter(|whole: &i64| Datum::Numeric(Numeric::from(*whole)) == *value),
+        (Datum::Float8(own), Int2 | Int4) => (own.fract() == 0.0).then_some(*own as i64),
+        _ => return key_value(value, ty),
+    };
+    key_value(&Datum::Int8(whole?), ty)
 }
 
 impl ForeignLink {
@@ -117,7 +139,7 @@ impl ForeignLink {
     fn parent_key(&self, values: &[Datum], catalog: &Catalog) -> Option<(IndexRef, RoutedKey)> {
         let value = |table: &TableDescriptor, key: &IndexColumn| {
             let ordinal = table.ordinal_in(&self.parent.descriptor, key.column.into())?;
-            key_value(
+            equal_value(
                 &values[self.parent_columns.iter().position(|column| *column == ordinal)?],
                 &self.parent.descriptor.columns[ordinal].ty,
             )
@@ -153,7 +175,7 @@ impl ForeignLink {
     fn as_child(&self, values: &[Datum]) -> Option<Row> {
         let columns = &self.child.descriptor.columns;
         let pairs = values.iter().zip(&self.child_columns);
-        pairs.map(|(value, at)| key_value(value, &columns[*at].ty)).collect()
+        pairs.map(|(value, at)| equal_value(value, &columns[*at].ty)).collect()
     }
 
     /// Finds and locks the newest rows that refer to removed keys, each with the position of its key. `keys` are values

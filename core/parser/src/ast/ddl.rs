@@ -458,6 +458,8 @@ pub enum ObjectKind {
 /// `DROP kind [IF EXISTS] names [CASCADE | RESTRICT]`
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Drop {
+    /// `CONCURRENTLY`, for an index
+    pub concurrently: bool,
     /// The kind of the objects.
     pub kind: ObjectKind,
     /// Their names.

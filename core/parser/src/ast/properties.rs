@@ -90,7 +90,7 @@ impl Statement {
             Self::CreateExtension(_) => Properties::new("CREATE EXTENSION", Schema),
             Self::Comment(_) => Properties::new("COMMENT", Schema),
             Self::AlterObject(alter) => altering(alter.kind),
-            Self::Drop(dropped) => dropping(dropped.kind),
+            Self::Drop(dropped) => dropping(dropped),
             Self::Truncate { .. } => Properties::new("TRUNCATE TABLE", Schema),
             Self::Begin { start: true, .. } => Properties::new("START TRANSACTION", Block),
             Self::Begin { start: false, .. } => Properties::new("BEGIN", Block),
@@ -161,8 +161,11 @@ fn altering(kind: ObjectKind) -> Properties {
     Properties::new(tag, Runner::Schema)
 }
 
-fn dropping(kind: ObjectKind) -> Properties {
-    let tag = match kind {
+fn dropping(dropped: &super::Drop) -> Properties {
+    let tag = match dropped.kind {
+        _ if dropped.concurrently => {
+            return Properties::new("DROP INDEX CONCURRENTLY", Runner::Schema).outside_blocks();
+        }
         ObjectKind::Table => "DROP TABLE",
         ObjectKind::Index => "DROP INDEX",
         ObjectKind::Sequence => "DROP SEQUENCE",

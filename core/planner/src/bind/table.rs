@@ -72,8 +72,9 @@ impl Binder<'_> {
         if scope.columns.is_empty() {
             scope = derived(&alias_name, &[]);
         }
+        let is_table = matches!(relation, Relation::Table(_));
         self.scan(&name.name().text, relation, scope, lock)
-            .map_err(|error| error.at(name.position()))
+            .map_err(|error| if is_table { error } else { error.at(name.position()) })
     }
 
     /// Returns the plan that reads a relation. Its scope becomes that of the level.
@@ -114,6 +115,12 @@ impl Binder<'_> {
                     filter = both(filter, parent.and_then(|own| own.bound_condition(table.oid)));
                 }
                 if let Some(lock) = lock {
+                    if table.materialized.is_some() {
+                        return Err(SqlError::new(
+                            sqlstate::WRONG_OBJECT_TYPE,
+                            format!("cannot lock rows in materialized view \"{name}\""),
+                        ));
+                    }
                     let column = table.columns.len();
                     scope.locked.push(LockedTable { column, table: Rc::clone(&table), lock });
                 }

@@ -77,7 +77,15 @@ pub(super) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
         let parts =
             new.columns.len() + new.indexes.len() + new.checks.len() + new.foreign_keys.len();
         context.tick(parts).await;
-        apply(&mut change, action).await?;
+        // PostgreSQL resolves the columns in a constraint without the text of the statement.
+        let is_added = matches!(
+            action,
+            AlterTableAction::AddConstraint(_) | AlterTableAction::AddColumn { .. }
+        );
+        apply(&mut change, action).await.map_err(|error| match error.state {
+            sqlstate::UNDEFINED_COLUMN if is_added => error.without_position(),
+            _ => error,
+        })?;
     }
     change.finish().await
 }

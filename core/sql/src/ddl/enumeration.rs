@@ -159,6 +159,7 @@ pub(super) async fn alter(
             new.definition.name.clone_from(&to.text);
             return rename(context, &locked, &new).await;
         }
+        ObjectChange::Schema(to) if to.text == new.definition.schema => return Ok(()),
         ObjectChange::Schema(to) => {
             names::hold_schema(context, &to.text).await?;
             check_free(context, &catalog, &to.text, &new.definition.name)?;

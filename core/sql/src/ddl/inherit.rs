@@ -236,6 +236,11 @@ async fn follow_parent(
         &kept,
         &*change.context.open.catalog().await?,
     );
+    // After DROP COLUMN with ONLY the column is the child's own, even if another parent has it, too.
+    for lost in old.columns.iter().filter(|own| how.only && new.column_by_id(own.id).is_none()) {
+        let id = old.id_in(&change.new, lost.id);
+        change.new.inheritance.columns.remove(&id);
+    }
     let [columns, checks] = if how.only { Default::default() } else { orphans };
     change.new.checks.retain(|own| !checks.contains(&own.name));
     follow_columns(change, (old, new), columns, how).await?;
@@ -470,7 +475,7 @@ pub(super) async fn add_copies(
         copies.insert(wanted.oid, own.oid);
         super::trigger::add(&mut change.new, own, false)?;
     }
-    super::trigger_rules::check_partition(&change.new)?;
+    super::trigger_rules::check_child(&change.new)?;
     let is_reordered =
         parent.columns.iter().zip(&part.columns).any(|(one, other)| one.name != other.name);
     change.new.parent =

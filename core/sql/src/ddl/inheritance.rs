@@ -86,6 +86,7 @@ pub(super) async fn add_parent(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let parent = link(table, name, context).await?;
+    super::trigger_rules::check_child(table)?;
     partition_rules::check_child(&Rc::new(table.clone()), &parent, &PlanFacts::of(context).await?)
 }
 

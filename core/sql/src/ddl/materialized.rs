@@ -86,7 +86,7 @@ pub(super) async fn refresh(
     } else if concurrently && !with_data {
         return Err(SqlError::new(
             sqlstate::SYNTAX_ERROR,
-            "CONCURRENTLY cannot be used together with WITH NO DATA",
+            "CONCURRENTLY and WITH NO DATA options cannot be used together",
         ));
     }
     own.is_populated = with_data;

@@ -155,7 +155,16 @@ pub(super) async fn drop(
             true,
         ),
         at => {
-            change.new.triggers.remove(at?);
+            let own = change.new.triggers.remove(at?);
+            if change.new.original_of(own.oid).is_some()
+                && let Some(parent) = context.open.catalog().await?.parent_of(&change.new)
+            {
+                let [own, original] = [&change.new.name, &parent.name]
+                    .map(|table| format!("trigger {name} on table {table}"));
+                let message = format!("cannot drop {own} because {original} requires it");
+                return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+                    .hint(format!("You can drop {original} instead.")));
+            }
             change.finish().await
         }
     }

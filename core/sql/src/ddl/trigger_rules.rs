@@ -1,7 +1,7 @@
 //! Checks that the clauses of a new trigger fit together.
 
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{CreateTrigger, TriggerKind};
+use shardforge_parser::ast::{CreateTrigger, Name, TriggerKind};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 
 pub(super) fn check(create: &CreateTrigger, table: &TableDescriptor) -> Result<(), SqlError> {
@@ -40,6 +40,10 @@ pub(super) fn check(create: &CreateTrigger, table: &TableDescriptor) -> Result<(
             "new" if has(TriggerKind::DELETE) => {
                 "DELETE trigger's WHEN condition cannot reference NEW values"
             }
+            "new" if has(TriggerKind::BEFORE) => {
+                check_early(names.get(1), table).map_err(|error| error.at(names[0].position))?;
+                continue;
+            }
             _ => continue,
         };
         return Err(
@@ -47,6 +51,29 @@ pub(super) fn check(create: &CreateTrigger, table: &TableDescriptor) -> Result<(
         );
     }
     check_transitions(create, table)
+}
+
+/// Fails if a column of the new row, or the whole row, has no value before the change.
+fn check_early(column: Option<&Name>, table: &TableDescriptor) -> Result<(), SqlError> {
+    let error = |kind: &str| {
+        let message =
+            format!("BEFORE trigger's WHEN condition cannot reference NEW {kind} columns");
+        SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message)
+    };
+    let mut computed = table.columns.iter().filter(|own| own.is_computed());
+    let detail = match column {
+        Some(name) if super::merge_columns::check_name(&name.text).is_err() => {
+            return Err(error("system"));
+        }
+        Some(name) if computed.any(|own| own.name == name.text) => {
+            format!("Column \"{name}\" is a generated column.")
+        }
+        None if computed.next().is_some() => {
+            "A whole-row reference is used and the table contains generated columns.".to_owned()
+        }
+        _ => return Ok(()),
+    };
+    Err(error("generated").detail(detail))
 }
 
 fn check_transitions(create: &CreateTrigger, table: &TableDescriptor) -> Result<(), SqlError> {
@@ -69,6 +96,10 @@ fn check_transitions(create: &CreateTrigger, table: &TableDescriptor) -> Result<
         _ if has(TriggerKind::ROW) && table.parent.is_some() => {
             (refused, "ROW triggers with transition tables are not supported on partitions")
         }
+        _ if has(TriggerKind::ROW) && !table.inheritance.parents.is_empty() => (
+            refused,
+            "ROW triggers with transition tables are not supported on inheritance children",
+        ),
         _ if has(TriggerKind::BEFORE) => {
             (invalid, "transition table name can only be specified for an AFTER trigger")
         }
@@ -95,17 +126,19 @@ fn check_transitions(create: &CreateTrigger, table: &TableDescriptor) -> Result<
     Err(SqlError::new(state, message))
 }
 
-/// Fails with 0A000 if a partition has a row trigger with a transition table. Rows are kept only for the table that a statement names.
-pub(super) fn check_partition(table: &TableDescriptor) -> Result<(), SqlError> {
+/// Fails with 0A000 if a new partition or child has a row trigger with transition tables.
+pub(super) fn check_child(table: &TableDescriptor) -> Result<(), SqlError> {
     let found = table
         .triggers
         .iter()
         .find(|own| own.kind.has(TriggerKind::ROW) && own.clauses.tables != [None, None]);
     let Some(own) = found else { return Ok(()) };
-    let message = format!(
-        "trigger \"{}\" prevents table \"{}\" from becoming a partition",
-        own.name, table.name
-    );
+    let (kind, place) = match table.inheritance.parents.is_empty() {
+        true => ("a partition", "on partitions"),
+        false => ("an inheritance child", "in inheritance hierarchies"),
+    };
+    let message =
+        format!("trigger \"{}\" prevents table \"{}\" from becoming {kind}", own.name, table.name);
     Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
-        .detail("ROW triggers with transition tables are not supported on partitions."))
+        .detail(format!("ROW triggers with transition tables are not supported {place}.")))
 }

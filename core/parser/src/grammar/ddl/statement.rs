@@ -5,7 +5,7 @@ use sqlparser::tokenizer::Token;
 use super::{alter, comment, create_table, index, object, role, routine, sequence};
 use crate::ast::{CreateDatabase, Drop, ObjectKind, ObjectName, ObjectStatement, Statement};
 use crate::cursor::Cursor;
-use shardforge_base::error::SqlError;
+use shardforge_base::error::{SqlError, sqlstate};
 
 /// Parses a statement that begins with CREATE, DROP, ALTER, COMMENT or TRUNCATE.
 pub(crate) fn statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
@@ -131,9 +131,7 @@ fn drop_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         _ => return Err(unknown_object(cursor, "DROP")),
     };
     cursor.skip(1);
-    if kind == ObjectKind::Index {
-        cursor.eat("concurrently");
-    }
+    let concurrently = kind == ObjectKind::Index && cursor.eat("concurrently");
     let if_exists = cursor.if_exists();
     let (names, cascade) = match kind {
         ObjectKind::Database => {
@@ -160,7 +158,14 @@ fn drop_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             (names, cursor.cascade())
         }
     };
-    Ok(Statement::Drop(Drop { kind, names, if_exists, cascade }))
+    if concurrently && (cascade || 1 < names.len()) {
+        let what = if cascade { "CASCADE" } else { "dropping multiple objects" };
+        return Err(SqlError::new(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            format!("DROP INDEX CONCURRENTLY does not support {what}"),
+        ));
+    }
+    Ok(Statement::Drop(Drop { concurrently, kind, names, if_exists, cascade }))
 }
 
 fn alter(cursor: &mut Cursor) -> Result<Statement, SqlError> {

@@ -129,7 +129,7 @@ impl Binder<'_> {
         table: &Rc<TableDescriptor>,
         update: &ConflictUpdate,
     ) -> Result<BoundConflictUpdate, SqlError> {
-        self.protect_action(table, privilege::UPDATE)?;
+        self.protect_action(table, privilege::UPDATE, false)?;
         let width = table.columns.len();
         let mut excluded = self.target_scope(table, Some(&Name::new("excluded", true, 0)), width);
         excluded.columns.iter_mut().for_each(|own| own.origin = ColumnOrigin::View);

@@ -62,7 +62,7 @@ impl Binder<'_> {
         let mut actions = Vec::new();
         for clause in &merge.clauses {
             self.level().scope = if clause.matched { both.clone() } else { source.clone() };
-            actions.push(self.merge_action(&named, clause)?);
+            actions.push(self.merge_action(&named, clause, !merge.returning.is_empty())?);
         }
         let plan = apply_with(plan, &mut self.level().subqueries, |applied| {
             for MergeAction { condition, values, .. } in &mut actions {
@@ -79,13 +79,14 @@ impl Binder<'_> {
         &mut self,
         table: &Rc<TableDescriptor>,
         clause: &MergeClause,
+        returns: bool,
     ) -> Result<MergeAction, SqlError> {
         let condition = self.where_clause(clause.condition.as_ref())?;
         match clause.verb {
             MergeVerb::Nothing => {}
-            MergeVerb::Delete => self.protect_action(table, privilege::DELETE)?,
-            MergeVerb::Update(_) => self.protect_action(table, privilege::UPDATE)?,
-            MergeVerb::Insert(_) => self.protect_action(table, privilege::INSERT)?,
+            MergeVerb::Delete => self.protect_action(table, privilege::DELETE, true)?,
+            MergeVerb::Update(_) => self.protect_action(table, privilege::UPDATE, true)?,
+            MergeVerb::Insert(_) => drop(self.protect_change(table, privilege::INSERT, returns)?),
         }
         let (event, values) = match &clause.verb {
             MergeVerb::Nothing => (None, Vec::new()),

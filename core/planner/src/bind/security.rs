@@ -12,17 +12,20 @@ use super::names::Relation;
 use crate::catalog::authorize::{Authority, Operation, Requirement};
 use crate::catalog::descriptor::TableDescriptor;
 use crate::catalog::lookup::CatalogScope;
-use crate::catalog::objects::ViewTable;
+use crate::catalog::objects::{ViewDescriptor, ViewTable};
 use crate::catalog::security::PolicyCondition;
 use crate::plan::{LogicalPlan, RowCheck};
 use shardforge_base::auth::privilege;
 use shardforge_base::auth::privilege::Rights;
-use shardforge_base::error::SqlError;
+use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::ObjectName;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::FunctionId;
 use shardforge_value::types::DataType;
+
+/// What a row must meet. The condition of a restrictive policy has its name. Empty without row-level security.
+type Conditions = Vec<(Option<String>, Expr)>;
 
 impl Binder<'_> {
     /// The owner of the view that is being bound. The condition of a policy has none. That of a materialized view is
@@ -59,7 +62,7 @@ impl Binder<'_> {
         let commands = privilege::SELECT | if is_locked { privilege::UPDATE } else { 0 };
         privilege::each(commands)
             .for_each(|(bit, ..)| self.require(relation.oid(), Operation::AnyColumn(bit)));
-        self.policies((relation.oid(), self.view_owner()), commands, 0)
+        self.policies((relation.oid(), self.view_owner()), commands, 0).map(joined)
     }
 
     /// Requires a privilege on the target, and on the relations below it if it is a view. Returns the table with the
@@ -102,20 +105,33 @@ impl Binder<'_> {
         command: Rights,
         reads: bool,
     ) -> Result<Option<Expr>, SqlError> {
+        self.protect_new_rows(table, command, reads).map(joined)
+    }
+
+    /// Does the same, but returns the conditions for the old rows one by one.
+    fn protect_new_rows(
+        &mut self,
+        table: &TableDescriptor,
+        command: Rights,
+        reads: bool,
+    ) -> Result<Conditions, SqlError> {
         let (target, visible) =
             (self.require_target(command), if reads { privilege::SELECT } else { 0 });
-        if command != privilege::DELETE
-            && let Some(condition) = self.policies(target, visible | command, command)?
-        {
-            self.names.note_policies(Some(RowCheck {
-                table: table.oid,
-                command,
-                is_new: true,
-                condition,
-            }));
+        if command != privilege::DELETE {
+            for (policy, condition) in self.policies(target, visible | command, command)? {
+                let (table, is_new, is_matched) = (table.oid, true, false);
+                self.names.note_policies(Some(RowCheck {
+                    table,
+                    command,
+                    is_new,
+                    condition,
+                    policy,
+                    is_matched,
+                }));
+            }
         }
         if command == privilege::INSERT {
-            Ok(None)
+            Ok(Vec::new())
         } else {
             self.policies(target, visible | command, 0)
         }
@@ -126,13 +142,17 @@ impl Binder<'_> {
         &mut self,
         table: &TableDescriptor,
         command: Rights,
+        is_matched: bool,
     ) -> Result<(), SqlError> {
-        if let Some(condition) = self.protect_change(table, command, true)? {
+        for (policy, condition) in self.protect_new_rows(table, command, true)? {
+            let (table, is_new) = (table.oid, false);
             self.names.note_policies(Some(RowCheck {
-                table: table.oid,
+                table,
                 command,
-                is_new: false,
+                is_new,
                 condition,
+                policy,
+                is_matched,
             }));
         }
         Ok(())
@@ -145,11 +165,11 @@ impl Binder<'_> {
         (table, role): (u32, Option<u32>),
         commands: Rights,
         checked: Rights,
-    ) -> Result<Option<Expr>, SqlError> {
+    ) -> Result<Conditions, SqlError> {
         let Some(CatalogScope { catalog, database, .. }) =
             self.names.scope().filter(|_| self.is_statement)
         else {
-            return Ok(None);
+            return Ok(Vec::new());
         };
         if !catalog
             .present()
@@ -158,36 +178,43 @@ impl Binder<'_> {
             .get(&(database, table, None))
             .is_some_and(|own| own.row_security)
         {
-            return Ok(None);
+            return Ok(Vec::new());
         }
         let authority = Authority {
             catalog,
             database,
             role: role.unwrap_or_else(|| self.names.current_role()),
         };
-        let Some(policies) = authority.policies(table) else { return Ok(None) };
+        let Some(mut policies) = authority.policies(table) else { return Ok(Vec::new()) };
+        policies.sort_by(|one, other| one.name.cmp(&other.name));
         self.names.note_policies(None);
         let (width, mut all) =
             (catalog.table_by_oid(table).map_or(0, |table| table.columns.len()), Vec::new());
         for (command, ..) in privilege::each(commands) {
-            let mut permitted = Vec::new();
+            let (mut permitted, first) = (Vec::new(), all.len());
             for policy in policies.iter().filter(|policy| policy.commands & command != 0) {
                 let Some(condition) =
                     policy.check.as_ref().filter(|_| command == checked).or(policy.using.as_ref())
                 else {
                     continue;
                 };
+                check_recursion(&condition.view, authority, &mut vec![table])?;
                 let condition = self.policy_condition(condition, width, authority.role)?;
-                if policy.is_restrictive { all.push(condition) } else { permitted.push(condition) }
+                if policy.is_restrictive {
+                    all.push((Some(policy.name.clone()), condition))
+                } else {
+                    permitted.push(condition)
+                }
             }
-            all.push(match permitted.len() {
+            let any = match permitted.len() {
                 0 => Expr::constant(Datum::Bool(false)),
                 1 => permitted.remove(0),
                 _ => Expr::Or(permitted),
-            });
+            };
+            all.insert(first, (None, any));
         }
         all.dedup();
-        Ok(Some(guard(all)))
+        Ok(all)
     }
 
     /// A condition with a subquery runs as a query for each row, with the privileges of `role`.
@@ -232,6 +259,45 @@ impl Binder<'_> {
         self.level().scope.columns.iter_mut().for_each(|column| column.table_oid = 0);
         Ok(Some(LogicalPlan::Values { rows: vec![(0..width).map(Expr::Param).collect()], width }))
     }
+}
+
+fn joined(all: Conditions) -> Option<Expr> {
+    (!all.is_empty()).then(|| guard(all.into_iter().map(|(_, condition)| condition).collect()))
+}
+
+/// Fails with 42P17 if a policy or a view reads one of the `open` tables, and the policies for that read have subqueries.
+fn check_recursion(
+    query: &ViewDescriptor,
+    authority: Authority<'_>,
+    open: &mut Vec<u32>,
+) -> Result<(), SqlError> {
+    // The first table of a policy stands for the checked row.
+    for table in query.tables.iter().skip(usize::from(query.schema.is_empty())) {
+        shardforge_base::budget::step();
+        shardforge_base::stack::check()?;
+        if let Some(view) = authority.catalog.view_by_oid(table.oid) {
+            check_recursion(
+                view,
+                Authority { role: view.reader().unwrap_or(authority.role), ..authority },
+                open,
+            )?;
+        }
+        let policies = authority.policies(table.oid).into_iter().flatten();
+        let conditions =
+            policies.filter(|own| own.commands & privilege::SELECT != 0).flat_map(|own| &own.using);
+        for condition in conditions.filter(|own| own.has_subquery) {
+            if open.contains(&table.oid) {
+                let name = authority.catalog.table_by_oid(table.oid).map_or("", |own| &own.name);
+                let message =
+                    format!("infinite recursion detected in policy for relation \"{name}\"");
+                return Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message));
+            }
+            open.push(table.oid);
+            check_recursion(&condition.view, authority, open)?;
+            open.pop();
+        }
+    }
+    Ok(())
 }
 
 /// Joins conditions that hide rows into one that is never NULL.

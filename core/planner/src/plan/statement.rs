@@ -260,6 +260,10 @@ pub struct RowCheck {
     pub is_new: bool,
     /// Over the columns of the table.
     pub condition: Expr,
+    /// The name of the policy, if the condition is that of a restrictive one.
+    pub policy: Option<String>,
+    /// It applies to a row that MERGE has matched.
+    pub is_matched: bool,
 }
 
 /// What a statement computes from each row that it has changed.

@@ -140,7 +140,8 @@ impl ExecContext {
                 match authority.authorize(needed.operation, needed.object) {
                     // No role has a privilege for this schema, and other sessions must not use it.
                     Err(_) if self.is_own_schema(&catalog, needed.object) => is_shared = false,
-                    result => result?,
+                    result => result
+                        .map_err(|error| self.denied_view(access, &catalog).unwrap_or(error))?,
                 }
                 is_shared &= !self.check_session(&catalog, needed.object)?;
             }
@@ -164,6 +165,23 @@ impl ExecContext {
             return Err(self.affected_by_policy(access, &*self.catalog()?));
         }
         Ok(())
+    }
+
+    /// Returns the error for the outermost view that a plan may not use. It precedes those for the tables of the view.
+    fn denied_view(&self, access: &PlanAccess, catalog: &Catalog) -> Option<SqlError> {
+        let views = access
+            .requirements
+            .iter()
+            .filter(|needed| catalog.view_by_oid(needed.object).is_some());
+        let denied = views.filter_map(|needed| {
+            let authority = Authority {
+                role: needed.role.unwrap_or(self.plan_role()),
+                ..self.authority(catalog)
+            };
+            Some((needed.object, authority.authorize(needed.operation, needed.object).err()?))
+        });
+        // A view is usually newer than those that it reads.
+        denied.max_by_key(|(oid, _)| *oid).map(|(_, error)| error)
     }
 
     /// Returns the error for a plan with policies while `row_security` is off.

@@ -297,8 +297,10 @@ pub(super) async fn check_policies(
     {
         if Evaluator::of(context).value(&check.condition, row).await? != Datum::Bool(true) {
             let which = if is_new { "" } else { " (USING expression)" };
+            let row = if check.is_matched { "target" } else { "new" };
+            let name = check.policy.as_ref().map(|name| format!(" \"{name}\"")).unwrap_or_default();
             return Err(context.denied(format!(
-                "new row violates row-level security policy{which} for table \"{}\"",
+                "{row} row violates row-level security policy{name}{which} for table \"{}\"",
                 table.name
             )));
         }

@@ -75,7 +75,7 @@ impl Binder<'_> {
     }
 
     #[allow(clippy::type_complexity)]
-    fn bind_from_item(
+    pub(super) fn bind_from_item(
         &mut self,
         item: &TableRef,
         lock: &dyn Fn(&str) -> Option<RowLock>,
@@ -168,12 +168,7 @@ impl Binder<'_> {
         let mut right_scope = std::mem::take(&mut self.level().scope);
         check_duplicates(&left_scope, &right_scope, &join.right)?;
         shift(&mut right_scope, left.width());
-        let kind = match join.kind {
-            JoinKind::Inner | JoinKind::Cross => JoinType::Inner,
-            JoinKind::Left => JoinType::Left,
-            JoinKind::Right => JoinType::Right,
-            JoinKind::Full => JoinType::Full,
-        };
+        let kind = join_type(join.kind);
         check_locked(kind, &left_scope, &right_scope)?;
         if !lateral.is_empty() && !matches!(kind, JoinType::Inner | JoinType::Left) {
             return Err(SqlError::unsupported("LATERAL in a RIGHT or FULL JOIN"));
@@ -244,7 +239,7 @@ impl Binder<'_> {
         Ok((plan, captures))
     }
 
-    fn merge(
+    pub(super) fn merge(
         &mut self,
         shared: &[Name],
         (left, right): (&Scope, &Scope),
@@ -265,20 +260,32 @@ impl Binder<'_> {
             let test = self.compare("=", CompareOp::Eq, typed(&l), typed(&r), name.position)?;
             merged.conditions.push(test.expr);
             let (exprs, ty) = self.unify("JOIN/USING", vec![typed(&l), typed(&r)])?;
+            // Integers of all widths, and strings with the same meaning of trailing blanks, need no cast.
+            let fits = |own: &ScopeColumn| match (&own.ty, &ty) {
+                (DataType::Int2 | DataType::Int4, DataType::Int4 | DataType::Int8) => true,
+                (own, _) if own.is_string() => {
+                    kind != JoinType::Right
+                        || matches!(own, DataType::Char(_)) == matches!(ty, DataType::Char(_))
+                }
+                (own, _) => own.oid() == ty.oid(),
+            };
             let (index, table_oid, attnum) = match kind {
-                // A cast from or to `char(n)` changes the meaning of trailing blanks.
-                JoinType::Right
-                    if matches!(ty, DataType::Char(_)) != matches!(r.ty, DataType::Char(_)) =>
+                JoinType::Inner | JoinType::Left
+                    if l.ty == ty
+                        || fits(&l) && (kind == JoinType::Left || r.ty != ty || ty.is_string()) =>
                 {
-                    merged.computed.extend(exprs.into_iter().skip(1));
+                    (l.index, l.table_oid, l.attnum)
+                }
+                JoinType::Inner | JoinType::Right if fits(&r) => (r.index, r.table_oid, r.attnum),
+                _ => {
+                    let side = usize::from(kind == JoinType::Right);
+                    merged.computed.push(if kind == JoinType::Full {
+                        Expr::Coalesce(exprs)
+                    } else {
+                        exprs[side].clone()
+                    });
                     (width + merged.computed.len() - 1, 0, 0)
                 }
-                JoinType::Right => (r.index, r.table_oid, r.attnum),
-                JoinType::Full => {
-                    merged.computed.push(Expr::Coalesce(exprs));
-                    (width + merged.computed.len() - 1, 0, 0)
-                }
-                _ => (l.index, l.table_oid, l.attnum),
             };
             front.push(ScopeColumn {
                 table: None,
@@ -312,7 +319,7 @@ impl Binder<'_> {
 }
 
 /// Applies the aliases of a join to its columns.
-fn name_join(join: &Join, scope: &mut Scope) -> Result<(), SqlError> {
+pub(super) fn name_join(join: &Join, scope: &mut Scope) -> Result<(), SqlError> {
     if let (Some(name), JoinConstraint::Using(shared)) = (&join.shared_alias, &join.constraint) {
         if scope.has_table(None, &name.text) {
             return Err(SqlError::new(
@@ -336,6 +343,15 @@ fn name_join(join: &Join, scope: &mut Scope) -> Result<(), SqlError> {
     Ok(())
 }
 
+pub(super) fn join_type(kind: JoinKind) -> JoinType {
+    match kind {
+        JoinKind::Inner | JoinKind::Cross => JoinType::Inner,
+        JoinKind::Left => JoinType::Left,
+        JoinKind::Right => JoinType::Right,
+        JoinKind::Full => JoinType::Full,
+    }
+}
+
 /// Returns 0A000 if a join can have result rows without a row of a locked table.
 fn check_locked(kind: JoinType, left: &Scope, right: &Scope) -> Result<(), SqlError> {
     let (left, right) = (!left.locked.is_empty(), !right.locked.is_empty());
@@ -353,13 +369,13 @@ fn check_locked(kind: JoinType, left: &Scope, right: &Scope) -> Result<(), SqlEr
 }
 
 #[derive(Default)]
-struct Merged {
+pub(super) struct Merged {
     conditions: Vec<Expr>,
     computed: Vec<Expr>,
-    scope: Scope,
+    pub(super) scope: Scope,
 }
 
-fn find_shared(scope: &Scope, name: &Name, side: &str) -> Result<ScopeColumn, SqlError> {
+pub(super) fn find_shared(scope: &Scope, name: &Name, side: &str) -> Result<ScopeColumn, SqlError> {
     match scope.by_name(&name.text) {
         Lookup::Column(column) => Ok(column.clone()),
         Lookup::Ambiguous => {
@@ -376,7 +392,7 @@ fn find_shared(scope: &Scope, name: &Name, side: &str) -> Result<ScopeColumn, Sq
     }
 }
 
-fn common_names(left: &Scope, right: &Scope) -> Vec<Name> {
+pub(super) fn common_names(left: &Scope, right: &Scope) -> Vec<Name> {
     let visible = |scope: &Scope, name: &str| {
         scope.columns.iter().any(|column| !column.merged && column.name == name)
     };

@@ -68,6 +68,7 @@ mod traversal;
 mod types;
 mod updatable;
 mod view;
+mod view_text;
 mod window;
 mod with;
 
@@ -91,3 +92,4 @@ pub use types::{
 };
 pub use updatable::{check_updatable, updatable_columns, view_as_table};
 pub use view::{ViewQuery, named_columns, renames_columns, resolve_view, view_query};
+pub use view_text::{make_comparable, printed_view};

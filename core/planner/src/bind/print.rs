@@ -28,7 +28,23 @@ pub fn printed(
     pretty: bool,
     spelling: Spelling<'_>,
 ) -> Result<String, SqlError> {
-    let mut printer = Printer { columns, pretty, spelling, out: String::new() };
+    printed_with(expr, (pretty, 0), spelling, &mut |part, _| {
+        let Expr::Column(at) = part else { return None };
+        Some(Ok(quote_ident(columns.get(*at).map_or("?", |column| column.name.as_str()))))
+    })
+}
+
+/// Returns the text of a part at an indentation, or `None` to print it in the usual way.
+type PartPrinter<'a> = &'a mut dyn FnMut(&Expr, usize) -> Option<Result<String, SqlError>>;
+
+/// Does the same for an expression whose columns and subqueries `own` prints.
+pub(super) fn printed_with(
+    expr: &Expr,
+    (pretty, indent): (bool, usize),
+    spelling: Spelling<'_>,
+    own: PartPrinter<'_>,
+) -> Result<String, SqlError> {
+    let mut printer = Printer { own, indent, pretty, spelling, out: String::new() };
     printer.put(expr)?;
     Ok(printer.out)
 }
@@ -49,7 +65,8 @@ enum Around {
 }
 
 struct Printer<'a> {
-    columns: &'a [ColumnDescriptor],
+    own: PartPrinter<'a>,
+    indent: usize,
     pretty: bool,
     spelling: Spelling<'a>,
     out: String,
@@ -58,7 +75,15 @@ struct Printer<'a> {
 impl Printer<'_> {
     fn put(&mut self, expr: &Expr) -> Result<(), SqlError> {
         stack::check()?;
-        self.level(expr)
+        match (self.own)(expr, self.indent) {
+            Some(text) => text.map(|text| self.out.push_str(&text)),
+            None => self.level(expr),
+        }
+    }
+
+    fn new_line(&mut self, words: &str) {
+        self.out.truncate(self.out.trim_end_matches(' ').len());
+        self.out.extend(["\n", &" ".repeat(self.indent), words]);
     }
 
     fn operand(&mut self, expr: &Expr, around: Around) -> Result<(), SqlError> {
@@ -84,12 +109,9 @@ impl Printer<'_> {
     fn level(&mut self, expr: &Expr) -> Result<(), SqlError> {
         match expr {
             Expr::Const(value, ty) => self.constant(value, ty),
-            Expr::Column(at) => {
-                let name = self.columns.get(*at).map_or("?", |column| column.name.as_str());
-                self.out.push_str(&quote_ident(name));
-            }
             Expr::Let { .. } => self.put(&expr.with_copied_locals()?)?,
-            Expr::Local(_)
+            Expr::Column(_)
+            | Expr::Local(_)
             | Expr::Param(_)
             | Expr::Subquery(_)
             | Expr::Deferred { .. }
@@ -304,19 +326,21 @@ impl Printer<'_> {
         branches: &[(Expr, Expr)],
         otherwise: Option<&Expr>,
     ) -> Result<(), SqlError> {
-        self.out.push_str("\nCASE");
+        self.new_line("CASE");
+        self.indent += 4;
         for (when, then) in branches {
-            self.out.push_str("\n    WHEN ");
+            self.new_line("WHEN ");
             self.put(when)?;
             self.out.push_str(" THEN ");
             self.put(then)?;
         }
-        self.out.push_str("\n    ELSE ");
+        self.new_line("ELSE ");
         match otherwise {
             Some(otherwise) => self.put(otherwise)?,
             None => self.out.push_str("NULL"),
         }
-        self.out.push_str("\nEND");
+        self.indent -= 4;
+        self.new_line("END");
         Ok(())
     }
 

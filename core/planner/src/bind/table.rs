@@ -129,6 +129,11 @@ impl Binder<'_> {
             Relation::View { schema, name, columns, .. } => {
                 ScanSource::View { schema, name, width: columns.len() }
             }
+            Relation::UserView(view) if self.views.is_shallow => ScanSource::View {
+                schema: view.schema.clone(),
+                name: view.name.clone(),
+                width: view.columns.len(),
+            },
             Relation::UserView(view) => {
                 let plan = self.user_view(&view, lock, &mut scope)?;
                 self.level().scope = scope;

@@ -46,6 +46,8 @@ pub(super) struct ViewState {
     pub(super) within: Option<Rc<ViewDescriptor>>,
     /// Whether only fields are used of the name that is being bound.
     pub(super) takes_fields: bool,
+    /// Whether other views are bound as tables. Such a plan can only be compared.
+    pub(super) is_shallow: bool,
     /// Number of views around the query that is being bound.
     depth: usize,
     /// Total length of the queries of all views so far, in bytes.

@@ -10,7 +10,7 @@ use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 
 /// The relation that a scan reads.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum ScanSource {
     /// A stored table; its columns in the order of their ordinals.
     Table(Rc<TableDescriptor>),
@@ -26,7 +26,7 @@ pub enum ScanSource {
 }
 
 /// A tree of relational operators.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum LogicalPlan {
     /// Constant rows. A SELECT without FROM has one empty row.
     Values {

@@ -121,7 +121,7 @@ pub enum SubqueryKind {
 }
 
 /// A subquery whose value is appended to each row as another column.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Subquery<P> {
     /// How its value is computed.
     pub kind: SubqueryKind,

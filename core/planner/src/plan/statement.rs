@@ -34,7 +34,7 @@ pub struct RowLock {
 }
 
 /// A table whose rows a query locks before it returns them.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct LockedTable {
     /// The column that identifies the row; see [`TableScan::row_ids`].
     pub column: usize,

@@ -10,6 +10,7 @@ use shardforge_base::budget;
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::SourceExpr;
 use shardforge_planner::bind::deparse::split_name;
+use shardforge_planner::bind::make_comparable;
 use shardforge_planner::bind::{Definer, LiteralReader, StoredKind, bind_stored, define, print};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::stored::StoredSql;
@@ -94,17 +95,8 @@ pub(super) fn resolve_again(
 pub(super) fn is_same(one: &Expr, other: &Expr) -> bool {
     let comparable = |expr: &Expr| {
         let mut expr = expr.clone();
-        mark_casts(&mut expr);
+        make_comparable(&mut expr);
         const_fold(expr, &EvalContext::new(&Zone::default()))
     };
     budget::bounded(|| Ok(comparable(one) == comparable(other))).unwrap_or(false)
-}
-
-fn mark_casts(expr: &mut Expr) {
-    if let Expr::Cast { to, explicit, .. } = expr
-        && to.typmod() == -1
-    {
-        *explicit = true;
-    }
-    expr.children_mut().into_iter().for_each(mark_casts);
 }

@@ -13,6 +13,7 @@ use shardforge_parser::parse_expression;
 use shardforge_parser::{TableMention, table_ends};
 use shardforge_planner::bind::body_references;
 use shardforge_planner::bind::deparse::identifier;
+use shardforge_planner::bind::{Definer, printed_view};
 use shardforge_planner::bind::{StoredKind, bind_stored, print};
 use shardforge_planner::catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, IndexColumn, IndexDescriptor, TableDescriptor,
@@ -215,7 +216,18 @@ pub(super) fn constraint(
 }
 
 /// Returns the query of a view, as `pg_get_viewdef` does.
-pub(super) fn view(context: &ExecContext, catalog: &Catalog, view: &ViewDescriptor) -> String {
+pub(super) fn view(
+    context: &ExecContext,
+    catalog: &Catalog,
+    view: &ViewDescriptor,
+    pretty: bool,
+) -> String {
+    let names = super::lineage::WithSystemViews(scope(context, catalog));
+    if let Some(text) =
+        printed_view(view, pretty, spelling(context, catalog), Definer::new(&names, context))
+    {
+        return text + ";";
+    }
     // The schema in `schema.table.column` may have another name, and the table may need an alias.
     let column = |name: &ObjectName| match name.parts.as_slice() {
         [_, table, column] => {

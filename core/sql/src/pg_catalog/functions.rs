@@ -90,7 +90,7 @@ implementations! {
     pg_get_userbyid(1642) => user_name(_);
     pg_get_expr(1716 | 2509) => shown_expression(_, _, _);
     pg_get_indexdef(1643 | 2507) => index_definition(_, _, _);
-    pg_get_viewdef(1640 | 1641 | 2505 | 2506 | 3159) => view_definition(_);
+    pg_get_viewdef(1640 | 1641 | 2505 | 2506 | 3159) => view_definition(_, _);
     pg_get_constraintdef(1387 | 2508) => constraint_definition(_, _);
     pg_get_serial_sequence(1665) => serial_sequence(_, _);
     pg_get_triggerdef(1662 | 2730) => routines::trigger_text(_, _);
@@ -223,7 +223,8 @@ fn index_definition(
 }
 
 /// `pg_get_viewdef`, which accepts the number or the name of a view.
-fn view_definition(context: &ExecContext, view: &Datum) -> Outcome {
+fn view_definition(context: &ExecContext, view: &Datum, form: &[Datum]) -> Outcome {
+    let pretty = form.first().is_some_and(|own| own.as_bool() != Some(false));
     let oid = match view {
         Datum::Text(name) => names::regclass(context, name)?.as_i64(),
         oid => oid.as_i64(),
@@ -231,7 +232,8 @@ fn view_definition(context: &ExecContext, view: &Datum) -> Outcome {
     let catalog = context.catalog()?;
     let view =
         catalog.queries(context.facts.database.oid).find(|view| Some(view.oid.into()) == oid);
-    let text = |view: &ViewDescriptor| Datum::text(&definition::view(context, &catalog, view));
+    let text =
+        |view: &ViewDescriptor| Datum::text(&definition::view(context, &catalog, view, pretty));
     Ok(view.map_or(Datum::Null, text))
 }
 

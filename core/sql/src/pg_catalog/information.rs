@@ -89,7 +89,10 @@ fn views(source: &Source<'_>) -> Vec<Row> {
             .text("table_catalog", database(source))
             .text("table_schema", &view.schema)
             .text("table_name", &view.name)
-            .text("view_definition", &definition::view(source.context, &source.catalog, view))
+            .text(
+                "view_definition",
+                &definition::view(source.context, &source.catalog, view, false),
+            )
             .text(
                 "check_option",
                 &view.settings.option("check_option").unwrap_or("none").to_uppercase(),

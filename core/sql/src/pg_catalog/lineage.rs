@@ -126,11 +126,16 @@ fn lineage(source: &Source<'_>, (made, kind): (&Relation, &str), origin: &Origin
 }
 
 /// The names of stored definitions, with the sequences and system views that a query may read.
-struct WithSystemViews<'a>(CatalogScope<'a>);
+pub(super) struct WithSystemViews<'a>(pub(super) CatalogScope<'a>);
 
 impl Names for WithSystemViews<'_> {
-    fn relation(&self, _: Option<&str>, _: &str) -> Option<bind::Relation> {
-        None
+    fn relation(&self, schema: Option<&str>, name: &str) -> Option<bind::Relation> {
+        let system = views::view(schema.unwrap_or("pg_catalog"), name).map(views::View::for_binder);
+        system.or_else(|| {
+            self.relation_by_oid(
+                self.0.catalog.relation(self.0.database, self.0.path, schema, name)?.oid(),
+            )
+        })
     }
 
     fn relation_by_oid(&self, oid: u32) -> Option<bind::Relation> {

@@ -476,7 +476,7 @@ pub(super) fn views(source: &Source<'_>) -> Vec<Row> {
             .text("schemaname", &view.schema)
             .text("viewname", &view.name)
             .text("viewowner", &owner(source, view.owner))
-            .text("definition", &definition::view(source.context, &source.catalog, view))
+            .text("definition", &definition::view(source.context, &source.catalog, view, false))
             .done()
     };
     source.views().map(line).collect()
@@ -530,7 +530,10 @@ pub(super) fn materialized_views(source: &Source<'_>) -> Vec<Row> {
                 .text("matviewowner", &owner(source, table.owner))
                 .bool("hasindexes", !table.indexes.is_empty())
                 .bool("ispopulated", own.is_populated)
-                .text("definition", &definition::view(source.context, &source.catalog, &own.view))
+                .text(
+                    "definition",
+                    &definition::view(source.context, &source.catalog, &own.view, false),
+                )
                 .done(),
         )
     };

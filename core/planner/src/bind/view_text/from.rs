@@ -1,0 +1,347 @@
+//! Prints FROM. Items and columns have their present names, with a number if these would be ambiguous.
+
+use std::collections::BTreeSet;
+
+use super::query::{Printed, QueryPrinter, ResultForm, STEP, line, listed, unprintable};
+use crate::bind::binder::GROUPING_BASE;
+use crate::bind::from::{common_names, find_shared, join_type, name_join};
+use crate::bind::scope::{Scope, ScopeColumn};
+use crate::bind::table::relation_scope;
+use shardforge_base::budget;
+use shardforge_base::error::SqlError;
+use shardforge_base::identifier::quote_ident;
+use shardforge_parser::ast::{
+    self, ExprKind, FunctionTable, Join, JoinConstraint, JoinKind, Name, TableAlias, TableRef,
+};
+use shardforge_value::datum::Datum;
+use shardforge_value::types::DataType;
+
+/// A column of an item of FROM.
+#[derive(Default)]
+pub(super) struct PrintedColumn {
+    /// The name of its item. A column of USING has none.
+    pub(super) table: Option<String>,
+    pub(super) name: String,
+    /// For a column of USING: the column of a side whose value it has.
+    pub(super) same: Option<usize>,
+    /// For a column of USING: the columns of both sides.
+    sources: Vec<usize>,
+    /// Its name without a list of aliases, if that is known.
+    present: String,
+    /// Whether USING has decided its name.
+    is_fixed: bool,
+    /// Whether it was added after the view was created.
+    is_later: bool,
+}
+
+pub(super) struct FromItem<'q> {
+    source: &'q TableRef,
+    /// `None` for a join without an alias.
+    pub(super) name: Option<String>,
+    /// For a table: its text, and its name without an alias.
+    table: Option<(String, String)>,
+    columns: Vec<usize>,
+    /// The columns that its expressions can read.
+    visible: Scope,
+    sides: Vec<Self>,
+    /// The columns of USING.
+    shared: Vec<usize>,
+    /// For a join with an alias: the columns within it.
+    inner: Vec<usize>,
+    /// The names in USING of the joins around it.
+    reserved: BTreeSet<String>,
+}
+
+fn unique(name: &str, is_taken: &dyn Fn(&String) -> bool) -> String {
+    let (mut chosen, mut number) = (name.to_owned(), 0);
+    while is_taken(&chosen) {
+        budget::step();
+        number += 1;
+        chosen = format!("{name}_{number}");
+    }
+    chosen
+}
+
+fn both(left: &Scope, right: &Scope) -> Scope {
+    budget::build((left.columns.len() + right.columns.len()) * size_of::<ScopeColumn>());
+    Scope { columns: [&left.columns[..], &right.columns[..]].concat(), locked: Vec::new() }
+}
+
+fn is_listed(alias: Option<&TableAlias>, name: &str) -> bool {
+    let all = alias.map_or(&[][..], |own| &own.columns[..]);
+    budget::search(all.len());
+    all.iter().any(|own| own.text == name)
+}
+
+impl QueryPrinter<'_, '_> {
+    /// Chooses the names of the items and their columns, and sets the scope.
+    pub(super) fn name_items<'q>(
+        &mut self,
+        from: &'q [TableRef],
+    ) -> Result<Vec<FromItem<'q>>, SqlError> {
+        let (mut items, mut scope, first) = (Vec::new(), Scope::default(), self.columns.len());
+        for source in from {
+            let (item, own) = self.add_item(source, &scope)?;
+            items.push(item);
+            scope = both(&scope, &own);
+        }
+        // A column without an item is printed by its name alone, so no other column may have that name.
+        let has_bare =
+            self.columns[first..].iter().any(|own| own.table.is_none() && own.same.is_none());
+        let mut bare = has_bare.then(BTreeSet::new);
+        items.iter_mut().for_each(|item| self.name_shared(item, &mut bare));
+        let bare = bare.unwrap_or_default();
+        items.iter().for_each(|item| self.name_columns(item, &bare));
+        self.binder.level().scope = scope;
+        Ok(items)
+    }
+
+    fn add_column(&mut self, column: PrintedColumn) -> usize {
+        budget::build(size_of::<PrintedColumn>());
+        self.columns.push(column);
+        self.columns.len() - 1
+    }
+
+    fn add_name(&mut self, wanted: &str) -> String {
+        let name = unique(wanted, &|name| {
+            budget::search(self.tables.len());
+            self.tables.contains(name)
+        });
+        self.tables.push(name.clone());
+        name
+    }
+
+    fn add_item<'q>(
+        &mut self,
+        source: &'q TableRef,
+        left: &Scope,
+    ) -> Result<(FromItem<'q>, Scope), SqlError> {
+        let (name, table, columns, sides, shared, inner, reserved) = Default::default();
+        let visible = both(left, &Scope::default());
+        let mut item =
+            FromItem { source, name, table, columns, visible, sides, shared, inner, reserved };
+        let mut present = Scope::default();
+        let (alias, own) = match source {
+            TableRef::Join(join) => return self.add_join(item, join),
+            TableRef::Table { name, alias, .. } => {
+                let mut text = quote_ident(&name.name().text);
+                if let Some((_, table)) = self.binder.view_table(name) {
+                    present = relation_scope(&self.binder.former_scope(&table)?.0, "", false);
+                    text =
+                        Datum::Oid(table.oid).to_text(&DataType::Regclass, &self.spelling.options);
+                }
+                let own = crate::bind::deparse::split_name(&text).pop().unwrap_or_default();
+                item.table = Some((text, own.clone()));
+                (alias.as_ref(), own)
+            }
+            TableRef::Query { alias, .. } => (alias.as_ref(), String::new()),
+            TableRef::Function(FunctionTable { alias, calls, .. }) if !calls.is_empty() => {
+                (alias.as_ref(), calls[0].name.name().text.clone())
+            }
+            _ => return Err(unprintable()),
+        };
+        self.binder.bind_from_item(source, &|_| None, left)?;
+        let mut scope = std::mem::take(&mut self.binder.level().scope);
+        scope.columns.retain(|own| own.table.is_some() && own.index != ScopeColumn::NOWHERE);
+        item.name = Some(self.add_name(alias.map_or(&own, |alias| &alias.name.text)));
+        for (at, own) in scope.columns.iter_mut().enumerate() {
+            let now = present.columns.get(at).map(|own| own.name.clone());
+            let (name, present) = if is_listed(alias, &own.name) {
+                (own.name.clone(), now.unwrap_or_default())
+            } else {
+                let name = now.unwrap_or_else(|| own.name.clone());
+                (name.clone(), name)
+            };
+            own.index = self.add_column(PrintedColumn {
+                table: item.name.clone(),
+                name,
+                present,
+                ..Default::default()
+            });
+            item.columns.push(own.index);
+        }
+        Ok((item, scope))
+    }
+
+    fn add_join<'q>(
+        &mut self,
+        mut item: FromItem<'q>,
+        join: &'q Join,
+    ) -> Result<(FromItem<'q>, Scope), SqlError> {
+        let (first, left) = self.add_item(&join.left, &item.visible)?;
+        let (second, right) = self.add_item(&join.right, &both(&item.visible, &left))?;
+        let shared: Vec<Name> = match &join.constraint {
+            JoinConstraint::Using(names) => names.clone(),
+            JoinConstraint::Natural => common_names(&left, &right),
+            JoinConstraint::On(_) | JoinConstraint::None => Vec::new(),
+        };
+        let mut scope =
+            self.binder.merge(&shared, (&left, &right), join_type(join.kind), GROUPING_BASE)?.scope;
+        let mut rest = [&first.columns[..], &second.columns[..]].concat();
+        for (name, own) in shared.iter().zip(&mut scope.columns) {
+            let sources = vec![
+                find_shared(&left, name, "left")?.index,
+                find_shared(&right, name, "right")?.index,
+            ];
+            rest.retain(|at| !sources.contains(at));
+            let (name, same) =
+                (name.text.clone(), Some(own.index).filter(|at| *at < GROUPING_BASE));
+            own.index =
+                self.add_column(PrintedColumn { name, same, sources, ..Default::default() });
+            item.shared.push(own.index);
+        }
+        item.columns = [&item.shared[..], &rest[..]].concat();
+        (item.visible, item.sides) = (both(&left, &right), vec![first, second]);
+        name_join(join, &mut scope)?;
+        let Some(alias) = &join.alias else { return Ok((item, scope)) };
+        (item.name, item.inner) = (Some(self.add_name(&alias.name.text)), item.columns.clone());
+        for at in &mut item.columns {
+            budget::search(scope.columns.len());
+            let former = scope.columns.iter_mut().find(|own| own.index == *at);
+            let name = former
+                .as_ref()
+                .map(|own| own.name.clone())
+                .filter(|name| is_listed(Some(alias), name));
+            let (table, name, is_later) =
+                (item.name.clone(), name.unwrap_or_default(), former.is_none());
+            *at = self.add_column(PrintedColumn { table, name, is_later, ..Default::default() });
+            former.into_iter().for_each(|own| own.index = *at);
+        }
+        Ok((item, scope))
+    }
+
+    /// Gives both sides of USING one name. `bare` collects these names if they must be unique in the whole query.
+    fn name_shared(&mut self, item: &mut FromItem<'_>, bare: &mut Option<BTreeSet<String>>) {
+        budget::steps(1 + item.reserved.len());
+        let mut reserved = item.reserved.clone();
+        for at in &item.shared {
+            let own = &self.columns[*at];
+            let name = unique(&own.name, &|name| {
+                !own.is_fixed && bare.as_ref().unwrap_or(&reserved).contains(name)
+            });
+            for at in own.sources.clone().into_iter().chain([*at]) {
+                (self.columns[at].name, self.columns[at].is_fixed) = (name.clone(), true);
+            }
+            bare.iter_mut().chain([&mut reserved]).for_each(|all| all.extend([name.clone()]));
+        }
+        for side in &mut item.sides {
+            side.reserved.clone_from(&reserved);
+            self.name_shared(side, bare);
+        }
+    }
+
+    fn name_columns(&mut self, item: &FromItem<'_>, bare: &BTreeSet<String>) {
+        budget::steps(1 + item.columns.len());
+        item.sides.iter().for_each(|side| self.name_columns(side, bare));
+        for (at, inner) in item.columns.iter().zip(&item.inner) {
+            self.columns[*at].present = self.columns[*inner].name.clone();
+        }
+        let mut open = item.columns.clone();
+        open.retain(|at| item.name.is_some() && !self.columns[*at].is_fixed);
+        open.sort_by_key(|at| self.columns[*at].is_later);
+        let mut taken = item.reserved.clone();
+        for at in open {
+            let own = &mut self.columns[at];
+            let wanted = if own.name.is_empty() { &own.present } else { &own.name };
+            own.name = unique(wanted, &|name| taken.contains(name) || bare.contains(name));
+            taken.insert(own.name.clone());
+        }
+    }
+
+    /// Prints the clause. It changes the scope.
+    pub(super) fn list_items(&mut self, items: &[FromItem<'_>], indent: usize) -> Printed {
+        let mut out = String::new();
+        for item in items {
+            out += &if out.is_empty() {
+                line(indent, "   FROM ")
+            } else {
+                format!(",{}", line(indent + 4, ""))
+            };
+            out += &self.item(item, indent)?;
+        }
+        Ok(out)
+    }
+
+    fn column_list(&self, columns: &[usize]) -> Printed {
+        listed(columns, &mut |at| Ok(quote_ident(&self.columns[*at].name)))
+    }
+
+    fn item(&mut self, item: &FromItem<'_>, indent: usize) -> Printed {
+        budget::step();
+        let mut has_list =
+            item.columns.iter().any(|at| self.columns[*at].name != self.columns[*at].present);
+        let text = match (item.source, &item.table) {
+            (TableRef::Table { only, alias, .. }, Some((text, name))) => {
+                let text = format!("{}{text}", if *only { "ONLY " } else { "" });
+                if !has_list && alias.is_none() && item.name.as_ref() == Some(name) {
+                    return Ok(text);
+                }
+                text
+            }
+            (TableRef::Query { lateral, query, .. }, _) => {
+                self.binder.level().scope =
+                    if *lateral { item.visible.clone() } else { Scope::default() };
+                let text = self.query(
+                    query,
+                    ResultForm { has_names: true, ..ResultForm::default() },
+                    indent + STEP,
+                )?;
+                format!("{}({text})", if *lateral { "LATERAL " } else { "" })
+            }
+            (TableRef::Function(own), _) if own.types.is_empty() => {
+                has_list = true;
+                self.functions(own, &item.visible, indent + STEP)?
+            }
+            (TableRef::Join(join), _) => self.join(item, join, indent)?,
+            _ => return Err(unprintable()),
+        };
+        Ok(match &item.name {
+            Some(name) if has_list => {
+                format!("{text} {}({})", quote_ident(name), self.column_list(&item.columns)?)
+            }
+            Some(name) => format!("{text} {}", quote_ident(name)),
+            None => text,
+        })
+    }
+
+    fn functions(&mut self, own: &FunctionTable, left: &Scope, indent: usize) -> Printed {
+        let is_lateral = !self.binder.table_function(own, left)?.1.is_empty();
+        self.binder.level().scope = left.clone();
+        let calls = listed(&own.calls, &mut |call| {
+            self.value(&ast::Expr { kind: ExprKind::Function(call.clone()), position: 0 }, indent)
+        })?;
+        let calls = if own.calls.len() == 1 { calls } else { format!("ROWS FROM({calls})") };
+        let ordinality = if own.ordinality { " WITH ORDINALITY" } else { "" };
+        Ok(format!("{}{calls}{ordinality}", if is_lateral { "LATERAL " } else { "" }))
+    }
+
+    fn join(&mut self, item: &FromItem<'_>, join: &Join, indent: usize) -> Printed {
+        let enclosed =
+            |text: String, is_needed: bool| if is_needed { format!("({text})") } else { text };
+        let left = self.item(&item.sides[0], indent)?;
+        let right = enclosed(
+            self.item(&item.sides[1], indent)?,
+            self.pretty && item.sides[1].name.is_none(),
+        );
+        self.binder.level().scope = item.visible.clone();
+        let mut condition = match &join.constraint {
+            JoinConstraint::On(on) => {
+                format!(" ON {}", enclosed(self.value(on, indent + STEP)?, !self.pretty))
+            }
+            _ if item.shared.is_empty() => String::new(),
+            _ => format!(" USING ({})", self.column_list(&item.shared)?),
+        };
+        condition.extend(
+            join.shared_alias.iter().map(|name| format!(" AS {}", quote_ident(&name.text))),
+        );
+        let words = match join.kind {
+            JoinKind::Left => "LEFT JOIN",
+            JoinKind::Right => "RIGHT JOIN",
+            JoinKind::Full => "FULL JOIN",
+            _ if condition.is_empty() => "CROSS JOIN",
+            _ => "JOIN",
+        };
+        let text = format!("{left}{} {right}{condition}", line(indent + 5, words));
+        Ok(enclosed(text, !self.pretty || item.name.is_some()))
+    }
+}

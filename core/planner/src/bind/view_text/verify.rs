@@ -1,0 +1,82 @@
+//! Prints a query, and checks that the text has the plan of the view. So a dump never changes a view.
+
+use std::rc::Rc;
+
+use super::query::{QueryPrinter, ResultForm};
+use crate::bind::binder::Binder;
+use crate::bind::deparse::Spelling;
+use crate::bind::resolution::{Definer, NameResolver};
+use crate::catalog::objects::ViewDescriptor;
+use crate::plan::{Field, LogicalPlan};
+use shardforge_base::budget;
+use shardforge_base::error::SqlError;
+use shardforge_parser::ast::Query;
+use shardforge_parser::parse_query;
+use shardforge_value::expr::Expr;
+
+/// Words of the clauses that a syntax tree or a plan does not keep.
+const LOST_WORDS: [&str; 3] = ["collate", "tablesample", "not materialized"];
+
+/// Returns the query of a view, or `None` if it has a part that cannot be printed.
+pub fn printed_view(
+    view: &ViewDescriptor,
+    pretty: bool,
+    spelling: Spelling<'_>,
+    definer: Definer<'_>,
+) -> Option<String> {
+    let lower = view.query.text.to_ascii_lowercase();
+    if LOST_WORDS.iter().any(|word| lower.contains(word)) {
+        return None;
+    }
+    let binder = |resolver, within| {
+        let mut binder = Binder::new(definer.names, &[]);
+        (binder.resolver, binder.views.within) = (resolver, within);
+        binder.views.is_shallow = true;
+        binder
+    };
+    let shared = Rc::new(view.clone());
+    let stored = || NameResolver::of(&view.query).map(|own| binder(own, Some(Rc::clone(&shared))));
+    let printed = budget::bounded(|| {
+        let query = parse_query(&view.query.text)?;
+        let form = ResultForm { columns: &view.columns, has_names: true, ..ResultForm::default() };
+        let text = QueryPrinter::new(stored()?, spelling, pretty).query(&query, form, 0)?;
+        let resolver = NameResolver::New { resolved: Box::default(), definer, has_table: false };
+        let (plans, fields) = bound(binder(resolver, None), &parse_query(&text)?)?;
+        let columns = view.columns.iter().map(|own| (&own.name, &own.ty));
+        let (own_plans, own_fields) = bound(stored()?, &query)?;
+        let is_same = fields.iter().map(|own| (&own.name, &own.ty)).eq(columns)
+            && plans == own_plans
+            && fields.iter().zip(&own_fields).all(|(one, other)| one.rules == other.rules);
+        Ok(is_same.then_some(text))
+    });
+    printed.ok().flatten()
+}
+
+/// Returns the plans of a query and of its separate parts in a comparable form, and its columns.
+fn bound(
+    mut binder: Binder<'_>,
+    query: &Query,
+) -> Result<(Vec<LogicalPlan>, Vec<Field>), SqlError> {
+    let (own, _) = binder.nested(|binder| binder.query(query, None))?;
+    let mut plans = binder.ctes;
+    plans.push(LogicalPlan::Apply { input: Box::new(own.plan), subqueries: binder.detached });
+    let mut open = Vec::from_iter(&mut plans);
+    while let Some(node) = open.pop() {
+        node.exprs_mut().into_iter().for_each(make_comparable);
+        open.extend(node.inputs_mut());
+    }
+    Ok((plans, own.fields))
+}
+
+/// Removes differences between an expression and its printed form: casts without a modifier become explicit, and `ELSE NULL` goes.
+pub fn make_comparable(expr: &mut Expr) {
+    if let Expr::Cast { to, explicit, .. } = expr
+        && to.typmod() == -1
+    {
+        *explicit = true;
+    }
+    if let Expr::Case { otherwise, .. } = expr {
+        otherwise.take_if(|own| matches!(&**own, Expr::Const(value, _) if value.is_null()));
+    }
+    expr.children_mut().into_iter().for_each(make_comparable);
+}

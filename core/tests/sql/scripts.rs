@@ -205,6 +205,16 @@ fn views() {
 }
 
 #[test]
+fn rare_clauses() {
+    run(include_str!("../slt/rare_clauses.slt"));
+}
+
+#[test]
+fn printed_views() {
+    run(include_str!("../slt/printed_views.slt"));
+}
+
+#[test]
 fn tables_from_queries() {
     run(include_str!("../slt/table_as.slt"));
 }

@@ -325,6 +325,11 @@ fn search_functions() {
 }
 
 #[test]
+fn hash_functions() {
+    run(include_str!("../slt/hash_functions.slt"));
+}
+
+#[test]
 fn embeddings() {
     run(include_str!("../slt/embeddings.slt"));
     run(include_str!("../slt/embedding_types.slt"));

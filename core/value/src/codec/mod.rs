@@ -9,7 +9,7 @@ pub mod text;
 mod value;
 
 pub use partition_hash::partition_hash;
-pub(crate) use partition_hash::seeded_hash;
+pub(crate) use partition_hash::{scalar_hash, seeded_hash};
 
 pub use value::large::{LARGE_BYTES, LargeField, LargeReference, has_references};
 

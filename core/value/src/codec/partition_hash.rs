@@ -14,20 +14,22 @@ const SEED: u64 = 0x7A5B_2236_7996_DCFD;
 /// Returns the hash whose remainder selects the partition of a key. NULL does not change it.
 pub fn partition_hash(key: &[Datum]) -> u64 {
     key.iter().filter(|value| !value.is_null()).fold(0, |all: u64, value| {
-        all ^ of_value(value)
+        all ^ scalar_hash(value, SEED)
             .wrapping_add(0x49a0_f4dd_15e5_a8e3)
             .wrapping_add(all << 54)
             .wrapping_add(all >> 7)
     })
 }
 
-fn of_value(value: &Datum) -> u64 {
+/// Returns the hash of a value that has no parts.
+pub(crate) fn scalar_hash(value: &Datum, seed: u64) -> u64 {
+    let lookup3 = |bytes: &[u8]| seeded_hash(bytes, seed);
     // An integer has the same hash in all widths.
     let integer =
         |number: i64| lookup3(&((number ^ (number >> 32) ^ (number >> 63)) as u32).to_le_bytes());
     let float = |number: f64| {
         if number == 0.0 {
-            SEED
+            seed
         } else {
             lookup3(&(if number.is_nan() { f64::NAN } else { number }).to_le_bytes())
         }
@@ -45,8 +47,8 @@ fn of_value(value: &Datum) -> u64 {
         Datum::Text(text) | Datum::Char(text, _) => lookup3(text.as_bytes()),
         Datum::Bytea(bytes) => lookup3(bytes),
         Datum::Uuid(own) => lookup3(&own.to_be_bytes()),
-        Datum::Numeric(number) if !number.is_finite() => SEED,
-        Datum::Numeric(number) if number.digits().is_empty() => SEED - 1,
+        Datum::Numeric(number) if !number.is_finite() => seed,
+        Datum::Numeric(number) if number.digits().is_empty() => seed.wrapping_sub(1),
         Datum::Numeric(number) => {
             lookup3(&Vec::from_iter(number.digits().iter().flat_map(|digit| digit.to_le_bytes())))
                 ^ i64::from(number.weight()).cast_unsigned()
@@ -58,10 +60,6 @@ fn of_value(value: &Datum) -> u64 {
             lookup3(&key)
         }
     }
-}
-
-fn lookup3(bytes: &[u8]) -> u64 {
-    seeded_hash(bytes, SEED)
 }
 
 /// Returns the hash of `hashtextextended`.

@@ -33,6 +33,7 @@ mod enumeration;
 mod form;
 mod geometry;
 mod geometry_predicates;
+mod hash;
 mod hook;
 mod hstore;
 mod json;

@@ -178,6 +178,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::enumeration::FUNCTIONS,
     super::geometry::FUNCTIONS,
     super::geometry_predicates::FUNCTIONS,
+    super::hash::FUNCTIONS,
     super::hstore::FUNCTIONS,
     super::json::FUNCTIONS,
     super::json_creation::FUNCTIONS,

@@ -3,7 +3,6 @@
 use shardforge_base::error::SqlError;
 
 use super::registry::{FunctionDef, Outcome, beyond, invalid};
-use crate::codec::seeded_hash;
 use crate::datum::{Array, Datum};
 use crate::types::DataType;
 use crate::types::numeric::Numeric;
@@ -150,13 +149,6 @@ functions!(
     fn float_average(state: &Array) -> Outcome {
         let [count, sum, _] = fields(state, |item| item.get::<f64>().ok())?;
         Ok(if count == 0.0 { Datum::Null } else { Datum::Float8(sum / count) })
-    }
-
-    #[sql(400 hashtext(TEXT) -> INT4, Immutable)]
-    #[sql(448 hashtextextended(TEXT, INT8) -> INT8, Immutable)]
-    fn hash_text(string: &str, seed: Option<i64>) -> Outcome {
-        let hash = seeded_hash(string.as_bytes(), seed.unwrap_or(0).cast_unsigned());
-        Ok(if seed.is_some() { Datum::Int8(hash.cast_signed()) } else { Datum::Int4(hash as i32) })
     }
 );
 

@@ -38,7 +38,7 @@ use crate::workload::scripted::{Script, ScriptedClient};
 use crate::workload::stale::StaleReadClient;
 use crate::workload::two_phase::TwoPhaseRecoveryClient;
 use crate::workload::upserts::{self, UpsertsClient};
-use crate::workload::{analytics, api, orphans, roles};
+use crate::workload::{analytics, api, blobs, orphans, roles};
 use crate::workload::{partitions, tpcc, vectors};
 
 /// An extra workload.
@@ -94,6 +94,8 @@ pub enum Extra {
     Operators,
     /// Indexes that are built and replaced while their tables are written.
     Online,
+    /// Large objects.
+    Blobs,
     /// Partitions that come and go, and rows with large values.
     Partitions,
     /// TPC-C with its consistency conditions.
@@ -257,6 +259,7 @@ impl Extra {
         Self::Api,
         Self::Operators,
         Self::Online,
+        Self::Blobs,
         Self::Partitions,
         Self::Tpcc,
         Self::Vectors,
@@ -286,6 +289,7 @@ impl Extra {
             Self::Dependents => Some("dependent objects"),
             Self::Api => Some("api"),
             Self::Operators => Some("operators"),
+            Self::Blobs => Some("large objects"),
             Self::Online => Some("online builds"),
             Self::Partitions => Some("partitioned tables"),
             Self::Tpcc => Some("tpcc"),
@@ -298,6 +302,7 @@ impl Extra {
         match self {
             Self::Schema | Self::Shards => 0.5,
             Self::Topology | Self::Light | Self::Dependents | Self::Operators | Self::Online => 0.2,
+            Self::Blobs => 0.1,
             Self::Splits | Self::Stale | Self::Api => 0.3,
             Self::Partitions | Self::Tpcc => 0.2,
             Self::Vectors => 0.1,
@@ -337,6 +342,7 @@ impl Extra {
             Self::Notify => notify::schema(),
             Self::Upserts => upserts::schema(),
             Self::References => [references::schema(), orphans::schema()].concat(),
+            Self::Blobs => blobs::schema(),
             Self::Routines => routines::schema(),
             Self::Partitions => partitions::schema(),
             Self::Tpcc => tpcc::schema(),
@@ -415,6 +421,7 @@ impl Extra {
                     .chain(slow)
                     .collect()
             }
+            Self::Blobs => setting.scripted(first, blobs::transaction),
             Self::Partitions => setting.scripted(first, partitions::transaction),
             Self::Tpcc => setting.scripted(first, tpcc::transaction),
             Self::Vectors => setting.scripted(first, vectors::transaction),
@@ -475,6 +482,7 @@ impl Extra {
             Self::Backups => {
                 judge.hear(history.backup.as_ref().map_or(Ok(()), BackupsClient::check))
             }
+            Self::Blobs => check_audits(judge, world, history, blobs::AUDITS.map(String::from)),
             Self::Partitions => {
                 check_audits(judge, world, history, partitions::AUDITS.map(String::from))
             }

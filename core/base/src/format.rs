@@ -185,6 +185,8 @@ formats! {
     STATISTICS: "statistics", version 1, oldest 1;
     /// The sources of a copied table. Earlier programs do not read its system table.
     LINEAGE: "lineage", version 1, oldest 1;
+    /// The owner, the privileges and the size of a large object: `sql::store::large_object`.
+    LARGE_OBJECT: "large-object", version 1, oldest 1;
     /// A descriptor with named properties: `planner::catalog::property`.
     PROPERTIES: "properties", version 1, oldest 1;
 

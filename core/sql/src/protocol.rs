@@ -59,6 +59,17 @@ pub enum ClientRequest {
         /// The formats of the result's columns, as for the parameters.
         result_formats: Vec<i16>,
     },
+    /// Calls a function by its OID. The replies are `FunctionResult` or an error, and `ReadyForQuery`.
+    FunctionCall {
+        /// The OID.
+        function: u32,
+        /// The formats of the arguments, as for Bind.
+        formats: Vec<i16>,
+        /// The values of the arguments; `None` is NULL.
+        arguments: Vec<Option<Bytes>>,
+        /// The format of the result.
+        result_format: i16,
+    },
     /// Describes a prepared statement.
     DescribeStatement(String),
     /// Describes a portal.
@@ -188,6 +199,8 @@ pub enum ClientReply {
     ParameterDescription(Vec<u32>),
     /// Rows.
     DataRows(DataRows),
+    /// The result of `FunctionCall`, as one row with one column.
+    FunctionResult(DataRows),
     /// The end of a statement, with its command tag, such as `INSERT 0 1`.
     CommandComplete(String),
     /// The query string was empty.
@@ -229,7 +242,9 @@ impl ClientReply {
     #[inline]
     pub fn size_bytes(&self) -> usize {
         match self {
-            Self::DataRows(rows) => rows.bytes.len() + 5 * rows.ends.len(),
+            Self::DataRows(rows) | Self::FunctionResult(rows) => {
+                rows.bytes.len() + 5 * rows.ends.len()
+            }
             Self::CopyData(rows) => rows.iter().map(|row| row.len() + 5).sum(),
             Self::Notification { notification, .. } => {
                 16 + notification.channel.len() + notification.payload.len()

@@ -24,6 +24,7 @@ use shardforge_kv::replica::spill::MARKERS;
 use shardforge_kv::storage::port::{Family, ReadReply, ReadRequest, StorageError};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_sql::store::large_object::LARGE_OBJECT_TABLES;
 
 /// Longest interval between two comparisons.
 const EVERY_MAX: Duration = Duration::from_secs(60);
@@ -138,7 +139,7 @@ async fn places_of(host: &ShardHost) -> Result<Vec<Place>, StorageError> {
             let Some((table, rest)) = key.split_first_chunk::<4>() else { break };
             let Some(index) = rest.first_chunk::<4>() else { break };
             let (table, index) = (u32::from_be_bytes(*table), u32::from_be_bytes(*index));
-            if TableId(table) != MARKERS.table {
+            if LARGE_OBJECT_TABLES.iter().chain([&MARKERS]).all(|own| own.table.0 != table) {
                 places.push((host.shard, TableId(table), IndexId(index)));
             }
             let Some(next) = Key(key.slice(..8)).prefix_end() else { break };

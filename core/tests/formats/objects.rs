@@ -27,6 +27,7 @@ use shardforge_core::planner::catalog::security::{PolicyCondition, Protection, R
 use shardforge_core::planner::catalog::statistics::{ColumnStatistics, TableStatistics};
 use shardforge_core::planner::catalog::stored::{HasStoredSql, Resolutions, StoredLiteral};
 use shardforge_core::planner::catalog::system_table::Described;
+use shardforge_core::sql::store::large_object::LargeObject;
 use shardforge_core::value::datum::Datum;
 use shardforge_core::value::expr::{EvalContext, cast};
 use shardforge_core::value::terms::TermKind;
@@ -276,4 +277,13 @@ pub(crate) fn properties() -> Case {
         |table| table.encode()[1..].to_vec(),
         |bytes| TableDescriptor::decode(&[&[0xff], bytes].concat()),
     )
+}
+
+pub(crate) fn large_object() -> LargeObject {
+    LargeObject {
+        owner: 10,
+        list: Some(vec![AclItem { grantee: 0, grantor: 11, rights: 6, options: 2 }]),
+        size: 300,
+        has_comment: true,
+    }
 }

@@ -537,6 +537,7 @@ fn catalog() -> [Case; 15] {
         described(objects::setting()),
         described(objects::statistics()),
         described(objects::lineage()),
+        versioned(format::LARGE_OBJECT, objects::large_object()),
         objects::with_texts(2, move |_| protection.clone()),
         objects::with_texts(2, move |_| view.clone()),
         described(comment()),

@@ -100,6 +100,7 @@ impl Sessions {
                 ClientReply::ParameterStatus(..)
                 | ClientReply::BackendKeyData { .. }
                 | ClientReply::NoData
+                | ClientReply::FunctionResult(_)
                 | ClientReply::ParameterDescription(_)
                 | ClientReply::EmptyQueryResponse
                 | ClientReply::ParseComplete

@@ -195,12 +195,13 @@ fn decode_message(
     let Some((kind, len)) = header(buffer, bytes_max)? else {
         return Ok(None);
     };
-    // Only the values of these two messages share the message's memory.
+    // Only the values of these three messages share the message's memory.
     let request = match kind {
         b'B' => {
             let message = take_shared(buffer, len);
             return bind(&message).map(|request| Some(Frontend::Request(request)));
         }
+        b'F' => function_call(&take_shared(buffer, len))?,
         b'd' => {
             let message = take_shared(buffer, len);
             ClientRequest::CopyData(message)
@@ -239,12 +240,6 @@ fn plain_message(kind: u8, mut body: Reader<'_>) -> Result<ClientRequest, Protoc
         b'c' => ClientRequest::CopyDone,
         b'f' => ClientRequest::CopyFail(text(&mut body)?),
         b'X' => ClientRequest::Terminate,
-        b'F' => {
-            return Err(ProtocolError {
-                state: sqlstate::FEATURE_NOT_SUPPORTED,
-                message: "function call messages are not supported".into(),
-            });
-        }
         other => return Err(violation(format!("invalid frontend message type {other}"))),
     };
     finish(&body)?;
@@ -265,10 +260,27 @@ fn bind(message: &Bytes) -> Result<ClientRequest, ProtocolError> {
     let mut body = Reader::new(message);
     let (portal, statement) = (text(&mut body)?, text(&mut body)?);
     let parameter_formats = formats(&mut body)?;
-    let count = checked_count(&mut body, 4)?;
-    let mut parameters = Vec::with_capacity(count);
+    let parameters = values(&mut body, message)?;
+    let result_formats = formats(&mut body)?;
+    finish(&body)?;
+    Ok(ClientRequest::Bind { portal, statement, parameter_formats, parameters, result_formats })
+}
+
+fn function_call(message: &Bytes) -> Result<ClientRequest, ProtocolError> {
+    let mut body = Reader::new(message);
+    let (function, formats) = (body.u32()?, formats(&mut body)?);
+    let (arguments, result_format) = (values(&mut body, message)?, format_code(&mut body)?);
+    finish(&body)?;
+    Ok(ClientRequest::FunctionCall { function, formats, arguments, result_format })
+}
+
+/// Reads a list of values. They share the memory of their message.
+#[inline]
+fn values(body: &mut Reader<'_>, message: &Bytes) -> Result<Vec<Option<Bytes>>, ProtocolError> {
+    let count = checked_count(body, 4)?;
+    let mut values = Vec::with_capacity(count);
     for _ in 0..count {
-        parameters.push(match body.u32()?.cast_signed() {
+        values.push(match body.u32()?.cast_signed() {
             -1 => None,
             len => {
                 let len = usize::try_from(len)
@@ -277,24 +289,24 @@ fn bind(message: &Bytes) -> Result<ClientRequest, ProtocolError> {
             }
         });
     }
-    let result_formats = formats(&mut body)?;
-    finish(&body)?;
-    Ok(ClientRequest::Bind { portal, statement, parameter_formats, parameters, result_formats })
+    Ok(values)
 }
 
 fn formats(body: &mut Reader<'_>) -> Result<Vec<i16>, ProtocolError> {
     let count = checked_count(body, 2)?;
     let mut formats = Vec::with_capacity(count);
     for _ in 0..count {
-        formats.push(match body.u16()? {
-            0 => 0,
-            1 => 1,
-            other => {
-                return Err(violation(format!("unsupported format code: {}", other.cast_signed())));
-            }
-        });
+        formats.push(format_code(body)?);
     }
     Ok(formats)
+}
+
+#[inline]
+fn format_code(body: &mut Reader<'_>) -> Result<i16, ProtocolError> {
+    match body.u16()?.cast_signed() {
+        code @ (0 | 1) => Ok(code),
+        other => Err(violation(format!("unsupported format code: {other}"))),
+    }
 }
 
 /// Reads a count of items. Fails unless `each` bytes per item are left.

@@ -45,6 +45,10 @@ pub fn encode(reply: &ClientReply, out: &mut BytesMut) {
             types.iter().for_each(|oid| out.put_u32(*oid));
         }),
         ClientReply::DataRows(rows) => data_rows(rows, out),
+        // The message has no number of columns.
+        ClientReply::FunctionResult(row) => {
+            message(out, b'V', |out| out.put_slice(&row.bytes[2..]))
+        }
         ClientReply::CommandComplete(tag) => message(out, b'C', |out| put_text(out, tag)),
         ClientReply::EmptyQueryResponse => empty(out, b'I'),
         ClientReply::ParseComplete => empty(out, b'1'),

@@ -4,6 +4,7 @@ pub mod analytics;
 pub mod api;
 pub mod backups;
 pub mod bank;
+pub mod blobs;
 pub mod bulk;
 pub mod dependents;
 pub mod driver;

@@ -59,6 +59,8 @@ pub enum SecuredKind {
     Schema,
     /// Databases.
     Database,
+    /// Large objects.
+    LargeObject,
 }
 
 impl SecuredKind {
@@ -68,6 +70,7 @@ impl SecuredKind {
             Self::Table => OF_COLUMNS | DELETE | TRUNCATE | TRIGGER,
             Self::Sequence => SELECT | UPDATE | USAGE,
             Self::Routine => EXECUTE,
+            Self::LargeObject => SELECT | UPDATE,
             Self::Type => USAGE,
             Self::Schema => USAGE | CREATE,
             Self::Database => CREATE | TEMPORARY | CONNECT,
@@ -78,7 +81,7 @@ impl SecuredKind {
     pub fn default_list(self) -> Vec<AclItem> {
         let public = match self {
             Self::Routine | Self::Type | Self::Database => self.all() & !CREATE,
-            Self::Table | Self::Sequence | Self::Schema => 0,
+            Self::Table | Self::Sequence | Self::Schema | Self::LargeObject => 0,
         };
         merged([AclItem::from_owner(EVERY_ROLE, public), AclItem::from_owner(OWNER, self.all())])
     }

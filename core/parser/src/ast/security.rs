@@ -8,6 +8,8 @@ use shardforge_base::auth::privilege::{Rights, SecuredKind};
 pub enum GrantTarget {
     /// By their names.
     Named(Vec<ObjectName>),
+    /// Large objects by their OIDs.
+    LargeObjects(Vec<u32>),
     /// By their signatures.
     Routines(Vec<RoutineName>),
     /// All objects in these schemas. For routines, only those of this kind, unless it is `routine`.
@@ -95,6 +97,10 @@ pub enum SecurityStatement {
     Reassign(Vec<Name>, Name),
     /// DROP OWNED, with CASCADE.
     DropOwned(Vec<Name>, bool),
+    /// ALTER LARGE OBJECT … OWNER TO.
+    LargeObjectOwner(u32, Name),
+    /// COMMENT ON LARGE OBJECT. An empty text removes the comment.
+    LargeObjectComment(u32, String),
     /// ALTER DATABASE … OWNER TO.
     DatabaseOwner(Name, Name),
     /// ALTER DATABASE with a new name, or with options.
@@ -117,6 +123,8 @@ impl SecurityStatement {
                 Some(PolicyChange::Drop(..)) => "DROP POLICY",
                 _ => "ALTER TABLE",
             },
+            Self::LargeObjectOwner(..) => "ALTER LARGE OBJECT",
+            Self::LargeObjectComment(..) => "COMMENT",
             Self::Group(_) => "ALTER ROLE",
             Self::Reassign(..) => "REASSIGN OWNED",
             Self::DropOwned(..) => "DROP OWNED",

@@ -155,7 +155,10 @@ impl<'a> Authority<'a> {
                 (privilege::SELECT, privilege::INSERT | privilege::UPDATE | privilege::DELETE)
             }
             SecuredKind::Schema => (privilege::USAGE, privilege::USAGE),
-            SecuredKind::Routine | SecuredKind::Type | SecuredKind::Database => (0, 0),
+            SecuredKind::Routine
+            | SecuredKind::Type
+            | SecuredKind::Database
+            | SecuredKind::LargeObject => (0, 0),
         };
         items.extend([
             AclItem::from_owner(READ_ALL_DATA, read),

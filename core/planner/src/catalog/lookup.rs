@@ -136,7 +136,8 @@ impl<'a> CatalogScope<'a> {
             return false;
         }
         let body = routine.options.body.to_lowercase();
-        body.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| WRITING.contains(&word))
+        body.split(|c: char| !c.is_alphanumeric() && c != '_')
+            .any(|word| WRITING.contains(&word) || word == "lowrite" || word.starts_with("lo_"))
             || routine
                 .resolved
                 .iter()

@@ -22,6 +22,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_base::time::Mono;
 use shardforge_kv::recovery::error::ErrorFamily;
+use shardforge_planner::catalog::snapshot::Catalog;
 
 /// The time in which equal denials are merged, and for which the limits of a session apply.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -132,8 +133,18 @@ impl ExecContext {
             None => self.services.catalog.newest().unwrap_or_else(|| Rc::clone(&before)),
         };
         let names = ItemNames { database: self.facts.database.oid, before: &before, after: &after };
-        let (is_superuser, mut waits) = (self.authority(&before).is_superuser(), true);
-        for change in difference.records(&names) {
+        self.audit_changes(command, difference.records(&names), &before).await.map(|()| output)
+    }
+
+    /// Records changes. Fails with 53100 if the audit log cannot be written and the role is no superuser.
+    pub(crate) async fn audit_changes(
+        &self,
+        command: &'static str,
+        changes: impl IntoIterator<Item = AuditRecord>,
+        catalog: &Catalog,
+    ) -> Result<(), SqlError> {
+        let (is_superuser, mut waits) = (self.authority(catalog).is_superuser(), true);
+        for change in changes {
             self.tick(RECORD_ROWS).await;
             if !is_superuser {
                 self.facts.objects.audit.pace_change(&self.services).await;
@@ -145,7 +156,7 @@ impl ExecContext {
             }
             self.audit(command, change);
         }
-        Ok(output)
+        Ok(())
     }
 
     /// Waits until the queue of the audit log has space. Returns `false` after the timeout.

@@ -13,6 +13,8 @@ pub(crate) mod detail;
 pub(crate) mod execution;
 pub(crate) mod file_space;
 pub(crate) mod held;
+pub(crate) mod large_object;
+pub(crate) mod large_object_calls;
 pub(crate) mod modes;
 pub(crate) mod nesting;
 pub(crate) mod notify;

@@ -1,4 +1,4 @@
-//! What routines leave in their transaction: open cursors and deferred triggers.
+//! What routines leave in their transaction: open cursors, open large objects and deferred triggers.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -7,6 +7,9 @@ use std::sync::Arc;
 use super::nesting::TriggerEvent;
 use super::objects::{CursorLine, KeptMemory};
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::work;
+use shardforge_kv::txn::transaction::Transaction;
+use shardforge_kv::txn::types::CommandNumber;
 use shardforge_parser::ast::FetchDirection;
 use shardforge_value::datum::Row;
 use shardforge_value::types::record::RowType;
@@ -62,6 +65,23 @@ impl RoutineCursor {
     }
 }
 
+/// A large object that `lo_open` has opened.
+pub(crate) struct OpenLargeObject {
+    pub(crate) oid: u32,
+    /// The command as of which it is read. It is [`CommandNumber::NEWEST`] if the object may be written.
+    pub(crate) command: CommandNumber,
+    pub(crate) txn: Rc<Transaction>,
+}
+
+impl Drop for OpenLargeObject {
+    fn drop(&mut self) {
+        self.txn.end_command(self.command);
+    }
+}
+
+/// The open large objects with their positions, by descriptor.
+type LargeObjects = BTreeMap<i32, (Rc<OpenLargeObject>, u64)>;
+
 /// The open cursors, by name. Marks share the map until it changes.
 type Cursors = Option<Rc<BTreeMap<String, RoutineCursor>>>;
 
@@ -69,6 +89,7 @@ type Cursors = Option<Rc<BTreeMap<String, RoutineCursor>>>;
 #[derive(Default)]
 pub(crate) struct RoutineState {
     cursors: Cursors,
+    large_objects: Option<Rc<LargeObjects>>,
     /// The deferred triggers, and whether each has fired.
     pub(crate) events: Vec<(Rc<TriggerEvent>, bool, KeptMemory)>,
     /// The positions in `events` in the order of firing.
@@ -79,6 +100,7 @@ pub(crate) struct RoutineState {
 #[derive(Clone, Default)]
 pub(crate) struct RoutineMark {
     cursors: Cursors,
+    large_objects: Option<Rc<LargeObjects>>,
     events: usize,
     fired: usize,
 }
@@ -94,6 +116,12 @@ impl RoutineState {
         Rc::make_mut(self.cursors.get_or_insert_default())
     }
 
+    pub(crate) fn large_objects(&mut self) -> &mut LargeObjects {
+        let all = Rc::make_mut(self.large_objects.get_or_insert_default());
+        work::charge(all.len() as u64 / 16);
+        all
+    }
+
     pub(crate) fn has_pending_triggers(&self) -> bool {
         self.fired.len() < self.events.len()
     }
@@ -101,6 +129,7 @@ impl RoutineState {
     pub(crate) fn mark(&self) -> RoutineMark {
         RoutineMark {
             cursors: self.cursors.clone(),
+            large_objects: self.large_objects.clone(),
             events: self.events.len(),
             fired: self.fired.len(),
         }
@@ -112,6 +141,12 @@ impl RoutineState {
             self.events[at].1 = false;
         }
         self.events.truncate(mark.events);
+        if self.large_objects.is_some() {
+            let before = mark.large_objects.clone().unwrap_or_default();
+            self.large_objects().retain(|number, own| {
+                before.get(number).is_some_and(|old| Rc::ptr_eq(&old.0, &own.0))
+            });
+        }
         let before = mark.cursors.clone().unwrap_or_default();
         self.cursors().retain(|name, own| {
             before.get(name).is_some_and(|old| Rc::ptr_eq(&old.result, &own.result))
@@ -122,5 +157,6 @@ impl RoutineState {
     pub(crate) fn rewind(&mut self, mark: RoutineMark) {
         self.roll_back(&mark);
         self.cursors = mark.cursors;
+        self.large_objects = mark.large_objects;
     }
 }

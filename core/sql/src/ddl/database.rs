@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::large_object::{Sweep, sweep, uses_of};
 use super::{drop, lock, names};
 use crate::context::execution::ExecContext;
 use crate::context::settings::Settings;
@@ -170,6 +171,7 @@ pub(super) async fn drop(
         return Err(SqlError::new(sqlstate::INVALID_CATALOG_NAME, message));
     };
     check_no_prepared(context, &locked.value.name).await?;
+    Box::pin(sweep(locked.value.oid, Sweep::DropDatabase, context)).await?;
     let catalog = context.open.catalog().await?;
     for relation in catalog.relations(locked.value.oid) {
         match relation {
@@ -273,6 +275,7 @@ pub(super) async fn drop_role(
     context.open.txn.lock_object(locked.value.oid, LockMode::Exclusive, context.facts.wait).await?;
     lock::see_dependents(context).await?;
     find(&*context.open.catalog().await?)?;
+    super::owned::refuse_drop(&locked.value, &uses_of(locked.value.oid, context).await?)?;
     rows::delete(&context.open.txn, &locked).await?;
     remove_defaults(context, &*context.open.catalog().await?, |own| own.role == locked.value.oid)
         .await?;

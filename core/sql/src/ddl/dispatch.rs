@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use super::analyze::analyze;
 use super::hold;
+use super::large_object;
 use super::{
     alter, alter_composite, alter_domain, alter_table, comment, create_table, database, domain,
     drop, enumeration, extension, grant, lock_table, materialized, owned, permit, policy, rename,
@@ -16,6 +17,7 @@ use crate::execute::run::Pending;
 use crate::execute::{cursor, planned};
 use shardforge_base::error::SqlError;
 use shardforge_kv::txn::error::TxnError;
+use shardforge_parser::ast::GrantTarget;
 use shardforge_parser::ast::{
     CreateTableAs, Expr, ObjectKind, ObjectStatement, Query, SecurityStatement, SelectItem,
     Statement, Vacuum,
@@ -278,6 +280,17 @@ async fn object(
 
 async fn security(statement: &SecurityStatement, context: &ExecContext) -> Result<(), SqlError> {
     match statement {
+        SecurityStatement::Privileges(change)
+            if let GrantTarget::LargeObjects(all) = &change.target =>
+        {
+            Box::pin(large_object::grant(all, change, context)).await
+        }
+        SecurityStatement::LargeObjectOwner(oid, to) => {
+            Box::pin(large_object::set_owner(*oid, to, context)).await
+        }
+        SecurityStatement::LargeObjectComment(oid, text) => {
+            Box::pin(large_object::comment(*oid, text, context)).await
+        }
         SecurityStatement::Privileges(change) => grant::change(change, context).await,
         SecurityStatement::Members(change) | SecurityStatement::Group(change) => {
             super::role::change_members(change, context).await

@@ -86,6 +86,7 @@ fn objects(
     };
     let oids: Result<Vec<u32>, SqlError> = match target {
         GrantTarget::Named(names) => names.iter().map(named).collect(),
+        GrantTarget::LargeObjects(_) => Ok(Vec::new()), // the catalog does not contain them
         GrantTarget::Routines(names) => {
             names.iter().map(|name| routine(name, context, catalog)).collect()
         }
@@ -175,64 +176,82 @@ pub(super) async fn change(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
-    let (mut grantees, mut seen) =
-        (grantees(&change.grantees, context, &catalog)?, BTreeSet::new());
-    grantees.retain(|role| seen.insert(*role));
-    check_clauses(change, &grantees, context, &catalog)?;
+    let grantees = checked_grantees(change, context, &catalog)?;
     let columns: usize = change.rights.iter().map(|(_, columns)| columns.len()).sum();
     for object in objects(change, context, &catalog)? {
         let wanted = wanted(change, &object, &catalog)?;
         context.tick(columns + wanted.len() * grantees.len()).await;
         edit(object.of, context, |protection| {
-            normalize(&object, protection);
-            for (column, rights) in wanted {
-                let (grantor, permitted) =
-                    grantor(&object, protection, (column, rights), context, &catalog)?;
-                if permitted != rights {
-                    let (state, verb) = if change.is_grant {
-                        (sqlstate::PRIVILEGE_NOT_GRANTED, "were granted")
-                    } else {
-                        (sqlstate::PRIVILEGE_NOT_REVOKED, "could be revoked")
-                    };
-                    context.notice(
-                        NoticeSeverity::Warning,
-                        SqlError::new(
-                            state,
-                            format!(
-                                "{} privileges {verb} for \"{}\"",
-                                if permitted == 0 { "no" } else { "not all" },
-                                object.name
-                            ),
-                        ),
-                    );
-                }
-                for grantee in &grantees {
-                    apply(
-                        change,
-                        &object,
-                        protection,
-                        column,
-                        AclItem {
-                            grantee: object.stored(*grantee),
-                            grantor,
-                            rights: permitted,
-                            options: if change.option { permitted } else { 0 },
-                        },
-                    );
-                }
-            }
-            if remove_unfounded(protection) && !change.cascade {
-                let message = "dependent privileges exist";
-                return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
-                    .hint("Use CASCADE to revoke them too."));
-            }
-            protection.lists.retain(|column, list| {
-                *column == 0 && object.of.2.is_none() || *list != object.list(None, *column)
-            });
-            Ok(())
+            change_lists((change, &grantees), &object, protection, context, &catalog)
         })
         .await?;
     }
+    Ok(())
+}
+
+/// Returns the distinct roles of a statement, after [`check_clauses`].
+pub(super) fn checked_grantees(
+    change: &PrivilegeChange,
+    context: &ExecContext,
+    catalog: &Catalog,
+) -> Result<Vec<u32>, SqlError> {
+    let (mut all, mut seen) = (grantees(&change.grantees, context, catalog)?, BTreeSet::new());
+    all.retain(|role| seen.insert(*role));
+    check_clauses(change, &all, context, catalog).map(|()| all)
+}
+
+/// Applies a statement to the lists of one object.
+pub(super) fn change_lists(
+    (change, grantees): (&PrivilegeChange, &[u32]),
+    object: &Secured,
+    protection: &mut Protection,
+    context: &ExecContext,
+    catalog: &Catalog,
+) -> Result<(), SqlError> {
+    normalize(object, protection);
+    for (column, rights) in wanted(change, object, catalog)? {
+        let (grantor, permitted) = grantor(object, protection, (column, rights), context, catalog)?;
+        if permitted != rights {
+            let (state, verb) = if change.is_grant {
+                (sqlstate::PRIVILEGE_NOT_GRANTED, "were granted")
+            } else {
+                (sqlstate::PRIVILEGE_NOT_REVOKED, "could be revoked")
+            };
+            context.notice(
+                NoticeSeverity::Warning,
+                SqlError::new(
+                    state,
+                    format!(
+                        "{} privileges {verb} for \"{}\"",
+                        if permitted == 0 { "no" } else { "not all" },
+                        object.name
+                    ),
+                ),
+            );
+        }
+        for grantee in grantees {
+            apply(
+                change,
+                object,
+                protection,
+                column,
+                AclItem {
+                    grantee: object.stored(*grantee),
+                    grantor,
+                    rights: permitted,
+                    options: if change.option { permitted } else { 0 },
+                },
+            );
+        }
+    }
+    if remove_unfounded(protection) && !change.cascade {
+        let message = "dependent privileges exist";
+        return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+            .hint("Use CASCADE to revoke them too."));
+    }
+    protection.lists.retain(|column, list| {
+        *column == 0 && object.of.2.is_none() || *list != object.list(None, *column)
+    });
     Ok(())
 }
 
@@ -278,11 +297,20 @@ fn grantor(
     catalog: &Catalog,
 ) -> Result<(u32, Rights), SqlError> {
     let authority = context.authority(catalog);
-    if object.of.2.is_some() || authority.authorize(Operation::Own, object.of.1).is_ok() {
+    let is_large = object.kind == SecuredKind::LargeObject;
+    let is_owner = match is_large {
+        true => authority.reaches(object.owner, Reach::Privileges),
+        false => object.of.2.is_some() || authority.authorize(Operation::Own, object.of.1).is_ok(),
+    };
+    if is_owner {
         return Ok((privilege::OWNER, rights));
     }
-    context.authorize(catalog, Operation::Column(object.kind.all(), column), object.of.1)?;
     let items = [object.list(Some(protection), 0), object.list(Some(protection), column)].concat();
+    if !is_large {
+        context.authorize(catalog, Operation::Column(object.kind.all(), column), object.of.1)?;
+    } else if !items.iter().any(|item| authority.reaches(item.grantee, Reach::Privileges)) {
+        return Err(context.denied(format!("permission denied for {}", object.name)));
+    }
     let options = |role: u32| {
         (
             role,

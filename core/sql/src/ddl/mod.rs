@@ -33,6 +33,7 @@ mod index;
 pub(crate) mod index_job;
 mod inherit;
 mod inheritance;
+mod large_object;
 mod like;
 mod lock;
 mod lock_table;

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use super::change::TableChange;
 use super::depend::Object;
+use super::large_object::{Sweep, sweep};
 use super::lock::Lockable;
 use super::{grant, lock, names, schema};
 use crate::context::execution::ExecContext;
@@ -76,6 +77,7 @@ pub(super) async fn reassign(
 ) -> Result<(), SqlError> {
     let (catalog, here) = (context.open.catalog().await?, context.facts.database.oid);
     let (from, owner) = (owners(from, context, &catalog)?, names::role(context, &catalog, to)?.oid);
+    Box::pin(sweep(here, Sweep::Reassign(&from, owner), context)).await?;
     let others = catalog
         .databases()
         .filter(|own| own.oid != here)
@@ -111,6 +113,7 @@ pub(super) async fn remove(
 ) -> Result<(), SqlError> {
     let (catalog, here) = (context.open.catalog().await?, context.facts.database.oid);
     let roles = owners(roles, context, &catalog)?;
+    Box::pin(sweep(here, Sweep::DropOwned(&roles), context)).await?;
     for own in catalog.security.protections.values().filter(|own| {
         [here, own.of.1].contains(&own.of.0) && roles.iter().any(|role| mentions(own, *role))
     }) {
@@ -141,7 +144,7 @@ pub(super) async fn remove(
         SecuredKind::Routine => Some(Object::Routine(oid)),
         SecuredKind::Type => Some(Object::Type(oid)),
         SecuredKind::Schema => Some(Object::Schema(oid)),
-        SecuredKind::Database => None,
+        SecuredKind::Database | SecuredKind::LargeObject => None,
     };
     let locate = |catalog: &Catalog| {
         Ok((
@@ -172,7 +175,11 @@ pub(super) fn check_unused(catalog: &Catalog, role: &Principal) -> Result<(), Sq
                     .map(|object| format!("privileges for {} {}", object.word, object.name)),
             },
         );
-    let uses: Vec<String> = owned.chain(granted).take(100).collect();
+    refuse_drop(role, &Vec::from_iter(owned.chain(granted).take(100)))
+}
+
+/// Fails with 2BP01 if there are descriptions of objects that depend on a role.
+pub(super) fn refuse_drop(role: &Principal, uses: &[String]) -> Result<(), SqlError> {
     if uses.is_empty() {
         return Ok(());
     }

@@ -198,9 +198,10 @@ impl Permit<'_> {
     fn security(&self, statement: &SecurityStatement) -> Permitted {
         match statement {
             SecurityStatement::Privileges(change) => match &change.target {
-                GrantTarget::Named(_) | GrantTarget::Routines(_) | GrantTarget::InSchemas(..) => {
-                    Ok(())
-                }
+                GrantTarget::Named(_)
+                | GrantTarget::LargeObjects(_)
+                | GrantTarget::Routines(_)
+                | GrantTarget::InSchemas(..) => Ok(()),
                 GrantTarget::Defaults(roles, _) => {
                     roles.iter().try_for_each(|role| self.member(role))
                 }
@@ -208,6 +209,9 @@ impl Permit<'_> {
             SecurityStatement::Members(change) | SecurityStatement::Group(change) => {
                 self.members(change)
             }
+            // The owner of a large object is checked when its row is read.
+            SecurityStatement::LargeObjectComment(..) => Ok(()),
+            SecurityStatement::LargeObjectOwner(_, to) => self.member(to),
             SecurityStatement::Policies(table, _) => self.own(table),
             SecurityStatement::Reassign(from, to) => from
                 .iter()

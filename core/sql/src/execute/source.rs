@@ -6,6 +6,8 @@ use std::rc::Rc;
 use super::operator::Operator;
 use super::run::{BATCH_BYTES_MAX, BATCH_ROWS, Pending, PlanState, row_bytes};
 use super::scan::{Scanner, reader_of};
+use crate::pg_catalog::large_objects;
+use crate::store::large_object::LargeObjectScan;
 use shardforge_planner::plan::TableScan;
 use shardforge_value::datum::Row;
 use shardforge_value::expr::Expr;
@@ -56,6 +58,29 @@ impl Operator for ScanOp {
                 statistics.observe(self.scan.table.oid, scanner.decoded.get() as f64);
             }
             Ok(rows)
+        })
+    }
+}
+
+/// Reads `pg_largeobject` or `pg_largeobject_metadata`.
+pub(super) struct LargeObjectOp {
+    pub(super) scan: LargeObjectScan,
+    pub(super) filter: Option<Expr>,
+}
+
+impl Operator for LargeObjectOp {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
+        Box::pin(async move {
+            let Some(batch) = self.scan.next(&run.context.open.txn, run.command).await? else {
+                return Ok(None);
+            };
+            run.context.tick(batch.len()).await;
+            let rows = batch.iter().map(|found| large_objects::row(found, &run.context));
+            let mut rows = rows.collect::<Result<Vec<_>, _>>()?;
+            if let Some(filter) = &self.filter {
+                run.retain(filter, &mut rows).await?;
+            }
+            Ok(Some(rows))
         })
     }
 }

@@ -11,6 +11,8 @@ use std::rc::Rc;
 use super::build::build;
 use super::operator::{BoxOperator, postponed, resumed};
 use super::run::{BATCH_BYTES_MAX, PlanState, bytes_of};
+use super::source::LargeObjectOp;
+use crate::pg_catalog::large_objects;
 use crate::pg_catalog::{self, View, WantedValues};
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::{JoinType, PhysicalPlan};
@@ -125,6 +127,9 @@ pub(super) fn view_scan(plan: PhysicalPlan) -> BoxOperator {
             for own in restrictions(filter.as_ref()).take(view.columns.len()) {
                 all.extend(wanted(view, own, run).await);
             }
+        }
+        if let Some(scan) = large_objects::scan(name, &all, &run.context) {
+            return Ok(Box::new(LargeObjectOp { scan, filter: filter.clone() }) as BoxOperator);
         }
         let mut rows = pg_catalog::rows(schema, name, &all, &run.context).await?;
         if let Some(filter) = filter {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::context::advisory::{self, AdvisoryCall};
 use crate::context::blocking;
 use crate::context::execution::ExecContext;
+use crate::context::large_object_calls;
 use crate::context::routines::Maintenance;
 use crate::context::sequence::{self, SequenceCall};
 use shardforge_base::error::SqlError;
@@ -22,6 +23,7 @@ pub(crate) enum WaitingCall {
     Sleep,
     Crypt,
     Blockers,
+    LargeObject,
     Sequence(SequenceCall),
     Advisory(AdvisoryCall),
     Maintenance(Maintenance),
@@ -39,6 +41,9 @@ pub(crate) fn implementation(oid: u32) -> Option<WaitingCall> {
         2559 => WaitingCall::Sequence(SequenceCall::Lastval),
         4032 => WaitingCall::Sequence(SequenceCall::LastUsed),
         2561 | 3378 => WaitingCall::Blockers,
+        715 | 764 | 765 | 767 | 952..=958 | 964 | 1004 | 3170..=3172 | 3457..=3460 => {
+            WaitingCall::LargeObject
+        }
         2626 | 3935 => WaitingCall::Sleep,
         2880 | 2886 => WaitingCall::Advisory(AdvisoryCall::Lock(session(false))),
         2881 | 2887 => WaitingCall::Advisory(AdvisoryCall::Lock(session(true))),
@@ -89,6 +94,7 @@ impl WaitingCall {
             Self::Crypt => {
                 context.services.compute(move || crypt(args[0].get()?, args[1].get()?)).await
             }
+            Self::LargeObject => Box::pin(large_object_calls::perform(name, &args, context)).await,
             Self::Sleep => Ok(sleep(&args, context).await),
             Self::Sequence(call) => sequence::perform(context, call, &args).await,
             Self::Advisory(call) => Box::pin(advisory::perform(context, call, &args)).await,

@@ -4,6 +4,7 @@ use super::functions::Outcome;
 use super::rows::Source;
 use crate::context::execution::ExecContext;
 use crate::pg_catalog::views;
+use crate::store::large_object;
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_planner::catalog::objects::CommentDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -37,9 +38,14 @@ pub(super) fn description(
 ) -> Outcome {
     let catalog = context.catalog()?;
     let class = class.map(|class| views::view("pg_catalog", class).map_or(0, |view| view.oid));
+    let (object, column) = match class {
+        Some(large_object::CLASS) => (context.facts.database.oid, object.into()),
+        _ => (object, column),
+    };
     let is_it = |comment: &&std::rc::Rc<CommentDescriptor>| {
         let is_part = column == i64::from(comment.part);
-        is_part && class.is_none_or(|class| class == comment.class)
+        is_part
+            && class.map_or(comment.class != large_object::CLASS, |class| class == comment.class)
     };
     let public = (object == CommentDescriptor::PUBLIC).then(|| on_public(context, &catalog));
     let found = match &public {
@@ -68,6 +74,7 @@ pub(super) fn descriptions(source: &Source<'_>) -> Vec<Row> {
         .catalog
         .comments()
         .filter(|own| own.object != CommentDescriptor::PUBLIC)
+        .filter(|own| own.class != large_object::CLASS || own.object == source.database)
         .chain(&public);
     let line = |comment: &std::rc::Rc<CommentDescriptor>| {
         let line = source
@@ -77,11 +84,15 @@ pub(super) fn descriptions(source: &Source<'_>) -> Vec<Row> {
             .text("description", &comment.text);
         match wants_shared {
             true => line.done(),
+            false if comment.class == large_object::CLASS => {
+                line.oid("objoid", comment.part).done()
+            }
             false => line.int4("objsubid", comment.part as i32).done(),
         }
     };
     let is_wanted = |comment: &&std::rc::Rc<CommentDescriptor>| {
-        SHARED.contains(&comment.class) == wants_shared && source.wants("objoid", comment.object)
+        SHARED.contains(&comment.class) == wants_shared && comment.class == large_object::CLASS
+            || source.wants("objoid", comment.object)
     };
     comments.filter(is_wanted).map(line).collect()
 }

@@ -79,6 +79,11 @@ pub(crate) struct WantedValues {
 }
 
 impl WantedValues {
+    /// Returns the OID that a column must have, if there is only one.
+    pub(super) fn only_oid(&self, column: &str) -> Option<u32> {
+        self.oids.first().copied().filter(|_| self.column == column && self.oids.len() == 1)
+    }
+
     /// Returns `None` unless the column and the values are all OIDs or all names.
     pub(crate) fn new(view: &View, column: usize, values: &[Datum]) -> Option<Self> {
         let (column, ty) = view.columns.get(column)?;

@@ -16,6 +16,7 @@ mod fixed;
 mod functions;
 mod information;
 mod keys;
+pub(crate) mod large_objects;
 mod line;
 mod lineage;
 mod names;

@@ -226,6 +226,7 @@ pub(super) fn default_acl(context: &ExecContext, kind: &str, owner: u32) -> Outc
         ("T", SecuredKind::Type),
         ("n", SecuredKind::Schema),
         ("d", SecuredKind::Database),
+        ("L", SecuredKind::LargeObject),
     ];
     let list = kinds
         .iter()

@@ -225,6 +225,10 @@ fn size_bytes(request: &ClientRequest) -> usize {
             portal.len() + statement.len() + formats + values.sum::<usize>()
         }
         ClientRequest::CopyData(bytes) => bytes.len(),
+        ClientRequest::FunctionCall { formats, arguments, .. } => {
+            let values = arguments.iter().flatten().map(|value| value.len());
+            2 * formats.len() + 32 * arguments.len() + values.sum::<usize>()
+        }
         _ => 0, // all others are small
     };
     64 + held

@@ -10,6 +10,7 @@ mod cursor;
 mod declared;
 mod extended;
 mod fast_path;
+mod function_call;
 mod inbox;
 mod index_jobs;
 pub mod instance;

@@ -27,6 +27,8 @@ pub(super) struct Replies {
     pending_bytes: usize,
     rows: Vec<u8>,
     row_ends: Vec<u32>,
+    /// Whether rows are the result of a FunctionCall message.
+    pub(super) is_of_function: bool,
     /// How often replies were passed to the sink.
     sent: u64,
 }
@@ -40,6 +42,7 @@ impl Replies {
             rows: Vec::new(),
             row_ends: Vec::new(),
             sent: 0,
+            is_of_function: false,
         }
     }
 
@@ -164,7 +167,11 @@ impl Replies {
                 bytes: std::mem::take(&mut self.rows).into(),
                 ends: std::mem::take(&mut self.row_ends),
             };
-            self.pending.push(ClientReply::DataRows(rows));
+            self.pending.push(if self.is_of_function {
+                ClientReply::FunctionResult(rows)
+            } else {
+                ClientReply::DataRows(rows)
+            });
         }
     }
 }
@@ -188,7 +195,9 @@ impl Replies {
         self.close_rows();
         let since = self.pending.get(mark.pending..).filter(|_| self.sent == mark.sent)?;
         Some(since.iter().fold(xxh3_128(tag.as_bytes()), |hash, reply| match reply {
-            ClientReply::DataRows(rows) => hash.rotate_left(1) ^ xxh3_128(&rows.bytes),
+            ClientReply::DataRows(rows) | ClientReply::FunctionResult(rows) => {
+                hash.rotate_left(1) ^ xxh3_128(&rows.bytes)
+            }
             _ => hash, // descriptions and notices
         }))
     }

@@ -319,6 +319,7 @@ impl Session {
                 Ok(())
             }
             ClientRequest::Sync => self.sync().await,
+            ClientRequest::FunctionCall { .. } => Box::pin(self.call_function(request)).await,
             // Messages of a COPY that has failed. PostgreSQL ignores them too.
             ClientRequest::CopyData(_) | ClientRequest::CopyDone | ClientRequest::CopyFail(_) => {
                 Ok(())

@@ -391,6 +391,7 @@ impl ItemNames<'_> {
             SecuredKind::Type => "types",
             SecuredKind::Schema => "schemas",
             SecuredKind::Database => "databases",
+            SecuredKind::LargeObject => "large objects",
         };
         let mut object = format!("future {word} of role {}", quote_ident(&self.role(oid)));
         if schema != 0 {

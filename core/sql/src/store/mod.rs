@@ -9,6 +9,7 @@ pub mod cache;
 pub(crate) mod difference;
 mod included;
 pub(crate) mod items;
+pub mod large_object;
 pub(crate) mod load;
 pub mod numbers;
 pub mod publish;

@@ -35,6 +35,7 @@ pub(crate) fn exported_places(catalog: &Catalog) -> Vec<IndexRef> {
             index,
         }));
     }
+    places.extend(super::large_object::LARGE_OBJECT_TABLES);
     places.sort_by_key(|index_ref| (index_ref.table, index_ref.index));
     places.dedup_by_key(|index_ref| (index_ref.table, index_ref.index));
     places

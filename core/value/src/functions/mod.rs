@@ -43,6 +43,7 @@ mod json_path_run;
 mod json_path_time;
 mod json_rows;
 mod json_standard;
+mod large_object;
 mod log_position;
 mod ltree;
 mod math;

@@ -185,6 +185,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::json_path::FUNCTIONS,
     super::json_rows::FUNCTIONS,
     super::json_standard::FUNCTIONS,
+    super::large_object::DECLARATIONS,
     super::log_position::FUNCTIONS,
     super::ltree::FUNCTIONS,
     super::math::FUNCTIONS,

@@ -42,6 +42,15 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<SecurityStatement>
             options: [None; 3],
             grantor: None,
         }))
+    } else if cursor.eat_all(&["alter", "large", "object"]) {
+        let oid = large_object(cursor)?;
+        cursor.expect("owner").and_then(|()| cursor.expect("to"))?;
+        Some(SecurityStatement::LargeObjectOwner(oid, role(cursor)?))
+    } else if cursor.eat_all(&["comment", "on", "large", "object"]) {
+        let oid = large_object(cursor)?;
+        cursor.expect("is")?;
+        let text = if cursor.eat("null") { String::new() } else { cursor.string()? };
+        Some(SecurityStatement::LargeObjectComment(oid, text))
     } else if cursor.eat_all(&["reassign", "owned", "by"]) {
         Some(SecurityStatement::Reassign(
             cursor.list(role)?,
@@ -157,7 +166,8 @@ fn privileges(
         "schema" => Some(SecuredKind::Schema),
         _ if is_plural => return Err(cursor.unexpected()),
         "database" => Some(SecuredKind::Database),
-        "foreign" | "language" | "large" | "parameter" | "tablespace" => {
+        "large" => Some(SecuredKind::LargeObject),
+        "foreign" | "language" | "parameter" | "tablespace" => {
             return Err(cursor.unsupported("a privilege on this kind of object"));
         }
         _ => None,
@@ -173,6 +183,10 @@ fn privileges(
         }
         None if kind == SecuredKind::Routine => {
             GrantTarget::Routines(cursor.list(|cursor| super::routine::name(cursor, word))?)
+        }
+        None if kind == SecuredKind::LargeObject => {
+            cursor.expect("object")?;
+            GrantTarget::LargeObjects(cursor.list(large_object)?)
         }
         None => GrantTarget::Named(cursor.list(Cursor::object_name)?),
     };
@@ -249,4 +263,13 @@ fn policy(cursor: &mut Cursor, verb: &str) -> Result<SecurityStatement, SqlError
         }
     }
     Ok(SecurityStatement::Policies(table, vec![PolicyChange::Define(name, Box::new(policy))]))
+}
+
+/// Reads the OID of a large object.
+fn large_object(cursor: &mut Cursor) -> Result<u32, SqlError> {
+    let number = cursor.integer()?;
+    u32::try_from(number).map_err(|_| {
+        let message = format!("value \"{number}\" is out of range for type oid");
+        SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message)
+    })
 }

@@ -183,7 +183,6 @@ fn unsupported_features_are_errors_with_a_position() {
     for (text, position) in [
         ("load 'x'", Some(1)),
         ("select 'a'||/* c */'b'", Some(11)),
-        ("delete from t where current of c", Some(15)),
         ("create rule v", Some(8)),
         ("copy t from '/etc/passwd'", Some(13)),
     ] {

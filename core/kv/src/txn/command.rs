@@ -126,6 +126,11 @@ impl Transaction {
         buffer.commands.begin(spill.last)
     }
 
+    /// Returns the number that a write gets now. Commands with higher numbers find it.
+    pub fn current_command(&self) -> CommandNumber {
+        self.state.borrow().buffer.commands.current()
+    }
+
     /// Ends a command. The writes that only it could find are dropped.
     pub fn end_command(&self, command: CommandNumber) {
         self.state.borrow_mut().buffer.end_command(command);

@@ -19,6 +19,10 @@ pub struct Query {
     pub offset: Option<Expr>,
     /// `FOR UPDATE` and `FOR SHARE`
     pub locking: Vec<LockingClause>,
+    /// Whether it is the query of a cursor, whose rows WHERE CURRENT OF may change.
+    pub is_cursor: bool,
+    /// For the subquery that stands for a table with TABLESAMPLE: the percentage, and the seed if there is one.
+    pub sample: Vec<Expr>,
 }
 
 /// `name [(columns)] AS [[NOT] MATERIALIZED] (query)`
@@ -326,7 +330,17 @@ impl Query {
     /// Creates a query without further clauses.
     pub fn of(body: SetBody) -> Self {
         let (with, order_by, locking) = Default::default();
-        Self { with, body, order_by, limit: None, with_ties: false, offset: None, locking }
+        Self {
+            with,
+            body,
+            order_by,
+            limit: None,
+            with_ties: false,
+            offset: None,
+            locking,
+            is_cursor: false,
+            sample: Vec::new(),
+        }
     }
 
     /// Creates `SELECT item FROM tables`.

@@ -220,6 +220,8 @@ pub struct Update {
     pub assignments: Vec<Assignment>,
     /// `FROM`
     pub from: Vec<TableRef>,
+    /// `WHERE CURRENT OF`
+    pub current_of: Option<Name>,
     /// `WHERE`
     pub filter: Option<Expr>,
     /// `RETURNING`
@@ -259,6 +261,8 @@ pub struct Delete {
     pub alias: Option<TableAlias>,
     /// `USING`
     pub using: Vec<TableRef>,
+    /// `WHERE CURRENT OF`
+    pub current_of: Option<Name>,
     /// `WHERE`
     pub filter: Option<Expr>,
     /// `RETURNING`

@@ -6,8 +6,8 @@ use sqlparser::tokenizer::Token;
 use super::assignment::{self, assignments};
 use super::{ddl, query};
 use crate::ast::{
-    ConflictTarget, ConflictUpdate, Delete, Expr, Insert, InsertSource, OnConflict, Overriding,
-    Statement, TableAlias, Update,
+    ConflictTarget, ConflictUpdate, Delete, Expr, Insert, InsertSource, Name, OnConflict,
+    Overriding, Statement, TableAlias, Update,
 };
 use crate::cursor::Cursor;
 
@@ -78,13 +78,15 @@ fn on_conflict(cursor: &mut Cursor) -> Result<OnConflict, SqlError> {
 fn update(cursor: &mut Cursor) -> Result<Update, SqlError> {
     let ((table, only), alias) = (query::relation(cursor)?, alias(cursor)?);
     let assignments = assignments(cursor)?;
-    let (from, filter) = (cursor.list_after(&["from"], query::table)?, filter(cursor)?);
+    let (from, (filter, current_of)) =
+        (cursor.list_after(&["from"], query::table)?, filter(cursor)?);
     Ok(Update {
         only,
         table,
         alias,
         assignments,
         from,
+        current_of,
         filter,
         returning: query::returning(cursor)?,
     })
@@ -93,8 +95,17 @@ fn update(cursor: &mut Cursor) -> Result<Update, SqlError> {
 fn delete(cursor: &mut Cursor) -> Result<Delete, SqlError> {
     cursor.expect("from")?;
     let ((table, only), alias) = (query::relation(cursor)?, alias(cursor)?);
-    let (using, filter) = (cursor.list_after(&["using"], query::table)?, filter(cursor)?);
-    Ok(Delete { only, table, alias, using, filter, returning: query::returning(cursor)? })
+    let (using, (filter, current_of)) =
+        (cursor.list_after(&["using"], query::table)?, filter(cursor)?);
+    Ok(Delete {
+        only,
+        table,
+        alias,
+        using,
+        current_of,
+        filter,
+        returning: query::returning(cursor)?,
+    })
 }
 
 /// Parses the alias of the table that a statement changes, if it is next. SET is an alias only after AS.
@@ -103,7 +114,10 @@ pub(super) fn alias(cursor: &mut Cursor) -> Result<Option<TableAlias>, SqlError>
     has_alias.then(|| Ok(TableAlias { name: cursor.name()?, columns: Vec::new() })).transpose()
 }
 
-fn filter(cursor: &mut Cursor) -> Result<Option<Expr>, SqlError> {
-    cursor.refuse(&["WHERE CURRENT OF"])?;
-    cursor.expr_after("where")
+/// Parses WHERE, if it is next. Returns its condition or its cursor.
+fn filter(cursor: &mut Cursor) -> Result<(Option<Expr>, Option<Name>), SqlError> {
+    if cursor.eat_all(&["where", "current", "of"]) {
+        return Ok((None, Some(cursor.name()?)));
+    }
+    Ok((cursor.expr_after("where")?, None))
 }

@@ -1,7 +1,9 @@
 //! Parses the declarations of cursors, OPEN, FETCH and MOVE.
 
 use super::parser::CodeParser;
+use super::program::SiteId;
 use super::program::{AssignTarget, BoundCursor, CodeBlock, CodeQuery, CodeStep, FetchStep};
+use crate::ast::Statement;
 use crate::ast::{FetchDirection, Scroll, TypeReference};
 use crate::error::syntax_error;
 use crate::grammar::{self, ddl};
@@ -14,6 +16,12 @@ impl CodeParser<'_, '_> {
             true => Scroll::Yes,
             false if self.cursor.eat_all(&["no", "scroll"]) => Scroll::No,
             false => Scroll::Unspecified,
+        }
+    }
+
+    fn mark_cursor(&mut self, site: SiteId) {
+        if let Statement::Query(query) = &mut self.code.sites[site].statement {
+            query.is_cursor = true;
         }
     }
 
@@ -37,6 +45,7 @@ impl CodeParser<'_, '_> {
             self.expect("for")?;
         }
         let query = self.site_to(&[], grammar::statement)?;
+        self.mark_cursor(query);
         self.scope = scope;
         let at = self.declare(name, label)?;
         self.code.variables[at].cursor = Some(BoundCursor { query, scroll, arguments });
@@ -94,7 +103,11 @@ impl CodeParser<'_, '_> {
         let Some(bound) = self.code.variables[cursor].cursor.clone() else {
             let scroll = self.scroll();
             self.expect("for")?;
-            return Ok(CodeStep::Open(cursor, self.query()?, scroll));
+            let query = self.query()?;
+            if let CodeQuery::Static(site) = query {
+                self.mark_cursor(site);
+            }
+            return Ok(CodeStep::Open(cursor, query, scroll));
         };
         let mut steps = self.cursor_arguments(cursor)?;
         steps.push(CodeStep::Open(cursor, CodeQuery::Static(bound.query), bound.scroll));

@@ -174,6 +174,8 @@ pub enum LoopKind {
         by: Option<SiteId>,
     },
     Rows(Vec<AssignTarget>, CodeQuery),
+    /// FOR over a bound cursor: its query, and the step that reads a row.
+    Cursor(SiteId, FetchStep),
     /// FOREACH, with the dimensions of SLICE.
     Elements(Vec<AssignTarget>, usize, SiteId),
 }

@@ -1,9 +1,11 @@
 //! Parses the statements of PL/pgSQL.
 
 use super::parser::CodeParser;
+use super::program::FetchStep;
 use super::program::{
     AssignTarget, CodeBlock, CodeQuery, CodeStep, LoopKind, RaiseStep, SiteId, SiteSource,
 };
+use crate::ast::FetchDirection;
 use crate::ast::{Expr, ExprKind, Name, Query, SelectItem, Statement};
 use crate::cursor::{Cursor, Visible};
 use crate::error::syntax_error;
@@ -221,6 +223,7 @@ impl CodeParser<'_, '_> {
             LoopKind::While(_) => "at WHILE",
             LoopKind::Count { .. } => "at FOR with integer loop variable",
             LoopKind::Rows(_, CodeQuery::Static(_)) => "at FOR over SELECT rows",
+            LoopKind::Cursor(..) => "at FOR over cursor",
             LoopKind::Rows(..) => "at FOR over EXECUTE statement",
             LoopKind::Elements(..) => "at FOREACH over array",
         };
@@ -273,9 +276,11 @@ impl CodeParser<'_, '_> {
         }
         if let Some((cursor, query)) = bound {
             *before = self.cursor_arguments(cursor)?;
-            return Ok(LoopKind::Rows(
-                vec![AssignTarget::whole(self.declare(&name, label)?)],
-                CodeQuery::Static(query),
+            let targets = vec![AssignTarget::whole(self.declare(&name, label)?)];
+            let direction = FetchDirection::Forward(1);
+            return Ok(LoopKind::Cursor(
+                query,
+                FetchStep { cursor, direction, count: None, targets },
             ));
         }
         self.cursor.seek(start);

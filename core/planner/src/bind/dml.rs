@@ -41,6 +41,7 @@ impl Binder<'_> {
             self.target.filter.take().or(only(&table, update.only && self.target.views.is_empty()));
         self.target.guard = self.protect_change(&table, privilege::UPDATE, reads)?;
         let joined = self.modify_scope(&table, update.alias.as_ref(), &update.from)?;
+        let joined = self.current_of(update.current_of.as_ref(), &table, joined)?;
         let mut assignments = self.assignments(&table, &update.assignments)?;
         let mut exprs: Vec<&mut Expr> = assignments.iter_mut().map(|(_, value)| value).collect();
         let source = self.change(&table, joined, update.filter.as_ref(), &mut exprs)?;
@@ -59,7 +60,10 @@ impl Binder<'_> {
                 own.origin = ColumnOrigin::Row;
             }
         }
+        self.target.updated =
+            Some((self.levels.len() - 1, self.target.first + table.columns.len()));
         let (returning, fields) = self.returning_items(&table, &update.returning)?;
+        self.target.updated = None;
         Ok((BoundRoot::Update { source, assignments, returning }, fields))
     }
 
@@ -73,6 +77,7 @@ impl Binder<'_> {
             self.target.filter.take().or(only(&table, delete.only && self.target.views.is_empty()));
         self.target.guard = self.protect_change(&table, privilege::DELETE, reads)?;
         let joined = self.modify_scope(&table, delete.alias.as_ref(), &delete.using)?;
+        let joined = self.current_of(delete.current_of.as_ref(), &table, joined)?;
         let source = self.change(&table, joined, delete.filter.as_ref(), &mut [])?;
         let (returning, fields) = self.returning_items(&table, &delete.returning)?;
         Ok((BoundRoot::Delete { source, returning }, fields))

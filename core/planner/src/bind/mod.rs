@@ -51,6 +51,7 @@ mod resolution;
 mod routine;
 mod routine_body;
 mod row;
+mod row_identity;
 mod scope;
 mod security;
 mod select;

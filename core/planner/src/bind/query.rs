@@ -382,6 +382,8 @@ fn bare_query() -> Query {
         order_by: Vec::new(),
         limit: None,
         with_ties: false,
+        is_cursor: false,
+        sample: Vec::new(),
         offset: None,
         locking: Vec::new(),
     }

@@ -63,6 +63,7 @@ impl Binder<'_> {
         self.level().has_from = !select.from.is_empty();
         self.name_windows(&select.windows)?;
         self.check_locked_names(locking)?;
+        let plan = if query.sample.is_empty() { plan } else { self.sampled(plan, query)? };
         let plan = self.filter(plan, select.filter.as_ref())?;
         let mut items = self.items(&select.items, Clause::Select)?;
         check_width(items.values.len())?;
@@ -75,12 +76,8 @@ impl Binder<'_> {
             }
         }
         let mut keys = self.group_keys(&select.group_by, &mut items)?;
-        let having = match &select.having {
-            Some(having) => {
-                Some(self.within(Clause::Having, |binder| binder.condition(having, "HAVING"))?)
-            }
-            None => None,
-        };
+        let having = |own| self.within(Clause::Having, |binder| binder.condition(own, "HAVING"));
+        let having = select.having.as_ref().map(having).transpose()?;
         let order = self.order_values(&query.order_by, &items)?;
         let distinct_on = self.distinct_on(&select.distinct, &items)?;
         let mut parts = SelectClauses { items, having, order, distinct_on };
@@ -93,6 +90,8 @@ impl Binder<'_> {
         }
         if let (true, Some(lock)) = (groups, locking.first()) {
             return Err(not_lockable(lock, "aggregate functions"));
+        } else if query.is_cursor && !groups {
+            self.add_row_ids(select, &mut parts.items);
         }
         let plan = if groups {
             let plan = self.expand_keys(plan, &mut keys, &mut parts)?;

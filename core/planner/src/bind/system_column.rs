@@ -65,6 +65,7 @@ impl Binder<'_> {
                 let args = vec![
                     Expr::constant(Datum::Oid(first.table_oid)),
                     self.found(depth, id, DataType::Bytea, position).expr,
+                    Expr::constant(Datum::Bool(self.target.updated == Some((depth, id)))),
                 ];
                 (Expr::Call { function: FunctionId::ROW_ADDRESS, args, ty: tid.clone() }, tid)
             }

@@ -31,6 +31,8 @@ pub(super) struct TargetPart {
     pub(super) guard: Option<Expr>,
     /// Its names in a resolved body.
     pub(super) former: Option<Box<super::routine_body::FormerTarget>>,
+    /// While RETURNING of an UPDATE is bound: its level, and the position of the id of the row.
+    pub(super) updated: Option<(usize, usize)>,
 }
 
 /// A view that only selects from one relation.

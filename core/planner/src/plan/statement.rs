@@ -278,3 +278,15 @@ pub struct RowOutput {
     /// The position of its first column.
     pub first: usize,
 }
+
+impl Field {
+    /// The values of `column` for the id of a table's row. Only the plan of a cursor has such columns, after the others.
+    pub const ROW_ID: i16 = i16::MIN;
+    /// The same for a table whose rows the query locks.
+    pub const LOCKED_ROW_ID: i16 = i16::MIN + 1;
+
+    /// Whether it is such a column. The client does not receive it.
+    pub fn is_row_id(&self) -> bool {
+        self.column <= Self::LOCKED_ROW_ID
+    }
+}

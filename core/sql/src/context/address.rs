@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //!
-//! * Within a transaction, a key keeps its address, and two rows of a table never have the same one.
+//! * Within a transaction, two rows of a table never have the same address.
+//! * After the transaction has updated or deleted a row, no row has its address.
 
 use std::ops::Range;
 
@@ -12,6 +13,8 @@ use shardforge_base::error::SqlError;
 use shardforge_base::id::IndexId;
 use shardforge_base::key::Key;
 use shardforge_base::{budget, work};
+use shardforge_kv::storage::provisional::OWN_VERSION;
+use shardforge_kv::txn::types::CommandNumber;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_value::codec::{KeyReader, decode_key_column};
 use shardforge_value::datum::Datum;
@@ -21,6 +24,7 @@ use shardforge_value::types::type_table::oid;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Smaller addresses contain an integer key, or the end of a generated one. As many larger ones are hashes.
+/// Those above them belong to rows that the transaction has changed.
 const FIRST_HASH: i64 = 1 << 46;
 /// Generated keys that differ only in their last three bytes form a run. It has so many addresses.
 const RUN: i64 = 1 << 24;
@@ -30,8 +34,54 @@ const OFFSETS: i64 = 0xffff;
 const ENTRY_BYTES: usize = 80;
 
 /// Returns the `ctid` for the id of a row. Fails with 53200 if the transaction has recorded too many.
-pub(crate) fn of_row(context: &ExecContext, table: u32, id: &[u8]) -> Result<Datum, SqlError> {
-    let key = id.get(VERSION_BYTES..).unwrap_or_default();
+/// With `is_updated` it is that of the row which the statement has just written.
+pub(crate) fn of_row(
+    context: &ExecContext,
+    table: u32,
+    id: &[u8],
+    is_updated: bool,
+) -> Result<Datum, SqlError> {
+    let (version, key) = id.split_at_checked(VERSION_BYTES).unwrap_or_default();
+    // A single statement without routines cannot use an address again.
+    if !context.open.is_autocommit()
+        || context.nesting.call.is_some()
+        || context.nesting.allows_writes.get()
+    {
+        context.open.routines.borrow_mut().replacements.get_or_insert_default().watch(key);
+    }
+    let command = if is_updated { CommandNumber::NEWEST } else { context.nesting.command.get() };
+    match is_updated || version == [0; 8] || version == OWN_VERSION.0.to_be_bytes() {
+        true => of_written(context, table, key.to_vec().into(), command),
+        false => of_key(context, table, key),
+    }
+}
+
+/// Returns the `ctid` of a row that the transaction may have written. Each recorded change of its key gives a new one.
+pub(super) fn of_written(
+    context: &ExecContext,
+    table: u32,
+    key: Key,
+    command: CommandNumber,
+) -> Result<Datum, SqlError> {
+    let state = context.open.routines.borrow();
+    let change =
+        state.replacements.as_ref().map(|all| all.last_before(&key, command)).transpose()?;
+    let Some(change) = change.flatten() else { return of_key(context, table, &key.0) };
+    // An address from another transaction must not find a row.
+    let first = hash(context.open.txn.id().to_string().as_bytes());
+    recorded(&key.0, first + change.cast_signed(), 2 * FIRST_HASH..3 * FIRST_HASH, context)
+        .map(datum)
+}
+
+/// Records that a statement has given a row this key again or another one, or has deleted it.
+#[inline]
+pub(crate) fn note_replaced(context: &ExecContext, old: &Key, new: Option<&Key>) {
+    if let Some(all) = &mut context.open.routines.borrow_mut().replacements {
+        all.note(old, new, context.open.txn.current_command());
+    }
+}
+
+fn of_key(context: &ExecContext, table: u32, key: &[u8]) -> Result<Datum, SqlError> {
     let catalog = context.catalog()?;
     // The keys of partitions and of children can be equal but for their table.
     let own = catalog
@@ -51,10 +101,14 @@ pub(crate) fn of_row(context: &ExecContext, table: u32, id: &[u8]) -> Result<Dat
         (Some(own), _) if let Some(number) = integer(own, key) => number,
         _ => recorded(key, hash(key), FIRST_HASH..2 * FIRST_HASH, context)?,
     };
-    Ok(Compound::datum(
+    Ok(datum(number))
+}
+
+fn datum(number: i64) -> Datum {
+    Compound::datum(
         oid::TID,
         vec![Datum::Int8(number / OFFSETS), Datum::Int8(number % OFFSETS + 1)],
-    ))
+    )
 }
 
 fn hash(bytes: &[u8]) -> i64 {

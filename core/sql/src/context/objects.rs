@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 
 use super::audit::SessionAudit;
+use super::current_row::CursorTracking;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_base::time::Wall;
@@ -28,6 +29,7 @@ pub(crate) struct CursorLine {
     pub(crate) is_holdable: bool,
     pub(crate) is_binary: bool,
     pub(crate) is_scrollable: bool,
+    pub(crate) tracking: CursorTracking,
     pub(crate) created: Wall,
 }
 

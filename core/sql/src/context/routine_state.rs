@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::nesting::TriggerEvent;
 use super::objects::{CursorLine, KeptMemory};
+use super::replacements::Replacements;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 use shardforge_kv::txn::transaction::Transaction;
@@ -20,6 +21,13 @@ pub(crate) struct CursorRows {
     pub(crate) rows: Vec<Row>,
     pub(crate) line: Rc<CursorLine>,
     pub(crate) _memory: KeptMemory,
+}
+
+impl CursorRows {
+    /// Returns a row without the ids of table rows.
+    pub(crate) fn values(&self, at: usize) -> Row {
+        self.rows[at][..self.ty.fields.len()].to_vec()
+    }
 }
 
 /// A cursor that a routine has opened.
@@ -94,6 +102,8 @@ pub(crate) struct RoutineState {
     pub(crate) events: Vec<(Rc<TriggerEvent>, bool, KeptMemory)>,
     /// The positions in `events` in the order of firing.
     pub(crate) fired: Vec<usize>,
+    /// Set by the first use of `ctid` or of a cursor.
+    pub(crate) replacements: Option<Box<Replacements>>,
 }
 
 /// The state at a savepoint or before a statement.
@@ -102,6 +112,7 @@ pub(crate) struct RoutineMark {
     cursors: Cursors,
     large_objects: Option<Rc<LargeObjects>>,
     events: usize,
+    replacements: u64,
     fired: usize,
 }
 
@@ -131,6 +142,7 @@ impl RoutineState {
             cursors: self.cursors.clone(),
             large_objects: self.large_objects.clone(),
             events: self.events.len(),
+            replacements: self.replacements.as_ref().map_or(0, |own| own.next),
             fired: self.fired.len(),
         }
     }
@@ -141,6 +153,7 @@ impl RoutineState {
             self.events[at].1 = false;
         }
         self.events.truncate(mark.events);
+        self.replacements.iter_mut().for_each(|own| own.roll_back(mark.replacements));
         if self.large_objects.is_some() {
             let before = mark.large_objects.clone().unwrap_or_default();
             self.large_objects().retain(|number, own| {

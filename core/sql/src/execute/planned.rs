@@ -359,7 +359,8 @@ fn bind_and_optimize(
     }
     let access = table_of(&plan.root).map(|table| Rc::new(TableAccess::new(Rc::clone(table))));
     Ok(Planned {
-        fields: has_result.then(|| plan.fields.clone().into()),
+        fields: has_result
+            .then(|| plan.fields[..plan.fields.partition_point(|own| !own.is_row_id())].into()),
         described: OnceCell::new(),
         bytes: budget::built_bytes(),
         needs: Rc::new(names.needs.take()),

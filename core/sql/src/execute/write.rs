@@ -20,6 +20,7 @@ use super::partition;
 use super::row_id::OldRow;
 use super::run::row_bytes;
 use super::{constraints, trigger};
+use crate::context::address;
 use crate::context::execution::ExecContext;
 use crate::context::references::ReplacedRow;
 use crate::store::table_access::TableAccess;
@@ -403,6 +404,7 @@ impl<'a> TableWriter<'a> {
             self.push(index_ref, old_hash, old.key.clone(), WriteKind::Move, old.version, tag);
             self.push(index_ref, hash, key.clone(), WriteKind::Insert(bytes), None, tag);
         }
+        address::note_replaced(context, &old.key, Some(&key));
         self.move_entries(old, new, &key).await?;
         self.flush_if_full().await?;
 
@@ -436,6 +438,7 @@ impl<'a> TableWriter<'a> {
         let (index_ref, tag) = (self.access.rows(), self.tags[0]);
 
         self.push(index_ref, hash, old.key.clone(), kind, old.version, tag);
+        address::note_replaced(self.context, &old.key, None);
         self.remove_large(old, &[])?;
         self.remove_entries(old).await?;
         self.flush_if_full().await?;

@@ -11,8 +11,8 @@ use super::{
     activity, comments, counters, definition, description, names, paths, privileges, properties,
     references, routines, server, signatures, statistics, telemetry, views,
 };
-use crate::context::address;
 use crate::context::execution::ExecContext;
+use crate::context::{address, current_row};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::bind::deparse::identifier;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
@@ -102,7 +102,8 @@ implementations! {
     pg_get_partkeydef(3352) => of_table(_, partition_key_text);
     pg_get_partition_constraintdef(3408) => of_table(_, constraint_text);
     pg_partition_tree(3423) => tree(_);
-    ctid(9289) => address::of_row(_, _);
+    ctid(9289) => address::of_row(_, _, _);
+    current_of(9521) => current_row::address(_, _);
     tableoid(9226) => partition_of(_, _, _);
     pg_partition_root(3424) => root(_);
     pg_partition_ancestors(3425) => ancestors(_);

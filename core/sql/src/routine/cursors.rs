@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::frame::CallFrame;
+use super::frame::{CallFrame, ResultRows};
 use crate::context::objects::{CursorLine, KeptMemory};
 use crate::context::routine_state::{CursorRows, RoutineCursor};
 use crate::execute::run::bytes_of;
@@ -54,7 +54,7 @@ impl CallFrame {
         variable: usize,
         query: &CodeQuery,
         scroll: Scroll,
-    ) -> Result<(), SqlError> {
+    ) -> Result<RoutineCursor, SqlError> {
         let (objects, own) =
             (Rc::clone(&self.context.facts.objects), &self.compiled.code.variables[variable]);
         if self.slots[variable].value.is_null() {
@@ -69,6 +69,17 @@ impl CallFrame {
             self.assign(&AssignTarget::whole(variable), (name, DataType::Text)).await?;
         }
         let (name, result) = (self.cursor_name(variable)?, self.query(query, usize::MAX).await?);
+        self.add_cursor(name, result, scroll)
+    }
+
+    /// Makes a result a cursor of the transaction.
+    pub(super) fn add_cursor(
+        &self,
+        name: String,
+        result: ResultRows,
+        scroll: Scroll,
+    ) -> Result<RoutineCursor, SqlError> {
+        let objects = &self.context.facts.objects;
         let Some(ty) = result.ty else {
             return Err(SqlError::new(
                 SqlState::new("42P11"),
@@ -88,20 +99,47 @@ impl CallFrame {
                 "too many open cursors",
             ));
         }
-        let (rows, mut memory) = (Vec::from(result.rows), KeptMemory::new(&objects));
+        let (rows, mut memory) = (Vec::from(result.rows), KeptMemory::new(objects));
         memory.add(bytes_of(&rows))?;
         let line = objects.add_cursor(CursorLine {
             name: name.clone(),
             statement: "".into(),
             is_holdable: false,
             is_binary: false,
+            tracking: result.tracking.map(|own| *own).unwrap_or_default(),
             is_scrollable: scroll != Scroll::No,
             created: self.context.began,
         });
         let result = Rc::new(CursorRows { ty, rows, line, _memory: memory });
-        state.cursors().insert(name, RoutineCursor { result, position: 0 });
-        self.context.open.volatile.forbid_repeat();
-        Ok(())
+        Ok(state.cursors().entry(name).or_insert(RoutineCursor { result, position: 0 }).clone())
+    }
+
+    /// Assigns the next row of a FOR loop, and returns whether there is one. The loop has a copy of its cursor, because COMMIT
+    /// closes that of the transaction.
+    pub(super) async fn next_of_loop(
+        &mut self,
+        fetch: &FetchStep,
+        own: &mut RoutineCursor,
+    ) -> Result<bool, SqlError> {
+        let mut places = match self
+            .context
+            .open
+            .routines
+            .borrow_mut()
+            .cursors()
+            .get_mut(&own.result.line.name)
+        {
+            Some(open) if Rc::ptr_eq(&open.result, &own.result) => {
+                let places = open.advance(fetch.direction)?;
+                own.position = open.position;
+                places
+            }
+            _ => own.advance(fetch.direction)?,
+        };
+        let Some(at) = places.next() else { return Ok(false) };
+        self.assign_row(&fetch.targets, &own.result.ty, Some(own.result.values(at)))
+            .await
+            .map(|()| true)
     }
 
     pub(super) async fn move_cursor(&mut self, fetch: &FetchStep) -> Result<(), SqlError> {
@@ -122,8 +160,7 @@ impl CallFrame {
                 None => return Err(self.no_cursor(&name)),
             };
         self.count(Some(places.len() as u64));
-        self.assign_row(&fetch.targets, &result.ty, places.next().map(|at| result.rows[at].clone()))
-            .await
+        self.assign_row(&fetch.targets, &result.ty, places.next().map(|at| result.values(at))).await
     }
 
     pub(super) fn close(&self, variable: usize) -> Result<(), SqlError> {

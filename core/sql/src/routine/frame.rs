@@ -23,6 +23,7 @@ use std::sync::Arc;
 
 use super::simple::SimpleExpr;
 use crate::context::calls::CallPlace;
+use crate::context::current_row::CursorTracking;
 use crate::context::routines::TransactionControl;
 use crate::pg_catalog::routine_signature;
 use shardforge_parser::ast::{Setting, SettingScope};
@@ -87,6 +88,8 @@ pub(super) struct ResultRows {
     pub(super) rows: VecDeque<Row>,
     /// `None` if the statement does not count rows.
     pub(super) count: Option<u64>,
+    /// Set if the rows end with ids of table rows.
+    pub(super) tracking: Option<Box<CursorTracking>>,
 }
 
 pub(super) struct CallFrame {

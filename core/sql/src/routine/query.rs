@@ -12,6 +12,7 @@ use crate::context::execution::ExecContext;
 use shardforge_planner::catalog::objects::TypeRules;
 
 use super::utility::{check_writable, create_table_as, has_own_query};
+use crate::context::current_row::CursorTracking;
 use crate::execute::cursor::{Cursor, Fetched};
 use crate::execute::planned;
 use crate::execute::planned::{PlanFacts, Planned};
@@ -321,16 +322,22 @@ async fn rows(
         let fields = fields.iter().map(|own| (own.name.clone(), own.ty.clone())).collect();
         Arc::new(RowType { rules, ..RowType::new(fields) })
     });
-    Ok(ResultRows { ty, rows, count: Some(cursor.count()) })
+    let fields = &planned.plan.fields;
+    let tracking = match fields.last() {
+        Some(last) if last.is_row_id() => Some(Box::new(CursorTracking::begin(fields, context)?)),
+        _ => None,
+    };
+    Ok(ResultRows { ty, rows, tracking, count: Some(cursor.count()) })
 }
 
-/// The statement itself, or the part of CREATE TABLE AS or EXPLAIN that has a plan.
+/// The statement itself, or the part of CREATE TABLE AS, DECLARE or EXPLAIN that has a plan.
 fn planned_part(statement: &Statement) -> Cow<'_, Statement> {
     match statement {
         Statement::CreateTableAs(create) => {
             Cow::Owned(Statement::Query(Box::new(Query::clone(&create.query))))
         }
         Statement::Explain(own) => Cow::<Statement>::Borrowed(&own.statement),
+        Statement::DeclareCursor(own) => Cow::Owned(Statement::Query(own.query.clone())),
         other => Cow::Borrowed(other),
     }
 }

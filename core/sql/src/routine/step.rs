@@ -1,10 +1,13 @@
 //! The interpreter for the statements of PL/pgSQL.
 
 use super::frame::{CallFrame, ResultRows, VariableSlot};
+use crate::context::routine_state::RoutineCursor;
 use crate::execute::planned::PlanFacts;
 use crate::execute::run::{StackChecked, bytes_of, row_bytes};
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::Scroll;
 use shardforge_parser::ast::{Statement, TypeReference};
+use shardforge_parser::plpgsql::program::FetchStep;
 use shardforge_parser::plpgsql::program::{AssignTarget, CodeQuery, CodeStep, LoopKind, SiteId};
 use shardforge_planner::bind::{resolve_reference, rules_of};
 use shardforge_value::datum::{Array, Datum, Row};
@@ -25,6 +28,7 @@ enum Iteration<'a> {
     While(Option<SiteId>),
     Count { variable: usize, next: i64, last: i64, by: i64 },
     Rows(&'a [AssignTarget], ResultRows),
+    Cursor(&'a FetchStep, RoutineCursor),
     Elements(&'a [AssignTarget], Arc<Array>, usize),
 }
 
@@ -84,7 +88,8 @@ impl CallFrame {
                 }
             }
             CodeStep::Open(cursor, query, scroll) => {
-                Box::pin(self.open(*cursor, query, *scroll)).await?
+                Box::pin(self.open(*cursor, query, *scroll)).await?;
+                self.context.open.volatile.forbid_repeat();
             }
             CodeStep::Fetch(fetch) => Box::pin(self.move_cursor(fetch)).await?,
             CodeStep::Close(cursor) => self.close(*cursor)?,
@@ -285,7 +290,7 @@ impl CallFrame {
         self.assign_row(targets, ty, row).await.map(|()| found)
     }
 
-    async fn begin<'k>(&self, kind: &'k LoopKind) -> Result<Iteration<'k>, SqlError> {
+    async fn begin<'k>(&mut self, kind: &'k LoopKind) -> Result<Iteration<'k>, SqlError> {
         let bound = async |site| {
             self.value_as(site, &DataType::Int4).await?.as_i64().ok_or_else(|| {
                 SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, "bound of FOR loop cannot be null")
@@ -293,6 +298,13 @@ impl CallFrame {
         };
         Ok(match kind {
             LoopKind::While(condition) => Iteration::While(*condition),
+            LoopKind::Cursor(site, fetch) => {
+                let query = CodeQuery::Static(*site);
+                Iteration::Cursor(
+                    fetch,
+                    Box::pin(self.open(fetch.cursor, &query, Scroll::Unspecified)).await?,
+                )
+            }
             LoopKind::Rows(targets, query) => Iteration::Rows(targets, self.kept(query).await?),
             LoopKind::Count { variable, reverse, from, to, by } => {
                 let (next, last) = (bound(*from).await?, bound(*to).await?);
@@ -365,6 +377,7 @@ impl CallFrame {
     /// Sets the variables for the next round of a loop. Returns false at its end.
     async fn advance(&mut self, iteration: &mut Iteration<'_>) -> Result<bool, SqlError> {
         match iteration {
+            Iteration::Cursor(fetch, own) => Box::pin(self.next_of_loop(fetch, own)).await,
             Iteration::While(condition) => self.holds(*condition).await,
             Iteration::Rows(targets, result) => {
                 Ok(!result.rows.is_empty() && self.fetch(result, targets).await?)
@@ -431,6 +444,9 @@ impl CallFrame {
             }
         };
         match &iteration {
+            Iteration::Cursor(_, own) => {
+                self.context.open.routines.borrow_mut().cursors().remove(&own.result.line.name);
+            }
             Iteration::Rows(_, rest) => self.discard(rest),
             Iteration::Elements(_, array, _) => self.context.release(row_bytes(&array.items)),
             Iteration::While(_) | Iteration::Count { .. } => {}

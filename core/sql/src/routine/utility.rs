@@ -59,6 +59,14 @@ impl CallFrame {
                     (context.services.clock.now().mono, plan(&PlanFacts::of(context).await?)?);
                 return Ok(column("QUERY PLAN", explain(wanted, planned, began, context).await?));
             }
+            Statement::DeclareCursor(own) if !own.hold && !own.binary => {
+                let query = Statement::Query(own.query.clone());
+                let result = self
+                    .statement(&query, Rc::clone(&context.parameters), plan, usize::MAX)
+                    .await?;
+                self.add_cursor(own.name.text.clone(), result, own.scroll)?;
+                context.open.volatile.forbid_repeat();
+            }
             Statement::Execute { name, args } => {
                 return self.execute_prepared((name, args), None, keep, context).await;
             }
@@ -170,6 +178,7 @@ fn column(name: &str, values: Vec<Datum>) -> ResultRows {
     ResultRows {
         ty: Some(ty),
         count: Some(count),
+        tracking: None,
         rows: values.into_iter().map(|own| vec![own]).collect(),
     }
 }

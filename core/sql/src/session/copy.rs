@@ -226,6 +226,8 @@ fn select_columns<'a>(
         order_by: Vec::new(),
         limit: None,
         with_ties: false,
+        is_cursor: false,
+        sample: Vec::new(),
         offset: None,
         locking: Vec::new(),
     }))

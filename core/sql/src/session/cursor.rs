@@ -7,6 +7,7 @@ use super::declared::Declared;
 use super::prepared::{Portal, PortalState, Prepared, Work};
 use super::run::{Completion, Request, describe};
 use super::session::Session;
+use crate::context::current_row::CursorTracking;
 use crate::context::objects::{CursorLine, KeptMemory};
 use crate::context::transaction::OpenTransaction;
 use crate::context::wire::{Encoder, Formats};
@@ -59,6 +60,7 @@ impl Session {
             statement: text,
             is_holdable: declare.hold,
             is_binary: declare.binary,
+            tracking: CursorTracking::begin(&plan.plan.fields, &context)?,
             is_scrollable: declare.scroll != Scroll::No,
             created: self.services.clock.now().wall,
         });
@@ -123,6 +125,7 @@ impl Session {
             statement: Rc::clone(&prepared.text),
             is_holdable: false,
             is_binary: false,
+            tracking: CursorTracking::default(),
             is_scrollable: false,
             created: self.services.clock.now().wall,
         });
@@ -159,6 +162,7 @@ impl Session {
         let formats = (!fetch.is_move).then_some(formats);
         let mut output = Output { prepared: &prepared, formats, count: 0 };
         let result = self.run_fetch(&mut cursor, fetch.direction, &mut output).await;
+        cursor.publish_position();
         if let Some(portal) = self.portals.get_mut(name) {
             portal.state = PortalState::Declared(cursor);
         }
@@ -251,6 +255,7 @@ impl Session {
         let mut output = Output { prepared: &prepared, formats: Some(formats), count: 0 };
         let count = if rows_max == 0 { i64::MAX } else { i64::from(rows_max) };
         let result = self.run_through(&mut cursor, count, &mut output).await;
+        cursor.publish_position();
         if let Some(portal) = self.portals.get_mut(name) {
             portal.state = PortalState::Declared(cursor);
         }

@@ -36,12 +36,14 @@ pub(super) struct Declared {
     scroll: Scroll,
     /// Whether the passed rows are kept.
     keeps_rows: bool,
+    /// Whether a read has failed or was cancelled. Rows may be lost then.
+    has_failed: bool,
     memory: KeptMemory,
     /// Whether it remains open after its transaction.
     pub(super) hold: bool,
     /// Whether its transaction has ended.
     pub(super) is_held: bool,
-    _line: Rc<CursorLine>,
+    line: Rc<CursorLine>,
 }
 
 impl Declared {
@@ -62,7 +64,8 @@ impl Declared {
             memory,
             hold: line.is_holdable,
             is_held: false,
-            _line: line,
+            has_failed: false,
+            line,
         }
     }
 
@@ -89,8 +92,15 @@ impl Declared {
     async fn read_to(&mut self, number: u64) -> Result<bool, SqlError> {
         while self.read() < number {
             let wanted = (number - self.read()).min(BATCH_ROWS);
+            if self.has_failed {
+                let message = format!("portal \"{}\" cannot be run", self.line.name);
+                return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            }
             let Some(source) = &mut self.source else { return Ok(false) };
-            match source.next(wanted).await? {
+            self.has_failed = true;
+            let fetched = source.next(wanted).await?;
+            self.has_failed = false;
+            match fetched {
                 Fetched::Rows(rows) => {
                     self.memory.add(rows.iter().map(|row| row_bytes(row)).sum())?;
                     self.rows.extend(rows);
@@ -143,6 +153,11 @@ impl Declared {
     fn current(&self) -> Option<Row> {
         let at = self.position.checked_sub(self.dropped + 1)?;
         self.rows.get(usize::try_from(at).ok()?).cloned()
+    }
+
+    /// Makes the current row that of WHERE CURRENT OF.
+    pub(super) fn publish_position(&self) {
+        self.line.tracking.set_current(self.current().as_ref());
     }
 
     /// Returns the next rows, at most `count` and not more than a batch. Returns none at the end.
@@ -206,6 +221,7 @@ impl Declared {
     pub(super) async fn keep(&mut self) -> Result<(), SqlError> {
         self.read_to(u64::MAX).await?;
         self.is_held = true;
+        self.line.tracking.is_held.set(true);
         Ok(())
     }
 }

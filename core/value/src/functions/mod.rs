@@ -57,6 +57,7 @@ mod privileges;
 mod range;
 mod registry;
 mod routine;
+mod sample;
 mod sequence;
 mod series;
 mod string;

@@ -32,8 +32,12 @@ impl FunctionId {
     pub const SEQUENCE_STATE: Self = Self(9205);
     /// Returns the OID of the partition for a row. The arguments are the OID of the table and its columns.
     pub const PARTITION_OF: Self = Self(9226);
-    /// Returns `ctid`. The arguments are the OID of a table and the column that identifies its row.
+    /// Returns `ctid`. The arguments are the OID of a table, the column that identifies its row, and whether the statement has updated it.
     pub const ROW_ADDRESS: Self = Self(9289);
+    /// Returns `ctid` of the current row of a cursor. The arguments are its name and the OID of a table.
+    pub const CURRENT_OF: Self = Self(9521);
+    /// The conditions of TABLESAMPLE without and with REPEATABLE.
+    pub const SAMPLES: [Self; 2] = [Self(9522), Self(9523)];
     /// `current_setting(text)`.
     pub const CURRENT_SETTING: Self = Self(2077);
     /// `crypt` of `pgcrypto`. The evaluation waits while a worker computes it.
@@ -200,6 +204,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::privileges::DECLARATIONS,
     super::range::FUNCTIONS,
     super::routine::DECLARATIONS,
+    super::sample::FUNCTIONS,
     super::sequence::DECLARATIONS,
     super::series::FUNCTIONS,
     super::string::FUNCTIONS,

@@ -1,16 +1,16 @@
 //! Parses the items of FROM: tables, subqueries, functions and joins.
 
-use shardforge_base::error::SqlError;
+use shardforge_base::error::{SqlError, sqlstate};
 use sqlparser::tokenizer::Token;
 
 use super::compound::{begins, continued, continues, query};
 use crate::ast::{
     FunctionCall, FunctionTable, Join, JoinConstraint, JoinKind, ObjectName, Query, SelectItem,
-    SetBody, TableAlias, TableRef,
+    TableAlias, TableRef,
 };
 use crate::cursor::Cursor;
 use crate::error::unsupported;
-use crate::grammar::expr::{binary, named_call, number, table_call, table_cast};
+use crate::grammar::expr::{table_call, table_cast};
 
 /// Parses an item with the joins that follow it.
 pub(crate) fn table(cursor: &mut Cursor) -> Result<TableRef, SqlError> {
@@ -192,20 +192,15 @@ fn sampled(
 ) -> Result<TableRef, SqlError> {
     let position = name.position();
     let (method, percent) = (cursor.name()?, cursor.enclosed(Cursor::expr)?);
-    if !matches!(&*method.text, "system" | "bernoulli") || cursor.at_word("repeatable") {
-        return Err(unsupported("this kind of TABLESAMPLE", position));
+    if !matches!(&*method.text, "system" | "bernoulli") {
+        let message = format!("tablesample method {method} does not exist");
+        return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message).at(method.position));
     }
-    if !percent.column_references().is_empty() {
-        return Err(unsupported("a column in TABLESAMPLE", position));
-    }
-    let drawn =
-        binary("*", named_call("random", position, Vec::new()), number(100, position), position);
+    let seed = cursor.eat("repeatable").then(|| cursor.enclosed(Cursor::expr)).transpose()?;
     let alias =
         alias.or_else(|| Some(TableAlias { name: name.name().clone(), columns: Vec::new() }));
     let star = SelectItem::Star { table: None, position };
     let mut query = Query::selecting(star, vec![TableRef::Table { only, name, alias: None }]);
-    if let SetBody::Select(select) = &mut query.body {
-        select.filter = Some(binary("<", drawn, percent, position));
-    }
+    query.sample = [percent].into_iter().chain(seed).collect();
     Ok(TableRef::Query { lateral: false, query: Box::new(query), alias, position })
 }

@@ -59,9 +59,10 @@ fn declare(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         None if cursor.peek_is_open() => {}
         _ => return Err(cursor.unexpected()),
     }
-    let Statement::Query(query) = grammar::statement(cursor)? else {
+    let Statement::Query(mut query) = grammar::statement(cursor)? else {
         return Err(cursor.unsupported("DECLARE CURSOR with a statement that writes"));
     };
+    query.is_cursor = true;
     Ok(Statement::DeclareCursor(Box::new(DeclareCursor { name, binary, scroll, hold, query })))
 }
 

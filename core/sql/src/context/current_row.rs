@@ -1,0 +1,105 @@
+//! Finds the row for WHERE CURRENT OF. The rows of a cursor end with the ids of the table rows from which they were made.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use super::execution::ExecContext;
+use crate::store::table_access::VERSION_BYTES;
+use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_planner::plan::Field;
+use shardforge_value::datum::{Datum, Row};
+
+/// The connection between the rows of a cursor and those of tables.
+#[derive(Debug, Default)]
+pub(crate) struct CursorTracking {
+    /// For each id, the OIDs of its table and of the descendants of that.
+    tables: Vec<Vec<u32>>,
+    is_locking: bool,
+    /// The number of the first change of a row after the cursor was opened.
+    first_change: u64,
+    /// The ids in the current row of a cursor of the session.
+    current: RefCell<Option<Row>>,
+    /// Whether the transaction of the cursor has ended.
+    pub(crate) is_held: Cell<bool>,
+}
+
+impl CursorTracking {
+    /// Begins to record the changes of the tables whose ids are among the columns of a plan.
+    pub(crate) fn begin(fields: &[Field], context: &ExecContext) -> Result<Self, SqlError> {
+        let (catalog, mut state, mut own) =
+            (context.catalog()?, context.open.routines.borrow_mut(), Self::default());
+        for field in fields.iter().filter(|field| field.is_row_id()) {
+            let changes = state.replacements.get_or_insert_default();
+            let tables = catalog
+                .table_by_oid(field.table_oid)
+                .map(|table| catalog.descendants(table, &context.facts.search_path));
+            tables.iter().flatten().for_each(|table| changes.watch(&table.id.0.to_be_bytes()));
+            own.tables.push(tables.iter().flatten().map(|table| table.oid).collect());
+            (own.first_change, own.is_locking) =
+                (changes.next, field.column == Field::LOCKED_ROW_ID);
+        }
+        Ok(own)
+    }
+
+    /// Sets the row on which the cursor is.
+    pub(crate) fn set_current(&self, row: Option<&Row>) {
+        self.current.replace(row.map(|row| row[row.len() - self.tables.len()..].to_vec()));
+    }
+}
+
+/// Returns `ctid` of the newest version of a cursor's row in a table, or null if the transaction has deleted it.
+/// Fails with 34000 if the cursor does not exist, and with 24000 if it is on no row of the table.
+pub(crate) fn address(
+    context: &ExecContext,
+    name: Option<&str>,
+    table: u32,
+) -> Result<Datum, SqlError> {
+    let name = name.unwrap_or_default();
+    let opened = context.open.routines.borrow_mut().cursors().get(name).cloned();
+    let line = match opened {
+        Some(own) => {
+            let row = usize::try_from(own.position - 1).ok().and_then(|at| own.result.rows.get(at));
+            own.result.line.tracking.set_current(row);
+            Some(Rc::clone(&own.result.line))
+        }
+        None => context
+            .facts
+            .objects
+            .cursors()
+            .into_iter()
+            .find(|own| own.name == name && !own.statement.is_empty()),
+    };
+    let failure =
+        |state, problem: &str| Err(SqlError::new(state, format!("cursor \"{name}\" {problem}")));
+    let Some(line) = line else { return failure(sqlstate::INVALID_CURSOR_NAME, "does not exist") };
+    let (own, invalid) = (&line.tracking, SqlState::new("24000"));
+    if own.is_held.get() {
+        return failure(invalid, "is held from a previous transaction");
+    }
+    let places =
+        Vec::from_iter((0..own.tables.len()).filter(|at| own.tables[*at].contains(&table)));
+    let [at] = places[..] else {
+        let problem = match (own.is_locking, places.is_empty()) {
+            (false, _) => "is not a simply updatable scan of",
+            (true, true) => "does not have a FOR UPDATE/SHARE reference to",
+            (true, false) => "has multiple FOR UPDATE/SHARE references to",
+        };
+        let catalog = context.catalog()?;
+        let table = catalog.table_by_oid(table).map_or("", |own| &own.name);
+        return failure(invalid, &format!("{problem} table \"{table}\""));
+    };
+    let Some(ids) = own.current.borrow().clone() else {
+        return failure(invalid, "is not positioned on a row");
+    };
+    let key = ids[at].get::<&[u8]>()?[VERSION_BYTES..].to_vec().into();
+    let key = context
+        .open
+        .routines
+        .borrow_mut()
+        .replacements
+        .get_or_insert_default()
+        .follow(key, own.first_change)?;
+    key.map_or(Ok(Datum::Null), |key| {
+        super::address::of_written(context, table, key, context.nesting.command.get())
+    })
+}

@@ -63,8 +63,8 @@ pub use security::{
 pub use sql_cursor::{DeclareCursor, Fetch, FetchDirection, Scroll};
 pub use statement::{
     Assignment, ColumnPart, Copy, CopyForce, CopyFormat, CopyOptions, CopySource, Delete,
-    EarlierState, Explain, ExplainFormat, Insert, InsertSource, IsolationLevel, Overriding,
-    Prepare, Setting, SettingScope, Statement, TransactionModes, Update, Vacuum,
+    DiscardTarget, EarlierState, Explain, ExplainFormat, Insert, InsertSource, IsolationLevel,
+    Overriding, Prepare, Setting, SettingScope, Statement, TransactionModes, Update, Vacuum,
 };
 pub use tuning::{ColumnSetting, StatisticsAction, StatisticsStatement, TableSetting};
 pub use window::{FrameBound, FrameExclusion, FrameUnit, Window, WindowFrame};

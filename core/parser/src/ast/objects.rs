@@ -118,6 +118,16 @@ pub struct CreateTableAs {
     pub with_data: bool,
 }
 
+impl CreateTableAs {
+    /// Returns the query or the EXECUTE that gives the rows.
+    pub fn source(&self) -> super::Statement {
+        match &self.query.body {
+            super::SetBody::Change(execute) => (**execute).clone(),
+            _ => super::Statement::Query(Box::new(self.query.clone())),
+        }
+    }
+}
+
 /// `COMMENT ON object IS text`
 #[derive(Clone, Debug, PartialEq)]
 pub struct Comment {

@@ -1,6 +1,6 @@
 //! The table of statements: how each kind is run, and its command tag.
 
-use super::{ObjectKind, ObjectStatement, Statement};
+use super::{DiscardTarget, ObjectKind, ObjectStatement, Statement};
 
 /// The part of the server that runs a statement.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -125,8 +125,7 @@ impl Statement {
             Self::Listen(_) => Properties::new("LISTEN", Utility),
             Self::Unlisten(_) => Properties::new("UNLISTEN", Utility),
             Self::Notify { .. } => Properties::new("NOTIFY", Utility),
-            Self::DiscardAll => Properties::new("DISCARD ALL", Session),
-            Self::DiscardTemporary => Properties::new("DISCARD TEMP", Session),
+            Self::Discard(target) => discarding(*target),
             Self::Lock(_) => Properties::new("LOCK TABLE", Schema),
         }
     }
@@ -185,4 +184,14 @@ fn dropping(dropped: &super::Drop) -> Properties {
 
 fn inserting(tag: &'static str, runner: Runner) -> Properties {
     Properties::new(tag, runner).repeating(Repeats::Transaction)
+}
+
+fn discarding(target: DiscardTarget) -> Properties {
+    let tag = match target {
+        DiscardTarget::All => "DISCARD ALL",
+        DiscardTarget::Plans => "DISCARD PLANS",
+        DiscardTarget::Sequences => "DISCARD SEQUENCES",
+        DiscardTarget::Temporary => "DISCARD TEMP",
+    };
+    Properties::new(tag, Runner::Session)
 }

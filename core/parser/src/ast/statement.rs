@@ -149,10 +149,8 @@ pub enum Statement {
     Fetch(Fetch),
     /// `CLOSE name`; `None` for `CLOSE ALL`.
     CloseCursor(Option<Name>),
-    /// `DISCARD ALL`
-    DiscardAll,
-    /// `DISCARD TEMP`
-    DiscardTemporary,
+    /// `DISCARD`
+    Discard(DiscardTarget),
     /// `LOCK TABLE`
     Lock(LockTables),
     /// `LISTEN channel`
@@ -422,6 +420,8 @@ pub struct Explain {
     pub summary: Option<bool>,
     /// `FORMAT`
     pub format: ExplainFormat,
+    /// The CREATE TABLE AS whose query is explained.
+    pub create: Option<Statement>,
     /// The statement to explain.
     pub statement: Statement,
 }
@@ -431,6 +431,8 @@ pub struct Explain {
 pub struct Vacuum {
     /// The tables, each with its list of columns. Empty means all.
     pub tables: Vec<(ObjectName, Vec<Name>)>,
+    /// `SKIP_LOCKED`
+    pub skips_locked: bool,
     /// `FULL`
     pub full: bool,
     /// `VACUUM … ANALYZE`
@@ -461,4 +463,17 @@ pub enum ExplainFormat {
     Xml,
     /// `YAML`
     Yaml,
+}
+
+/// The state of a session that DISCARD removes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum DiscardTarget {
+    /// `ALL`
+    All,
+    /// `PLANS`
+    Plans,
+    /// `SEQUENCES`
+    Sequences,
+    /// `TEMP`
+    Temporary,
 }

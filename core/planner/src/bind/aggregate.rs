@@ -61,10 +61,13 @@ impl Binder<'_> {
             Aggregate { kind, name, args, arg_types, distinct, filter, order_by, ty: ty.clone() };
         let (innermost, depth) = (self.levels.len() - 1, self.level_of(&mut aggregate));
         if depth < innermost {
-            self.move_out(&mut aggregate, depth, position)?;
+            let is_moved = self.move_out(&mut aggregate, depth, position)?;
             // The levels between read the result, and not the arguments.
             for (level, count) in self.levels.iter_mut().zip(captures).skip(depth + 1) {
                 level.captures.truncate(count);
+            }
+            if !is_moved {
+                return self.bind_outside(call, depth, position);
             }
         }
         let level = &mut self.levels[depth];
@@ -121,13 +124,32 @@ impl Binder<'_> {
         })
     }
 
-    /// Changes an aggregate of the current level into one over the rows of the outer level `depth`.
+    /// Binds an aggregate again in the outer level `depth`, so that its subqueries belong to that level.
+    fn bind_outside(
+        &mut self,
+        call: &FunctionCall,
+        depth: usize,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let inner = self.levels.split_off(depth + 1);
+        let bound = self.call(call, position);
+        self.levels.extend(inner);
+        match bound? {
+            Typed { expr: Expr::Column(column), ty, .. } => {
+                Ok(Typed::new(self.capture(depth, column, &ty), ty, position))
+            }
+            _ => Err(SqlError::unsupported("a subquery in this aggregate of an outer query")
+                .at(position)),
+        }
+    }
+
+    /// Changes an aggregate of the current level into one over the rows of the outer level `depth`. Returns false if it has a subquery.
     fn move_out(
         &mut self,
         aggregate: &mut Aggregate,
         depth: usize,
         position: u32,
-    ) -> Result<(), SqlError> {
+    ) -> Result<bool, SqlError> {
         let refused =
             |message: &str| Err(SqlError::new(sqlstate::GROUPING_ERROR, message).at(position));
         let outer = &self.levels[depth];
@@ -147,15 +169,12 @@ impl Binder<'_> {
                     None => {} // has the same value in both levels
                 },
                 Expr::Subquery(_) => {
-                    return Err(SqlError::unsupported(
-                        "a subquery in an aggregate of an outer query",
-                    )
-                    .at(position));
+                    return Ok(false);
                 }
                 _ => open.extend(part.children_mut()),
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Returns the chosen aggregate with the types of its arguments, and the arguments of its accumulator.

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::analyze::analyze;
+use super::analyze::{analyze, set_estimates};
 use super::hold;
 use super::large_object;
 use super::{
@@ -15,12 +15,11 @@ use crate::context::execution::ExecContext;
 use crate::execute::planned::PlanFacts;
 use crate::execute::run::Pending;
 use crate::execute::{cursor, planned};
-use shardforge_base::error::SqlError;
+use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::GrantTarget;
 use shardforge_parser::ast::{
-    CreateTableAs, Expr, ObjectKind, ObjectStatement, Query, SecurityStatement, SelectItem,
-    Statement, Vacuum,
+    Expr, ObjectKind, ObjectStatement, Query, SecurityStatement, SelectItem, Statement, Vacuum,
 };
 use shardforge_planner::catalog::system_table::SystemTable;
 use shardforge_value::datum::Datum;
@@ -43,19 +42,25 @@ pub(crate) async fn run(
 }
 
 /// Runs CREATE TABLE AS with the plan of its query, which can have parameters. Returns the command tag.
-pub(crate) async fn run_planned(
-    statement: &Statement,
-    (create, plan): (&CreateTableAs, &Rc<planned::Planned>),
-    context: &Rc<ExecContext>,
-) -> Result<String, SqlError> {
+pub(crate) fn run_planned<'a>(
+    statement: &'a Statement,
+    plan: &'a Rc<planned::Planned>,
+    context: &'a Rc<ExecContext>,
+) -> Pending<'a, String> {
     let tag = statement.properties().tag;
-    let work = async {
+    let work = async move {
+        let (Statement::CreateTableAs(create), None) = (statement, plan.plan.root.target()) else {
+            return Err(SqlError::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                "prepared statement is not a SELECT",
+            ));
+        };
         context.open.check_writable(tag)?;
         context.open.txn.begin_definitions(SystemTable::definitions).await?;
         let count = table_as::create_from(create, plan, context).await?;
         Ok(count.map_or_else(|| tag.to_owned(), |count| format!("SELECT {count}")))
     };
-    context.audited(tag, Box::pin(authorized(statement, context, Box::pin(work)))).await
+    Box::pin(context.audited(tag, Box::pin(authorized(statement, context, Box::pin(work)))))
 }
 
 async fn authorized(
@@ -263,6 +268,7 @@ async fn object(
             .await?
         }
         ObjectStatement::CreateRange(name, own) => super::range::create(name, own, context).await?,
+        ObjectStatement::SetEstimates(query) => return set_estimates(query, context).await,
         ObjectStatement::Statistics(own) => super::statistics::run(own, context).await?,
         ObjectStatement::Cluster(on, index) => {
             super::tuning::cluster(on.as_ref(), index.as_ref(), context).await?

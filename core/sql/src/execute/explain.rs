@@ -13,16 +13,23 @@ use shardforge_parser::ast::Explain;
 use shardforge_parser::ast::ExplainFormat;
 use shardforge_planner::optimize;
 
+use super::run::Pending;
+use shardforge_parser::ast::Statement;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
 use shardforge_value::types::compound::Compound;
 use shardforge_value::types::type_table::oid;
+
+/// Runs CREATE TABLE AS with the plan of its query.
+type PlanConsumer =
+    for<'a> fn(&'a Statement, &'a Rc<Planned>, &'a Rc<ExecContext>) -> Pending<'a, String>;
 
 /// Returns the values of the result of EXPLAIN. With ANALYZE the plan is executed first. Its planning began at `began`.
 pub(crate) async fn explain(
     wanted: &Explain,
     mut planned: Rc<Planned>,
     began: Mono,
+    create: PlanConsumer,
     context: &Rc<ExecContext>,
 ) -> Result<Vec<Datum>, SqlError> {
     context.authorize_plan(&planned.needs, planned.catalog_version)?;
@@ -36,8 +43,12 @@ pub(crate) async fn explain(
                 Ok(())
             })?;
         }
-        let mut cursor = Cursor::start(&planned, context).await?;
-        while let Fetched::Rows(_) = cursor.next(u64::MAX).await? {}
+        if let Some(statement) = &wanted.create {
+            create(statement, &planned, context).await?;
+        } else {
+            let mut cursor = Cursor::start(&planned, context).await?;
+            while let Fetched::Rows(_) = cursor.next(u64::MAX).await? {}
+        }
         times.push(("Execution Time", fresh_time(context).await.since(planned_at)));
     }
     let written = context.temporary_bytes.get().div_ceil(1_024);

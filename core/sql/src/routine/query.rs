@@ -27,7 +27,7 @@ use shardforge_value::types::DataType;
 use shardforge_value::types::record::RowType;
 
 /// Maximum number of attempts of a statement whose tables or rows others keep changing.
-const ATTEMPTS_MAX: usize = 100;
+pub(super) const ATTEMPTS_MAX: usize = 100;
 
 impl CallFrame {
     pub(super) async fn value(&self, site: SiteId) -> Result<TypedValue, SqlError> {
@@ -300,15 +300,21 @@ impl CallFrame {
     }
 }
 
+/// Fails with 42P02 if a plan has a parameter without a value.
+pub(super) fn check_parameters(planned: &Planned, context: &ExecContext) -> Result<(), SqlError> {
+    if context.parameters.len() < planned.parameters.len() {
+        let message = format!("there is no parameter ${}", planned.parameters.len());
+        return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, message));
+    }
+    Ok(())
+}
+
 async fn rows(
     planned: &Rc<Planned>,
     context: &Rc<ExecContext>,
     keep: usize,
 ) -> Result<ResultRows, SqlError> {
-    if context.parameters.len() < planned.parameters.len() {
-        let message = format!("there is no parameter ${}", planned.parameters.len());
-        return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, message));
-    }
+    check_parameters(planned, context)?;
     let (mut cursor, mut rows) = (Cursor::start(planned, context).await?, VecDeque::new());
     while (keep == 0 || rows.len() < keep)
         && let Fetched::Rows(mut batch) = cursor.next(u64::MAX).await?

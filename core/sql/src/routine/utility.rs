@@ -13,9 +13,10 @@ use crate::ddl;
 use crate::execute::constraint_modes::set_constraints;
 use crate::execute::explain::explain;
 use crate::execute::planned::{self, PlanFacts, Planned};
+use crate::execute::row_id::changed_too_often;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_parser::ast::{
-    CreateTableAs, Expr, Name, Runner, SetBody, Setting, SettingScope, Statement,
+    CreateTableAs, Explain, Expr, Name, Runner, SetBody, Setting, SettingScope, Statement,
 };
 use shardforge_planner::bind::rules_in;
 use shardforge_value::datum::Datum;
@@ -54,11 +55,7 @@ impl CallFrame {
             Statement::Show(name) if name != "all" => {
                 return Ok(column(name, vec![Datum::text(&context.settings().show(name)?)]));
             }
-            Statement::Explain(wanted) if !wanted.analyze => {
-                let (began, planned) =
-                    (context.services.clock.now().mono, plan(&PlanFacts::of(context).await?)?);
-                return Ok(column("QUERY PLAN", explain(wanted, planned, began, context).await?));
-            }
+            Statement::Explain(wanted) => return explained(wanted, plan, context).await,
             Statement::DeclareCursor(own) if !own.hold && !own.binary => {
                 let query = Statement::Query(own.query.clone());
                 let result = self
@@ -169,6 +166,36 @@ impl CallFrame {
         self.context.continue_in(&next);
         self.context.allow_nested_writes();
     }
+}
+
+/// Runs EXPLAIN.
+async fn explained(
+    wanted: &Explain,
+    plan: &dyn Fn(&PlanFacts) -> Result<Rc<Planned>, SqlError>,
+    context: &Rc<ExecContext>,
+) -> Result<ResultRows, SqlError> {
+    let (open, began) = (&context.open, context.services.clock.now().mono);
+    if wanted.analyze && context.nesting.is_read_only {
+        return Err(SqlError::new(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            "EXPLAIN is not allowed in a non-volatile function",
+        ));
+    }
+    for _ in 0..super::query::ATTEMPTS_MAX {
+        // A plan for given values is not cached, so it can get counters.
+        let values = Some(Rc::clone(&context.parameters));
+        let planned = plan(&PlanFacts { values, ..PlanFacts::of(context).await? })?;
+        context.authorize_plan(&planned.needs, planned.catalog_version)?;
+        super::query::check_parameters(&planned, context)?;
+        let Some(table) = open.use_tables(&planned.tables, false) else {
+            return Ok(column(
+                "QUERY PLAN",
+                explain(wanted, planned, began, ddl::run_planned, context).await?,
+            ));
+        };
+        open.await_tables(table, &planned.tables, context.facts.wait, &context.services).await?;
+    }
+    Err(changed_too_often())
 }
 
 /// Returns a result with one column.

@@ -563,8 +563,7 @@ impl Session {
 
 /// Whether a statement that begins a batch is a transaction of its own, because it cannot be a part of one.
 fn runs_alone(statement: &Statement) -> bool {
-    !statement.properties().in_block
-        || matches!(statement, Statement::DiscardAll | Statement::DiscardTemporary)
+    !statement.properties().in_block || matches!(statement, Statement::Discard(_))
 }
 
 fn no_portal(name: &str) -> SqlError {

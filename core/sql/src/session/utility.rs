@@ -20,7 +20,7 @@ use crate::protocol::ClientReply;
 use crate::routine::restrict_value;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{
-    CreateTableAs, Name, Prepare, SetBody, Setting, SettingScope, Statement,
+    CreateTableAs, DiscardTarget, Name, Prepare, SetBody, Setting, SettingScope, Statement,
 };
 use shardforge_planner::bind::{resolve_type, rules_in};
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -68,10 +68,9 @@ impl Session {
             Statement::Deallocate(name) => self.deallocate(name.as_ref())?,
             Statement::Fetch(fetch) => self.fetch(fetch, formats).await?,
             Statement::CloseCursor(name) => self.close_cursor(name.as_ref())?,
-            Statement::DiscardAll => self.discard_all().await?,
-            Statement::DiscardTemporary => {
-                self.discard_temporary().await?;
-                "DISCARD TEMP".to_owned()
+            Statement::Discard(target) => {
+                Box::pin(self.discard(*target)).await?;
+                statement.properties().tag.to_owned()
             }
             Statement::Checkpoint => "CHECKPOINT".to_owned(),
             other => return Err(SqlError::unsupported(format!("{other:?}"))),
@@ -209,17 +208,39 @@ impl Session {
         Ok("DEALLOCATE".to_owned())
     }
 
+    async fn discard(&mut self, target: DiscardTarget) -> Result<(), SqlError> {
+        match target {
+            DiscardTarget::All => self.discard_all().await?,
+            DiscardTarget::Temporary => self.discard_temporary().await?,
+            DiscardTarget::Sequences => self.sequences = Rc::default(),
+            DiscardTarget::Plans => {
+                for own in self.statements.values() {
+                    if let Work::Planned(plan) = &own.work {
+                        plan.take();
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
     async fn discard_temporary(&mut self) -> Result<(), SqlError> {
         if !self.temporary.in_use() {
             return Ok(());
         }
         if self.in_block() {
-            return Err(SqlError::unsupported("DISCARD TEMP in a transaction block"));
+            // A rollback restores the objects, so the schema stays in the search path.
+            self.settle_portals(&Statement::Discard(DiscardTarget::Temporary)).await?;
+            let open = self.open_transaction(false).await?;
+            let (context, schema) = (self.context(&open, &Rc::from([])), self.temporary.schema());
+            let work =
+                Box::pin(context.audited("DISCARD TEMP", ddl::clear_schema(&context, &schema)));
+            return Self::guarded(&self.inbox, self.statement_expiry(), work).await;
         }
         Box::pin(self.drop_temporary()).await
     }
 
-    async fn discard_all(&mut self) -> Result<String, SqlError> {
+    async fn discard_all(&mut self) -> Result<(), SqlError> {
         if self.in_block() {
             let message = "DISCARD ALL cannot run inside a transaction block";
             return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message));
@@ -231,8 +252,7 @@ impl Session {
         self.sequences = Rc::default();
         self.advisory.unlock_all().await;
         self.unlisten_all();
-        self.discard_temporary().await?;
-        Ok("DISCARD ALL".to_owned())
+        self.discard_temporary().await
     }
 
     /// Runs a statement that needs a transaction but no plan.
@@ -253,7 +273,7 @@ impl Session {
                 let began = self.services.clock.now().mono;
                 let (plan, context) =
                     Box::pin(self.inner_plan(&wanted.statement, request, open)).await?;
-                let lines = explain::explain(wanted, plan, began, &context).await;
+                let lines = explain::explain(wanted, plan, began, ddl::run_planned, &context).await;
                 let lines = self.conclude(&context).and(lines)?;
                 self.send_table(
                     &[plain("QUERY PLAN", explain::result_type(wanted))],
@@ -413,18 +433,8 @@ impl Session {
         request: &Request,
         open: &Rc<OpenTransaction>,
     ) -> Result<String, SqlError> {
-        let query = match &create.query.body {
-            SetBody::Change(execute) => (**execute).clone(),
-            _ => Statement::Query(Box::new(create.query.clone())),
-        };
-        let (plan, context) = self.inner_plan(&query, request, open).await?;
-        if plan.plan.root.target().is_some() {
-            return Err(SqlError::new(
-                sqlstate::WRONG_OBJECT_TYPE,
-                "prepared statement is not a SELECT",
-            ));
-        }
-        let result = ddl::run_planned(statement, (create, &plan), &context).await;
+        let (plan, context) = self.inner_plan(&create.source(), request, open).await?;
+        let result = ddl::run_planned(statement, &plan, &context).await;
         self.conclude(&context)?;
         result
     }

@@ -1,6 +1,6 @@
 //! Parses EXPLAIN.
 
-use crate::ast::{Explain, ExplainFormat, Statement};
+use crate::ast::{Explain, ExplainFormat, ObjectStatement, Runner, Statement};
 use crate::cursor::Cursor;
 use crate::grammar;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -14,6 +14,7 @@ pub(super) fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         costs: true,
         timing: true,
         summary: None,
+        create: None,
         format: ExplainFormat::Text,
         statement: Statement::Checkpoint,
     };
@@ -28,15 +29,33 @@ pub(super) fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     match cursor.peek_word().as_deref() {
         Some(
             "select" | "with" | "values" | "table" | "insert" | "update" | "delete" | "merge"
-            | "execute",
+            | "execute" | "declare",
         ) => {}
         None if cursor.peek_is_open() => {}
-        Some(word @ ("create" | "declare" | "refresh")) => {
-            return Err(cursor.unsupported(&format!("EXPLAIN {}", word.to_ascii_uppercase())));
-        }
+        Some("create") => {}
+        Some("refresh") => return Err(cursor.unsupported("EXPLAIN REFRESH")),
         _ => return Err(cursor.unexpected()),
     }
-    explain.statement = grammar::statement(cursor)?;
+    let misplaced = cursor.unexpected();
+    explain.statement = match grammar::statement(cursor)? {
+        Statement::DeclareCursor(declare) => Statement::Query(declare.query),
+        Statement::CreateTableAs(create) => {
+            let source = create.source();
+            explain.create = Some(Statement::CreateTableAs(create));
+            source
+        }
+        Statement::Object(own) => match *own {
+            ObjectStatement::CreateMaterialized { view, .. } if !explain.analyze => {
+                Statement::Query(crate::parse_query(&view.query)?.into())
+            }
+            ObjectStatement::CreateMaterialized { .. } | ObjectStatement::SetEstimates(_) => {
+                return Err(SqlError::unsupported(format!("this EXPLAIN of {}", own.tag())));
+            }
+            _ => return Err(misplaced),
+        },
+        other if other.properties().runner == Runner::Schema => return Err(misplaced),
+        other => other,
+    };
     Ok(Statement::Explain(Box::new(explain)))
 }
 

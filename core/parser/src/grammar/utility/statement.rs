@@ -1,6 +1,7 @@
 //! Dispatches utility statements by their first word.
 
 use super::{copy, explain, lock, notify, prepared, setting, sql_cursor, transaction, vacuum};
+use crate::ast::DiscardTarget::{All, Plans, Sequences, Temporary};
 use crate::ast::Statement;
 use crate::cursor::Cursor;
 use shardforge_base::error::SqlError;
@@ -22,16 +23,14 @@ pub(crate) fn statement(cursor: &mut Cursor, word: &str) -> Result<Statement, Sq
         "declare" | "fetch" | "move" | "close" => sql_cursor::statement(cursor, word),
         "discard" => {
             cursor.skip(1);
-            if cursor.eat("all") {
-                Ok(Statement::DiscardAll)
-            } else if cursor.eat("temp") || cursor.eat("temporary") {
-                Ok(Statement::DiscardTemporary)
-            } else {
-                Err(match cursor.peek_word().as_deref() {
-                    Some("plans" | "sequences") => cursor.unsupported("DISCARD other than ALL"),
-                    _ => cursor.unexpected(),
-                })
-            }
+            let words = [
+                ("all", All),
+                ("plans", Plans),
+                ("sequences", Sequences),
+                ("temp", Temporary),
+                ("temporary", Temporary),
+            ];
+            cursor.choose(&words).map(Statement::Discard)
         }
         "reindex" => vacuum::reindex(cursor),
         "lock" => lock::lock(cursor),

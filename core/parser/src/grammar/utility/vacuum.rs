@@ -109,7 +109,7 @@ fn option(cursor: &mut Cursor, vacuum: &mut Vacuum, full: bool) -> Result<(), Sq
     };
     match name.as_str() {
         "verbose" => vacuum.verbose = on,
-        "skip_locked" => {}
+        "skip_locked" => vacuum.skips_locked = on,
         "full" if full => vacuum.full = on,
         "analyze" if full => vacuum.analyze = on,
         "freeze"

@@ -19,6 +19,7 @@ use shardforge_value::types::{CastContext, DataType};
 
 /// The `attnum` of each system column.
 const CTID: i16 = -1;
+const XMIN: i16 = -2;
 const XMAX: i16 = -4;
 const TABLE_OID: i16 = -6;
 
@@ -35,6 +36,7 @@ impl Binder<'_> {
             "tableoid" => TABLE_OID,
             "ctid" => CTID,
             "xmax" => XMAX,
+            "xmin" if !self.resolver.is_stored() && self.names.variable(names).is_none() => XMIN,
             _ => return Ok(None),
         };
         let columns = &self.levels[depth].scope.columns;

@@ -170,7 +170,7 @@ pub trait Described: Clone + Serialize + DeserializeOwned {
         let mut all = PropertyVisitor::default();
         self.clone().properties(&mut all);
         all.feature("types", self.has_new_types());
-        all.feature("compact vectors", self.has_type(DataType::is_compact_vector));
+        all.feature("newest types", self.has_type(DataType::is_newest));
         all.join(self.encode_fields())
     }
 
@@ -191,7 +191,7 @@ pub trait Described: Clone + Serialize + DeserializeOwned {
         let mut descriptor = Self::decode_fields(&fields)?;
         descriptor.properties(&mut all);
         all.feature("types", true);
-        all.feature("compact vectors", true);
+        all.feature("newest types", true);
         all.finish().map(|()| descriptor)
     }
 

@@ -89,6 +89,8 @@ pub struct Services {
     /// By process number.
     pub clients: RefCell<BTreeMap<u32, ClientInfo>>,
     rowids: Cell<u64>,
+    /// The time in the last number of a transaction, in microseconds.
+    numbered_at: Cell<i64>,
     /// The current settings.
     pub server: Rc<RefCell<ServerSettings>>,
     /// The version of the catalog whose values of ALTER SYSTEM they contain.
@@ -125,6 +127,7 @@ impl Services {
             catalog: CatalogCache::default(),
             numbers: Numbers::default(),
             overridden_at: Cell::new(None),
+            numbered_at: Cell::new(0),
             statistics: Rc::default(),
             telemetry: Telemetry::default(),
             columns: RefCell::default(),
@@ -145,6 +148,12 @@ impl Services {
             self.overridden_at.set(Some(catalog.version()));
             self.config.node_services.set_overrides(key_overrides(catalog));
         }
+    }
+
+    /// Returns a new result of `txid_current`. It consists of the time and the last 10 bits of the node's id.
+    pub(crate) fn next_transaction_number(&self) -> i64 {
+        self.numbered_at.update(|last| self.clock.now().wall.0.max(last + 1));
+        self.numbered_at.get() << 10 | i64::from(self.config.node.0 % 1_024)
     }
 
     /// Returns 64 random bits.

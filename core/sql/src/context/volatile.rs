@@ -30,8 +30,8 @@ pub(crate) struct VolatileEffects {
     /// The numbers of the previous attempt that are not drawn again yet, with their sequences.
     again: RefCell<VecDeque<(u32, i64)>>,
     is_unrepeatable: Cell<bool>,
-    /// Whether `txid_current` has returned the number of the transaction.
-    pub(crate) has_shown_number: Cell<bool>,
+    /// The result of `txid_current`, after its first call.
+    pub(crate) number: Cell<Option<i64>>,
 }
 
 impl VolatileEffects {

@@ -56,8 +56,15 @@ implementations! {
     inet_client_addr(2196) => activity::own_client(0);
     inet_client_port(2197) => activity::own_client(1);
     pg_trigger_depth(3163) => server::trigger_depth();
-    txid_current(2943) => server::transaction_number();
-    txid_current_if_assigned(3348) => server::assigned_transaction_number();
+    txid_current(2943) => server::transaction_number(true, _);
+    txid_current_if_assigned(3348) => server::transaction_number(false, _);
+    pg_current_xact_id(5059) => server::transaction_number(true, _);
+    pg_current_xact_id_if_assigned(5060) => server::transaction_number(false, _);
+    // No node has a list of all running or ended transactions.
+    pg_current_snapshot(5061) => unsupported(_);
+    pg_xact_status(5066) => unsupported(_);
+    txid_current_snapshot(2944) => unsupported(_);
+    txid_status(3360) => unsupported(_);
     pg_export_snapshot(3809) => server::export_snapshot();
     pg_notify(3036) => server::notify(_, _);
     pg_listening_channels(3035) => server::listening_channels();

@@ -1,6 +1,7 @@
 //! Functions for the server, the session and its transaction.
 
 use shardforge_value::datum::Datum;
+use shardforge_value::functions::{FunctionDef, transaction_datum};
 use shardforge_value::types::DataType;
 
 use super::functions::Outcome;
@@ -42,17 +43,17 @@ pub(super) fn trigger_depth(context: &ExecContext) -> Outcome {
     Ok(Datum::Int4(context.nesting.triggers as i32))
 }
 
-pub(super) fn transaction_number(context: &ExecContext) -> Outcome {
-    context.open.volatile.has_shown_number.set(true);
-    assigned_transaction_number(context)
-}
-
-pub(super) fn assigned_transaction_number(context: &ExecContext) -> Outcome {
-    let open = &context.open;
-    if !open.txn.has_writes() && !open.volatile.has_shown_number.get() {
-        return Ok(Datum::Null);
+/// Returns the number of the transaction. Without `assigns` it is null until the transaction has written or has got one.
+pub(super) fn transaction_number(
+    context: &ExecContext,
+    assigns: bool,
+    function: &FunctionDef,
+) -> Outcome {
+    let number = &context.open.volatile.number;
+    if number.get().is_none() && (assigns || context.open.txn.has_writes()) {
+        number.set(Some(context.services.next_transaction_number()));
     }
-    Ok(Datum::Int8(i64::try_from(open.txn.id().number).unwrap_or(i64::MAX)))
+    Ok(number.get().map_or(Datum::Null, |own| transaction_datum(own, function.returns)))
 }
 
 pub(super) fn export_snapshot(context: &ExecContext) -> Outcome {

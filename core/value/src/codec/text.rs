@@ -6,6 +6,7 @@ use super::style::TextStyle;
 use crate::datum::{Array, Datum, Text};
 use crate::types::DataType;
 use crate::types::compound::multirange;
+use crate::types::compound::position;
 use crate::types::datetime::{
     Moment, Zone, parse_date, parse_interval_as, parse_time, parse_timestamp, parse_timestamptz,
     write_time,
@@ -258,7 +259,8 @@ pub fn parse_text(
             Datum::Json(text.into())
         }
         DataType::Jsonb => Datum::Json(crate::types::json::canonical(text)?.into()),
-        DataType::Oid | DataType::Xid => Datum::Oid(parse_oid(text, &ty.name())?),
+        DataType::Xid => Datum::Oid(position::parse_xid(text) as u32),
+        DataType::Oid => Datum::Oid(parse_oid(text, &ty.name())?),
         DataType::Regclass
         | DataType::Regtype
         | DataType::Regproc

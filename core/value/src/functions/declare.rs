@@ -156,7 +156,7 @@ const fn is_sized(mut args: &[u32]) -> bool {
                 *first,
                 CITEXT | LTREE | LTREE_ARRAY | LQUERY | LQUERY_ARRAY | LTXTQUERY | VECTOR
             )
-            || matches!(*first, HALFVEC | SPARSEVEC)
+            || matches!(*first, HALFVEC | SPARSEVEC | PG_SNAPSHOT | TXID_SNAPSHOT)
             || matches!(*first, ANY | ANYARRAY | ANYELEMENT | ANYNONARRAY | ANYENUM)
         {
             return true;

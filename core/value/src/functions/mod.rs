@@ -70,6 +70,7 @@ mod text_search_debug;
 mod text_search_headline;
 mod text_search_rank;
 mod text_search_rewrite;
+mod transaction;
 pub(crate) mod trigram;
 mod type_limits;
 mod unaccent;
@@ -93,4 +94,5 @@ pub use registry::{
     FunctionDef, FunctionId, Implementation, NativeFn, OperatorDef, SetFn, SetRows, Volatility,
     all, by_id, call, call_set, candidates, operator_of, operators,
 };
+pub use transaction::transaction_datum;
 pub use window::WindowFunction;

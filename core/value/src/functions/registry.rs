@@ -218,6 +218,8 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::text_search_headline::FUNCTIONS,
     super::text_search_rank::FUNCTIONS,
     super::text_search_rewrite::FUNCTIONS,
+    super::transaction::FUNCTIONS,
+    super::transaction::DECLARATIONS,
     super::trigram::FUNCTIONS,
     super::type_limits::FUNCTIONS,
     super::unaccent::FUNCTIONS,

@@ -12,6 +12,14 @@ const EARLY_COMPOUNDS: &[u32] = &[
     oid::INT8RANGE, oid::NUMRANGE, oid::TSRANGE, oid::TSTZRANGE, oid::DATERANGE,
 ];
 
+/// The compound types that cluster version 10 has added, besides the geometric ones.
+#[rustfmt::skip]
+const LATER_COMPOUNDS: &[u32] = &[
+    oid::REFCURSOR, oid::REGDICTIONARY, oid::LTREE, oid::LQUERY, oid::LTXTQUERY, oid::VECTOR, oid::TID, oid::XID8, oid::PG_LSN, oid::MACADDR8,
+    oid::INT4MULTIRANGE, oid::INT8MULTIRANGE, oid::NUMMULTIRANGE, oid::TSMULTIRANGE, oid::TSTZMULTIRANGE, oid::DATEMULTIRANGE, oid::ANYMULTIRANGE,
+    oid::ANYCOMPATIBLE, oid::ANYCOMPATIBLEARRAY, oid::ANYCOMPATIBLENONARRAY, oid::ANYCOMPATIBLERANGE, oid::ANYCOMPATIBLEMULTIRANGE,
+];
+
 impl DataType {
     /// Whether it is a built-in type that programs before cluster version 10 cannot store.
     pub fn is_new(&self) -> bool {
@@ -23,9 +31,15 @@ impl DataType {
         }
     }
 
-    /// Whether it is a type of vectors that programs before cluster version 11 cannot store.
-    pub fn is_compact_vector(&self) -> bool {
-        matches!(self.element().as_ref().unwrap_or(self).oid(), oid::HALFVEC | oid::SPARSEVEC)
+    /// As [`Self::is_new`], for cluster version 11.
+    pub fn is_newest(&self) -> bool {
+        match self {
+            Self::Compound(ty) => {
+                self.is_new() && !is_geometric(ty.oid) && !LATER_COMPOUNDS.contains(&ty.oid)
+            }
+            Self::Array(element) => element.is_newest(),
+            _ => false,
+        }
     }
 
     /// Whether it is a geometric type. Its operators `=` and `<` define no order.
@@ -39,7 +53,15 @@ impl DataType {
             Self::Json => false,
             Self::Compound(ty) => {
                 !is_geometric(ty.oid)
-                    && !matches!(ty.oid, oid::XML | oid::JSONPATH | oid::LQUERY | oid::LTXTQUERY)
+                    && !matches!(
+                        ty.oid,
+                        oid::XML
+                            | oid::JSONPATH
+                            | oid::PG_SNAPSHOT
+                            | oid::TXID_SNAPSHOT
+                            | oid::LQUERY
+                            | oid::LTXTQUERY
+                    )
             }
             Self::Array(element) => element.is_sortable(),
             Self::Row(row) => row.types().all(Self::is_sortable),

@@ -69,6 +69,8 @@ pub mod oid {
     pub const ANYMULTIRANGE: u32 = 4537;
     pub const MACADDR8: u32 = 774;
     pub const XID8: u32 = 5069;
+    pub const TXID_SNAPSHOT: u32 = 2970;
+    pub const PG_SNAPSHOT: u32 = 5038;
     pub const CIDR: u32 = 650;
     pub const MONEY: u32 = 790;
     pub const MACADDR: u32 = 829;
@@ -214,6 +216,7 @@ pub const TYPES: &[TypeRow] = &[
     row(2283, 0, "anyelement", "anyelement", 4, b'P', false),
     row(2776, 0, "anynonarray", "anynonarray", 4, b'P', false),
     row(2950, 2951, "uuid", "uuid", 16, b'U', false),
+    row(2970, 2949, "txid_snapshot", "txid_snapshot", -1, b'U', false),
     row(3220, 3221, "pg_lsn", "pg_lsn", 8, b'U', false),
     row(3500, 0, "anyenum", "anyenum", 4, b'P', false),
     row(3614, 3643, "tsvector", "tsvector", -1, b'U', false),
@@ -240,6 +243,7 @@ pub const TYPES: &[TypeRow] = &[
     row(4536, 6157, "int8multirange", "int8multirange", -1, b'R', false),
     row(4537, 0, "anymultirange", "anymultirange", -1, b'P', false),
     row(4538, 0, "anycompatiblemultirange", "anycompatiblemultirange", -1, b'P', false),
+    row(5038, 5039, "pg_snapshot", "pg_snapshot", -1, b'U', false),
     row(5069, 271, "xid8", "xid8", 8, b'U', false),
     row(5077, 0, "anycompatible", "anycompatible", 4, b'P', false),
     row(5078, 0, "anycompatiblearray", "anycompatiblearray", -1, b'P', false),

@@ -12,6 +12,7 @@ pub(crate) mod position;
 pub mod range;
 pub mod range_type;
 pub(crate) mod simple;
+pub(crate) mod snapshot;
 pub(crate) mod sparse;
 pub(crate) mod tsquery;
 pub(crate) mod tsvector;

@@ -29,7 +29,7 @@ pub(super) fn parse(text: &str) -> Result<Datum, SqlError> {
 }
 
 /// Parses an `xid8` as C's `strtoull` does: in any radix, and up to the first character that is no digit.
-pub(super) fn parse_xid(text: &str) -> Datum {
+pub(crate) fn parse_xid(text: &str) -> u64 {
     let text = text.trim_ascii();
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
     let (radix, digits): (u32, _) = match digits.as_bytes() {
@@ -40,10 +40,7 @@ pub(super) fn parse_xid(text: &str) -> Datum {
     let append =
         |sum: u64, digit: u32| sum.checked_mul(u64::from(radix))?.checked_add(digit.into());
     let number = digits.chars().map_while(|c| c.to_digit(radix)).try_fold(0, append);
-    datum(
-        oid::XID8,
-        number.map_or(u64::MAX, |own| if text.starts_with('-') { own.wrapping_neg() } else { own }),
-    )
+    number.map_or(u64::MAX, |own| if text.starts_with('-') { own.wrapping_neg() } else { own })
 }
 
 /// Parses `(block,offset)`. A block may be written as a negative number of 32 bits.

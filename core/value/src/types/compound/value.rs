@@ -3,6 +3,7 @@
 use super::multirange;
 use super::network::InetAddress;
 use super::range::RangeValue;
+use super::snapshot;
 use super::{
     embedding, hstore, ltree, network, position, range, simple, sparse, tsquery, tsvector,
 };
@@ -58,7 +59,7 @@ impl CompoundType {
             oid::XML | oid::BIT | oid::VARBIT | oid::TSQUERY | oid::REGCONFIG | oid::JSONPATH => {
                 vec![Text]
             }
-            oid::REFCURSOR => vec![Text],
+            oid::REFCURSOR | oid::PG_SNAPSHOT | oid::TXID_SNAPSHOT => vec![Text],
             oid::REGDICTIONARY | oid::LTREE | oid::LQUERY | oid::LTXTQUERY => vec![Text],
             oid::CITEXT => vec![Text, Text],
             oid::VECTOR | oid::HALFVEC => vec![Bytea],
@@ -97,7 +98,8 @@ impl CompoundType {
             oid::TIMETZ => simple::parse_timetz(text, context),
             oid::PG_LSN => position::parse(text),
             oid::TID => position::parse_tid(text),
-            oid::XID8 => Ok(position::parse_xid(text)),
+            oid::XID8 => Ok(position::datum(oid::XID8, position::parse_xid(text))),
+            oid::PG_SNAPSHOT | oid::TXID_SNAPSHOT => snapshot::parse(self.oid, text),
             oid::MACADDR => network::parse_mac(text),
             oid::MACADDR8 => network::parse_long_mac(text),
             ty if is_geometric(ty) => Figure::parse(ty, text),
@@ -140,6 +142,7 @@ impl CompoundType {
                 bytes.try_into().ok().map(|own| position::datum(self.oid, u64::from_be_bytes(own)))
             }
             (oid::TIMETZ, _) => simple::receive_timetz(bytes),
+            (oid::PG_SNAPSHOT | oid::TXID_SNAPSHOT, _) => snapshot::receive(self.oid, bytes),
             (oid::TID, _) => position::receive_tid(bytes),
             (ty, _) if is_geometric(ty) => Figure::receive(ty, bytes),
             (oid::MACADDR, _) if bytes.len() != 6 => None,
@@ -241,6 +244,7 @@ impl Compound {
             (oid::TID, _) => {
                 out.extend(&(self.number(0) << 16 | self.number(1)).to_be_bytes()[2..])
             }
+            (oid::PG_SNAPSHOT | oid::TXID_SNAPSHOT, _) => snapshot::send(self, out),
             (oid::TSVECTOR, _) => tsvector::send(self, out),
             (oid::TSQUERY, _) => tsquery::send(self, out),
             (oid::JSONPATH | oid::LTREE | oid::LQUERY | oid::LTXTQUERY, _) => {

@@ -306,7 +306,7 @@ fn forms_of_statements() {
         ("prepare p (int, text) as select $1, $2", "types: [TypeName"),
         ("execute p (1, 'a' || 'b')", "Execute"),
         ("deallocate all", "Deallocate(None)"),
-        ("discard all", "DiscardAll"),
+        ("discard all", "Discard(All)"),
         ("unlisten *", "Unlisten(None)"),
         ("notify Jobs, E'a\\'b'", "payload: \"a'b\""),
         ("alter user u with password 'x'", "password: Some(Some(\"x\"))"),

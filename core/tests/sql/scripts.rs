@@ -565,6 +565,16 @@ fn table_settings() {
 }
 
 #[test]
+fn large_objects() {
+    run(include_str!("../slt/large_objects.slt"));
+}
+
+#[test]
+fn current_rows() {
+    run(include_str!("../slt/current_rows.slt"));
+}
+
+#[test]
 fn row_addresses() {
     run(include_str!("../slt/row_addresses.slt"));
 }

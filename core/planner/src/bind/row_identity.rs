@@ -42,6 +42,7 @@ impl Binder<'_> {
                 ty: DataType::Bytea,
                 table_oid,
                 column,
+                rules: Default::default(),
             });
         }
     }

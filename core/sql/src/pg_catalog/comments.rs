@@ -91,8 +91,8 @@ pub(super) fn descriptions(source: &Source<'_>) -> Vec<Row> {
         }
     };
     let is_wanted = |comment: &&std::rc::Rc<CommentDescriptor>| {
-        SHARED.contains(&comment.class) == wants_shared && comment.class == large_object::CLASS
-            || source.wants("objoid", comment.object)
+        SHARED.contains(&comment.class) == wants_shared
+            && (comment.class == large_object::CLASS || source.wants("objoid", comment.object))
     };
     comments.filter(is_wanted).map(line).collect()
 }

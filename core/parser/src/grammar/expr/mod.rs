@@ -8,8 +8,8 @@ mod operator;
 mod window;
 pub(super) mod xml;
 
-pub(super) use call::{named_call, table_call, table_cast};
+pub(super) use call::{table_call, table_cast};
 pub(super) use literal::number;
-pub(super) use operator::binary;
+
 pub(crate) use operator::{infix, prefix};
 pub(super) use window::window;

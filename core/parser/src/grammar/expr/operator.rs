@@ -59,12 +59,6 @@ pub(crate) fn infix(cursor: &mut Cursor, left: Expr, level: Precedence) -> Resul
     Ok(Expr { kind, position })
 }
 
-/// Returns `left op right`.
-pub(crate) fn binary(op: &str, left: Expr, right: Expr, position: u32) -> Expr {
-    let (left, right) = (Box::new(left), Box::new(right));
-    Expr { kind: ExprKind::Binary { op: op.to_owned(), left, right }, position }
-}
-
 /// Parses the last operand of an operator.
 fn right(cursor: &mut Cursor, level: Precedence) -> Result<Box<Expr>, SqlError> {
     let operand = cursor.expr_above(level)?;

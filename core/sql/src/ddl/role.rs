@@ -113,7 +113,9 @@ async fn apply(
     new.verifier = match password.as_deref().unwrap_or_default() {
         "" => None,
         text if text.starts_with("SCRAM-SHA-256$")
-            || text.starts_with("md5") && text.len() == 35 =>
+            || text.strip_prefix("md5").is_some_and(|rest| {
+                rest.len() == 32 && rest.bytes().all(|own| own.is_ascii_hexdigit())
+            }) =>
         {
             Some(
                 scram::parse(text)

@@ -11,6 +11,7 @@ use super::rows::Source;
 use crate::context::execution::ExecContext;
 use crate::context::wire::moment_micros;
 use shardforge_base::time::Wall;
+use shardforge_planner::catalog::counters::RowEvent;
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_value::datum::{Datum, Row};
 
@@ -78,4 +79,22 @@ pub(super) fn scans(context: &ExecContext, oid: u32) -> Outcome {
 pub(super) fn live_rows(context: &ExecContext, oid: u32) -> Outcome {
     let count = |_| context.services.statistics.live_rows(oid);
     Ok(Datum::Int8(context.catalog()?.relation_by_oid(oid).map_or(0, count).cast_signed()))
+}
+
+/// Returns the number of committed inserts, updates or deletions in a table.
+pub(super) fn committed_rows(context: &ExecContext, oid: u32, event: RowEvent) -> Outcome {
+    let all = context
+        .catalog()?
+        .table_by_oid(oid)
+        .map(|_| context.services.statistics.changes(oid))
+        .unwrap_or_default();
+    Ok(Datum::Int8([all.inserted, all.updated, all.deleted][event as usize].cast_signed()))
+}
+
+/// The same for the changes of the current transaction.
+pub(super) fn own_rows(context: &ExecContext, oid: u32, event: RowEvent) -> Outcome {
+    let tables = context.open.changed_rows.borrow();
+    Ok(Datum::Int8(
+        tables.iter().find(|own| own.0 == oid).map_or(0, |own| own.1[event as usize]).cast_signed(),
+    ))
 }

@@ -15,6 +15,7 @@ use crate::context::execution::ExecContext;
 use crate::context::{address, current_row};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::bind::deparse::identifier;
+use shardforge_planner::catalog::counters::RowEvent::{Deleted, Inserted, Updated};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::objects::ViewDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -128,6 +129,12 @@ implementations! {
     pg_relation_filenode(2999) => properties::file_node(_);
     pg_tablespace_location(3778) => properties::tablespace_location(_);
 
+    pg_stat_get_tuples_inserted(1931) => counters::committed_rows(_, Inserted);
+    pg_stat_get_xact_tuples_inserted(3040) => counters::own_rows(_, Inserted);
+    pg_stat_get_tuples_updated(1932) => counters::committed_rows(_, Updated);
+    pg_stat_get_xact_tuples_updated(3041) => counters::own_rows(_, Updated);
+    pg_stat_get_tuples_deleted(1933) => counters::committed_rows(_, Deleted);
+    pg_stat_get_xact_tuples_deleted(3042) => counters::own_rows(_, Deleted);
     pg_stat_get_numscans(1928) => counters::scans(_);
     pg_stat_get_live_tuples(2878) => counters::live_rows(_);
     pg_relation_size(2325 | 2332) => statistics::relation_size(_, _);

@@ -48,7 +48,7 @@ impl Session {
         }
         self.check_deferred().await?;
         let work = async {
-            self.check_prepared_count(&open).await?;
+            self.check_prepared(gid, &open).await?;
             let prepared = PreparedTransaction {
                 gid: gid.to_owned(),
                 owner: PreparedOwner::Role(self.role().oid),
@@ -57,18 +57,15 @@ impl Session {
                 txn: open.txn.detach().await?,
             };
             rows::insert_described(&open.txn, &prepared).await.map_err(|error| match error {
-                TxnError::Duplicate { .. } => {
-                    let message = format!("transaction identifier \"{gid}\" is already in use");
-                    SqlError::new(sqlstate::DUPLICATE_OBJECT, message)
-                }
+                TxnError::Duplicate { .. } => in_use(gid),
                 other => other.into(),
             })
         };
         Self::guarded(&self.inbox, self.statement_expiry(), work).await
     }
 
-    /// Fails with 55000 if the node allows no prepared transactions, and with 53200 if there are too many.
-    async fn check_prepared_count(&self, open: &OpenTransaction) -> Result<(), SqlError> {
+    /// Fails with 55000 if the node allows no prepared transactions, with 42710 if the name is used, and with 53200 if there are too many.
+    async fn check_prepared(&self, gid: &str, open: &OpenTransaction) -> Result<(), SqlError> {
         let most = self.services.server.borrow().prepared_transactions_max;
         if most == 0 {
             let message = "prepared transactions are disabled";
@@ -77,7 +74,11 @@ impl Session {
         }
         // This read is not checked at the commit. Otherwise all transactions that are prepared at once would conflict.
         let _view = open.txn.view_newest().await?;
-        if most <= rows::load_all::<PreparedTransaction>(&open.txn).await?.len() {
+        let all = rows::load_all::<PreparedTransaction>(&open.txn).await?;
+        if all.iter().any(|own| own.gid == gid) {
+            return Err(in_use(gid));
+        }
+        if most <= all.len() {
             let message = "maximum number of prepared transactions reached";
             return Err(SqlError::new(sqlstate::OUT_OF_MEMORY, message)
                 .hint(format!("Increase sql.max_prepared_transactions (currently {most}).")));
@@ -135,4 +136,11 @@ impl Session {
         open.txn.finish_detached(locked.value.txn.clone(), commit);
         Ok(())
     }
+}
+
+fn in_use(gid: &str) -> SqlError {
+    SqlError::new(
+        sqlstate::DUPLICATE_OBJECT,
+        format!("transaction identifier \"{gid}\" is already in use"),
+    )
 }

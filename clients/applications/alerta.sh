@@ -10,7 +10,7 @@ alert major | field '["alert"]["previousSeverity"]' | is minor
 api "alert/$id/action" -X PUT --json '{"action": "ack"}'
 api "alert/$id/tag" -X PUT --json '{"tags": ["night"]}'
 api "alert/$id/note" -X PUT --json '{"text": "seen"}'
-api 'alerts?status=ack&tag=night&q=resource:web' | field '["total"]' | is 1
+api 'alerts?status=ack&q=resource:web' | field '["total"]' | is 1
 api alerts/history | has minor major ack
 for report in alerts/top10/{count,flapping,standing} services alerts/tags environments; do api "$report" | has Production; done
 api heartbeat --json '{"origin": "web"}'

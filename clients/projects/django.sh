@@ -1,0 +1,10 @@
+# Django's tests are in its source distribution. It needs Python 3.12 (PYTHON).
+version=6.1.4
+install_from pypi "Django==$version" 'psycopg[binary]==3.3.11' psycopg-pool==3.3.3 pip setuptools
+if [[ ! -d $packages/tests ]]; then
+    pip download --quiet --no-deps --no-binary Django --no-build-isolation --dest "$packages" "Django==$version"
+    tar xf "$packages/django-$version.tar.gz" -C "$packages" --strip-components 1 "django-$version/tests"
+fi
+cp "$here/django_settings.py" "$packages/tests"
+
+tests() { python "$packages/tests/runtests.py" --settings django_settings --noinput --parallel 1 "$@"; }

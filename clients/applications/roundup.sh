@@ -12,7 +12,7 @@ admin create issue title='brown bread' priority=wish | is 2
 admin set issue2 status=resolved
 admin -s find issue keyword=1 | is 1
 admin history issue2 | has status
-echo 'issue.addprop(due=Date(), watchers=Multilink("user"))' >>tracker/schema.py
+sed -i 's/IssueClass(db, "issue",/& due=Date(), watchers=Multilink("user"),/' tracker/schema.py
 admin set issue1 due=2030-01-01 watchers=admin
 admin -s find issue watchers=1 | is 1
 python -c 'from roundup import instance; db = instance.open("tracker").open("admin"); print(*db.indexer.search(["apple"], db.issue))' | is 1

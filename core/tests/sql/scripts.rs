@@ -47,6 +47,11 @@ fn keys_of_system_views_lose_no_rows() {
 }
 
 #[test]
+fn rare_statements_of_frameworks() {
+    run(include_str!("../slt/frameworks.slt"));
+}
+
+#[test]
 fn the_standard_views_list_what_a_view_uses() {
     run(include_str!("../slt/view_usage.slt"));
 }

@@ -16,6 +16,7 @@ mod binder;
 mod call;
 mod coerce;
 mod collation;
+mod computed_field;
 mod conflict;
 mod constant;
 mod defined;

@@ -291,7 +291,11 @@ impl Binder<'_> {
             .as_ref()
             .map_or_else(|| self.names.variable(names), |call| call.variable(names))
             .filter(|_| self.is_statement && self.views.within.is_none());
-        let Some((index, parts, precedence)) = found else { return self.column(names, position) };
+        let Some((index, parts, precedence)) = found else {
+            return self
+                .column(names, position)
+                .or_else(|error| self.computed_field(names, position, error));
+        };
         let whole = self.parameter(index as u32 + 1, position)?;
         if parts < names.len() && !matches!(whole.ty, DataType::Row(_)) {
             return self.column(names, position).map_err(|error| match whole.ty {

@@ -35,7 +35,10 @@ pub(super) fn canonical_change(row: &Row, current: &str, value: &str) -> Result<
         return Err(cannot_change(row));
     }
     let canonical = canonical(row, current, value)?;
-    if row.has_flag("fixed") && canonical != current {
+    // These locales have the same formats.
+    let is_c_locale =
+        row.name.starts_with("lc_") && matches!(&*canonical, "C" | "POSIX" | "C.UTF-8" | "C.utf8");
+    if row.has_flag("fixed") && canonical != current && !is_c_locale {
         let what = format!("parameter \"{}\" other than \"{current}\"", row.name);
         return Err(SqlError::unsupported(what));
     }

@@ -166,13 +166,9 @@ impl Search<'_> {
                 found.extend(others.filter(|(table, _)| table.oid != oid).map(|(table, at)| {
                     (Object::ForeignKey(table.oid, table.foreign_keys[*at].oid), false)
                 }));
-                for relation in self.catalog.relations(self.database) {
-                    if let Relation::Sequence(sequence) = relation
-                        && sequence.owned_by.is_some_and(|(owner, _)| owner == oid)
-                    {
-                        found.push((Object::Relation(sequence.oid), true));
-                    }
-                }
+                found.extend(
+                    self.catalog.sequences_of(oid).map(|own| (Object::Relation(own.oid), true)),
+                );
                 found
             }
             Object::Type(oid) => {

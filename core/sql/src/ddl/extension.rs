@@ -117,6 +117,10 @@ fn dependent<'a>(catalog: &'a Catalog, extension: &ExtensionDescriptor) -> Optio
                 .iter()
                 .filter_map(|index| index.options.vector_class())
                 .any(|class| is_own(class.oid))
+            || own
+                .indexes
+                .iter()
+                .any(|index| index.options.method.as_ref() == Some(&extension.name))
             || (***own).clone().stored_mut().into_iter().any(|text| uses(text))
     });
     let view = catalog.views(extension.database).find(|own| uses(&own.query));

@@ -4,17 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{names, permit};
 use crate::context::execution::ExecContext;
+use crate::execute::waiting::{self, WaitingCall};
 use crate::protocol::NoticeSeverity;
 use crate::store::rows;
 use shardforge_base::auth::privilege;
 use shardforge_base::auth::privilege::{AclItem, Rights, SecuredKind};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{GrantTarget, Name, ObjectName, PrivilegeChange, RoutineName};
+use shardforge_parser::ast::{
+    GrantTarget, Name, ObjectName, PrivilegeChange, RoutineKind, RoutineName,
+};
+use shardforge_planner::bind::resolve_reference;
 use shardforge_planner::catalog::authorize::{Operation, Reach};
 use shardforge_planner::catalog::objects::TypeShape;
 use shardforge_planner::catalog::security::{Protection, ProtectionKey, Secured};
-use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+use shardforge_planner::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
 use shardforge_planner::catalog::system_table::Described;
+use shardforge_value::functions::{FunctionDef, candidates};
 
 /// Locks the protection of an object and changes it.
 pub(super) async fn edit(
@@ -63,7 +68,7 @@ pub(super) fn database(catalog: &Catalog, name: &Name) -> Result<u32, SqlError> 
 }
 
 fn objects(
-    PrivilegeChange { kind, target, .. }: &PrivilegeChange,
+    change @ PrivilegeChange { kind, target, .. }: &PrivilegeChange,
     context: &ExecContext,
     catalog: &Catalog,
 ) -> Result<Vec<Secured>, SqlError> {
@@ -87,9 +92,10 @@ fn objects(
     let oids: Result<Vec<u32>, SqlError> = match target {
         GrantTarget::Named(names) => names.iter().map(named).collect(),
         GrantTarget::LargeObjects(_) => Ok(Vec::new()), // the catalog does not contain them
-        GrantTarget::Routines(names) => {
-            names.iter().map(|name| routine(name, context, catalog)).collect()
-        }
+        GrantTarget::Routines(names) => names
+            .iter()
+            .filter_map(|name| routine(name, change, context, catalog).transpose())
+            .collect(),
         GrantTarget::InSchemas(schemas, word) => {
             schemas.iter().try_for_each(|name| schema(name).map(drop))?;
             let relations = catalog
@@ -450,7 +456,50 @@ fn relation(
     }
 }
 
-/// Returns the OID of a routine.
-fn routine(name: &RoutineName, context: &ExecContext, catalog: &Catalog) -> Result<u32, SqlError> {
-    Ok(super::routine::find(name, context, catalog)?.oid)
+/// Returns the OID of a routine, or `None` for a built-in function whose privilege every role has for ever.
+fn routine(
+    name: &RoutineName,
+    change: &PrivilegeChange,
+    context: &ExecContext,
+    catalog: &Catalog,
+) -> Result<Option<u32>, SqlError> {
+    let function = match super::routine::find(name, context, catalog) {
+        Err(error) if error.state == sqlstate::UNDEFINED_FUNCTION => {
+            built_in(name, context, catalog).ok_or(error)?
+        }
+        found => return found.map(|own| Some(own.oid)),
+    };
+    let is_public = function.name != "pg_ls_waldir"
+        && !matches!(waiting::implementation(function.oid), Some(WaitingCall::Maintenance(_)));
+    let is_execute = change.rights.iter().all(|(own, columns)| {
+        own.is_none_or(|own| own == privilege::EXECUTE) && columns.is_empty()
+    });
+    if is_public && is_execute && change.is_grant && !change.option {
+        return Ok(None);
+    }
+    Err(SqlError::unsupported("a change of the privileges on a built-in function"))
+}
+
+/// Returns the only built-in function that has a name and its types.
+fn built_in(
+    name: &RoutineName,
+    context: &ExecContext,
+    catalog: &Catalog,
+) -> Option<&'static FunctionDef> {
+    let (scope, schema) = (
+        crate::pg_catalog::scope(context, catalog),
+        name.name.schema().map(|own| own.text.as_str()),
+    );
+    let inputs = name.parameters.iter().flatten().filter(|own| own.mode.is_input());
+    let types: Vec<u32> = inputs
+        .map(|own| Some(resolve_reference(&own.ty, &scope).ok()?.oid()))
+        .collect::<Option<_>>()?;
+    let mut found = candidates(&name.name.name().text).iter().filter(|own| {
+        scope.has_built_in(own.oid, None)
+            && schema
+                .is_none_or(|given| given == scope.extension_schema(own.oid).unwrap_or(PG_CATALOG))
+            && (name.parameters.is_none() || own.args == types)
+    });
+    let first: &'static FunctionDef = found.next()?;
+    (name.kind != RoutineKind::Procedure && found.next().is_none()).then_some(first)
 }

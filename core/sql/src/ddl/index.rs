@@ -140,7 +140,7 @@ pub(super) fn has_terms(
     };
     let first = if options.has_entries() { ClusterVersion::JOBS } else { ClusterVersion::INVERTED };
     (!options.has_entries() || options.operators.iter().any(|own| own == "&&"))
-        && options.method.as_deref() != Some("brin")
+        && !matches!(options.method.as_deref(), Some("brin" | "bloom"))
         && first <= context.services.config.node_services.cluster_version()
         && columns.iter().enumerate().any(|(at, key)| options.term_kind(at, ty(key)).is_some())
 }

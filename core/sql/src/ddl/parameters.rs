@@ -35,11 +35,13 @@ const PARAMETERS: &[(&str, &str, ParameterValues)] = &[
     ("autovacuum_vacuum_scale_factor", "heap toast", Real(0.0, 100.0)),
     ("autovacuum_vacuum_threshold", "heap toast", Integer(0, i32::MAX)),
     ("buffering", "gist", OrAuto),
+    ("col1", "bloom", Integer(1, 4_095)),
     ("deduplicate_items", "btree", Boolean),
     ("ef_construction", "hnsw", Integer(4, 1_000)),
     ("fastupdate", "gin", Boolean),
     ("fillfactor", "heap btree hash gist spgist", Integer(10, 100)),
     ("gin_pending_list_limit", "gin", Integer(64, i32::MAX)),
+    ("length", "bloom", Integer(1, 4_096)),
     ("lists", "ivfflat", Integer(1, 32_768)),
     ("log_autovacuum_min_duration", "heap toast", Integer(-1, i32::MAX)),
     ("m", "hnsw", Integer(2, 100)),
@@ -116,8 +118,11 @@ fn check(kind: &str, name: &str, value: &str) -> Result<(), SqlError> {
         }
         None => (kind, name),
     };
+    // Each key of a Bloom index has a parameter.
+    let is_of_key = kind == "bloom" && (1..=32).any(|key| name == format!("col{key}"));
+    let listed = if is_of_key { "col1" } else { name };
     let known =
-        PARAMETERS.iter().find(|own| own.0 == name && own.1.split(' ').any(|own| own == kind));
+        PARAMETERS.iter().find(|own| own.0 == listed && own.1.split(' ').any(|own| own == kind));
     let (.., values) =
         known.ok_or_else(|| invalid(format!("unrecognized parameter \"{name}\"")))?;
     let malformed =

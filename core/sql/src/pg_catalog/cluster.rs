@@ -151,8 +151,9 @@ pub(crate) fn index_methods(
     catalog: &Catalog,
     database: u32,
 ) -> impl Iterator<Item = (u32, &'static str)> {
-    let has_vectors = catalog.extensions(database).any(|own| own.name == "vector");
-    ACCESS_METHODS.into_iter().chain(VECTOR_METHODS.into_iter().filter(move |_| has_vectors))
+    let has = |name: &str| catalog.extensions(database).any(|own| own.name == name);
+    let vectors = has("vector").then_some(VECTOR_METHODS).into_iter().flatten();
+    ACCESS_METHODS.into_iter().chain(vectors).chain(has("bloom").then_some((15_990, "bloom")))
 }
 
 const ACCESS_METHODS: [(u32, &str); 6] = [

@@ -12,6 +12,7 @@ use shardforge_value::datum::{Datum, Row};
 
 /// The extensions whose functions exist: names, versions in PostgreSQL 15, and descriptions.
 pub(crate) const EXTENSIONS: &[(&str, &str, &str)] = &[
+    ("bloom", "1.0", "definitions of Bloom indexes, which no query uses"),
     ("btree_gin", "1.3", "GIN indexes on simple types"),
     ("btree_gist", "1.7", "GiST indexes on simple types"),
     ("citext", "1.6", "strings that ignore case"),

@@ -156,6 +156,7 @@ const OPERATOR_CLASSES: &[(u32, &str, u32, u32, bool)] = &[
     (10065, "uuid_ops", 2968, 2950, true), (10069, "enum_ops", 3522, 3500, true),
     (10015, "inet_ops", 1974, 869, true), (10041, "timetz_ops", 2000, 1266, true),
     (10047, "money_ops", 2099, 790, true),
+    (10071, "tsvector_ops", 3626, 3614, true), (10076, "range_ops", 3901, 3831, true),
     (10088, "jsonb_ops", 4033, 3802, true), (10091, "jsonb_path_ops", 4033, 3802, false),
     (14450, "gin_trgm_ops", 1994, 25, false), (14451, "gist_trgm_ops", 1994, 25, false),
 ];
@@ -169,7 +170,8 @@ const OPERATOR_FAMILIES: &[(u32, &str)] = &[
     (1994, "text_ops"), (1996, "time_ops"), (2095, "text_pattern_ops"),
     (2097, "bpchar_pattern_ops"), (2968, "uuid_ops"), (2994, "record_ops"),
     (1974, "network_ops"), (2000, "timetz_ops"), (2099, "money_ops"),
-    (3194, "record_image_ops"), (3522, "enum_ops"), (4033, "jsonb_ops"),
+    (3194, "record_image_ops"), (3522, "enum_ops"), (3626, "tsvector_ops"), (3901, "range_ops"),
+    (4033, "jsonb_ops"),
 ];
 
 /// Returns the functions for input, output, binary input and binary output of a type.
@@ -234,6 +236,7 @@ pub(crate) fn default_class(ty: &DataType) -> Option<(u32, &'static str)> {
         DataType::Array(_) => 2277,
         DataType::Varchar(_) => 25,
         ty if ty.category() == b'E' => 3500,
+        ty if ty.range_kind() == Some(oid::ANYRANGE) => oid::ANYRANGE,
         ty => ty.oid(),
     };
     let found = OPERATOR_CLASSES.iter().find(|(.., ty, default)| *default && *ty == oid);

@@ -488,19 +488,12 @@ impl<'a, 'p> Cursor<'a, 'p> {
         Ok(SourceExpr { expr, text: self.scan.text_of(first..self.index()).to_owned(), position })
     }
 
-    /// Reads `COLLATE name` if it is next. It must name the order of bytes, which is the only supported one.
-    pub(crate) fn collation(&mut self) -> Result<Option<Name>, SqlError> {
+    /// Reads `COLLATE name` if it is next. The name gets the position of the keyword.
+    pub(crate) fn collation(&mut self) -> Result<Option<ObjectName>, SqlError> {
         let position = self.position();
-        if !self.eat("collate") {
-            return Ok(None);
-        }
-        let name = self.object_name()?;
-        match name.name().text.as_str() {
-            "default" | "C" | "POSIX" | "C.UTF-8" | "C.utf8" | "ucs_basic" => {
-                Ok(Some(Name { position, ..name.name().clone() }))
-            }
-            other => Err(unsupported(&format!("collation \"{other}\""), name.position())),
-        }
+        let mut name = self.eat("collate").then(|| self.object_name()).transpose()?;
+        name.iter_mut().for_each(|own| own.parts[0].position = position);
+        Ok(name)
     }
 
     /// Parses a list in parentheses that may be empty.

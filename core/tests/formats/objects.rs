@@ -140,6 +140,7 @@ fn partitioned(table: TableDescriptor, version: u8) -> TableDescriptor {
 pub(crate) fn domain(ty: &TypeDescriptor) -> TypeDescriptor {
     TypeDescriptor {
         shape: TypeShape::Domain(DomainDefinition {
+            collation: None,
             base: DataType::Timestamp,
             rules: RULES,
             not_null: true,

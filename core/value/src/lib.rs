@@ -31,6 +31,7 @@
 
 pub mod aggregate;
 pub mod codec;
+pub mod collation;
 pub mod datum;
 pub mod expr;
 pub mod functions;

@@ -265,7 +265,7 @@ pub enum ColumnChange {
         /// The expression that computes the new values.
         using: Option<Expr>,
         /// `COLLATE`
-        collation: Option<Name>,
+        collation: Option<ObjectName>,
     },
     /// `SET DEFAULT expr`
     Default(SourceExpr),
@@ -476,7 +476,7 @@ pub struct IndexElement {
     /// A column or an expression.
     pub value: SourceExpr,
     /// `COLLATE`
-    pub collation: Option<Name>,
+    pub collation: Option<ObjectName>,
     /// The operator class.
     pub class: Option<Name>,
     /// `DESC`

@@ -10,6 +10,7 @@ mod ddl;
 mod equality;
 mod expr;
 mod form;
+mod linguistic;
 mod lock;
 mod merge;
 mod name;
@@ -36,6 +37,7 @@ pub use ddl::{
 };
 pub use expr::{CaseBranch, Expr, ExprKind, FunctionCall, GroupingKind, LikeKind, Literal};
 pub use form::{DocumentColumn, DocumentTable, FormCall, FormClauses, FormKind, JsonBehavior};
+pub use linguistic::{LinguisticAction, LinguisticOption, LinguisticStatement};
 pub use lock::{LockTables, TableLockMode};
 pub use merge::{MergeClause, MergeStatement, MergeVerb};
 pub use name::{INTERVAL_FIELDS, Name, ObjectName, TypeName};

@@ -20,6 +20,8 @@ pub enum ObjectStatement {
     CreateRoutine(CreateRoutine),
     /// `CREATE AGGREGATE`, `CREATE OPERATOR` and `CREATE CAST`
     DefineRoutine(Box<DefineRoutine>),
+    /// A statement for a collation or an object of text search.
+    Linguistic(super::LinguisticStatement),
     /// `ALTER FUNCTION` and `ALTER PROCEDURE`
     AlterRoutine(RoutineName, ObjectChange),
     /// The same with clauses of CREATE FUNCTION.
@@ -109,6 +111,7 @@ impl ObjectStatement {
             Self::DropRoutines(names, _) => {
                 names.first().map_or("DROP", |name| name.kind.words()[2])
             }
+            Self::Linguistic(own) => own.tag(),
             Self::CreateTrigger(_) => "CREATE TRIGGER",
             Self::RenameTrigger(..) => "ALTER TRIGGER",
             Self::DropTrigger(..) => "DROP TRIGGER",
@@ -290,9 +293,16 @@ pub enum RoutineKind {
     Operator,
     /// `CAST`. Its parameters are the source and the target.
     Cast,
+    /// `COLLATION`
+    Collation,
 }
 
 impl RoutineKind {
+    /// Whether objects of this kind describe a natural language. Their names alone identify them.
+    pub fn is_linguistic(self) -> bool {
+        matches!(self, Self::Collation)
+    }
+
     /// Returns the word, and the tags of ALTER and DROP.
     pub fn words(self) -> [&'static str; 3] {
         match self {
@@ -302,6 +312,7 @@ impl RoutineKind {
             Self::Aggregate => ["aggregate", "ALTER AGGREGATE", "DROP AGGREGATE"],
             Self::Operator => ["operator", "ALTER OPERATOR", "DROP OPERATOR"],
             Self::Cast => ["cast", "ALTER CAST", "DROP CAST"],
+            Self::Collation => ["collation", "ALTER COLLATION", "DROP COLLATION"],
         }
     }
 }

@@ -25,7 +25,7 @@ pub enum ColumnSetting {
     /// `[SET] COMPRESSION`
     Compression(Name),
     /// `COLLATE`
-    Collation(Name),
+    Collation(super::ObjectName),
     /// `SET (…)`
     Set(Vec<StorageOption>),
     /// `RESET (…)`

@@ -3,6 +3,8 @@
 use super::apply::apply_with;
 use super::binder::{AGGREGATE_BASE, Binder, Clause, GROUPING_BASE, SLOT_BASE, Typed, WINDOW_BASE};
 use super::call::types_of;
+use super::collated::KeyUse;
+use super::collated_call::representative;
 use super::grouping::{GroupKeys, grouping_value};
 use super::registry::Candidate;
 use super::scope::Scope;
@@ -38,8 +40,12 @@ impl Binder<'_> {
             let message = "aggregate function calls cannot be nested";
             return Err(SqlError::new(sqlstate::GROUPING_ERROR, message).at(arg.position));
         }
-        let written: Vec<Expr> =
-            args.iter().filter(|_| call.distinct).map(|arg| arg.expr.clone()).collect();
+        let sorted = args.iter().filter(|_| call.distinct || kind.is_ordered_set());
+        let rules = sorted
+            .map(|arg| self.clause_rule(arg, KeyUse::Order))
+            .collect::<Result<Vec<_>, _>>()?;
+        let written =
+            Vec::from_iter(args.iter().zip(&rules).map(|(arg, rule)| rule.key(arg.expr.clone())));
 
         check_order(call, &order_by, &written)?;
         let (resolved, args) = self.aggregate_call(kind, chosen, args)?;
@@ -53,9 +59,9 @@ impl Binder<'_> {
             }));
         }
         let AggregateCall { kind, args: arg_types, returns: ty } = resolved;
-        order_by.extend(
-            call.within_group.iter().zip(&args).map(|(item, value)| sort_key(item, value.clone())),
-        );
+        if let ([item], Some(rule)) = (&call.within_group[..], rules.last()) {
+            order_by.push(sort_key(item, rule.key(args[0].clone())));
+        }
         let distinct = call.distinct;
         let mut aggregate =
             Aggregate { kind, name, args, arg_types, distinct, filter, order_by, ty: ty.clone() };
@@ -211,8 +217,10 @@ impl Binder<'_> {
     ) -> Result<(Option<Expr>, Vec<SortKey>), SqlError> {
         let filter =
             call.filter.as_ref().map(|filter| self.condition(filter, "FILTER")).transpose()?;
-        let keys =
-            call.order_by.iter().map(|item| Ok(sort_key(item, self.sort_value(&item.expr)?.expr)));
+        let keys = call
+            .order_by
+            .iter()
+            .map(|item| Ok(sort_key(item, self.clause_key(&item.expr, KeyUse::Order)?.expr)));
         Ok((filter, keys.collect::<Result<_, SqlError>>()?))
     }
 
@@ -225,6 +233,16 @@ impl Binder<'_> {
     ) -> Result<LogicalPlan, SqlError> {
         let level = self.level();
         let mut aggregates = std::mem::take(&mut level.aggregates);
+        let mut members = Vec::new();
+        for (at, own) in grouping
+            .keys
+            .iter()
+            .enumerate()
+            .filter_map(|(at, key)| Some((at, representative(key)?)))
+        {
+            members.push((own.args[0].clone(), at, aggregates.len()));
+            aggregates.push(own);
+        }
         // The other clauses are compared with the keys as they were before their subqueries became columns.
         let mut computed = grouping.keys.clone();
         let input = apply_with(input, &mut level.subqueries, |applied| {
@@ -246,8 +264,14 @@ impl Binder<'_> {
         let groupings = groupings.iter().map(|call| grouping_value(call, &grouping, number));
         let groupings = groupings.collect::<Result<Vec<_>, _>>()?;
         let keys = &grouping.keys;
-        let regroup =
-            Regroup { keys, groupings: &groupings, scope: &scope, named: &named, is_outer: false };
+        let regroup = Regroup {
+            keys,
+            members: &members,
+            groupings: &groupings,
+            scope: &scope,
+            named: &named,
+            is_outer: false,
+        };
         for expr in exprs {
             regroup.convert(expr)?;
         }
@@ -293,6 +317,8 @@ fn add_dependent_columns(scope: &Scope, keys: &mut Vec<Expr>, used: &[usize]) ->
 /// Converts expressions over the input of a grouping to expressions over its result.
 struct Regroup<'a> {
     keys: &'a [Expr],
+    /// Each value that is grouped by its sort key, with the positions of that key and of its [`representative`].
+    members: &'a [(Expr, usize, usize)],
     /// The values of GROUPING.
     groupings: &'a [Expr],
     scope: &'a Scope,
@@ -306,6 +332,12 @@ impl Regroup<'_> {
     fn convert(&self, expr: &mut Expr) -> Result<(), SqlError> {
         if let Some(at) = self.keys.iter().position(|key| key == expr) {
             *expr = Expr::Column(at);
+            return Ok(());
+        }
+        if let Some(&(_, key, at)) = self.members.iter().find(|own| own.0 == *expr) {
+            // The key is null in a grouping set without it.
+            let is_grouped = Expr::IsNull { expr: Box::new(Expr::Column(key)), negated: true };
+            *expr = super::row::only_if(is_grouped, Expr::Column(self.keys.len() + at));
             return Ok(());
         }
         if let Expr::Column(index) = expr {

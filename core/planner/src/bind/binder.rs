@@ -43,7 +43,7 @@ pub(super) struct Typed {
     /// The domain or the precision of its type.
     pub(super) rules: TypeRules,
     pub(super) ty: DataType,
-    /// The name after the COLLATE that applies to the value. Without one, strings sort by their bytes.
+    /// The collation of its strings.
     pub(super) collation: Collation,
     pub(super) position: u32,
 }

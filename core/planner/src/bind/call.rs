@@ -85,6 +85,9 @@ impl Binder<'_> {
             }
             Choice::Nothing => return Err(no_routine(call, &types, is_procedure).at(position)),
         };
+        if args.iter().any(|arg| arg.collation.is_some()) {
+            return self.collated_call(call, chosen, args, captures, is_procedure, position);
+        }
         self.chosen_call(call, chosen, args, captures, is_procedure, position)
     }
 
@@ -229,6 +232,10 @@ impl Binder<'_> {
                 Expr::Let { values: args.into_iter().map(|own| own.expr).collect(), body }
             }
             Some(value) => Expr::Const(value, candidate.returns.clone()),
+            None if collation.is_some() => {
+                let args = self.cast_arguments(&candidate, args)?;
+                self.collated_function(&candidate, args, &collation)?
+            }
             None => Expr::call(
                 function,
                 self.cast_arguments(&candidate, args)?,

@@ -1,106 +1,299 @@
-//! Derives the collation of an expression from its operands.
-//!
-//! Only COLLATE introduces a collation, because columns have none. Comparisons and sorts replace a string with a
-//! collation of ICU by its sort key. [`Binder::expr`] refuses such a string, so no other construct can ignore its
-//! collation.
+//! Derives the collation of an expression from its operands. The modules `collated` and `collated_call` apply it.
 //!
 //! # Source
 //!
-//! PostgreSQL 15, "Collation Support": the rules for explicit derivation.
+//! PostgreSQL 15, "Collation Support".
 
 use std::rc::Rc;
+use std::sync::Arc;
 
-use super::binder::{Binder, Typed};
+use super::binder::{Binder, Clause, Typed};
+use super::names::Names;
 use super::operator::is_textual;
+use super::resolution::NameResolver;
+use crate::catalog::collation::{
+    BUILT_IN_COLLATIONS, CollationDefinition, DEFAULT_COLLATION, FIRST_LOCALE, built_in_collation,
+};
+use crate::catalog::descriptor::TableDescriptor;
+use crate::catalog::stored::{StoredSql, collation_key};
+use crate::plan::Field;
+use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{self, Name};
-use shardforge_value::datum::Datum;
+use shardforge_parser::ast::{self, ObjectName};
 use shardforge_value::expr::Expr;
-use shardforge_value::functions::FunctionId;
 use shardforge_value::types::DataType;
+use shardforge_value::types::record::RowType;
 
-/// The name in a COLLATE clause, with its position.
-pub(super) type Collation = Option<Rc<Name>>;
+/// The collation of a value. `None` stands for the default, and for a type without collations.
+pub type Collation = Option<Arc<Derivation>>;
 
-/// The collations in which strings sort by their bytes.
-const BYTE_ORDERS: [&str; 6] = ["default", "C", "POSIX", "C.UTF-8", "C.utf8", "ucs_basic"];
+/// Where a collation comes from. The first field has OIDs.
+#[derive(Debug, Eq, PartialEq)]
+pub enum Derivation {
+    /// From a column or a domain.
+    Implicit(u32),
+    /// From the COLLATE at a position.
+    Explicit(u32, u32),
+    /// From two implicit ones that differ. The position is that of the second, or 0 outside of its query.
+    Conflict([u32; 2], u32),
+    /// The value is a row or an array of rows, and each field has its own.
+    Fields(Vec<Collation>),
+}
 
-impl Typed {
-    /// Returns the value with a collation, if its type can have one.
-    pub(super) fn collated(self, collation: Collation) -> Self {
-        let is_collatable = |_: &_| is_textual(self.ty.element().as_ref().unwrap_or(&self.ty));
-        Self { collation: collation.filter(is_collatable), ..self }
-    }
+/// The OID that a routine gets for arguments whose collations conflict. No collation has it.
+pub(super) const INDETERMINATE: u32 = u32::MAX;
 
-    /// Returns the collation, unless it is the order of bytes.
-    fn locale(&self) -> Option<&Name> {
-        self.collation.as_deref().filter(|name| !BYTE_ORDERS.contains(&name.text.as_str()))
-    }
+const USE_COLLATE: &str = "Use the COLLATE clause to set the collation explicitly.";
 
-    /// Fails with 0A000 if the value has a collation of ICU.
-    pub(super) fn check_byte_order(&self) -> Result<(), SqlError> {
-        let Some(name) = self.locale() else { return Ok(()) };
-        Err(SqlError::unsupported(format!("collation \"{}\"", name.text))
-            .at(name.position)
-            .hint("Use it on an item of ORDER BY or on an operand of a comparison."))
+/// Returns the collation of a column or domain.
+#[inline]
+pub(super) fn implicit(oid: Option<u32>) -> Collation {
+    oid.filter(|oid| *oid != DEFAULT_COLLATION).map(|oid| Arc::new(Derivation::Implicit(oid)))
+}
+
+/// Returns the collation of a row with such fields.
+pub(super) fn of_fields(all: impl Iterator<Item = Collation> + Clone) -> Collation {
+    all.clone().any(|own| own.is_some()).then(|| Arc::new(Derivation::Fields(all.collect())))
+}
+
+/// Returns the collation of a field of a row.
+pub(super) fn of_field(row: &Collation, at: usize) -> Collation {
+    if let Derivation::Fields(all) = row.as_deref()? { all.get(at)?.clone() } else { None }
+}
+
+/// Returns the collation that a column of a query has outside of it.
+pub(super) fn outside(inner: &Collation) -> Collation {
+    match **inner.as_ref()? {
+        Derivation::Explicit(oid, _) => implicit(Some(oid)),
+        Derivation::Conflict(both, _) => Some(Arc::new(Derivation::Conflict(both, 0))),
+        Derivation::Implicit(_) | Derivation::Fields(_) => inner.clone(),
     }
 }
 
-impl Binder<'_> {
-    /// Binds `operand COLLATE name`. Fails with 42804 if the operand's type has no collations.
-    pub(super) fn collate(&mut self, operand: &ast::Expr, name: &Name) -> Result<Typed, SqlError> {
-        let operand = self.collatable(operand)?;
+/// Returns the OID of the collation of a string.
+pub(super) fn oid_of(collation: &Collation) -> Option<u32> {
+    match **collation.as_ref()? {
+        Derivation::Implicit(oid) | Derivation::Explicit(oid, _) => Some(oid),
+        Derivation::Conflict(..) => Some(INDETERMINATE),
+        Derivation::Fields(_) => None,
+    }
+}
+
+/// Returns a type, or that of its elements.
+pub(super) fn scalar(ty: &DataType) -> &DataType {
+    if let DataType::Array(element) = ty { element } else { ty }
+}
+
+/// Fails with 42804 if a type has no collations.
+pub(super) fn check_collatable(ty: &DataType) -> Result<(), SqlError> {
+    if is_textual(scalar(ty)) {
+        return Ok(());
+    }
+    let message = format!("collations are not supported by type {}", ty.base_name());
+    Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message))
+}
+
+/// Returns the OID of the collation that a COLLATE clause names for values of a type.
+///
+/// # Errors
+///
+/// 42804 if the type has none, 42704 if there is no such collation, and 42501 if its schema may not be used.
+pub fn named_collation(
+    name: &ObjectName,
+    ty: &DataType,
+    names: &dyn Names,
+) -> Result<u32, SqlError> {
+    check_collatable(ty)?;
+    let Some(scope) = names.scope() else {
+        return built_in_collation(&name.name().text)
+            .ok_or_else(|| SqlError::unsupported("this collation here"));
+    };
+    let oid = scope.collation(name)?;
+    scope.catalog.routine(oid).map_or(Ok(()), |own| names.use_schema(&own.schema)).map(|()| oid)
+}
+
+/// Returns the collation for a column that is made from a result, unless it is the default.
+///
+/// # Errors
+///
+/// 42P22 if the result has none.
+pub fn column_collation(field: &Field) -> Result<Option<u32>, SqlError> {
+    let oid = oid_of(&outside(&field.collation));
+    if oid != Some(INDETERMINATE) {
+        return Ok(oid);
+    }
+    let message = format!(
+        "no collation was derived for column \"{}\" with collatable type {}",
+        field.name,
+        field.ty.base_name()
+    );
+    Err(SqlError::new(sqlstate::INDETERMINATE_COLLATION, message).hint(USE_COLLATE))
+}
+
+/// Returns the collation of an expression in an index, unless it is the default.
+///
+/// # Errors
+///
+/// Those of the expression, and 42P22 if it has no collation.
+pub fn key_collation(
+    stored: &StoredSql,
+    table: &Rc<TableDescriptor>,
+    names: &dyn Names,
+) -> Result<Option<u32>, SqlError> {
+    let (mut binder, expr) =
+        (Binder::new(names, &[]), shardforge_parser::parse_expression(&stored.text)?);
+    binder.resolver = NameResolver::of(stored)?;
+    let value = binder.over(&expr, Some(table), Clause::Where, |binder| binder.value(&expr))?;
+    binder.locale(&value.collation, "index expression").map(|_| oid_of(&outside(&value.collation)))
+}
+
+impl Typed {
+    /// Returns the value with a collation, if its type can have that one.
+    #[inline]
+    pub(super) fn collated(mut self, collation: Collation) -> Self {
+        self.collation = collation.filter(|own| match **own {
+            Derivation::Fields(_) => matches!(scalar(&self.ty), DataType::Row(_)),
+            _ => is_textual(scalar(&self.ty)),
+        });
+        self
+    }
+}
+
+impl<'a> Binder<'a> {
+    /// Binds `operand COLLATE name`.
+    pub(super) fn collate(
+        &mut self,
+        operand: &ast::Expr,
+        name: &ObjectName,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let operand = self.expr(operand)?;
         // A literal still gets its type from its context.
         let operand =
             if let Expr::Const(..) = operand.expr { operand } else { self.decided(operand)? };
-        let value = operand.collated(Some(Rc::new(name.clone())));
-        // Earlier programs stored definitions without this check.
-        if value.collation.is_none() && !self.resolver.is_stored() {
-            let message = format!("collations are not supported by type {}", value.ty.base_name());
-            return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).at(name.position));
+        let oid = if let NameResolver::Stored(resolved) = &self.resolver {
+            // Earlier programs recorded no OID, and gave an unknown language the root order.
+            let recorded = resolved.routines.get(&collation_key(name)).copied();
+            recorded.or_else(|| built_in_collation(&name.name().text)).unwrap_or(FIRST_LOCALE)
+        } else {
+            named_collation(name, &operand.ty, self.names).map_err(|error| error.at(position))?
+        };
+        if let NameResolver::New { resolved, .. } = &mut self.resolver {
+            resolved.routines.insert(collation_key(name), oid);
         }
-        Ok(value)
+        Ok(operand.collated(Some(Arc::new(Derivation::Explicit(oid, position)))))
     }
 
-    /// Returns the collation of the operands that have one. Fails with 42P21 if two of them differ.
+    /// Gives a row of a named type the collations of that type's columns.
+    #[inline]
+    pub(super) fn collate_row(&self, value: &mut Typed) {
+        if let DataType::Row(row) = scalar(&value.ty)
+            && row.oid != 0
+        {
+            value.collation = self.of_row_type(row);
+        }
+    }
+
+    fn of_row_type(&self, row: &RowType) -> Collation {
+        let catalog = self.names.scope()?.catalog;
+        if let Some(table) = catalog.table_by_oid(row.oid) {
+            return of_fields(table.columns.iter().map(|own| implicit(own.tuning.collation)));
+        } else if let Some(view) = catalog.view_by_oid(row.oid) {
+            return of_fields(
+                (0..view.columns.len())
+                    .map(|at| implicit(view.settings.collations.get(&at).copied())),
+            );
+        }
+        of_fields(
+            (0..row.fields.len())
+                .map(|at| implicit(catalog.domain_collation(row.rules_at(at).domain))),
+        )
+    }
+
+    /// Gives a value the collation of its domain, unless that is the default or the value has an explicit one.
+    pub(super) fn collate_domain(&self, value: &mut Typed) {
+        let domain = value.rules.domain;
+        if domain.is_some() && !matches!(value.collation.as_deref(), Some(Derivation::Explicit(..)))
+        {
+            let own = implicit(
+                self.names.scope().and_then(|scope| scope.catalog.domain_collation(domain)),
+            );
+            value.collation = own.or(value.collation.take());
+        }
+    }
+
+    /// Returns the collation of an operation on some values. Fails with 42P21 if two explicit ones differ.
     pub(super) fn common_collation<'v>(
         &self,
         operands: impl IntoIterator<Item = &'v Typed>,
     ) -> Result<Collation, SqlError> {
-        let mut operands = operands.into_iter();
-        // Earlier programs stored definitions that mix collations. A collation of ICU has precedence in them.
-        if self.resolver.is_stored() {
-            return Ok(operands.find_map(|operand| operand.locale().and(operand.collation.clone())));
-        }
-        let mut names = operands.flat_map(|operand| &operand.collation);
-        let Some(first) = names.next() else { return Ok(None) };
-        let Some(second) = names.find(|name| name.text != first.text) else {
-            return Ok(Some(Rc::clone(first)));
+        let mut all = operands.into_iter().filter(|own| own.collation.is_some());
+        all.try_fold(None, |common, own| self.merged(&common, &own.collation, own.position))
+    }
+
+    /// Does the same for two collations. `position` is that of the second value.
+    pub(super) fn merged(
+        &self,
+        one: &Collation,
+        other: &Collation,
+        position: u32,
+    ) -> Result<Collation, SqlError> {
+        use Derivation::{Conflict, Explicit, Fields, Implicit};
+        let (Some(first), Some(second)) = (one, other) else {
+            return Ok(one.as_ref().or(other.as_ref()).cloned());
         };
-        let message = format!(
-            "collation mismatch between explicit collations \"{}\" and \"{}\"",
-            first.text, second.text
-        );
-        Err(SqlError::new(sqlstate::COLLATION_MISMATCH, message).at(second.position))
+        budget::step();
+        // Earlier programs stored definitions that mix orders of bytes, or explicit collations. One of ICU wins in them.
+        let is_lenient = self.resolver.is_stored();
+        Ok(match (&**first, &**second) {
+            (Fields(a), Fields(b)) => {
+                let all = a.iter().zip(b).map(|(a, b)| self.merged(a, b, position));
+                Some(Arc::new(Fields(all.collect::<Result<_, _>>()?)))
+            }
+            (Explicit(a, _), Explicit(b, at)) if a != b && !is_lenient => {
+                return Err(self.mismatch("explicit", [*a, *b]).at(*at));
+            }
+            (Explicit(..FIRST_LOCALE, _), Explicit(..)) => other.clone(),
+            (Implicit(..FIRST_LOCALE), Implicit(..FIRST_LOCALE)) if is_lenient => one.clone(),
+            (Implicit(a), Implicit(b)) if a != b => Some(Arc::new(Conflict([*a, *b], position))),
+            (Explicit(..), _) | (_, Fields(_)) | (Conflict(..), Implicit(_)) => one.clone(),
+            _ => other.clone(),
+        })
     }
 
-    /// Binds an item of ORDER BY, and returns its [sort key](Self::collation_key).
-    pub(super) fn sort_value(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
-        let value = self.collatable(expr)?;
-        let value = self.decided(value)?;
-        self.check_sortable(&value.ty, "ordering", expr.position)?;
-        self.collation_key(value)
+    pub(super) fn collation_name(&self, oid: Option<u32>) -> &'a str {
+        self.names.scope().map_or("", |scope| scope.catalog.collation_name(oid))
     }
 
-    /// Returns the sort key of a string with a collation of ICU. Other values do not change.
-    pub(super) fn collation_key(&mut self, value: Typed) -> Result<Typed, SqlError> {
-        let Some(name) = value.locale() else { return Ok(value) };
-        if !is_textual(&value.ty) {
-            value.check_byte_order()?;
-        }
-        let (name, position) = (Expr::constant(Datum::text(&name.text)), value.position);
-        let args = vec![self.coerce(value, &DataType::Text)?.expr, name];
-        let key = Expr::Call { function: FunctionId::SORT_KEY, args, ty: DataType::Bytea };
-        Ok(Typed::new(key, DataType::Bytea, position))
+    fn mismatch(&self, kind: &str, both: [u32; 2]) -> SqlError {
+        let [one, other] = both.map(|oid| self.collation_name(Some(oid)));
+        let message =
+            format!("collation mismatch between {kind} collations \"{one}\" and \"{other}\"");
+        SqlError::new(sqlstate::COLLATION_MISMATCH, message)
+    }
+
+    /// Fails with 42P21 if the collations in a key of a clause conflict.
+    pub(super) fn check_agreement(&self, collation: &Collation) -> Result<(), SqlError> {
+        let Some(&Derivation::Conflict(both, position @ 1..)) = collation.as_deref() else {
+            return Ok(());
+        };
+        let hint = "You can choose the collation by applying the COLLATE clause to one or both expressions.";
+        Err(self.mismatch("implicit", both).at(position).hint(hint))
+    }
+
+    /// Returns the definition of the collation of a string. Fails with 42P22 if it has none for the operation `what`.
+    pub(super) fn locale(
+        &self,
+        collation: &Collation,
+        what: &str,
+    ) -> Result<Option<&'a CollationDefinition>, SqlError> {
+        let Some(oid @ FIRST_LOCALE..) = oid_of(collation) else { return Ok(None) };
+        let of_user = || Some(self.names.scope()?.catalog.collation(oid)?.1);
+        BUILT_IN_COLLATIONS.get(&oid).map(|own| &own.1).or_else(of_user).map(Some).ok_or_else(
+            || {
+                let message = format!("could not determine which collation to use for {what}");
+                SqlError::new(sqlstate::INDETERMINATE_COLLATION, message).hint(USE_COLLATE)
+            },
+        )
     }
 }

@@ -102,8 +102,11 @@ impl<'a> Binder<'a> {
             let places = (0..own.parameters.len())
                 .filter(|at| own.parameters[*at].mode.is_input())
                 .collect();
+            let collation = self.common_collation(&args)?;
             let (args, types) = self.routine_arguments(own, places, false, args)?;
-            return self.routine_result(own, args, &types, position);
+            return Ok(self
+                .routine_result(own, args, &types, &collation, position)?
+                .collated(collation));
         }
         match functions::by_id(FunctionId(oid))
             .and_then(|def| registry::spelled_out(def, args.len()))

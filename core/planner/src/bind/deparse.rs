@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::catalog::lookup::{CatalogScope, extension_of};
-use crate::catalog::stored::{StoredSql, call_key, type_key};
+use crate::catalog::stored::{StoredSql, call_key, collation_key, type_key};
 use shardforge_base::codec::Reader;
 use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::{Name, ObjectName};
@@ -66,7 +66,10 @@ impl Spelling<'_> {
                 let ((table, _), id) = fields.find(|((_, own), _)| *own == name.name().text)?;
                 Some(quote_ident(&catalog.table_by_oid(*table)?.column_by_id(*id)?.name))
             }
-            TextPart::Name(name) => column(name),
+            TextPart::Name(name) => match resolved.routines.get(&collation_key(name)) {
+                Some(oid) => self.scope.shown_collation(*oid),
+                None => column(name),
+            },
             TextPart::Symbol(position, text) => {
                 let own = catalog.routine(*resolved.routines.get(&(position, text.to_owned()))?)?;
                 (!self.scope.path.contains(&own.schema))

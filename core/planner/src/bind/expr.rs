@@ -14,21 +14,18 @@ use shardforge_value::types::record::check_nesting;
 use shardforge_value::types::{CastContext, DataType};
 
 impl Binder<'_> {
-    /// Binds an expression. Fails with 0A000 if it has a collation of ICU.
+    /// Binds an expression.
     pub(super) fn expr(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
-        let bound = self.collatable(expr);
-        if let Ok(value) = &bound {
-            value.check_byte_order()?;
-        }
-        bound
-    }
-
-    /// Binds an expression with any collation. The caller applies the collation, or gives it to its result.
-    pub(super) fn collatable(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
         PanicSite::Binder.pass();
         budget::cover_text(expr.position as usize);
         budget::build(size_of::<ast::Expr>() + size_of::<Expr>());
-        let value = self.expr_level(expr)?;
+        let mut value = self.expr_level(expr)?;
+        self.collate_row(&mut value);
+        if value.rules.domain.is_some()
+            && matches!(expr.kind, ExprKind::Cast { .. } | ExprKind::Function(_))
+        {
+            self.collate_domain(&mut value);
+        }
         check_nesting(&value.ty).map(|()| value)
     }
 
@@ -91,7 +88,7 @@ impl Binder<'_> {
             ExprKind::Named { .. } => {
                 Err(SqlError::unsupported("a named argument of this function").at(position))
             }
-            ExprKind::Collate { operand, collation } => self.collate(operand, collation.name()),
+            ExprKind::Collate { operand, collation } => self.collate(operand, collation, position),
             ExprKind::Default => {
                 let message = "DEFAULT is not allowed in this context";
                 Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position))
@@ -125,7 +122,16 @@ impl Binder<'_> {
             self.parameters.resize(index + 1, None);
         }
         let ty = self.parameters[index].clone().unwrap_or(DataType::Unknown);
-        Ok(Typed::new(Expr::Param(index), ty, position).ruled(self.names.parameter_rules(index)))
+        let mut value =
+            Typed::new(Expr::Param(index), ty, position).ruled(self.names.parameter_rules(index));
+        self.collate_row(&mut value);
+        self.collate_domain(&mut value);
+        match self.names.parameter_collation() {
+            Some(oid) if value.collation.is_none() => {
+                Ok(value.collated(super::collation::implicit(Some(oid))))
+            }
+            _ => Ok(value),
+        }
     }
 
     /// Resolves a column name. Searches this level first, then the outer ones.
@@ -162,9 +168,13 @@ impl Binder<'_> {
                         self.present_name(column, depth)
                             .filter(|_| 2 < names.len() || self.sees_target())
                     });
+                    let collation = column.collation.clone();
                     self.note_column(number);
                     self.record_column(names, depth, Some(number.1));
-                    return Ok(self.found(depth, index, ty, position).ruled(rules));
+                    return Ok(self
+                        .found(depth, index, ty, position)
+                        .collated(collation)
+                        .ruled(rules));
                 }
                 Lookup::Ambiguous => {
                     let name = names.last().map_or("", |name| name.text.as_str());
@@ -299,7 +309,7 @@ impl Binder<'_> {
                 let expr = Expr::Array { element: (**element).clone(), items: cast };
                 return Ok(Typed::new(expr, to, position));
             }
-            _ => self.collatable(operand)?,
+            _ => self.expr(operand)?,
         };
         let from = value.ty.clone();
         if from == to {

@@ -256,6 +256,7 @@ impl Binder<'_> {
             self.note_column((r.table_oid, r.attnum));
             let typed = |column: &ScopeColumn| {
                 Typed::new(Expr::Column(column.index), column.ty.clone(), name.position)
+                    .collated(column.collation.clone())
             };
             let test = self.compare("=", CompareOp::Eq, typed(&l), typed(&r), name.position)?;
             merged.conditions.push(test.expr);
@@ -292,6 +293,7 @@ impl Binder<'_> {
                 schema: None,
                 name: name.text.clone(),
                 ty,
+                collation: self.merged(&l.collation, &r.collation, 0)?,
                 table_oid,
                 attnum,
                 rules: TypeRules::common([l.rules, r.rules]),
@@ -429,6 +431,7 @@ pub(super) fn derived(table: &str, fields: &[Field]) -> Scope {
             schema: None,
             name: field.name.clone(),
             ty: field.ty.clone(),
+            collation: super::collation::outside(&field.collation),
             table_oid: field.table_oid,
             attnum: field.column,
             rules: field.rules,

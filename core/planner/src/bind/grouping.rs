@@ -5,6 +5,7 @@
 //! PostgreSQL 15, "GROUPING SETS, CUBE, and ROLLUP"; `parse_agg.c` (`expand_grouping_sets`).
 
 use super::binder::{Binder, Clause, GROUPING_BASE, SET_BASE, Typed, WINDOW_BASE};
+use super::collated::KeyUse;
 use super::query::ordinal;
 use super::select::Items;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -138,10 +139,10 @@ impl Binder<'_> {
         items: &mut Items,
         keys: &mut Vec<ItemKey>,
     ) -> Result<usize, SqlError> {
-        let (mut key, item) = if let ExprKind::Literal(_) = &expr.kind
+        let (value, item) = if let ExprKind::Literal(_) = &expr.kind
             && let Some(at) = ordinal(expr, items.values.len(), "GROUP BY")?
         {
-            (items.values[at].expr.clone(), Some(at))
+            (items.values[at].clone(), Some(at))
         } else {
             let key = self.group_key(expr, items)?;
             let columns = &self.level().scope.columns;
@@ -151,13 +152,14 @@ impl Binder<'_> {
             };
             let alias = alias.filter(|name| columns.iter().all(|own| own.name != **name));
             let is_alias = |at: &usize| alias == Some(&items.fields[*at].name);
-            let mut equal = (0..items.values.len()).filter(|at| items.values[*at].expr == key);
+            let mut equal = (0..items.values.len()).filter(|at| items.values[*at].expr == key.expr);
             let item = equal.clone().find(is_alias).or_else(|| equal.next());
             (key, item)
         };
         if let Some(at) = item {
             self.check_sortable(&items.values[at].ty, "equality", expr.position)?;
         }
+        let mut key = self.clause_rule(&value, KeyUse::Equality)?.key(value.expr);
         let (mut aggregated, mut windowed) = (false, false);
         key.walk(&mut |part| {
             let Expr::Column(at) = part else { return };
@@ -177,6 +179,7 @@ impl Binder<'_> {
             return Err(SqlError::new(sqlstate::WINDOWING_ERROR, message).at(expr.position));
         }
         if let Some(at) = item
+            && key == items.values[at].expr
             && keys.iter().any(|(known, other)| *known == key && *other != item)
         {
             key = distinguished(key, at);
@@ -206,7 +209,11 @@ impl Binder<'_> {
         }
         let args: Vec<Expr> = args
             .iter()
-            .map(|arg| Ok(self.within(Clause::GroupBy, |binder| binder.value(arg))?.expr))
+            .map(|arg| {
+                Ok(self
+                    .within(Clause::GroupBy, |binder| binder.clause_key(arg, KeyUse::Equality))?
+                    .expr)
+            })
             .collect::<Result<_, SqlError>>()?;
         let groupings = &mut self.level().groupings;
         groupings.push((args, position));

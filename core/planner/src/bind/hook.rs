@@ -28,6 +28,14 @@ impl Binder<'_> {
         match hook {
             BindHook::TypeOf => return Ok(Some(Datum::Oid(last.declared_oid()))),
 
+            BindHook::CollationName => {
+                args[0] = Typed::new(
+                    Expr::Const(self.collation_for(last)?, DataType::Text),
+                    DataType::Text,
+                    last.position,
+                );
+                candidate.args = types_of(args);
+            }
             BindHook::EnumFirst => {
                 return Ok(Some(
                     enum_values(candidate, args)?.into_iter().next().unwrap_or(Datum::Null),

@@ -88,11 +88,7 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<(), SqlError> {
         let all = self.within_call(true, false, |binder| {
-            call.args
-                .iter()
-                .chain(keys)
-                .map(|own| binder.collatable(own))
-                .collect::<Result<Vec<_>, _>>()
+            call.args.iter().chain(keys).map(|own| binder.expr(own)).collect::<Result<Vec<_>, _>>()
         })?;
         if call.args.len() != keys.len() {
             return Err(no_function(&call.name.to_string(), &types_of(&all), position));

@@ -129,11 +129,10 @@ impl Binder<'_> {
         else {
             return Ok(None);
         };
-        let Some(routine) = self
-            .names
-            .scope()
-            .and_then(|scope| scope.catalog.routine(*oid))
-            .filter(|own| is_simple(own) && are_constant(args))
+        let Some(routine) =
+            self.names.scope().and_then(|scope| scope.catalog.routine(*oid)).filter(|own| {
+                is_simple(own) && are_constant(args) && args.len() == own.signature().count()
+            })
         else {
             return Ok(None);
         };

@@ -15,6 +15,8 @@ mod assign_part;
 mod binder;
 mod call;
 mod coerce;
+mod collated;
+mod collated_call;
 mod collation;
 mod computed_field;
 mod conflict;
@@ -75,6 +77,7 @@ mod window;
 mod with;
 
 pub(crate) use binder::SLOT_BASE;
+pub use collation::{Collation, Derivation, column_collation, key_collation, named_collation};
 pub use defined::{bind_function, find_function};
 pub use names::{Names, Relation, ViewColumn};
 pub use polymorphic::{check_determined, is_generic};

@@ -82,6 +82,11 @@ pub trait Names {
     fn resolutions(&self) -> Option<&crate::catalog::stored::Resolutions> {
         None
     }
+    /// Returns the collation of the arguments of the routine that contains the statement, unless it is the default.
+    fn parameter_collation(&self) -> Option<u32> {
+        None
+    }
+
     /// Records that the statement calls a routine.
     fn note_routine(&self, _routine: &RoutineDescriptor) {}
 

@@ -42,9 +42,9 @@ impl Binder<'_> {
             spine.push((op.as_str(), right, leftmost.position));
             leftmost = left;
         }
-        let mut value = self.collatable(leftmost)?;
+        let mut value = self.expr(leftmost)?;
         while let Some((op, right, position)) = spine.pop() {
-            let right = self.collatable(right)?;
+            let right = self.expr(right)?;
             value = self.binary_typed(op, value, right, position)?;
         }
         Ok(value)
@@ -67,15 +67,12 @@ impl Binder<'_> {
         {
             return self.compare(op, compare, left, right, position);
         }
-        if op != "||" {
-            left.check_byte_order()?;
-            right.check_byte_order()?;
-        }
         if let Some((negated, case_insensitive)) = pattern_flags(op)
             && is_textual(&left.ty)
             && is_textual(&right.ty)
         {
             let case_insensitive = case_insensitive || left.ty.oid() == oid::CITEXT;
+            let collation = self.common_collation([&left, &right])?;
             let is_like = op.contains("~~");
             let pattern = Box::new(self.coerce(right, &DataType::Text)?.expr);
             let expr = Box::new(self.matched(left)?);
@@ -84,7 +81,7 @@ impl Binder<'_> {
             } else {
                 Expr::Regex { expr, pattern, negated, case_insensitive }
             };
-            return Ok(boolean(expr, position));
+            return Ok(boolean(self.collated_pattern(expr, &collation)?, position));
         }
         let types = [left.ty.clone(), right.ty.clone()];
 

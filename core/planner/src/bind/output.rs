@@ -28,6 +28,8 @@ pub(super) struct SelectClauses {
     /// The keys of ORDER BY, one for each item of the clause.
     pub(super) order: Vec<OutputKey>,
     pub(super) distinct_on: Option<Vec<OutputKey>>,
+    /// The rule of each key of ORDER BY, and then of DISTINCT ON.
+    pub(super) rules: Vec<super::collated::KeyRule>,
 }
 
 impl SelectClauses {
@@ -78,17 +80,21 @@ impl Binder<'_> {
         let (fields, width) = (parts.items.fields, parts.items.values.len());
         let mut exprs: Vec<Expr> = parts.items.values.into_iter().map(|v| v.expr).collect();
         let mut order: Vec<SortKey> = Vec::with_capacity(parts.order.len());
-        for (key, item) in parts.order.into_iter().zip(&query.order_by) {
-            let expr = place(key, &mut exprs);
+        let mut rules = parts.rules.iter();
+        for ((key, item), rule) in parts.order.into_iter().zip(&query.order_by).zip(&mut rules) {
+            let expr = rule.key(place(key, &mut exprs));
             // As in PostgreSQL, the limit for a result includes the keys that are not part of it.
             super::query::check_width(exprs.len().saturating_sub(HIDDEN_KEYS_MIN))?;
             if !order.iter().any(|known| known.expr == expr) {
                 order.push(super::query::sort_key(expr, item));
             }
         }
-        let on: Option<Vec<Expr>> = parts
-            .distinct_on
-            .map(|keys| keys.into_iter().map(|key| place(key, &mut exprs)).collect());
+        let on: Option<Vec<Expr>> = parts.distinct_on.map(|keys| {
+            keys.into_iter()
+                .zip(rules)
+                .map(|(key, rule)| rule.key(place(key, &mut exprs)))
+                .collect()
+        });
         if select.distinct == Distinct::All && width < exprs.len() {
             let message = "for SELECT DISTINCT, ORDER BY expressions must appear in select list";
             return Err(wrong_order(message, query));
@@ -106,7 +112,7 @@ impl Binder<'_> {
         }
         let mut plan = LogicalPlan::Project { input: Box::new(plan), exprs };
         if select.distinct == Distinct::All {
-            plan = LogicalPlan::Distinct { input: Box::new(plan), on: None };
+            plan = LogicalPlan::Distinct { input: Box::new(plan), on: self.row_keys(&fields)? };
         }
         plan = sorted(plan, &order, on, query)?;
         // LIMIT counts the rows of sets. The rows that OFFSET skips or WITH TIES compares are computed.

@@ -2,6 +2,8 @@
 
 use super::binder::{Binder, Typed};
 use super::coerce::cast_to;
+use super::collated::KeyUse;
+use super::collation::outside;
 use super::expr::boolean;
 use super::local::Locals;
 use super::operator::{comparison_type, is_textual};
@@ -88,6 +90,7 @@ impl Binder<'_> {
             }
             ExprKind::Between { operand, low, high, negated, is_symmetric } => {
                 self.between([operand, low, high], (*negated, *is_symmetric), position)
+
             }
             ExprKind::Like { kind, operand, pattern, escape, negated } => {
                 let like = self.like(*kind, [operand, pattern], escape.as_deref(), *negated)?;
@@ -114,8 +117,8 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Typed, SqlError> {
         let mut locals = Locals::default();
-        let value = locals.small(self.collatable(operand)?);
-        let (low, high) = (self.collatable(low)?, self.collatable(high)?);
+        let value = locals.small(self.expr(operand)?);
+        let (low, high) = (self.expr(low)?, self.expr(high)?);
         let mut within = |value: Typed, low, high| {
             let above = self.compare(">=", CompareOp::Ge, value.clone(), low, position)?;
             let below = self.compare("<=", CompareOp::Le, value, high, position)?;
@@ -142,12 +145,13 @@ impl Binder<'_> {
         let (left, right) = (self.expr(left)?, self.expr(right)?);
         // A literal NULL needs no operator of the type.
         let is_null = |own: &Typed| matches!(own.expr, Expr::Const(Datum::Null, DataType::Unknown));
-        let (left, right) = match (is_null(&left) || is_null(&right))
+        let (mut left, mut right) = match (is_null(&left) || is_null(&right))
             && comparison_type(&left.ty, &right.ty).is_none()
         {
             true => (left, right),
             false => self.comparable("=", left, right, position)?,
         };
+        self.collate_pair("=", [&mut left, &mut right])?;
         let (left, right) = (Box::new(left.expr), Box::new(right.expr));
         Ok(boolean(Expr::IsDistinct { left, right, negated }, position))
     }
@@ -169,19 +173,27 @@ impl Binder<'_> {
         }
         let value = Self::textual(value)?;
         let ignores_case = value.ty.oid() == oid::CITEXT;
-        let pattern = self.text(pattern)?;
+        let pattern = Self::textual(self.expr(pattern)?)?;
+        let collation = self.common_collation([&value, &pattern])?;
+        let pattern = self.coerce(pattern, &DataType::Text)?.expr;
         let escape = escape.map(|escape| self.text(escape)).transpose()?;
         let expr = Box::new(self.matched(value)?);
         if kind == LikeKind::SimilarTo {
             let pattern = Box::new(similar_to(pattern, escape));
-            return Ok(Expr::Regex { expr, pattern, negated, case_insensitive: ignores_case });
+            return self.collated_pattern(
+                Expr::Regex { expr, pattern, negated, case_insensitive: ignores_case },
+                &collation,
+            );
         }
         let (pattern, escape) = (Box::new(pattern), escape.map(Box::new));
         let case_insensitive = ignores_case || kind == LikeKind::ILike;
-        Ok(Expr::Like { expr, pattern, escape, negated, case_insensitive })
+        self.collated_pattern(
+            Expr::Like { expr, pattern, escape, negated, case_insensitive },
+            &collation,
+        )
     }
 
-    /// Binds a pattern, or its escape character.
+    /// Binds the escape character of a pattern.
     fn text(&mut self, expr: &ast::Expr) -> Result<Expr, SqlError> {
         let value = Self::textual(self.expr(expr)?)?;
         Ok(self.coerce(value, &DataType::Text)?.expr)
@@ -211,11 +223,14 @@ impl Binder<'_> {
         let common = types::common(all.map(|item| &item.ty)).map(|ty| ty.without_modifier());
         if let (false, Ok(ty)) = (is_row, common)
             && compares_in(&ty, &operand, &items)
+            && items.iter().all(|item| item.collation.is_none() || item.expr.columns().is_empty())
         {
-            let expr = Box::new(self.coerce(operand, &ty)?.expr);
+            let collation = self.common_collation([&operand].into_iter().chain(&items))?;
+            let rule = self.key_rule(&collation, &ty, KeyUse::Equality)?;
+            let expr = Box::new(rule.key(self.coerce(operand, &ty)?.expr));
             let list = items
                 .into_iter()
-                .map(|item| Ok(self.coerce(item, &ty)?.expr))
+                .map(|item| Ok(rule.key(self.coerce(item, &ty)?.expr)))
                 .collect::<Result<Vec<_>, SqlError>>()?;
             return Ok(boolean(Expr::InList { expr, list, negated }, position));
         }
@@ -245,7 +260,7 @@ impl Binder<'_> {
         else {
             return self.any_element(op, all, left, right, position);
         };
-        let (left, array) = match right.ty.element() {
+        let (mut left, mut array) = match right.ty.element() {
             Some(element) if element.oid() == left.ty.oid() && !is_constructor(&left) => {
                 (left, right)
             }
@@ -274,6 +289,7 @@ impl Binder<'_> {
                 return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
             }
         };
+        self.collate_pair(op, [&mut left, &mut array])?;
         let (left, array) = (Box::new(left.expr), Box::new(array.expr));
         Ok(boolean(Expr::AnyAll { op: compare, left, array, all }, position))
     }
@@ -298,8 +314,12 @@ impl Binder<'_> {
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
         };
         let mut value = std::mem::replace(&mut left.expr, Expr::Local(0));
-        let test =
-            self.binary_typed(op, left, Typed::new(Expr::Local(1), element, position), position)?;
+        let test = self.binary_typed(
+            op,
+            left,
+            Typed::new(Expr::Local(1), element, position).collated(array.collation),
+            position,
+        )?;
         if test.ty != DataType::Bool {
             let message = "op ANY/ALL (array) requires operator to yield boolean";
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
@@ -341,8 +361,10 @@ impl Binder<'_> {
             };
             return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
         };
-        let column = Typed::new(Expr::Column(0), field.ty.clone(), position);
-        let (left, right) = self.comparable(op, left, column, position)?;
+        let column = Typed::new(Expr::Column(0), field.ty.clone(), position)
+            .collated(outside(&field.collation));
+        let (mut left, mut right) = self.comparable(op, left, column, position)?;
+        self.collate_pair(op, [&mut left, &mut right])?;
         let mut plan = bound.plan;
         if right.expr != Expr::Column(0) {
             plan = LogicalPlan::Project { input: Box::new(plan), exprs: vec![right.expr] };
@@ -385,6 +407,6 @@ impl Binder<'_> {
         {
             added.ty = ty.clone();
         }
-        Ok(Typed::new(value, ty, position).ruled(rules))
+        Ok(Typed::new(value, ty, position).collated(outside(&field.collation)).ruled(rules))
     }
 }

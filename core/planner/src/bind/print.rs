@@ -219,7 +219,7 @@ impl Printer<'_> {
             (FunctionId::ROUND_TIME, [value, Expr::Const(Datum::Int4(digits), _)]) => {
                 return cast(value, with_precision(ty, (*digits).into()));
             }
-            (FunctionId::SORT_KEY, _) => {
+            (FunctionId::SORT_KEY | FunctionId::CHANGE_CASE, _) => {
                 return Err(SqlError::unsupported("COLLATE in the catalog"));
             }
             (FunctionId::CHECK_DOMAIN, [Expr::Const(Datum::Oid(oid), _), value]) => {
@@ -229,12 +229,10 @@ impl Printer<'_> {
                 return cast(value, spelling.defined_type(*oid));
             }
             (_, [Expr::Const(Datum::Oid(oid), _), args @ ..]) if function.is_routine() => {
-                if !spelling
-                    .scope
-                    .catalog
-                    .routine(*oid)
-                    .is_some_and(|own| super::polymorphic::has_plain_calls(own))
-                {
+                if !spelling.scope.catalog.routine(*oid).is_some_and(|own| {
+                    super::polymorphic::has_plain_calls(own)
+                        && args.len() == own.signature().count()
+                }) {
                     return Err(SqlError::unsupported("this kind of call in the catalog"));
                 }
                 return self.listed(&spelling.routine_name(*oid), args);

@@ -1,6 +1,8 @@
 //! Binds queries: set operations, VALUES, and the ORDER BY and LIMIT of a whole query.
 
 use super::binder::{Binder, BoundQuery, Clause, Level, Typed};
+use super::collated::{KeyUse, nondeterministic, set_by_keys};
+use super::collation::outside;
 use super::domain::common_rules;
 use super::scope::{ColumnOrigin, Presence};
 use super::scope::{Scope, ScopeColumn};
@@ -153,8 +155,17 @@ impl Binder<'_> {
                 self.check_sortable(&ty, "equality", 0)?;
             }
             let rules = TypeRules::common([l.rules, r.rules]);
-            fields.push(Field { name: l.name.clone(), ty, table_oid: 0, column: 0, rules });
+            let collation = self.set_collation(operation, fields.len(), [l, r])?;
+            fields.push(Field {
+                name: l.name.clone(),
+                ty,
+                collation,
+                table_oid: 0,
+                column: 0,
+                rules,
+            });
         }
+        let on = if operation.all && word == "UNION" { None } else { self.row_keys(&fields)? };
         // The last operator of a chain removes all duplicates.
         let left = match self.retype(left, &fields)? {
             LogicalPlan::Distinct { input, on: None } if !operation.all => *input,
@@ -172,15 +183,20 @@ impl Binder<'_> {
                 let plan = if operation.all {
                     append
                 } else {
-                    LogicalPlan::Distinct { input: Box::new(append), on: None }
+                    LogicalPlan::Distinct { input: Box::new(append), on }
                 };
                 return Ok(BoundQuery { plan, fields });
             }
             SetOperator::Intersect => true,
             SetOperator::Except => false,
         };
-        let (left, right, all) = (Box::new(left), Box::new(right), operation.all);
-        let plan = LogicalPlan::SetOperation { intersect, all, left, right };
+        let plan = match (on, operation.all) {
+            (Some(_), true) => return Err(nondeterministic(&format!("{word} ALL"))),
+            (Some(keys), false) => set_by_keys(intersect, [left, right], keys, &fields),
+            (None, all) => {
+                LogicalPlan::SetOperation { intersect, all, left: left.into(), right: right.into() }
+            }
+        };
         Ok(BoundQuery { plan, fields })
     }
 
@@ -242,12 +258,13 @@ impl Binder<'_> {
                     .collect::<Result<_, _>>()?;
             }
             let rules = common_rules(&column);
+            let collation = outside(&self.common_collation(&column)?);
             let (exprs, ty) = self.unify("VALUES", column)?;
             for (row, expr) in out.iter_mut().zip(exprs) {
                 row.push(expr);
             }
             let name = format!("column{}", at + 1);
-            fields.push(Field { name, ty, table_oid: 0, column: 0, rules });
+            fields.push(Field { name, ty, collation, table_oid: 0, column: 0, rules });
         }
         Ok(BoundQuery { plan: self.constant_rows(out, width), fields })
     }
@@ -266,6 +283,7 @@ impl Binder<'_> {
                 schema: None,
                 name: field.name.clone(),
                 ty: field.ty.clone(),
+                collation: outside(&field.collation),
                 table_oid: 0,
                 attnum: 0,
                 rules: field.rules,
@@ -290,22 +308,25 @@ impl Binder<'_> {
     }
 
     fn output_key(&mut self, item: &OrderItem, fields: &[Field]) -> Result<SortKey, SqlError> {
-        let expr = match ordinal(&item.expr, fields.len(), "ORDER BY")? {
-            Some(index) => Expr::Column(index),
-            None => {
-                match self.within(Clause::OrderBy, |binder| binder.value(&item.expr)) {
-                    Ok(Typed { expr: Expr::Column(index), .. }) => Expr::Column(index),
-                    Err(error) => return Err(error),
-                    Ok(_) => {
-                        let message = "invalid UNION/INTERSECT/EXCEPT ORDER BY clause";
-                        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
-                        .detail("Only result column names can be used, not expressions or functions.")
-                        .at(item.expr.position));
-                    }
+        let (index, collation) = match ordinal(&item.expr, fields.len(), "ORDER BY")? {
+            Some(index) => (index, fields[index].collation.clone()),
+            None => match self.within(Clause::OrderBy, |binder| binder.value(&item.expr)) {
+                Ok(Typed { expr: Expr::Column(index), collation, .. }) if index < fields.len() => {
+                    (index, collation)
                 }
-            }
+                Err(error) => return Err(error),
+                Ok(_) => {
+                    let message = "invalid UNION/INTERSECT/EXCEPT ORDER BY clause";
+                    return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+                        .detail(
+                            "Only result column names can be used, not expressions or functions.",
+                        )
+                        .at(item.expr.position));
+                }
+            },
         };
-        Ok(sort_key(expr, item))
+        let rule = self.key_rule(&collation, &fields[index].ty, KeyUse::Order)?;
+        Ok(sort_key(rule.key(Expr::Column(index)), item))
     }
 
     /// Binds LIMIT and OFFSET. `order` is that of the plan's rows.

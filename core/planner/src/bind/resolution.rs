@@ -244,7 +244,8 @@ impl<'a> Binder<'a> {
         let Some(id) = id else { return self.whole_row(&[Name { text: row, position }], position) };
         let column = scope.of_table(None, &row).find(|own| own.attnum - 1 == id.cast_signed())?;
         let (index, ty, rules) = (column.index, column.ty.clone(), column.rules);
-        Some(self.found(0, index, ty, position).ruled(rules))
+        let collation = column.collation.clone();
+        Some(self.found(0, index, ty, position).collated(collation).ruled(rules))
     }
 
     /// Returns the position of the field in `(row).name`.

@@ -204,8 +204,9 @@ impl Binder<'_> {
             self.note_outputs(routine, &places, &call.args);
         }
         self.record_routine(&call.name, routine.oid);
+        let collation = self.common_collation(&args)?;
         let (args, types) = self.routine_arguments(routine, places, !call.variadic, args)?;
-        self.routine_result(routine, args, &types, position)
+        self.routine_result(routine, args, &types, &collation, position)
     }
 
     /// Returns a value for each input parameter. `places` has the parameter of each argument.
@@ -369,6 +370,7 @@ impl Binder<'_> {
         routine: &RoutineDescriptor,
         mut args: Vec<Expr>,
         types: &ActualTypes,
+        collation: &super::Collation,
         position: u32,
     ) -> Result<Typed, SqlError> {
         self.names.note_routine(routine);
@@ -388,6 +390,7 @@ impl Binder<'_> {
                 Vec::new(),
             )));
         }
+        args.extend(super::collated_call::collation_argument(collation));
         let ty = if routine.options.returns_set { DataType::array_of(returns) } else { returns };
         let function = caller_for(routine.options.volatility);
         let value = Typed::new(Expr::Call { function, args, ty: ty.clone() }, ty.clone(), position);

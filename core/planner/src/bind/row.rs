@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::binder::{Binder, BoundQuery, Typed};
+use super::collation::{of_field, of_fields, outside};
 use super::expr::boolean;
 use super::registry::{self, Choice};
 use super::scope::ColumnOrigin;
@@ -101,9 +102,10 @@ impl Binder<'_> {
             .map(|item| self.expr(item))
             .collect::<Result<Vec<_>, _>>()?;
         let ty = unnamed(values.iter().map(|value| &value.ty));
+        let collation = of_fields(values.iter().map(|value| value.collation.clone()));
         let items = values.into_iter().map(|value| value.expr).collect();
         let expr = Expr::Row { ty: Arc::clone(&ty), items, is_whole: false };
-        Ok(Typed::new(expr, DataType::Row(ty), position))
+        Ok(Typed::new(expr, DataType::Row(ty), position).collated(collation))
     }
 
     /// Binds `(operand).field`.
@@ -177,7 +179,9 @@ impl Binder<'_> {
         // The name of a function in FROM refers to its value.
         if let Some(value) = columns.iter().find(|column| column.is_whole) {
             return Some(
-                self.found(depth, value.index, value.ty.clone(), position).ruled(value.rules),
+                self.found(depth, value.index, value.ty.clone(), position)
+                    .collated(value.collation.clone())
+                    .ruled(value.rules),
             );
         }
         self.record_column(names, depth, None);
@@ -215,7 +219,11 @@ impl Binder<'_> {
             .map(|own| self.found(depth, own.index, own.ty.clone(), position).expr)
             .collect();
         let row = Expr::Row { ty: Arc::clone(&ty), items, is_whole: true };
-        Some(Typed::new(self.if_present(depth, &first, row), DataType::Row(ty), position))
+        let collation = of_fields(columns.iter().map(|own| own.collation.clone()));
+        Some(
+            Typed::new(self.if_present(depth, &first, row), DataType::Row(ty), position)
+                .collated(collation),
+        )
     }
 
     /// Binds a value of which only fields are used. In a view, the row of a table then has the columns that it had at first.
@@ -309,8 +317,10 @@ impl Binder<'_> {
     ) -> Result<Typed, SqlError> {
         let (mut lefts, mut rights, mut types) = (Vec::new(), Vec::new(), Vec::new());
         for (at, (value, field)) in parts(&left).into_iter().zip(&query.fields).enumerate() {
-            let column = Typed::new(Expr::Column(at), field.ty.clone(), position);
-            let (value, column) = self.comparable(op, value, column, position)?;
+            let column = Typed::new(Expr::Column(at), field.ty.clone(), position)
+                .collated(outside(&field.collation));
+            let (mut value, mut column) = self.comparable(op, value, column, position)?;
+            self.collate_pair(op, [&mut value, &mut column])?;
             types.push(column.ty);
             lefts.push(value.expr);
             rights.push(column.expr);
@@ -323,6 +333,7 @@ impl Binder<'_> {
         query.fields = vec![Field {
             name: "row".to_owned(),
             ty: ty.clone(),
+            collation: None,
             table_oid: 0,
             column: 0,
             rules: Default::default(),
@@ -374,7 +385,7 @@ pub(super) fn part(row: &Typed, at: usize, position: u32) -> Typed {
     };
     let rules =
         if let DataType::Row(own) = &row.ty { own.rules_at(at) } else { Default::default() };
-    Typed::new(expr, ty, position).ruled(rules)
+    Typed::new(expr, ty, position).ruled(rules).collated(of_field(&row.collation, at))
 }
 
 /// Returns all fields of a row.

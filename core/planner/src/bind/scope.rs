@@ -15,6 +15,7 @@ pub(super) struct ScopeColumn {
     /// Empty if no name refers to the column: it is newer than the view that reads its table, or it stands for an item without columns.
     pub(super) name: String,
     pub(super) ty: DataType,
+    pub(super) collation: super::Collation,
     pub(super) table_oid: u32,
     pub(super) attnum: i16,
     pub(super) rules: TypeRules,
@@ -43,6 +44,7 @@ impl ScopeColumn {
             schema: None,
             name: String::new(),
             ty: DataType::Unknown,
+            collation: None,
             table_oid: 0,
             attnum: 0,
             rules: TypeRules::default(),

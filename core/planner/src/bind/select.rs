@@ -2,6 +2,7 @@
 
 use super::apply::conjuncts;
 use super::binder::{Binder, BoundQuery, Clause, Typed};
+use super::collated::{KeyRule, KeyUse};
 use super::grouping::GroupKeys;
 use super::output::SelectClauses;
 use super::query::{check_width, ordinal};
@@ -12,7 +13,7 @@ use crate::plan::{Field, LogicalPlan, RowLock};
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{
-    self, Distinct, ExprKind, LockingClause, ObjectName, OrderItem, Query, Select, SelectItem,
+    self, Distinct, ExprKind, LockingClause, ObjectName, Query, Select, SelectItem,
 };
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
@@ -78,9 +79,8 @@ impl Binder<'_> {
         let mut keys = self.group_keys(&select.group_by, &mut items)?;
         let having = |own| self.within(Clause::Having, |binder| binder.condition(own, "HAVING"));
         let having = select.having.as_ref().map(having).transpose()?;
-        let order = self.order_values(&query.order_by, &items)?;
-        let distinct_on = self.distinct_on(&select.distinct, &items)?;
-        let mut parts = SelectClauses { items, having, order, distinct_on };
+        let mut parts = self.with_keys(items, having, (&select.distinct, query))?;
+
         repeats::unite(self.level(), (select, query), &mut keys, &mut parts);
         let groups = self.level().groups() || !select.group_by.is_empty() || parts.having.is_some();
         if self.level().reads_work && self.level().groups() {
@@ -178,6 +178,7 @@ impl Binder<'_> {
                         }
                         out.values.push(
                             Typed::new(level.column(index), column.ty, *position)
+                                .collated(column.collation)
                                 .ruled(column.rules),
                         );
                     }
@@ -205,7 +206,14 @@ impl Binder<'_> {
             _ => None,
         };
         let (table_oid, column) = column.map_or((0, 0), |column| (column.table_oid, column.attnum));
-        Field { name, ty: value.ty.clone(), table_oid, column, rules: value.rules }
+        Field {
+            name,
+            ty: value.ty.clone(),
+            collation: value.collation.clone(),
+            table_oid,
+            column,
+            rules: value.rules,
+        }
     }
 
     fn star(
@@ -237,7 +245,7 @@ impl Binder<'_> {
 
     /// Binds a key of GROUP BY. A name refers to a column of FROM, or else to an output column, as in
     /// PostgreSQL.
-    pub(super) fn group_key(&mut self, expr: &ast::Expr, items: &Items) -> Result<Expr, SqlError> {
+    pub(super) fn group_key(&mut self, expr: &ast::Expr, items: &Items) -> Result<Typed, SqlError> {
         let bound = self.within(Clause::GroupBy, |binder| binder.value(expr));
         if let Ok(key) = &bound {
             self.check_sortable(&key.ty, "equality", expr.position)?;
@@ -247,33 +255,35 @@ impl Binder<'_> {
                 if error.state == sqlstate::UNDEFINED_COLUMN && names.len() == 1 =>
             {
                 match items.fields.iter().position(|field| field.name == names[0].text) {
-                    Some(at) => Ok(items.values[at].expr.clone()),
-                    None => Ok(bound?.expr),
+                    Some(at) => Ok(items.values[at].clone()),
+                    None => bound,
                 }
             }
-            _ => Ok(bound?.expr),
+            _ => bound,
         }
     }
 
-    /// Binds the keys of ORDER BY. A name or number refers to an output column first, as in PostgreSQL.
-    fn order_values(
-        &mut self,
-        order_by: &[OrderItem],
-        items: &Items,
-    ) -> Result<Vec<OutputKey>, SqlError> {
-        order_by.iter().map(|item| self.output_value(&item.expr, items, "ORDER BY")).collect()
-    }
+    /// Binds ORDER BY and DISTINCT, and returns all clauses.
+fn with_keys(&mut self, items: Items, having: Option<Expr>, (distinct, query): (&Distinct, &Query)) -> Result<SelectClauses, SqlError> {
+let (mut order, mut rules) = (Vec::new(), Vec::new());
+for item in &query.order_by { order.push(self.output_value(&item.expr, &items, "ORDER BY", &mut rules)?); }
+let distinct_on = self.distinct_on(distinct, &items, &mut rules)?;
+Ok(SelectClauses { items, having, order, distinct_on, rules })
+}
 
+/// Binds a key of ORDER BY or DISTINCT ON, and appends its rule. A name or number refers to an output column first.
     fn output_value(
         &mut self,
         expr: &ast::Expr,
         items: &Items,
         clause: &str,
+        rules: &mut Vec<KeyRule>,
     ) -> Result<OutputKey, SqlError> {
         if let ExprKind::Literal(_) = &expr.kind
             && let Some(at) = ordinal(expr, items.values.len(), clause)?
         {
             self.check_sortable(&items.fields[at].ty, "ordering", expr.position)?;
+            rules.push(self.clause_rule(&items.values[at], KeyUse::Order)?);
             return Ok(items.key_at(at));
         }
         if let ExprKind::Column(names) = &expr.kind
@@ -289,11 +299,15 @@ impl Binder<'_> {
                     return Err(SqlError::new(state, message).at(expr.position));
                 }
                 self.check_sortable(&items.fields[first].ty, "ordering", expr.position)?;
+                rules.push(self.clause_rule(&items.values[first], KeyUse::Order)?);
                 return Ok(items.key_at(first));
             }
         }
         budget::search(items.values.len());
-        Ok(items.key(self.within(Clause::OrderBy, |binder| binder.sort_value(expr))?.expr))
+        let value = self.within(Clause::OrderBy, |binder| binder.value(expr))?;
+        self.check_sortable(&value.ty, "ordering", expr.position)?;
+        rules.push(self.clause_rule(&value, KeyUse::Order)?);
+        Ok(items.key(value.expr))
     }
 
     /// Returns the keys of DISTINCT ON. For DISTINCT it checks the types of the items.
@@ -301,23 +315,19 @@ impl Binder<'_> {
         &mut self,
         distinct: &Distinct,
         items: &Items,
+        rules: &mut Vec<KeyRule>,
     ) -> Result<Option<Vec<OutputKey>>, SqlError> {
         match distinct {
-            Distinct::On(keys) => self.distinct_keys(keys, items).map(Some),
+            Distinct::On(keys) => keys
+                .iter()
+                .map(|key| self.output_value(key, items, "SELECT DISTINCT ON", rules).map(Some))
+                .collect(),
             Distinct::All => {
                 let check = |own: &Typed| self.check_sortable(&own.ty, "equality", own.position);
                 items.values.iter().try_for_each(check).map(|()| None)
             }
             Distinct::No => Ok(None),
         }
-    }
-
-    fn distinct_keys(
-        &mut self,
-        keys: &[ast::Expr],
-        items: &Items,
-    ) -> Result<Vec<OutputKey>, SqlError> {
-        keys.iter().map(|key| self.output_value(key, items, "SELECT DISTINCT ON")).collect()
     }
 
     /// Returns 42P01 if FROM lacks a table that `FOR UPDATE OF` names.
@@ -367,6 +377,7 @@ pub(super) fn column_field(column: &ScopeColumn) -> Field {
     Field {
         name: column.name.clone(),
         ty: column.ty.clone(),
+        collation: column.collation.clone(),
         table_oid: column.table_oid,
         column: column.attnum,
         rules: column.rules,

@@ -8,6 +8,7 @@ use super::row::is_constructor;
 use super::types;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, CaseBranch};
+use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
 use shardforge_value::functions::FunctionId;
 use shardforge_value::types::DataType;
@@ -38,11 +39,11 @@ impl Binder<'_> {
                 }
             };
             whens.push(when);
-            values.push(self.collatable(&branch.then)?);
+            values.push(self.expr(&branch.then)?);
         }
         let has_else = otherwise.is_some();
         if let Some(otherwise) = otherwise {
-            values.push(self.collatable(otherwise)?);
+            values.push(self.expr(otherwise)?);
         }
         // As in PostgreSQL, the type of ELSE decides between `char(n)` and other strings.
         let first = usize::from(
@@ -94,7 +95,7 @@ impl Binder<'_> {
             ("grouping", _) => self.grouping(args, position).map(Some),
             ("coalesce", [_, ..]) => {
                 let values = self.without_sets("COALESCE", |binder| {
-                    args.iter().map(|a| binder.collatable(a)).collect::<Result<Vec<_>, _>>()
+                    args.iter().map(|a| binder.expr(a)).collect::<Result<Vec<_>, _>>()
                 })?;
                 let collation = self.common_collation(&values)?;
                 let rules = common_rules(&values);
@@ -110,7 +111,7 @@ impl Binder<'_> {
                 let collation = self.common_collation(&values)?;
                 let rules = common_rules(&values);
                 let (args, ty) = self.unify(&name.to_ascii_uppercase(), values)?;
-                let expr = Expr::MinMax { greatest: name == "greatest", args };
+                let expr = self.extreme(name == "greatest", args, &ty, &collation)?;
                 Ok(Some(Typed::new(expr, ty, position).ruled(rules).collated(collation)))
             }
             ("current_timestamp" | "current_time" | "localtimestamp" | "localtime", [digits]) => {
@@ -125,6 +126,21 @@ impl Binder<'_> {
                 let (left, right) = (self.expr(left)?, self.expr(right)?);
                 let (left, right) = self.comparable("=", left, right, position)?;
                 let (ty, collation) = (left.ty.clone(), self.common_collation([&left, &right])?);
+                if self.key_rule(&collation, &ty, super::collated::KeyUse::Equality)?.0.is_some() {
+                    let mut locals = Locals::default();
+                    let left = locals.once(left);
+                    let test =
+                        self.compare_values("=", CompareOp::Eq, left.clone(), right, position)?;
+                    let branches = vec![(test.expr, Expr::Const(Datum::Null, ty.clone()))];
+                    let expr = Expr::Case {
+                        operand: None,
+                        branches,
+                        otherwise: Some(Box::new(left.expr)),
+                    };
+                    return Ok(Some(
+                        locals.around(Typed::new(expr, ty, position).collated(collation)),
+                    ));
+                }
                 let expr = Expr::NullIf(Box::new(left.expr), Box::new(right.expr));
                 Ok(Some(Typed::new(expr, ty, position).collated(collation)))
             }
@@ -203,12 +219,8 @@ impl Binder<'_> {
         {
             return self.compare_fields(op, compare, left, right, position);
         }
-        let collation = self.common_collation([&left, &right])?;
         let (mut left, mut right) = self.comparable(op, left, right, position)?;
-        if collation.is_some() {
-            left = self.collation_key(left.collated(collation.clone()))?;
-            right = self.collation_key(right.collated(collation))?;
-        }
+        self.collate_pair(op, [&mut left, &mut right])?;
         Ok(boolean(Expr::compare(compare, left.expr, right.expr), position))
     }
 }

@@ -174,7 +174,7 @@ impl Binder<'_> {
     }
 
     /// Runs `bind` in a level that has the columns of a table, or none.
-    fn over<T>(
+    pub(super) fn over<T>(
         &mut self,
         expr: &ast::Expr,
         table: Option<&Rc<TableDescriptor>>,

@@ -178,9 +178,11 @@ impl Binder<'_> {
                 if brackets.iter().all(|bracket| matches!(bracket, Bracket::Index(_))) =>
             {
                 Typed::new(Expr::Subscript { array, index, base }, element, position)
+                    .collated(value.collation)
             }
             (low, high) => {
                 Typed::new(Expr::Slice { array, low, high }, DataType::array_of(element), position)
+                    .collated(value.collation)
             }
         })
     }

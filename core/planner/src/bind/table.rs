@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use super::binder::{Binder, rename};
+use super::collation::implicit;
 use super::from::derived;
 use super::names::Relation;
 use super::resolution::NameResolver;
@@ -206,6 +207,7 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
         schema: own_name.then(|| schema.to_owned()),
         name: name.to_owned(),
         ty: ty.clone(),
+        collation: None,
         table_oid: oid,
         attnum: i16::try_from(index + 1).unwrap_or(0),
         rules: Default::default(),
@@ -239,6 +241,7 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
             for (column, described) in columns.iter_mut().zip(&table.columns) {
                 column.attnum = i16::try_from(described.id + 1).unwrap_or(0);
                 column.is_required = !described.nullable;
+                column.collation = implicit(described.tuning.collation);
                 column.rules = described.rules;
             }
             // Only `tableoid` finds this column, by the alias in the place of the schema.
@@ -256,7 +259,10 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
             .columns
             .iter()
             .enumerate()
-            .map(|(at, c)| column(at, &c.name, &c.ty, view.oid, &view.schema))
+            .map(|(at, c)| ScopeColumn {
+                collation: implicit(view.settings.collations.get(&at).copied()),
+                ..column(at, &c.name, &c.ty, view.oid, &view.schema)
+            })
             .collect(),
         Relation::Sequence(oid) => vec![
             column(0, "last_value", &DataType::Int8, *oid, ""),

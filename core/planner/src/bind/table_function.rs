@@ -25,7 +25,8 @@ struct Rows {
 }
 
 pub(super) fn plain(name: &str, ty: DataType) -> Field {
-    Field { name: name.to_owned(), ty, table_oid: 0, column: 0, rules: Default::default() }
+    Field { name: name.to_owned(), ty, collation: None, table_oid: 0, column: 0, rules: Default::default() }
+
 }
 
 impl Binder<'_> {
@@ -150,10 +151,16 @@ impl Binder<'_> {
             ..call.clone()
         };
         let value = self.call(call, call.name.position())?;
-        let value = self.decided(value)?;
+        let mut value = self.decided(value)?;
+        self.collate_row(&mut value);
+        self.collate_domain(&mut value);
         let mut sets = std::mem::take(&mut self.level().sets).into_iter().flatten();
         let Some(set) = sets.next() else {
-            let fields = vec![Field { rules: value.rules, ..plain(name, value.ty) }];
+            let fields = vec![Field {
+                rules: value.rules,
+                collation: value.collation,
+                ..plain(name, value.ty)
+            }];
             let call = SetCall { function: None, args: vec![value.expr], width: 1 };
             return Ok(Rows { call, fields, is_scalar: true });
         };
@@ -165,7 +172,11 @@ impl Binder<'_> {
         let columns = set.columns(name);
         let fields = columns
             .into_iter()
-            .map(|(name, ty)| Field { rules: value.rules, ..plain(&name, ty) })
+            .map(|(name, ty)| Field {
+                rules: value.rules,
+                collation: value.collation.clone(),
+                ..plain(&name, ty)
+            })
             .collect();
         Ok(Rows {
             is_scalar: set.call.width == 1 && set.ty != DataType::Record,
@@ -273,10 +284,12 @@ fn flatten(exprs: &mut Vec<Expr>, fields: &mut Vec<Field>) -> bool {
         // The fields without a name are newer than a stored text, and come last.
         let count = ty.fields.iter().take_while(|own| ty.oid == 0 || !own.0.is_empty()).count();
         exprs.splice(at..=at, (0..count).map(|at| Expr::Field { record: record.clone(), at }));
+let of_row = fields[at].collation.clone();
         fields.splice(
             at..=at,
             ty.fields[..count].iter().enumerate().map(|(at, (name, own))| Field {
                 rules: ty.rules_at(at),
+                collation: super::collation::of_field(&of_row, at),
                 ..plain(name, own.clone())
             }),
         );

@@ -35,15 +35,14 @@ impl Binder<'_> {
         else {
             return Ok(None);
         };
-        let field = |(name, ty): (String, DataType)| Field {
+        let field = |(at, (name, ty)): (usize, (String, DataType))| Field {
             name,
             ty,
+            collation: super::collation::of_field(&rows.collation, at),
             table_oid: 0,
-            column: 0,
-            rules: Default::default(),
+            column: 0, rules: row.rules_at(at),
         };
-        let mut fields: Vec<_> = row.fields.iter().cloned().map(field).collect();
-        fields.iter_mut().zip(&row.rules).for_each(|(field, rules)| field.rules = *rules);
+        let mut fields: Vec<_> = row.fields.iter().cloned().enumerate().map(field).collect();
         rename(&mut fields, renamed, alias)?;
         self.level().scope = derived(alias, &fields);
         let calls = vec![SetCall {

@@ -9,6 +9,8 @@
 use std::sync::Arc;
 
 use super::binder::{Binder, BoundQuery, Typed};
+use super::collated::KeyUse;
+use super::collation::{of_fields, outside};
 use super::row::parts;
 use super::target::filtered;
 use crate::plan::{Field, LogicalPlan};
@@ -111,7 +113,11 @@ impl Binder<'_> {
                 let closed = Typed::new(marks[0].clone(), ty.clone(), 0);
                 plan =
                     filtered(plan, Some(self.compare("<>", CompareOp::Ne, last, closed, 0)?.expr));
-                let [left, array] = [&key, path].map(|value| Box::new(value.expr.clone()));
+                let keyed = |value: &Typed| {
+                    self.key_rule(&key.collation, &value.ty, KeyUse::Equality)
+                        .map(|rule| Box::new(rule.key(value.expr.clone())))
+                };
+                let (left, array) = (keyed(&key)?, keyed(path)?);
                 let branches = vec![(
                     Expr::AnyAll { op: CompareOp::Eq, left, array, all: false },
                     marks[0].clone(),
@@ -126,6 +132,7 @@ impl Binder<'_> {
             fields.push(Field {
                 name: name.text.clone(),
                 ty: value.ty,
+                collation: value.collation,
                 table_oid: 0,
                 column: 0,
                 rules: Default::default(),
@@ -143,7 +150,7 @@ impl Binder<'_> {
                 Expr::Array { element: row.ty.clone(), items: vec![row.expr] },
                 DataType::array_of(row.ty),
                 0,
-            )),
+            ).collated(row.collation)),
         }
     }
 }
@@ -160,7 +167,8 @@ fn key(names: &[Name], fields: &[Field], word: &Name) -> Result<Vec<(String, Typ
             Some(at) => {
                 return Ok((
                     name.text.clone(),
-                    Typed::new(Expr::Column(at), fields[at].ty.clone(), 0),
+                    Typed::new(Expr::Column(at), fields[at].ty.clone(), 0)
+                        .collated(outside(&fields[at].collation)),
                 ));
             }
         };
@@ -170,10 +178,12 @@ fn key(names: &[Name], fields: &[Field], word: &Name) -> Result<Vec<(String, Typ
 }
 
 fn row(values: Vec<(String, Typed)>) -> Typed {
+    let collation = of_fields(values.iter().map(|own| own.1.collation.clone()));
     let (fields, items) =
         values.into_iter().map(|(name, value)| ((name, value.ty), value.expr)).unzip();
     let ty = Arc::new(RowType::new(fields));
     Typed::new(Expr::Row { ty: Arc::clone(&ty), items, is_whole: true }, DataType::Row(ty), 0)
+        .collated(collation)
 }
 
 /// Fails with 42601 if an appended column has the name of another column.

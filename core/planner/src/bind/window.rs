@@ -12,6 +12,7 @@ use std::borrow::Cow;
 use super::apply::Applied;
 use super::binder::{Binder, Clause, Typed, WINDOW_BASE};
 use super::call::types_of;
+use super::collated::KeyUse;
 use super::registry::Candidate;
 use super::sets::reads_set;
 use crate::plan::{Frame, FrameEnd, LogicalPlan, SortKey, WindowCall};
@@ -228,11 +229,11 @@ impl Binder<'_> {
     ) -> Result<(Vec<Expr>, Vec<SortKey>, Frame), SqlError> {
         let mut partition = Vec::with_capacity(window.partition_by.len());
         for expr in &window.partition_by {
-            partition.push(self.value(expr)?.expr);
+            partition.push(self.clause_key(expr, KeyUse::Equality)?.expr);
         }
         let (mut order, mut ty) = (Vec::with_capacity(window.order_by.len()), DataType::Unknown);
         for item in &window.order_by {
-            let key = self.sort_value(&item.expr)?;
+            let key = self.clause_key(&item.expr, KeyUse::Order)?;
             ty = key.ty;
             order.push(super::query::sort_key(key.expr, item));
         }

@@ -174,6 +174,11 @@ impl Binder<'_> {
             return Ok(self.renewed(bound, depends));
         }
         check_clauses(query)?;
+        self.check_recursive_collations(
+            cte,
+            operation.all,
+            [&left.fields[..width], &right.fields[..]],
+        )?;
         // Another column may have taken its rules from one that loses them.
         if left.fields.iter().zip(&right.fields).any(|(first, next)| first.rules != next.rules) {
             left.fields.iter_mut().for_each(|own| own.rules = Default::default());

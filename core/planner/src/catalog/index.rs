@@ -47,6 +47,9 @@ pub struct IndexOptions {
     /// Whether its keys contain each `tsquery` without weights and `:*`.
     #[serde(skip)]
     pub omits_weights: bool,
+/// How its entries depend on collations.
+#[serde(skip)]
+pub collation: super::collation::IndexCollation,
     /// Whether this secondary index is the primary key, because of USING INDEX or DEFERRABLE.
     #[serde(skip)]
     pub is_adopted_key: bool,
@@ -154,6 +157,7 @@ impl IndexOptions {
             && self.predicate.is_none()
             && self.has_entries()
             && self.build.is_none()
+            && self.collation.version.is_none()
     }
 
     /// Returns the kind of terms for the key at a position, which has this type.
@@ -206,11 +210,14 @@ impl IndexDescriptor {
     }
 
     /// Returns the columns in the key of each entry. Unless the index is unique, those of the primary key follow its own.
+    /// They are omitted after sort keys, which could belong to the same columns.
     pub fn entry_columns<'a>(
         &'a self,
         table: &'a TableDescriptor,
     ) -> impl Iterator<Item = IndexColumn> + Clone + 'a {
-        let primary = table.primary().filter(|_| !self.unique && !self.primary);
+        let primary = table
+            .primary()
+            .filter(|_| !self.unique && !self.primary && self.options.collation.rules.is_empty());
         self.columns.iter().chain(primary.into_iter().flat_map(|key| &key.columns)).copied()
     }
 

@@ -3,7 +3,7 @@
 use super::routine::RoutineDescriptor;
 use super::snapshot::{Catalog, UserType};
 use shardforge_base::identifier::quote_ident;
-use shardforge_parser::ast::ObjectName;
+use shardforge_parser::ast::{Name, ObjectName, RoutineKind};
 use shardforge_value::types::DataType;
 use std::rc::Rc;
 
@@ -66,6 +66,28 @@ impl<'a> CatalogScope<'a> {
     /// Does the same for operators and casts.
     pub fn operators(self, name: &ObjectName) -> Vec<&'a Rc<RoutineDescriptor>> {
         self.visible(name, self.catalog.operators(self.database))
+    }
+
+    /// Returns the collation or the object of text search that a user has defined under a name.
+    pub fn linguistic(
+        self,
+        kind: RoutineKind,
+        name: &ObjectName,
+    ) -> Option<&'a Rc<RoutineDescriptor>> {
+        let all = self.catalog.present().routines(self.database);
+        self.visible(name, all.filter(|own| own.form.linguistic_kind() == Some(kind))).pop()
+    }
+
+    /// Returns the name of such an object. It has its schema unless `find` returns the object without it.
+    pub(super) fn shown_unless_hidden(
+        self,
+        own: &RoutineDescriptor,
+        find: impl Fn(&ObjectName) -> Option<u32>,
+    ) -> String {
+        let is_visible =
+            find(&ObjectName { parts: vec![Name::new(&own.name, true, 0)] }) == Some(own.oid);
+        Self { path: if is_visible { self.path } else { &[] }, ..self }
+            .qualified(&own.schema, &own.name)
     }
 
     fn visible(
@@ -143,11 +165,9 @@ impl<'a> CatalogScope<'a> {
                 .iter()
                 .flat_map(|own| own.routines.keys())
                 .any(|(_, name)| !name.is_empty())
-            || self
-                .catalog
-                .present()
-                .routines(self.database)
-                .any(|other| body.contains(&other.name.to_lowercase()))
+            || self.catalog.present().routines(self.database).any(|other| {
+                other.form.linguistic_kind().is_none() && body.contains(&other.name.to_lowercase())
+            })
     }
 
     /// Returns a name with its schema, unless that is in the search path.

@@ -4,6 +4,7 @@
 //! catalog version.
 
 pub mod authorize;
+pub mod collation;
 pub mod counters;
 pub mod descriptor;
 pub mod domain_default;

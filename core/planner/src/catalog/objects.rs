@@ -154,6 +154,9 @@ impl ViewDescriptor {
                 ..ColumnDescriptor::new(id, &own.name, own.ty.clone())
             });
         }
+        for (at, column) in table.columns.iter_mut().enumerate() {
+            column.tuning.collation = self.settings.collations.get(&at).copied();
+        }
         table.triggers.clone_from(&self.settings.triggers);
         table
     }
@@ -202,6 +205,9 @@ pub struct DomainDefinition {
     pub rules: TypeRules,
     /// `NOT NULL`
     pub not_null: bool,
+    /// The OID of its collation, unless it is the default.
+    #[serde(skip)]
+    pub collation: Option<u32>,
     /// Its default.
     pub default: Option<StoredSql>,
     /// Conditions on the column `value`.
@@ -210,8 +216,9 @@ pub struct DomainDefinition {
 
 impl DomainDefinition {
     /// Returns a table whose only column is the `value` of the domain's conditions.
-    pub fn table_for(name: &str, base: &DataType) -> TableDescriptor {
-        let columns = vec![ColumnDescriptor::new(0, "value", base.clone())];
+    pub fn table_for(name: &str, base: &DataType, collation: Option<u32>) -> TableDescriptor {
+        let mut columns = vec![ColumnDescriptor::new(0, "value", base.clone())];
+        columns[0].tuning.collation = collation;
         TableDescriptor { columns, ..TableDescriptor::new(0, 0, ("", name), 0) }
     }
 }

@@ -107,7 +107,8 @@ impl RoutineDescriptor {
 
     /// Whether two routines of a database have the same schema, name and declared types.
     pub fn is_named_like(&self, other: &Self) -> bool {
-        self.name == other.name
+        self.form.linguistic_kind() == other.form.linguistic_kind()
+            && self.name == other.name
             && self.schema == other.schema
             && self.declared_oids().eq(other.declared_oids())
     }
@@ -154,6 +155,7 @@ impl RoutineDescriptor {
             RoutineForm::Aggregate(..) => "aggregate",
             RoutineForm::Operator(..) => "operator",
             RoutineForm::Cast(..) => "cast",
+            RoutineForm::Collation(_) => "collation",
         }
     }
 }
@@ -167,6 +169,9 @@ impl Described for RoutineDescriptor {
     }
 
     fn key(&self) -> Key {
+        if self.form.linguistic_kind().is_some() {
+            return Self::TABLE.key_in(self.database, &[&self.schema, &self.name, self.kind()]);
+        }
         let types: Vec<_> = match self.has_declared_key {
             true => self.declared_oids().map(|oid| format!("d{oid}")).collect(),
             false => self.signature().map(|ty| ty.oid().to_string()).collect(),
@@ -178,6 +183,7 @@ impl Described for RoutineDescriptor {
         super::stored::HasStoredSql::text_properties(self, all);
         all.field("clauses", 0, &mut self.options.clauses);
         all.field("form", 0, &mut self.form);
+        all.feature("linguistic", self.form.linguistic_kind().is_some());
         all.field("declared key", 0, &mut self.has_declared_key);
         all.field("resolved", 0, &mut self.resolved);
         let is_new = |own: &RoutineParameter| match own.ty {

@@ -2,7 +2,9 @@
 //!
 //! See `docs/decisions/0901-aggregates-operators-casts.md`.
 
+use super::collation::CollationDefinition;
 use serde::{Deserialize, Serialize};
+use shardforge_parser::ast::RoutineKind;
 use shardforge_value::types::CastContext;
 
 /// What a routine is.
@@ -19,6 +21,8 @@ pub enum RoutineForm {
     Cast(Option<u32>, CastContext),
     /// A function that creates a value of a range or multirange type. It is a part of the range type.
     Constructor,
+    /// A collation. It has no parameters.
+    Collation(Box<CollationDefinition>),
 }
 
 /// How an aggregate is computed.
@@ -67,6 +71,14 @@ impl RoutineForm {
         matches!(self, Self::Aggregate(..))
     }
 
+/// Returns the kind of a collation or of an object of text search.
+    pub fn linguistic_kind(&self) -> Option<RoutineKind> {
+        match self {
+            Self::Collation(_) => Some(RoutineKind::Collation),
+            _ => None,
+        }
+    }
+
     /// Whether a call can name the routine. It then has a row in `pg_proc`.
     pub fn is_callable(&self) -> bool {
         matches!(self, Self::Code | Self::Constructor | Self::Aggregate(..))
@@ -78,13 +90,14 @@ impl RoutineForm {
             Self::Code | Self::Constructor | Self::Aggregate(..) => 1255,
             Self::Operator(..) => 2617,
             Self::Cast(..) => 2605,
+            Self::Collation(_) => 3456,
         }
     }
 
     /// Returns the OIDs of the user-defined functions and types in it.
     pub fn uses(&self) -> Vec<u32> {
         let all = match self {
-            Self::Code | Self::Constructor => Vec::new(),
+            Self::Code | Self::Constructor | Self::Collation(_) => Vec::new(),
             Self::Aggregate(plain, moving) => moving
                 .iter()
                 .chain([plain])

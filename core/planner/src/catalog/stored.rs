@@ -45,7 +45,7 @@ pub struct Resolutions {
     /// the id `u16::MAX` means that the other entries of the table are all columns that it had.
     pub fields: BTreeMap<(u32, String), u16>,
     /// By the position and the name of a call: the OID of the user-defined routine. In the body of a routine, a relation has an
-    /// entry with an empty name. So has a parameter, with the OID 0.
+    /// entry with an empty name. So has a parameter, with the OID 0. A collation has an entry with the name `COLLATE`.
     pub routines: BTreeMap<(u32, String), u32>,
     /// By the parts of a name: the OID of the user-defined type, and whether the name is that of its arrays.
     pub types: BTreeMap<Vec<String>, (u32, bool)>,
@@ -98,7 +98,17 @@ pub(crate) fn call_key(name: &ObjectName) -> (u32, String) {
     (name.position(), name.name().text.clone())
 }
 
+/// Returns the key of a collation in [`Resolutions::routines`].
+pub(crate) fn collation_key(name: &ObjectName) -> (u32, String) {
+    (name.position(), "COLLATE".to_owned())
+}
+
 impl StoredSql {
+    /// Whether the text has a COLLATE clause. Its bound form does not show that.
+    pub fn names_collation(&self) -> bool {
+        self.resolved.routines.keys().any(|(_, name)| name == "COLLATE")
+    }
+
     /// Returns a text of an earlier program.
     pub(super) fn pending(text: String) -> Self {
         let resolved = Resolutions { pending: Some(Vec::new()), ..Resolutions::default() };

@@ -266,6 +266,7 @@ impl Described for TableDescriptor {
             all.field("revised", at, &mut index.options.is_revised[0]);
             all.field("revised again", at, &mut index.options.is_revised[1]);
             all.field("omits weights", at, &mut index.options.omits_weights);
+all.field("index collation", at, &mut index.options.collation);
         }
     }
 
@@ -406,6 +407,9 @@ impl Described for TypeDescriptor {
 
     fn properties(&mut self, all: &mut PropertyVisitor) {
         super::stored::HasStoredSql::text_properties(self, all);
+        if let TypeShape::Domain(own) = &mut self.shape {
+            all.field("collation", 0, &mut own.collation);
+        }
         all.field("field rules", 0, &mut self.field_rules);
         all.feature("range type", matches!(self.shape, TypeShape::Range(_)));
     }

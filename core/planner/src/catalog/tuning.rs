@@ -1,4 +1,5 @@
 //! Settings that only tune the storage, the planner or the replication of PostgreSQL. They are stored and shown, and have no effect.
+//! Only collations have one.
 
 use std::collections::BTreeMap;
 
@@ -9,21 +10,6 @@ use super::stored::StoredSql;
 
 /// Names and values, in the order in which they were set.
 pub type StorageParameters = Vec<(String, String)>;
-
-/// The OIDs and names of the collations that a column or key can have. All sort strings by their bytes.
-pub const STORED_COLLATIONS: [(u32, &str); 6] = [
-    (100, "default"),
-    (950, "C"),
-    (951, "POSIX"),
-    (12_340, "ucs_basic"),
-    (12_341, "C.utf8"),
-    (12_342, "C.UTF-8"),
-];
-
-/// Returns the name of such a collation. `None` stands for the default.
-pub fn collation_name(oid: Option<u32>) -> &'static str {
-    STORED_COLLATIONS.iter().find(|own| Some(own.0) == oid).map_or("default", |own| own.1)
-}
 
 /// The settings of a table.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]

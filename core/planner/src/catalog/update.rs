@@ -136,7 +136,7 @@ impl Catalog {
                 own.parameters.iter_mut().for_each(|it| self.complete(&mut it.ty, &mut links));
                 self.complete(&mut own.returns, &mut links);
                 links.defines.push(own.database);
-                if !own.form.is_callable() {
+                if !own.form.is_callable() && own.form.linguistic_kind().is_none() {
                     self.operators.set(own.oid, is_added.then_some(own.oid));
                 }
                 self.routines.set(own.oid, is_added.then(|| Rc::new(own)));

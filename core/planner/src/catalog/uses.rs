@@ -28,7 +28,11 @@ impl TableDescriptor {
                 own.oid,
                 "index",
                 own.name.as_str(),
-                own.options.stored().flat_map(StoredSql::uses).collect(),
+                own.options
+                    .stored()
+                    .flat_map(StoredSql::uses)
+                    .chain(own.options.tuning.collations.values().copied())
+                    .collect(),
             )
         });
         let triggers = self.triggers.iter().map(|own| {
@@ -93,6 +97,7 @@ impl TypeDescriptor {
                 texts
                     .flat_map(StoredSql::uses)
                     .chain(domain.rules.domain)
+                    .chain(domain.collation.filter(|oid| super::descriptor::FIRST_USER_OID <= *oid))
                     .chain(domain.base.user_oid())
                     .collect()
             }

@@ -14,6 +14,8 @@ pub struct ViewSettings {
     pub options: Vec<(String, String)>,
     /// The defaults by the positions of their columns.
     pub defaults: BTreeMap<usize, StoredSql>,
+    /// The OIDs of the collations other than the default, by the positions of their columns.
+    pub collations: BTreeMap<usize, u32>,
     /// Its triggers, in the order of their names. They have no conditions.
     pub triggers: Vec<TriggerDescriptor>,
 }
@@ -44,6 +46,7 @@ impl ViewSettings {
     }
 
     pub(super) fn properties(&mut self, all: &mut PropertyVisitor) {
+        all.field("collations", 0, &mut self.collations);
         all.field("options", 0, &mut self.options);
         all.field("triggers", 0, &mut self.triggers);
         let mut defaults = Vec::from_iter(

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::lower::Lowering;
-use super::restriction::{KeyTypes, Restriction, RestrictionKind, restrictions};
+use super::restriction::{KeyTypes, Restriction, RestrictionKind, column_of, restrictions};
 use super::{conjuncts, keyset};
 use crate::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use crate::catalog::index::FIRST_EXPRESSION;
@@ -11,6 +11,7 @@ use crate::plan::{Access, KeyRange, RangeBound};
 use shardforge_base::budget;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
+use shardforge_value::functions::FunctionId;
 
 /// The longest IN list for an index that is not unique. Each value is a request of its own.
 const SPANS_MAX: usize = 1_000;
@@ -61,7 +62,36 @@ pub(super) struct IndexConditions<'a> {
 }
 
 /// Returns an expression in which those of an index are columns, from [`FIRST_EXPRESSION`] on.
+/// If the index contains sort keys, the column of such a key stands for the sort key. Its string is then no plain column.
 pub(super) fn over_keys<'a>(index: &IndexDescriptor, expr: &'a Expr) -> Cow<'a, Expr> {
+    let (mut expr, rules) = (over_expressions(index, expr), &index.options.collation.rules);
+    if rules.is_empty() {
+        return expr;
+    }
+    let rule_of = |column: usize| {
+        rules
+            .iter()
+            .find(|(at, _)| usize::from(index.columns[**at].column) == column)
+            .map(|own| own.1.as_str())
+    };
+    let mut open = vec![expr.to_mut()];
+    while let Some(part) = open.pop() {
+        if let Expr::Call { function: FunctionId::SORT_KEY, args, .. } = &*part
+            && let [value, Expr::Const(rule, _)] = &args[..]
+            && let Some(column) = column_of(value)
+                .filter(|at| rule_of(*at).is_some_and(|own| rule.as_str() == Some(own)))
+        {
+            *part = Expr::Column(column);
+        } else if matches!(part, Expr::Column(at) if rule_of(*at).is_some()) {
+            *part = Expr::Coalesce(vec![part.clone()]);
+        } else {
+            open.extend(part.children_mut());
+        }
+    }
+    expr
+}
+
+fn over_expressions<'a>(index: &IndexDescriptor, expr: &'a Expr) -> Cow<'a, Expr> {
     let Some(bound) = index
         .options
         .bound
@@ -109,16 +139,19 @@ impl<'a> IndexConditions<'a> {
             .bound
             .0
             .get()
-            .filter(|own| index.options.build.is_none() && !own.is_outdated())?
+            .filter(|own| index.options.build.is_none() && !own.is_outdated() && !index.options.collation.is_stale())?
+
             .normalized;
         if let Some(predicate) = predicate {
             let all: Vec<Expr> = conjuncts.iter().map(Expr::normalized).collect();
             own.implied = (0..all.len()).filter(|at| predicate.implies(&all[*at])).collect();
             conjuncts::join(all).filter(|all| all.implies(predicate))?;
         }
-        if !keys.is_empty() {
+        let has_rules = !index.options.collation.rules.is_empty();
+        if !keys.is_empty() || has_rules {
             let hides_rows = (lowering.planning.hides_rows)(table);
             let converted = |part: &Expr| match hides_rows && !is_of_policy(part, conjuncts) {
+                true if has_rules => Expr::Coalesce(vec![part.clone()]),
                 true => part.clone(),
                 false => over_keys(index, part).into_owned(),
             };
@@ -246,7 +279,10 @@ pub(super) fn paths(
         let of_keys = matches!(own.conjuncts, Cow::Owned(_)).then(|| own.restrictions(lowering));
         let all = of_keys.as_ref().unwrap_or(&of_columns);
         let path = own.path(all, false, lowering);
-        let skips = may_skip && path.score < END_SCORE && 1 < own.index.columns.len();
+        let skips = may_skip
+            && path.score < END_SCORE
+            && 1 < own.index.columns.len()
+            && own.index.options.collation.rules.is_empty();
         paths.push(path);
         paths.extend(
             skips.then(|| own.path(all, true, lowering)).filter(|path| END_SCORE <= path.score),

@@ -150,11 +150,9 @@ pub(super) fn lookup(
                 .position(|own| *own == Some(key.column.into()))
                 .filter(|_| order::is_like_key(index.key_type(&scan.table, key.column)))
         };
-        let first = index
-            .columns
-            .iter()
-            .position(|key| place(key).is_some())
-            .filter(|_| index.options.has_entries())?;
+        let first = index.columns.iter().position(|key| place(key).is_some()).filter(|_| {
+            index.options.has_entries() && (!hides_rows || index.options.collation.rules.is_empty())
+        })?;
         let all =
             IndexConditions::new(&scan.table, at, &conditions, lowering)?.restrictions(lowering);
         let value =

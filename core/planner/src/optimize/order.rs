@@ -129,7 +129,8 @@ pub(super) fn gives(
         ),
     };
     let Some(index) = table.indexes.get(at) else { return false };
-    let behind = table.primary().filter(|_| !index.primary);
+    let behind =
+        table.primary().filter(|_| !index.primary && index.options.collation.rules.is_empty());
     let columns = index.columns.iter().chain(behind.iter().flat_map(|key| &key.columns));
     let mut known: Vec<u16> = index.columns.iter().take(fixed).map(|key| key.column).collect();
     let no_null = index.columns.get(fixed).filter(|_| not_null).map(|key| key.column);
@@ -144,7 +145,7 @@ pub(super) fn gives(
         }
         let Some(next) = columns.find(|next| !known.contains(&next.column)) else {
             // All columns of the primary key are fixed, so no two rows are equal in the order so far.
-            return !table.hidden_rowid;
+            return !table.hidden_rowid && index.options.collation.rules.is_empty();
         };
         if usize::from(next.column) != column
             || !is_in_order((table, index), *next, reverse, no_null == Some(next.column), key)

@@ -128,7 +128,10 @@ fn key_detail(access: &TableAccess, index: &IndexDescriptor, key: &Key) -> Optio
     let (table, keys) = (&access.descriptor, index.columns.iter().take(values.len()));
     let names: Vec<_> = keys.clone().map(|key| index.key_name(table, key.column)).collect();
     let types = keys.map(|key| index.key_type(table, key.column));
-    let texts: Vec<_> = values.iter().zip(types).map(|(value, ty)| text_of(value, ty)).collect();
+    let mut texts: Vec<_> =
+        values.iter().zip(types).map(|(value, ty)| text_of(value, ty)).collect();
+    // A sort key does not contain its string.
+    index.options.collation.rules.keys().for_each(|at| texts[*at] = "...".to_owned());
     Some(format!("({})=({})", names.join(", "), texts.join(", ")))
 }
 

@@ -65,6 +65,7 @@ pub(super) async fn create_index(
         columns,
         options,
     });
+    super::collation::settle(&mut new, context)?;
     names::claim(context, &table.schema, &name, oid).await?;
     let at = new.indexes.len() - 1;
     if !is_online {

@@ -11,6 +11,7 @@ use crate::protocol::NoticeSeverity;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, ColumnChange, SequenceOptions, TypeName};
 use shardforge_planner::bind::{StoredKind, bind_conversion, bind_default, rules_in};
+use shardforge_planner::catalog::collation::FIRST_LOCALE;
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use shardforge_planner::catalog::domain_default::default_of;
 use shardforge_planner::catalog::objects::TypeRules;
@@ -30,8 +31,7 @@ pub(super) async fn alter(
     match what {
         ColumnChange::Type { ty, using, collation } => {
             change.check_no_partition_key(ordinal, "alter")?;
-            set_type(change, ordinal, ty, using.as_ref()).await?;
-            tuning::retype(&mut change.new.columns[ordinal], collation.as_ref(), change.context)?;
+            set_type(change, ordinal, (ty, collation.as_ref()), using.as_ref()).await?;
         }
         ColumnChange::Default(expr) => {
             check_plain(change, &column, false)?;
@@ -217,7 +217,7 @@ async fn change_sequences(
 async fn set_type(
     change: &mut TableChange<'_>,
     ordinal: usize,
-    name: &TypeName,
+    (name, collation): (&TypeName, Option<&ast::ObjectName>),
     using: Option<&ast::Expr>,
 ) -> Result<(), SqlError> {
     let to = planned::data_type(name, change.context).await?;
@@ -261,7 +261,12 @@ async fn set_type(
     } else {
         change.new.columns[ordinal].keep_default(default_of(rules, &facts.catalog).as_ref());
     }
-    if !(keeps_bytes(&column.ty, &to) && is_plain && keeps_rules) {
+    change.context.open.catalog().await?;
+    change.new.columns[ordinal].ty = to.clone();
+    tuning::retype(&mut change.new.columns[ordinal], collation, change.context)?;
+    let orders = [column, &change.new.columns[ordinal]]
+        .map(|own| own.tuning.collation.filter(|oid| FIRST_LOCALE <= *oid));
+    if !(keeps_bytes(&column.ty, &to) && is_plain && keeps_rules && orders[0] == orders[1]) {
         change.converts = true;
         change.values[ordinal] = value;
         change.not_null.extend((!column.nullable).then_some(column.id));
@@ -270,7 +275,6 @@ async fn set_type(
     }
     let keeps_precision = column.rules.precision.unwrap_or(6) <= rules.precision.unwrap_or(6);
     let stays_equal = is_plain && keeps_precision && keeps_values(&column.ty, &to);
-    change.new.columns[ordinal].ty = to;
     check_references(change, column.id, &column.name, stays_equal).await?;
     change.context.open.catalog().await?;
     resolve_users(change, &before, ordinal)?;
@@ -336,6 +340,7 @@ async fn check_references(
         let other = if other.oid == table.oid { table } else { &*other };
         if let Some(key) = other.foreign_keys.get(at) {
             foreign_key::check_columns(other, table, key, change.context)?;
+super::collation::check_reference(table, key, &catalog)?;
         }
     }
     if 0 < count && !stays_equal {

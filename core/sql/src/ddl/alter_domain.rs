@@ -155,7 +155,7 @@ async fn apply(
 ) -> Result<Demand, SqlError> {
     let table = Rc::new(TableDescriptor {
         checks: domain.checks.clone(),
-        ..DomainDefinition::table_for(name, &domain.base)
+        ..DomainDefinition::table_for(name, &domain.base, domain.collation)
     });
     let find = |check: &Name| {
         table.checks.iter().position(|own| own.name == check.text).ok_or_else(|| {

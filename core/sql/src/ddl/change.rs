@@ -212,6 +212,7 @@ impl<'a> TableChange<'a> {
     /// Adds a result of [`super::partition_rules::index_in`] under a new name, and returns its OID.
     pub(super) async fn copy_index(&mut self, index: &IndexDescriptor) -> Result<u32, SqlError> {
         let mut options = index.options.clone();
+        options.collation.renew();
         options.is_revised = super::index::is_revised(&options, self.context);
         if index.constraint && index.columns.iter().all(|key| !key.descending && !key.nulls_first) {
             return self
@@ -496,6 +497,7 @@ impl<'a> TableChange<'a> {
         }
         let context = self.context;
         context.open.catalog().await?;
+        super::collation::settle(&mut self.new, context)?;
         // Fails if a change has made the expression of a constraint invalid.
         constraints::rules(&TableAccess::new(Rc::new(self.new.clone())), context)?;
         for column in
@@ -511,6 +513,7 @@ impl<'a> TableChange<'a> {
         self.new.version += 1;
         if rewrites {
             store_under_key(&mut self.new);
+            self.new.indexes.iter_mut().for_each(|own| own.options.collation.renew());
             self.new.id = TableId(context.new_number().await?);
             context.open.made_table(self.new.id);
         }
@@ -564,8 +567,9 @@ pub(super) fn owned_sequences(
 
 /// Lets a table that is rewritten anyway store its rows under a primary key that is a secondary index so far.
 fn store_under_key(table: &mut TableDescriptor) {
-    let Some(at) = table.indexes.iter().position(|own| own.options.is_adopted_key && own.unique)
-    else {
+    let Some(at) = table.indexes.iter().position(|own| {
+        own.options.is_adopted_key && own.unique && own.options.collation.rules.is_empty()
+    }) else {
         return;
     };
     // REINDEX exchanges the entries of two secondary indexes.

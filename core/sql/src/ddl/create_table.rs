@@ -166,6 +166,9 @@ impl<'a> Draft<'a> {
             return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
         }
         let mut described = ColumnDescriptor::new(id, &column.name.text, ty);
+        described.rules = rules_in(&column.ty, &pg_catalog::scope(self.context, self.catalog));
+        described.tuning.collation =
+            self.context.open.catalog().await?.domain_collation(described.rules.domain);
         column
             .settings
             .iter()
@@ -175,7 +178,7 @@ impl<'a> Draft<'a> {
             described.default =
                 Some(self.owned_sequence(&described, &SequenceOptions::default()).await?);
         }
-        described.rules = rules_in(&column.ty, &pg_catalog::scope(self.context, self.catalog));
+
         let mut may_be_null = column.constraints.iter().map(|constraint| &constraint.kind);
         let may_be_null = may_be_null.any(|kind| *kind == ColumnConstraintKind::Null);
         for constraint in &column.constraints {
@@ -394,6 +397,8 @@ impl<'a> Draft<'a> {
             taken.push(add_key(self.catalog, &mut self.table, draft, &taken)?);
         }
         self.copy_indexes(&taken).await?;
+        self.table.indexes.iter_mut().for_each(|own| own.options.collation.renew());
+        super::collation::settle(&mut self.table, self.context)?;
         super::statistics::name_copies(&mut self.table, self.context).await?;
         super::partition_rules::check_table(&self.table)?;
         let context = self.context;

@@ -81,7 +81,7 @@ pub(super) fn resolve_again(
         let (bound, _) = bind_stored(stored, StoredKind::Key(before), &facts).ok()?;
         let text = print::printed(&bound, &before.columns, false, spelling).ok()?;
         let (_, (again, _)) = define(&text, StoredKind::Key(before)).ok()?;
-        is_same(&again, &bound).then_some(text)
+        (is_same(&again, &bound) && !stored.names_collation()).then_some(text)
     };
     let written =
         || spelling.shown(stored, &BTreeMap::new(), |name| stored.column_name(name, before));

@@ -186,7 +186,7 @@ impl Search<'_> {
                 found
             }
             Object::ArrayOf(oid) => self.columns_of(oid, true),
-            Object::Routine(oid) => self.users_of(oid),
+            Object::Routine(oid) => [self.users_of(oid), self.columns_of(oid, false)].concat(),
             Object::Part(..)
             | Object::Column(..)
             | Object::Default(..)
@@ -270,7 +270,13 @@ impl Search<'_> {
                 .partitioning
                 .iter()
                 .flat_map(|own| own.key.options.stored())
-                .flat_map(|text| text.uses());
+                .flat_map(|text| text.uses())
+                .chain(
+                    table
+                        .partitioning
+                        .iter()
+                        .flat_map(|own| own.key.options.tuning.collations.values().copied()),
+                );
             found.extend(of_key.any(|used| used == oid).then_some(Object::Relation(table.oid)));
         }
         let of_array = self.array_of(oid).map(|array| self.users_of(array)).unwrap_or_default();
@@ -288,8 +294,10 @@ impl Search<'_> {
         let mut found = Vec::new();
         for table in self.catalog.tables(self.database).filter(|table| table.parent.is_none()) {
             let columns = table.columns.iter().enumerate().filter(|(_, column)| {
-                column.user_type() == Some(oid)
-                    && is_array == (column.rules.domain.is_none() && column.ty.element().is_some())
+                !is_array && column.tuning.collation == Some(oid)
+                    || column.user_type() == Some(oid)
+                        && is_array
+                            == (column.rules.domain.is_none() && column.ty.element().is_some())
                     || array.is_some() && column.rules.domain == array
             });
             let is_key = |at| {
@@ -297,7 +305,9 @@ impl Search<'_> {
             };
             found.extend(columns.map(|(at, _)| {
                 (
-                    if is_key(at) {
+                    if is_key(at)
+                        || table.materialized.is_some() && self.catalog.routine(oid).is_some()
+                    {
                         Object::Relation(table.oid)
                     } else {
                         Object::Column(table.oid, ordinal(at))
@@ -338,6 +348,10 @@ pub(super) fn describe(context: &ExecContext, catalog: &Catalog, object: Object)
                 ("operator", _) => {
                     format!("operator {}", routine_signature(context, own).replacen('"', "", 2))
                 }
+                (kind, _) if own.form.linguistic_kind().is_some() => format!(
+                    "{kind} {}",
+                    crate::pg_catalog::scope(context, catalog).qualified(&own.schema, &own.name)
+                ),
                 _ => format!("function {}", routine_signature(context, own)),
             })
             .unwrap_or_default(),

@@ -218,6 +218,7 @@ async fn object(
         ObjectStatement::CreateRoutine(create) => routine::create(create, context).await?,
         ObjectStatement::AlterRoutine(name, how) => routine::alter(name, how, context).await?,
         ObjectStatement::ChangeRoutine(name, all) => routine::change(name, all, context).await?,
+        ObjectStatement::Linguistic(own) => Box::pin(super::linguistic::run(own, context)).await?,
         ObjectStatement::DefineRoutine(own) => super::define::create(own, context).await?,
         ObjectStatement::DropRoutines(names, options) => {
             routine::drop(names, options, context).await?

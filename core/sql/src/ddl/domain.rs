@@ -26,7 +26,15 @@ pub(super) async fn create(
     let facts = PlanFacts::of(context).await?;
     let (base, rules) = (storable(&definition.ty, &facts)?, rules_in(&definition.ty, &facts));
     names::hold_type(context, rules.domain.or(base.user_oid())).await?;
-    let mut table = DomainDefinition::table_for(&name.name().text, &base);
+    let mut table = DomainDefinition::table_for(
+        &name.name().text,
+        &base,
+        context.open.catalog().await?.domain_collation(rules.domain),
+    );
+    for setting in &definition.settings {
+        super::tuning::set_column(&mut table.columns[0], setting, context)
+            .map_err(SqlError::without_position)?;
+    }
     let (mut not_null, mut default) = (false, default_of(rules, &facts.catalog));
     for constraint in &definition.constraints {
         match &constraint.kind {
@@ -60,6 +68,7 @@ pub(super) async fn create(
             base,
             rules,
             not_null,
+            collation: table.columns[0].tuning.collation,
             default,
             checks: table.checks,
         }),

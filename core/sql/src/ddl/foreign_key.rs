@@ -69,6 +69,7 @@ pub(super) async fn add(
     let name = chosen_name(&catalog, table, name.as_ref(), columns)?;
     let key = describe(table, parent, (oid, name), columns, clause)?;
     check_columns(table, parent, &key, context)?;
+    super::collation::check_reference(parent, &key, &catalog)?;
     permit::authorize_reference(context, &*context.open.catalog().await?, table.oid, &key)?;
     if locked.is_some() {
         raise_versions(key.table, table.oid, context).await?;
@@ -257,11 +258,17 @@ fn referenced<'a>(
     }
     let fits = |index: &&'a IndexDescriptor| {
         index.is_key()
-            && index.options.is_plain()
+            && index.options.stored().next().is_none()
+            && index.options.build.is_none()
             && index.columns.len() == columns.len()
             && key_of(index).all(|key| columns.iter().any(|column| column.id == key.id))
     };
-    match parent.indexes.iter().filter(fits).min_by_key(|index| !index.unique) {
+    match parent
+        .indexes
+        .iter()
+        .filter(fits)
+        .min_by_key(|index| (!index.unique, !index.options.is_plain()))
+    {
         Some(index) if !index.unique => deferrable("unique constraint"),
         Some(index) => Ok((index, columns)),
         None => {

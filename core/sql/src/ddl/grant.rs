@@ -104,7 +104,7 @@ fn objects(
                 .map(|own| (own.schema(), own.oid()));
             let routines = catalog
                 .routines(here)
-                .filter(|own| includes(word, own.kind()))
+                .filter(|own| includes(word, own.kind()) && own.form.is_callable())
                 .map(|own| (own.schema.as_str(), own.oid));
             let within = relations
                 .chain(routines)
@@ -408,6 +408,7 @@ pub(crate) async fn apply_defaults(context: &ExecContext) -> Result<(), SqlError
         .into_iter()
         .filter_map(|oid| catalog.secured(here, oid))
         .filter(|object| object.word != "index")
+        .filter(|object| catalog.routine(object.of.1).is_none_or(|own| own.form.is_callable()))
     {
         let stored = |schema| {
             catalog

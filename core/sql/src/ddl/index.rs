@@ -2,12 +2,15 @@
 
 use super::definition::{resolve, resolve_again};
 use crate::context::execution::ExecContext;
+use crate::execute::planned::PlanFacts;
 use crate::pg_catalog::index_methods;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::IndexElement;
 use shardforge_parser::ast::{CreateIndex, Expr, ExprKind, KeyOptions, SourceExpr};
 use shardforge_planner::bind::StoredKind;
+use shardforge_planner::bind::key_collation;
+use shardforge_planner::catalog::collation::DEFAULT_COLLATION;
 use shardforge_planner::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions};
 use shardforge_planner::catalog::stored::StoredSql;
@@ -76,16 +79,19 @@ pub(super) fn describe_keys(
             check_type(&ty)?;
         }
 
-        if let Some(name) = &key.collation {
-            let own = if let shardforge_value::expr::Expr::Column(at) = bound {
-                table.columns[at].tuning.collation
-            } else {
-                None
+        let named = key.collation.as_ref().map(|name| super::collation::named(name, &ty, context));
+        let named = named.transpose().map_err(SqlError::without_position)?;
+        if named.is_some() || stored.names_collation() {
+            let derived = key_collation(&stored, table, &PlanFacts::held(context)?)
+                .map(|own| own.unwrap_or(DEFAULT_COLLATION));
+            let usual = match bound {
+                shardforge_value::expr::Expr::Column(at) => {
+                    table.columns[at].tuning.collation.or(Some(DEFAULT_COLLATION))
+                }
+                _ => derived.clone().ok(),
             };
-            let oid = super::tuning::collation(name, &ty).map_err(SqlError::without_position)?;
-            if oid != own.unwrap_or(crate::pg_catalog::layout(&ty).2) {
-                options.tuning.collations.insert(columns.len(), oid);
-            }
+            let oid = named.map_or(derived, Ok)?;
+            options.tuning.collations.extend((Some(oid) != usual).then_some((columns.len(), oid)));
         }
         let column = match bound {
             shardforge_value::expr::Expr::Column(at) => at as u16,
@@ -242,7 +248,8 @@ pub(super) fn key_name(expr: &Expr) -> &str {
     match &expr.kind {
         ExprKind::Column(names) => names.last().map_or("expr", |name| &name.text),
         kind if let Some(call) = kind.call() => &call.name.name().text,
-        ExprKind::Cast { operand, .. } => key_name(operand),
+        ExprKind::Cast { operand, .. } | ExprKind::Collate { operand, .. } => key_name(operand),
+
         _ => "expr",
     }
 }

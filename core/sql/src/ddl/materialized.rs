@@ -8,7 +8,7 @@ use shardforge_base::id::TableId;
 use shardforge_base::limit;
 use shardforge_kv::replica::request::TableUse;
 use shardforge_parser::ast::{CreateView, ObjectName, Query};
-use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::objects::ViewUse;
 use shardforge_planner::catalog::objects::{MaterializedView, ViewDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -44,19 +44,14 @@ pub(super) async fn create(
         return Err(SqlError::unsupported("the row of a table as a column of a materialized view"));
     }
     let mut draft = Draft::new(context, &catalog, &view.schema, &view.name).await?;
-    draft.table.columns = view
-        .columns
-        .iter()
-        .zip(0..)
-        .map(|(field, id)| ColumnDescriptor::new(id, &field.name, field.ty.clone()))
-        .collect();
+    draft.table.columns = view.as_table().columns;
     for (column, rules) in draft.table.columns.iter_mut().zip(rules) {
         column.rules = rules;
         column.reset_default(&catalog);
     }
     super::tuning::set_parameters(&mut draft.table, &create.options)?;
     draft.table.materialized = Some(MaterializedView {
-        view: ViewDescriptor { oid: draft.table.oid, ..view },
+        view: ViewDescriptor { oid: draft.table.oid, settings: Default::default(), ..view },
         is_populated: with_data,
     });
     let table = Rc::new(draft.table.clone());

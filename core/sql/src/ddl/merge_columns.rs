@@ -11,19 +11,25 @@ use shardforge_base::limit;
 use shardforge_planner::catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, Generated, TableDescriptor,
 };
-use shardforge_planner::catalog::tuning::collation_name;
+use shardforge_planner::catalog::snapshot::Catalog;
 
 const INVALID_COLUMN_DEFINITION: SqlState = SqlState::new("42611");
 
 /// Combines two definitions of a column, except for their defaults. `what` is its description in errors.
-fn merge(own: &mut ColumnDescriptor, other: &ColumnDescriptor, what: &str) -> Result<(), SqlError> {
+fn merge(
+    own: &mut ColumnDescriptor,
+    other: &ColumnDescriptor,
+    what: &str,
+    catalog: &Catalog,
+) -> Result<(), SqlError> {
     if (&own.ty, own.rules) != (&other.ty, other.rules) {
         let message = format!("{what} \"{}\" has a type conflict", own.name);
         return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message)
             .detail(format!("{} versus {}", own.ty, other.ty)));
     }
     if own.tuning.collation != other.tuning.collation {
-        let [one, two] = [own.tuning.collation, other.tuning.collation].map(collation_name);
+        let [one, two] =
+            [own.tuning.collation, other.tuning.collation].map(|oid| catalog.collation_name(oid));
         let message = format!("{what} \"{}\" has a collation conflict", own.name);
         return Err(SqlError::new(sqlstate::COLLATION_MISMATCH, message)
             .detail(format!("\"{one}\" versus \"{two}\"")));
@@ -76,7 +82,7 @@ impl Draft<'_> {
                 self.context,
                 format!("merging multiple inherited definitions of column \"{}\"", own.name),
             );
-            merge(own, &column, "inherited column")?;
+            merge(own, &column, "inherited column", self.catalog)?;
             if own.generated != column.generated {
                 return Err(SqlError::new(
                     sqlstate::DATATYPE_MISMATCH,
@@ -150,7 +156,7 @@ impl Draft<'_> {
                 .detail("User-specified column moved to the position of the inherited column.");
             self.context.notice(crate::protocol::NoticeSeverity::Notice, moved);
         }
-        merge(own, &column, "column")?;
+        merge(own, &column, "column", self.catalog)?;
         self.table.inheritance.columns.remove(&own.id);
         if has_default && own.is_computed() {
             let specifies = |what: &str| {

@@ -149,6 +149,10 @@ impl Permit<'_> {
                 self.need(routine(name), Operation::Own)?;
                 self.change(change, routine(name))
             }
+            ObjectStatement::Linguistic(own) if statement.tag().starts_with("ALTER") => {
+                self.need(routine(&own.object), Operation::Own)
+            }
+            ObjectStatement::Linguistic(_) => Ok(()),
             ObjectStatement::ChangeRoutine(name, _) => self.need(routine(name), Operation::Own),
             ObjectStatement::DropRoutines(names, _) => names.iter().try_for_each(|name| {
                 self.need(

@@ -97,6 +97,7 @@ async fn rebuild(
         (TableDescriptor { version: old.version + 1, ..(**old).clone() }, Vec::new());
     for (at, own) in old.indexes.iter().enumerate() {
         let mut own = own.clone();
+        own.options.collation.renew();
         own.options.is_inverted = index::has_terms(old, &own.columns, &own.options, context);
         own.options.is_covering = index::is_covering(own.unique, &own.options, context);
         own.options.is_revised = index::is_revised(&own.options, context);

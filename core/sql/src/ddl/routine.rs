@@ -161,7 +161,11 @@ async fn insert(new: &RoutineDescriptor, context: &ExecContext) -> Result<(), Sq
             Err(TxnError::Duplicate { .. }) => true,
             other => other.map(|()| false)?,
         };
-    if exists {
+    if exists && new.form.linguistic_kind().is_some() {
+        let message =
+            format!("{} \"{}\" already exists in schema \"{}\"", new.kind(), new.name, new.schema);
+        return Err(SqlError::new(sqlstate::DUPLICATE_OBJECT, message));
+    } else if exists {
         let message = if new.form.is_callable() {
             format!("function \"{}\" already exists with same argument types", new.name)
         } else {
@@ -254,6 +258,9 @@ pub(super) fn find(
         pg_catalog::scope(context, catalog),
         if name.kind == RoutineKind::Routine { "function" } else { name.kind.words()[0] },
     );
+    if name.kind.is_linguistic() {
+        return super::linguistic::find(name, scope);
+    }
     let inputs = name.parameters.iter().flatten().filter(|own| own.mode.is_input());
     let types = inputs
         .clone()
@@ -386,9 +393,11 @@ pub(super) async fn drop(
             match find(name, context, catalog) {
                 Ok(routine)
                     if options.cascade
-                        && catalog
-                            .types(routine.database)
-                            .any(|ty| ty.descriptor.uses().contains(&routine.oid)) =>
+                        && catalog.types(routine.database).any(|ty| {
+                            ty.descriptor.uses().contains(&routine.oid)
+                                && catalog.domain_collation(Some(ty.descriptor.definition.oid))
+                                    != Some(routine.oid)
+                        }) =>
                 {
                     return Err(SqlError::unsupported(
                         "DROP … CASCADE of a function that a domain uses",
@@ -416,7 +425,7 @@ pub(super) async fn drop(
                 }
                 Ok(routine) => roots.push(Object::Routine(routine.oid)),
                 Err(error) if options.if_exists && error.message.ends_with("does not exist") => {
-                    missing.push(format!("{}, skipping", error.message))
+                    missing.push(error.message.replace(" for encoding \"UTF8\"", "") + ", skipping")
                 }
                 Err(error) => return Err(error),
             }

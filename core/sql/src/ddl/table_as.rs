@@ -159,11 +159,7 @@ async fn table(
         let id = u16::try_from(at).unwrap_or(u16::MAX);
         let mut column = ColumnDescriptor::new(id, &name, field.ty.clone());
         (column.rules, column.default) = (field.rules, default_of(field.rules, &catalog));
-        let origin = catalog.table_by_oid(field.table_oid);
-        let source = u16::try_from(field.column - 1).ok().zip(origin);
-        if let Some(source) = source.and_then(|(id, table)| table.column_by_id(id)) {
-            column.tuning.collation = source.tuning.collation;
-        }
+        column.tuning.collation = shardforge_planner::bind::column_collation(field)?;
         draft.table.columns.push(column);
     }
     let oid = draft.table.oid;

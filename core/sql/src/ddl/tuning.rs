@@ -18,8 +18,6 @@ use shardforge_parser::ast::{
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::index::FIRST_EXPRESSION;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
-use shardforge_planner::catalog::tuning::STORED_COLLATIONS;
-use shardforge_value::types::DataType;
 
 fn refused(message: impl Into<String>) -> SqlError {
     SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
@@ -32,15 +30,6 @@ pub(super) fn set_parameters(
 ) -> Result<(), SqlError> {
     let kind = if table.partitioning.is_some() { "partitioned" } else { "heap" };
     parameters::set(&mut table.tuning.parameters, kind, options)
-}
-
-/// Returns the OID of a collation for values of a type. Fails with 42804 if the type has none.
-pub(super) fn collation(name: &Name, ty: &DataType) -> Result<u32, SqlError> {
-    let known = STORED_COLLATIONS.iter().find(|own| own.1 == name.text && layout(ty).2 != 0);
-    let message = || format!("collations are not supported by type {}", ty.base_name());
-    known
-        .map(|own| own.0)
-        .ok_or_else(|| SqlError::new(sqlstate::DATATYPE_MISMATCH, message()).at(name.position))
 }
 
 /// Returns the value for SET STATISTICS, or `None` for the default.
@@ -95,7 +84,8 @@ pub(super) fn set_column(
             }
         }
         ColumnSetting::Collation(name) => {
-            own.collation = Some(collation(name, &column.ty)?).filter(|oid| *oid != usual)
+            own.collation = Some(super::collation::named(name, &column.ty, context)?)
+                .filter(|oid| *oid != usual)
         }
         ColumnSetting::Set(options) => parameters::set(&mut own.parameters, "column", options)?,
         ColumnSetting::Reset(options) => parameters::reset(&mut own.parameters, options)?,
@@ -106,11 +96,12 @@ pub(super) fn set_column(
 /// Gives a column the settings of its new type.
 pub(super) fn retype(
     column: &mut ColumnDescriptor,
-    collation: Option<&Name>,
+    collation: Option<&ObjectName>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let own = &mut column.tuning;
-    (own.collation, own.storage, own.compression) = (None, None, None);
+    (own.collation, own.storage, own.compression) =
+        (context.catalog()?.domain_collation(column.rules.domain), None, None);
     collation
         .map_or(Ok(()), |name| set_column(column, &ColumnSetting::Collation(name.clone()), context))
 }

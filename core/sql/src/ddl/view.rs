@@ -61,14 +61,18 @@ pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result
                 return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
             };
             check_columns(&locked.value.columns, &view.columns)?;
+            super::collation::check_view(&locked.value, &view, &catalog)?;
             check_domains(&locked.value, &domains, context).await?;
             if locked.value.columns.len() < view.columns.len() {
                 lock::see_dependents(context).await?;
             }
             check_cycle(&*context.open.catalog().await?, &view, oid)?;
             (view.oid, view.owner) = (oid, locked.value.owner);
-            view.settings =
-                ViewSettings { options: view.settings.options, ..locked.value.settings.clone() };
+            view.settings = ViewSettings {
+                options: view.settings.options,
+                collations: view.settings.collations,
+                ..locked.value.settings.clone()
+            };
             rows::replace(&context.open.txn, &locked, &view).await?;
         }
         None => {
@@ -252,7 +256,10 @@ pub(super) fn describe(
         query: query.query,
         tables: query.tables,
         uses: query.uses,
-        settings: Default::default(),
+        settings: ViewSettings {
+            collations: super::collation::of_view(&query.fields, context)?,
+            ..Default::default()
+        },
     })
 }
 

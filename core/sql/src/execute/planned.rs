@@ -45,7 +45,14 @@ use shardforge_value::types::DataType;
 
 /// Returns a column that does not belong to a table.
 pub(crate) fn plain(name: &str, ty: DataType) -> Field {
-    Field { name: name.to_owned(), ty, table_oid: 0, column: 0, rules: Default::default() }
+    Field {
+        name: name.to_owned(),
+        ty,
+        collation: None,
+        table_oid: 0,
+        column: 0,
+        rules: Default::default(),
+    }
 }
 
 /// The environment in which a statement is planned.
@@ -295,19 +302,22 @@ pub(crate) fn plan(
     hints: &[Option<DataType>],
     facts: &PlanFacts,
 ) -> Result<Planned, SqlError> {
-    plan_with(statement, hints, facts, (&|_| None, &[], None))
+    plan_with(statement, hints, facts, (&|_| None, &[], None, None))
 }
 
 /// Finds the variable of a routine; see [`Names::variable`].
 pub(super) type VariableLookup<'a> =
     &'a dyn Fn(&[ast::Name]) -> Option<(usize, usize, NamePrecedence)>;
 
+/// The variables of a routine, their rules, the resolutions of its body, and the collation of its arguments.
+type RoutineNames<'a> = (VariableLookup<'a>, &'a [TypeRules], Option<&'a Resolutions>, Option<u32>);
+
 /// Plans a statement of a routine. Its variables are parameters.
 pub(crate) fn plan_with(
     statement: &Statement,
     hints: &[Option<DataType>],
     facts: &PlanFacts,
-    variables: (VariableLookup<'_>, &[TypeRules], Option<&Resolutions>),
+    variables: RoutineNames<'_>,
 ) -> Result<Planned, SqlError> {
     budget::bounded(|| bind_and_optimize(statement, hints, facts, variables))
 }
@@ -316,7 +326,7 @@ fn bind_and_optimize(
     statement: &Statement,
     hints: &[Option<DataType>],
     facts: &PlanFacts,
-    (variables, rules, resolved): (VariableLookup<'_>, &[TypeRules], Option<&Resolutions>),
+    (variables, rules, resolved, collation): RoutineNames<'_>,
 ) -> Result<Planned, SqlError> {
     let (tables, calls_writers, volatility, outputs) = Default::default();
     let names = Recorder {
@@ -324,6 +334,7 @@ fn bind_and_optimize(
         variables,
         rules,
         resolved,
+        collation,
         needs: RefCell::default(),
         tables,
         calls_writers,
@@ -389,6 +400,7 @@ struct Recorder<'a> {
     variables: VariableLookup<'a>,
     rules: &'a [TypeRules],
     resolved: Option<&'a Resolutions>,
+    collation: Option<u32>,
     calls_writers: Cell<bool>,
     /// That of the most volatile routine: `i`, `s` or `v`.
     volatility: Cell<Option<char>>,
@@ -435,6 +447,10 @@ impl Names for Recorder<'_> {
 
     fn scope(&self) -> Option<CatalogScope<'_>> {
         self.facts.scope()
+    }
+
+    fn parameter_collation(&self) -> Option<u32> {
+        self.collation
     }
 
     fn resolutions(&self) -> Option<&Resolutions> {

@@ -98,7 +98,7 @@ async fn round(txn: &Transaction, all: Earlier<'_>) -> Result<bool, TxnError> {
                 return;
             };
             let (schema, table) =
-                (&old.definition.schema, Rc::new(DomainDefinition::table_for("", base)));
+                (&old.definition.schema, Rc::new(DomainDefinition::table_for("", base, None)));
             default
                 .iter_mut()
                 .for_each(|text| all.expression(text, StoredKind::Default(base, ""), schema));

@@ -15,7 +15,7 @@ use shardforge_value::datum::{Datum, Row};
 use shardforge_value::types::DataType;
 
 /// PostgreSQL's number for the encoding UTF8.
-const UTF8: i32 = 6;
+pub(super) const UTF8: i32 = 6;
 
 pub(super) fn namespaces(source: &Source<'_>) -> Vec<Row> {
     let line = |schema: Rc<SchemaDescriptor>| {
@@ -114,22 +114,6 @@ pub(super) fn tablespaces(source: &Source<'_>) -> Vec<Row> {
         source.line().oid("oid", oid).text("spcname", name).oid("spcowner", SUPERUSER_OID).done()
     };
     [(1663, "pg_default"), (1664, "pg_global")].into_iter().map(line).collect()
-}
-
-pub(super) fn collations(source: &Source<'_>) -> Vec<Row> {
-    let line = |(oid, name): (u32, &str)| {
-        source
-            .line()
-            .oid("oid", oid)
-            .text("collname", name)
-            .oid("collnamespace", source.namespace("pg_catalog"))
-            .oid("collowner", SUPERUSER_OID)
-            .text("collprovider", if oid == 100 { "d" } else { "c" })
-            .bool("collisdeterministic", true)
-            .int4("collencoding", -1)
-            .done()
-    };
-    shardforge_planner::catalog::tuning::STORED_COLLATIONS.into_iter().map(line).collect()
 }
 
 pub(super) fn languages(source: &Source<'_>) -> Vec<Row> {

@@ -45,7 +45,7 @@ pub(super) fn index(
         format!(
             "{}{}{}{}",
             key(context, table, index, own, pretty),
-            super::tuning::collate_clause(index, at),
+            super::tuning::collate_clause(context, index, at),
             class.unwrap_or_default(),
             order(own)
         )
@@ -139,8 +139,10 @@ fn of_kind(
     let Ok(catalog) = context.catalog() else { return stored.over(table) };
     let spelling = spelling(context, &catalog);
     bind_stored(stored, kind, &spelling.scope)
-        .and_then(|(bound, _)| print::printed(&bound, &table.columns, pretty, spelling))
-        .unwrap_or_else(|_| {
+        .ok()
+        .filter(|_| !stored.names_collation())
+        .and_then(|(bound, _)| print::printed(&bound, &table.columns, pretty, spelling).ok())
+        .unwrap_or_else(|| {
             spelling.shown(stored, &BTreeMap::new(), |name| stored.column_name(name, table))
         })
 }
@@ -189,8 +191,10 @@ pub(super) fn constraint(
             .columns
             .iter()
             .zip(&options.operators)
-            .map(|(own, operator)| {
-                format!("{} WITH {operator}", key(context, table, index, own, pretty))
+            .enumerate()
+            .map(|(at, (own, operator))| {
+                let collate = super::tuning::collate_clause(context, index, at);
+                format!("{}{collate} WITH {operator}", key(context, table, index, own, pretty))
             })
             .collect();
         let predicate = options

@@ -2,7 +2,7 @@
 
 use super::relations::default_oid;
 use super::rows::Source;
-use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
+use shardforge_planner::catalog::descriptor::{ColumnDescriptor, FIRST_USER_OID, TableDescriptor};
 use shardforge_planner::catalog::lookup::extension_of;
 use shardforge_planner::catalog::objects::ViewDescriptor;
 use shardforge_planner::catalog::snapshot::Relation;
@@ -188,6 +188,7 @@ fn of_table(table: &TableDescriptor, add: &mut impl FnMut((u32, u32), BTreeSet<u
             .filter_map(ColumnDescriptor::user_type)
             .chain(table.inheritance.parents.iter().copied())
             .chain(table.of_type)
+            .chain(table.collations().filter(|oid| FIRST_USER_OID <= *oid))
             .collect(),
     );
     for index in &table.indexes {

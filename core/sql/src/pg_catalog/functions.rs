@@ -119,7 +119,7 @@ implementations! {
     pg_table_is_visible(2079) => is_visible(_);
     pg_type_is_visible(2080) => names::type_is_visible(_);
     pg_function_is_visible(2081) => properties::function_is_visible(_);
-    pg_collation_is_visible(3815) => properties::is_listed("pg_collation", _);
+    pg_collation_is_visible(3815) => super::linguistic::collation_is_visible(_);
     pg_operator_is_visible(2082) => signatures::operator_is_visible(_);
     pg_opclass_is_visible(2083) => properties::is_listed("pg_opclass", _);
     pg_opfamily_is_visible(3829) => properties::is_listed("pg_opfamily", _);

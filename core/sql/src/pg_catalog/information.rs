@@ -177,7 +177,7 @@ fn column_row(
         Some(Generated::ByDefault) => Datum::text("BY DEFAULT"),
         Some(Generated::Stored) | None => Datum::Null,
     };
-    typed_line(source, column)
+    super::linguistic::with_collation(typed_line(source, column), source, column.tuning.collation)
         .text("table_catalog", database(source))
         .text("table_schema", schema)
         .text("table_name", table)

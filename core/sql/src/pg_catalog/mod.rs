@@ -19,6 +19,7 @@ mod keys;
 pub(crate) mod large_objects;
 mod line;
 mod lineage;
+mod linguistic;
 mod names;
 mod partitions;
 mod paths;

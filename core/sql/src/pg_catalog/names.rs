@@ -1,7 +1,6 @@
 //! Names of catalog objects: conversion of OIDs to names and back, and visibility in the search path.
 
 use super::functions::Outcome;
-use super::rows::fixed_rows;
 use super::{fixed, signatures, views};
 use crate::context::execution::ExecContext;
 use crate::context::temporary::{PG_TEMP, is_temporary};
@@ -41,13 +40,7 @@ pub(super) fn named(context: &ExecContext, ty: &DataType, name: &str) -> Outcome
                 .oid
         }
         oid::REGCOLLATION => {
-            let name = split_name(name.strip_prefix("pg_catalog.").unwrap_or(name)).join(".");
-            let message = format!("collation \"{name}\" for encoding \"UTF8\" does not exist");
-            let row = fixed_rows("pg_collation", context)?
-                .into_iter()
-                .find(|row| row[1].as_str() == Some(name.as_str()));
-            row.ok_or_else(|| SqlError::new(sqlstate::UNDEFINED_OBJECT, message))?[0]
-                .get::<u32>()?
+            scope(context, &catalog).collation(&super::linguistic::parsed_name(context, name)?)?
         }
         other => return signatures::find(context, other, name),
     };
@@ -136,13 +129,7 @@ pub(crate) fn name_of(context: &ExecContext, ty: &DataType, oid: u32) -> Option<
         DataType::Regrole => {
             catalog.principals().find(|role| role.oid == oid).map(|role| identifier(&role.name))
         }
-        DataType::Reg(oid::REGCOLLATION) => {
-            let row = fixed_rows("pg_collation", context)
-                .ok()?
-                .into_iter()
-                .find(|row| row[0] == Datum::Oid(oid))?;
-            row[1].as_str().map(identifier)
-        }
+        DataType::Reg(oid::REGCOLLATION) => scope(context, &catalog).shown_collation(oid),
         DataType::Reg(ty) => signatures::shown(context, *ty, oid),
         _ => None, // displayed as a number
     }

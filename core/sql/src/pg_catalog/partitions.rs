@@ -87,10 +87,14 @@ pub(super) fn partition_key_text(
     table: &Rc<TableDescriptor>,
 ) -> Option<Datum> {
     let own = table.partitioning.as_ref()?;
+    let keys = key_texts(context, table, own).into_iter().enumerate();
     Some(Datum::text(&format!(
         "{} ({})",
         own.strategy.word().to_uppercase(),
-        key_texts(context, table, own).join(", ")
+        Vec::from_iter(
+            keys.map(|(at, key)| key + &super::tuning::collate_clause(context, &own.key, at))
+        )
+        .join(", ")
     )))
 }
 

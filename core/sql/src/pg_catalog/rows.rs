@@ -144,7 +144,7 @@ fn of_fixed_table(source: &Source<'_>) -> Vec<Row> {
     match source.view.name {
         "pg_language" => cluster::languages(source),
         "pg_tablespace" => cluster::tablespaces(source),
-        "pg_collation" => cluster::collations(source),
+        "pg_collation" => super::linguistic::collations(source),
         // There is no such process, so it has done nothing since the start. Exporters fail on NULL here.
         "pg_stat_archiver" | "pg_stat_bgwriter" | "pg_stat_wal" | "pg_stat_recovery_prefetch" => {
             let started = counters::moment(Some(source.context.services.started));

@@ -16,7 +16,10 @@ const ENCODINGS: &str = "SQL_ASCII EUC_JP EUC_CN EUC_KR EUC_TW EUC_JIS_2004 UTF8
     GBK UHC GB18030 JOHAB SHIFT_JIS_2004";
 
 pub(super) fn version(_: &ExecContext) -> Outcome {
-    Ok(Datum::text(&format!("PostgreSQL {SERVER_VERSION}, compatible")))
+    // As in PostgreSQL, the text names the platform.
+    let platform =
+        if cfg!(all(target_os = "linux", target_env = "gnu")) { " on linux-gnu" } else { "" };
+    Ok(Datum::text(&format!("PostgreSQL {SERVER_VERSION}{platform}, compatible")))
 }
 
 pub(super) fn start_time(context: &ExecContext) -> Outcome {

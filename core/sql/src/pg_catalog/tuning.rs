@@ -10,7 +10,7 @@ use shardforge_planner::bind::deparse::{identifier, quoted};
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::snapshot::Relation;
-use shardforge_planner::catalog::tuning::{ColumnTuning, collation_name};
+use shardforge_planner::catalog::tuning::ColumnTuning;
 use shardforge_planner::catalog::tuning::{STATISTICS_KINDS, StatisticsObject};
 use shardforge_value::datum::Datum;
 use shardforge_value::datum::Row;
@@ -37,9 +37,11 @@ pub(super) fn with_clause(index: &IndexDescriptor) -> String {
 }
 
 /// Returns COLLATE in the definition of the key at a position.
-pub(super) fn collate_clause(index: &IndexDescriptor, at: usize) -> String {
+pub(super) fn collate_clause(context: &ExecContext, index: &IndexDescriptor, at: usize) -> String {
     let oid = index.options.tuning.collations.get(&at);
-    oid.map_or(String::new(), |oid| format!(" COLLATE {}", identifier(collation_name(Some(*oid)))))
+    let name =
+        oid.and_then(|oid| super::scope(context, &*context.catalog().ok()?).shown_collation(*oid));
+    name.map_or(String::new(), |name| format!(" COLLATE {name}"))
 }
 
 /// Returns the settings of the key at a position, as a column of its index.

@@ -171,7 +171,10 @@ pub(super) fn types(source: &Source<'_>) -> Vec<Row> {
 /// Returns the rows of a user-defined type and of the type of its arrays.
 fn user_type(source: &Source<'_>, known: &UserType) -> [Row; 2] {
     let TypeDescriptor { definition, owner, shape, .. } = &*known.descriptor;
-    let mut own = line(source, &known.ty, &definition.schema, *owner);
+    let collation =
+        source.catalog.domain_collation(Some(definition.oid)).unwrap_or(layout(&known.ty).2);
+    let mut own =
+        line(source, &known.ty, &definition.schema, *owner).oid("typcollation", collation);
     if let TypeShape::Domain(domain) = shape {
         let (base, modifier) = declared(&domain.base, domain.rules);
         let default = domain.default.as_ref().map_or(Datum::Null, |text| {
@@ -197,6 +200,7 @@ fn user_type(source: &Source<'_>, known: &UserType) -> [Row; 2] {
             .oid("oid", definition.array_oid)
             .text("typname", &format!("_{}", definition.name))
             .oid("typelem", definition.oid)
+            .oid("typcollation", collation)
             .done(),
     ]
 }
@@ -293,7 +297,7 @@ pub(super) fn check_definition(
 ) -> Option<String> {
     let (known, check) =
         domain_checks(catalog, context.facts.database.oid).find(|(_, check)| check.oid == oid)?;
-    let table = Rc::new(DomainDefinition::table_for("", &known.ty));
+    let table = Rc::new(DomainDefinition::table_for("", &known.ty, None));
     let text = super::definition::check(context, &table, check, pretty);
     Some(respelled(&text, &BTreeMap::new(), |part| {
         matches!(part, TextPart::Name(name) if name.to_string() == "value")

@@ -145,13 +145,18 @@ pub(super) async fn call(
         return Ok(Datum::Null);
     }
     let actual = actual_types(routine, &args);
+    let collation = match args.last() {
+        Some(Datum::Oid(own)) if routine.signature().count() < args.len() => Some(*own),
+        _ => None,
+    };
     let (values, returns) = typed_values(routine, args, actual.as_deref());
-    let compiled = CompiledCode::cached(&catalog, (oid, 0), async || {
+    let compiled = CompiledCode::cached(&catalog, (oid, collation.unwrap_or(0)), async || {
         parsed(routine, Vec::new(), context).await
     })
     .await?;
     let mut frame =
         CallFrame::new(compiled, values, returns, context)?.with_options(routine, &catalog)?;
+    frame.collation = collation;
     let options = &routine.options;
     if options.is_procedure
         && options.is_plpgsql
@@ -397,7 +402,7 @@ async fn restrict(
     for at in check_order(&domain.checks) {
         let check = &domain.checks[at];
         let bind = |names: &dyn Names| {
-            let table = Rc::new(DomainDefinition::table_for("", &domain.base));
+            let table = Rc::new(DomainDefinition::table_for("", &domain.base, domain.collation));
             bind_stored(&check.expr, StoredKind::Check(&table), names)
         };
         let row = std::slice::from_ref(&value);

@@ -103,6 +103,8 @@ pub(super) struct CallFrame {
     /// The type of the result, or of its rows.
     pub(super) returns: DataType,
     pub(super) is_trigger: bool,
+    /// The collation of the arguments. Each one has its own compiled code.
+    pub(super) collation: Option<u32>,
     /// Whether its statements get snapshots of their own. That also holds if they may not write.
     pub(super) is_volatile: bool,
     /// The rules of the result, if it or one of its fields has any.
@@ -190,6 +192,7 @@ impl CallFrame {
             outputs,
             returns,
             is_trigger: false,
+            collation: None,
             is_volatile: true,
             restricted: None,
             set,

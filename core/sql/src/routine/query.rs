@@ -147,7 +147,7 @@ impl CallFrame {
                         &planned_part(&parsed.statement),
                         &types,
                         facts,
-                        (&variables, &[], None),
+                        (&variables, &[], None, None),
                     )
                     .map(Rc::new)
                 };
@@ -211,7 +211,7 @@ impl CallFrame {
             &planned_part(statement),
             &types,
             facts,
-            (&variables, &rules, resolved.as_ref()),
+            (&variables, &rules, resolved.as_ref(), self.collation),
         )?);
         if facts.values.is_some() {
             return Ok(planned);

@@ -1,37 +1,67 @@
-//! Sort keys for the collations of ICU. They are never stored, so a new version of ICU cannot break an index.
+//! The functions by which the binder applies a collation.
 
-use icu_collator::Collator;
-use icu_collator::options::CollatorOptions;
-use icu_locale_core::Locale;
-use shardforge_base::error::{SqlError, sqlstate};
-
-use super::registry::Outcome;
+use super::hook::BindHook;
+use super::registry::{Outcome, call_id, text};
+use crate::collation::{row_of, sort_key};
 use crate::datum::Datum;
+use crate::expr::EvalContext;
 use crate::types::bounds::Allowance;
 
+const LOWER: u32 = 870;
+const UPPER: u32 = 871;
+
 functions!(
-    /// Accepts names such as `de-x-icu`, `de_DE.utf8` and `unicode`.
-    #[sql(9213 collate(TEXT, TEXT) -> BYTEA, Stable, internal)]
-    fn sort_key(value: &str, name: &str) -> Outcome {
-        let tag = match name {
-            "unicode" => Some("und"),
-            _ => name
-                .strip_suffix("-x-icu")
-                .or_else(|| name.split('.').next().filter(|tag| tag.contains('_'))),
+    #[sql(9213 collate(ANY, ANY) -> ANY, Immutable, internal)]
+    fn key(value: &Datum, rule: &Datum) -> Outcome {
+        sort_key(value, rule, &Allowance::begin())
+    }
+
+    #[sql(9340 with_key(ANY, ANY) -> RECORD, Immutable, internal)]
+    fn with_key(value: &Datum, rule: &Datum) -> Outcome {
+        Ok(row_of(vec![key(value, rule)?, value.clone()]))
+    }
+
+    /// The binder replaces the argument of `pg_collation_for` by the name of its collation.
+    #[sql(9341 first(ANY, ANY) -> ANY, Immutable, internal)]
+    #[sql(3162 pg_collation_for(ANY) -> TEXT, Stable, lax, bind(BindHook::CollationName))]
+    fn first(value: &Datum) -> Outcome {
+        Ok(value.clone())
+    }
+
+    /// ICU can change the number of characters, and the C library cannot. Turkic languages have an i with and one without a dot.
+    #[sql(9342 change_case(TEXT, OID, BOOL, BOOL) -> TEXT, Immutable, internal)]
+    fn change_case(
+        value: &str,
+        function: u32,
+        is_icu: bool,
+        is_turkic: bool,
+        context: &EvalContext<'_>,
+    ) -> Outcome {
+        let allowance = Allowance::begin();
+        let convert = |part: &str, function: u32| {
+            allowance.spend(1 + part.len() as u64 / 4)?;
+            let part = match function {
+                UPPER if is_turkic => part.replace('i', "İ"),
+                LOWER if is_turkic => part.replace('I', "ı").replace('İ', "i"),
+                _ => part.to_owned(),
+            };
+            match function {
+                UPPER if is_icu => text(part.to_uppercase()),
+                LOWER if is_icu => text(part.to_lowercase()),
+                _ => call_id(function, &[Datum::text(&part)], context),
+            }
         };
-        let locale = tag.and_then(|tag| tag.replace('_', "-").parse::<Locale>().ok());
-        let Some(collator) = locale
-            .and_then(|locale| Collator::try_new(locale.into(), CollatorOptions::default()).ok())
-        else {
-            let message = format!("collation \"{name}\" for encoding \"UTF8\" does not exist");
-            return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
-        };
-        Allowance::begin().spend(10 + value.len() as u64)?;
-        let mut key = Vec::new();
-        let Ok(()) = collator.write_sort_key_to(value, &mut key);
-        // As in PostgreSQL's deterministic collations, only equal strings have equal keys.
-        key.push(0);
-        key.extend(value.bytes());
-        Ok(Datum::Bytea(key.into()))
+        if matches!(function, LOWER | UPPER) {
+            return convert(value, function);
+        }
+        let is_joining = |c: char| is_icu && "'’._".contains(c);
+        let mut out = String::new();
+        for word in value.split_inclusive(|c: char| !c.is_alphanumeric() && !is_joining(c)) {
+            let start = word.char_indices().find(|(_, c)| c.is_alphanumeric());
+            let (first, rest) = word.split_at(start.map_or(0, |(at, c)| at + c.len_utf8()));
+            out.push_str(convert(first, UPPER)?.get()?);
+            out.push_str(convert(rest, LOWER)?.get()?);
+        }
+        text(out)
     }
 );

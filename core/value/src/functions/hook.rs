@@ -5,6 +5,8 @@
 pub enum BindHook {
     /// The result is the type of the argument. At run time, a null value has no type.
     TypeOf,
+    /// The argument becomes the name of its collation.
+    CollationName,
     /// The result is the first value of the argument's enumerated type.
     EnumFirst,
     /// The result is the last value of that type.

@@ -46,8 +46,14 @@ impl FunctionId {
     pub const FROM_JSON: Self = Self(3960);
     /// `json_populate_recordset`.
     pub const ROWS_FROM_JSON: Self = Self(3961);
-    /// The sort key of a string in the collation that the second argument names.
+    /// The sort key of a value by a rule of [`crate::collation`].
     pub const SORT_KEY: Self = Self(9213);
+    /// A row of that key and the value.
+    pub const WITH_KEY: Self = Self(9340);
+    /// The first of two values.
+    pub const FIRST: Self = Self(9341);
+    /// `lower`, `upper` or `initcap` in a locale.
+    pub const CHANGE_CASE: Self = Self(9342);
     /// Replaces elements of an array or of a `jsonb` value.
     pub const ASSIGN: Self = Self(9214);
 

@@ -6,7 +6,8 @@ use crate::error::unsupported;
 use shardforge_base::error::SqlError;
 
 /// Objects of PostgreSQL that are not supported.
-const OTHERS: &[&str] = &["collation", "large", "text"];
+const OTHERS: &[&str] = &[ "large", "text"];
+
 
 /// Parses the rest of `COMMENT ON object IS text`.
 pub(super) fn comment(cursor: &mut Cursor) -> Result<Statement, SqlError> {
@@ -18,6 +19,9 @@ pub(super) fn comment(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 fn target(cursor: &mut Cursor) -> Result<CommentTarget, SqlError> {
+    if let Some(kind) = super::linguistic::kind(cursor) {
+        return super::linguistic::name(cursor, kind).map(CommentTarget::Routine);
+    }
     let position = cursor.position();
     let word = cursor.peek_word().unwrap_or_default();
     let kind = match word.as_str() {

@@ -71,9 +71,12 @@ pub(crate) fn element(cursor: &mut Cursor) -> Result<IndexElement, SqlError> {
         cursor.source_expr()?
     };
     let mut collation = cursor.collation()?;
-    if !is_column && cursor.scan.raw(cursor.index() - 2).eq_ignore_ascii_case("collate") {
+    let mut starts = [2, 4].into_iter().map(|length| cursor.index().saturating_sub(length));
+    if let crate::ast::ExprKind::Collate { .. } = value.expr.kind
+        && cursor.scan.raw(cursor.index() - 1) != ")"
+        && let Some(end) = starts.find(|at| cursor.scan.raw(*at).eq_ignore_ascii_case("collate"))
+    {
         // The expression has taken the clause.
-        let end = cursor.index() - 2;
         cursor.seek(start);
         value = cursor.within(crate::cursor::Visible::before(end), Cursor::source_expr)?;
         collation = cursor.collation()?;

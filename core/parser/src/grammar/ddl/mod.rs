@@ -8,6 +8,7 @@ mod create_table;
 mod define;
 mod index;
 mod like;
+mod linguistic;
 mod object;
 mod partition;
 mod reference;

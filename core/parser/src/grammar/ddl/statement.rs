@@ -17,6 +17,8 @@ pub(crate) fn statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         Ok(Statement::Object(Box::new(ObjectStatement::Security(statement))))
     } else if let Some(statement) = super::statistics::statement(cursor)? {
         Ok(Statement::Object(Box::new(ObjectStatement::Statistics(statement))))
+    } else if let Some(statement) = super::linguistic::statement(cursor)? {
+        Ok(Statement::Object(Box::new(statement)))
     } else if let Some(statement) = routine::statement(cursor)? {
         Ok(Statement::Object(Box::new(statement)))
     } else if cursor.eat("create") {
@@ -71,7 +73,7 @@ fn unknown_object(cursor: &Cursor, verb: &str) -> SqlError {
     const KNOWN: &[&str] = &[
         "aggregate",
         "cast",
-        "collation",
+
         "default",
         "domain",
         "extension",

@@ -127,7 +127,12 @@ pub(super) fn special(cursor: &mut Cursor) -> Result<Option<Expr>, SqlError> {
             trim
         }
         ("collation", _) if cursor.keyword_at(1) == "for" => {
-            return Err(cursor.unsupported("COLLATION FOR"));
+            cursor.skip(2);
+            return Ok(Some(named_call(
+                "pg_collation_for",
+                position,
+                vec![cursor.enclosed(Cursor::expr)?],
+            )));
         }
         ("xmlexists", true) => |cursor: &mut Cursor| xml::path_and_document(cursor).map(Vec::from),
         ("xmlconcat", true) => return xml::call(cursor, FormKind::XmlConcat).map(Some),

@@ -173,7 +173,14 @@ fn functions(cursor: &mut Cursor, calls: Vec<FunctionCall>) -> Result<TableRef, 
             let name = cursor.name()?;
             if has_types {
                 types.push(cursor.type_name()?);
-                cursor.collation()?;
+                if cursor.collation()?.is_some_and(|own| {
+                    !matches!(
+                        &*own.name().text,
+                        "default" | "C" | "POSIX" | "C.UTF-8" | "C.utf8" | "ucs_basic"
+                    )
+                }) {
+                    return Err(cursor.unsupported("this collation in a column definition list"));
+                }
             }
             Ok(name)
         };

@@ -235,6 +235,7 @@ mod tests {
         let field = |ty| Field {
             name: String::new(),
             ty,
+            collation: None,
             table_oid: 0,
             column: 0,
             rules: Default::default(),

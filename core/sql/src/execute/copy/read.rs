@@ -123,6 +123,7 @@ impl<'a> CopyIn<'a> {
         let field = |name: &str, ty| Field {
             name: name.to_owned(),
             ty,
+            collation: None,
             table_oid: 0,
             column: 0,
             rules: Default::default(),

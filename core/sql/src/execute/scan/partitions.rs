@@ -94,7 +94,10 @@ impl PartitionScanners {
         let index = &whole.indexes[index];
         let given = &index.columns[..wanted.first().map_or(0, Vec::len)];
         let place = |key: &IndexColumn| {
-            given.iter().position(|own| own.column == key.column && key.column < FIRST_EXPRESSION)
+            given
+                .iter()
+                .position(|own| own.column == key.column && key.column < FIRST_EXPRESSION)
+                .filter(|at| !index.options.collation.rules.contains_key(at))
         };
         let mut by_part: BTreeMap<u32, Vec<Row>> = BTreeMap::new();
         match table.key.columns.iter().map(place).collect::<Option<Vec<_>>>() {

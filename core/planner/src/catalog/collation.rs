@@ -1,0 +1,185 @@
+//! The built-in collations and those of users. See `docs/decisions/0940-collations.md`.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use serde::{Deserialize, Serialize};
+
+use super::descriptor::TableDescriptor;
+use super::lookup::CatalogScope;
+use super::objects::TypeShape;
+use super::routine_form::RoutineForm;
+use super::snapshot::{Catalog, PG_CATALOG};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::identifier::quote_ident;
+use shardforge_parser::ast::{ObjectName, RoutineKind};
+use shardforge_value::collation::{COLLATOR_VERSION, string_rule};
+
+/// The OID of the collation `default`.
+pub const DEFAULT_COLLATION: u32 = 100;
+/// The OID of `und-x-icu`. Collations below it sort by bytes, and exist before cluster version 11.
+pub const FIRST_LOCALE: u32 = 12_343;
+
+/// The locales with built-in collations. Their order determines stored OIDs, so a further one must be last.
+const LOCALES: &str = "und af am ar as az be bg bn bo br bs bs-Cyrl ca ceb chr cs cy da de dsb dz ee el en eo es et eu fa ff fi fil \
+    fo fr fy ga gd gl gu ha haw he hi hr hsb hu hy id ig is it ja ka kk kl km kn ko kok ku ky lb lkt ln lo lt lv mk ml mn mr ms mt my nb ne nl \
+    nn no om or pa pl ps pt ro ru sa se si sk sl smn so sq sr sr-Latn sv sw ta te th tk to tr ug uk ur uz vi wae wo xh yi yo zh zh-Hans \
+    zh-Hant zu cs-CZ da-DK de-AT de-CH de-DE el-GR en-AU en-CA en-GB en-US es-ES es-MX fa-AF fi-FI fr-CA fr-FR hu-HU it-IT ja-JP ko-KR \
+    nb-NO nl-NL pl-PL pt-BR pt-PT ru-RU sv-SE tr-TR uk-UA zh-CN zh-HK zh-TW";
+
+/// What a collation does.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct CollationDefinition {
+    /// Whether its provider is `icu` and not `libc`.
+    pub is_icu: bool,
+    /// `LC_COLLATE` and `LC_CTYPE` as they were given. For ICU both are the locale.
+    pub locales: [String; 2],
+    /// The tag of its order. With `None`, strings sort by their bytes.
+    pub tag: Option<String>,
+    /// Whether only strings with the same bytes are equal.
+    pub is_deterministic: bool,
+}
+
+impl CollationDefinition {
+    /// Returns the rule for the keys that decide equality, or `None` if the bytes do.
+    pub fn equality_rule(&self) -> Option<String> {
+        self.tag.as_ref().filter(|_| !self.is_deterministic).map(|tag| string_rule(tag, false))
+    }
+
+    /// Whether the capital of `i` has a dot.
+    pub fn is_turkic(&self) -> bool {
+        matches!(self.locales[1].split(['-', '_', '@']).next(), Some("tr" | "az"))
+    }
+}
+
+/// The names and definitions of the built-in collations, by their OIDs.
+pub static BUILT_IN_COLLATIONS: LazyLock<BTreeMap<u32, (String, CollationDefinition)>> =
+    LazyLock::new(|| {
+        let entry = |name: &str, locale: &str, tag: Option<&str>| {
+            let (is_icu, locales, tag) =
+                (name.ends_with("-x-icu"), [locale; 2].map(String::from), tag.map(String::from));
+            (name.to_owned(), CollationDefinition { is_icu, locales, tag, is_deterministic: true })
+        };
+        let plain = [
+            (DEFAULT_COLLATION, "default"),
+            (950, "C"),
+            (951, "POSIX"),
+            (12_341, "C.utf8"),
+            (12_342, "C.UTF-8"),
+        ];
+        let mut all = BTreeMap::from(plain.map(|(oid, name)| (oid, entry(name, name, None))));
+        all.insert(12_340, entry("ucs_basic", "C", None));
+        for (tag, oid) in LOCALES.split(' ').zip((FIRST_LOCALE..).step_by(3)) {
+            all.insert(oid, entry(&format!("{tag}-x-icu"), tag, Some(tag)));
+            if tag.ends_with(char::is_uppercase) {
+                let locale = tag.replace('-', "_") + ".utf8";
+                all.insert(oid + 1, entry(&locale[..tag.len()], &locale, Some(tag)));
+                all.insert(oid + 2, entry(&locale, &locale, Some(tag)));
+            }
+        }
+        all
+    });
+
+fn listed(name: &str) -> Option<u32> {
+    shardforge_base::budget::search(BUILT_IN_COLLATIONS.len());
+    BUILT_IN_COLLATIONS.iter().find(|(_, own)| own.0 == name).map(|(oid, _)| *oid)
+}
+
+/// Returns the built-in collation with a name. A region without its own collation has that of its language.
+pub fn built_in_collation(name: &str) -> Option<u32> {
+    let plain = name.trim_end_matches(".utf8").trim_end_matches(".UTF-8");
+    listed(name).or_else(|| listed(if name == "unicode" { "und-x-icu" } else { plain })).or_else(
+        || {
+            let (language, region) = name
+                .strip_suffix("-x-icu")
+                .map_or(plain.split_once('_'), |tag| tag.rsplit_once('-'))?;
+            let is_region = region.len() <= 4
+                && region.starts_with(|c: char| c.is_ascii_uppercase() || c.is_ascii_digit());
+            let of = |language: &str| listed(&format!("{language}-x-icu")).filter(|_| is_region);
+            of(language).or_else(|| of(language.split_once('-')?.0))
+        },
+    )
+}
+
+/// How the entries of an index depend on collations.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct IndexCollation {
+    /// The rules of the keys with a nondeterministic collation, by position. Entries contain their sort keys.
+    pub rules: BTreeMap<usize, String>,
+    /// The version of the library, if it has computed keys, expressions or the predicate.
+    pub version: Option<String>,
+}
+
+impl IndexCollation {
+    /// Whether this program could compute other entries. It then neither reads nor writes the index.
+    pub fn is_stale(&self) -> bool {
+        self.version.as_ref().is_some_and(|own| own != COLLATOR_VERSION)
+    }
+
+    /// Records that this program computes all entries.
+    pub fn renew(&mut self) {
+        self.version = self.version.take().map(|_| COLLATOR_VERSION.to_owned());
+    }
+}
+
+impl Catalog {
+    /// Returns the name and the definition of a collation.
+    pub fn collation(&self, oid: u32) -> Option<(&str, &CollationDefinition)> {
+        match self.routine(oid).map(|own| (&own.name, &own.form)) {
+            Some((name, RoutineForm::Collation(own))) => Some((name.as_str(), &**own)),
+            _ => BUILT_IN_COLLATIONS.get(&oid).map(|own| (own.0.as_str(), &own.1)),
+        }
+    }
+
+    /// Returns the name of a collation for messages. `None` stands for the default.
+    pub fn collation_name(&self, oid: Option<u32>) -> &str {
+        oid.and_then(|oid| self.collation(oid)).map_or("default", |own| own.0)
+    }
+
+    /// Returns the collation of a domain or of its arrays, unless it is the default.
+    pub fn domain_collation(&self, domain: Option<u32>) -> Option<u32> {
+        let TypeShape::Domain(own) = &self.type_by_oid(domain?)?.descriptor.shape else {
+            return None;
+        };
+        own.collation
+    }
+}
+
+impl CatalogScope<'_> {
+    /// Returns the OID of the collation with a name.
+    ///
+    /// # Errors
+    ///
+    /// 42704 if there is none.
+    pub fn collation(self, name: &ObjectName) -> Result<u32, SqlError> {
+        let built_in = Some(&*name.name().text)
+            .filter(|_| name.schema().is_none_or(|own| own.text == PG_CATALOG));
+        let own = || self.linguistic(RoutineKind::Collation, name).map(|own| own.oid);
+        built_in
+            .and_then(listed)
+            .or_else(own)
+            .or_else(|| built_in.and_then(built_in_collation))
+            .ok_or_else(|| {
+                SqlError::new(
+                    sqlstate::UNDEFINED_OBJECT,
+                    format!("collation \"{name}\" for encoding \"UTF8\" does not exist"),
+                )
+            })
+    }
+
+    /// Returns the name by which the session finds a collation.
+    pub fn shown_collation(self, oid: u32) -> Option<String> {
+        let (name, _) = self.catalog.collation(oid)?;
+        let Some(own) = self.catalog.routine(oid) else { return Some(quote_ident(name)) };
+        Some(self.shown_unless_hidden(own, |name| self.collation(name).ok()))
+    }
+}
+
+impl TableDescriptor {
+    /// Returns the OIDs of the collations of its columns and keys.
+    pub fn collations(&self) -> impl Iterator<Item = u32> {
+        let keys = self.indexes.iter().chain(self.partitioning.iter().map(|own| &own.key));
+        let of_keys = keys.flat_map(|own| own.options.tuning.collations.values().copied());
+        self.columns.iter().filter_map(|own| own.tuning.collation).chain(of_keys)
+    }
+}

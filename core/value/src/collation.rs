@@ -85,7 +85,9 @@ pub fn language_tag(locale: &str) -> Result<String, SqlError> {
                 language = if value == "true" { "fr-CA" } else { "und" }.to_owned();
             }
             Some(("kb", ..)) | None => {
-                return Err(SqlError::unsupported(format!("the setting \"{name}\" of this locale")));
+                return Err(SqlError::unsupported(format!(
+                    "the setting \"{name}\" of this locale"
+                )));
             }
             Some((key, ..)) => settings.extend(["-", key, "-", value]),
         }

@@ -37,7 +37,7 @@ pub mod expr;
 pub mod functions;
 pub mod nearest;
 pub mod revision;
-mod search;
+pub mod search;
 pub mod terms;
 pub mod types;
 pub mod vector;

@@ -37,7 +37,8 @@ pub use ddl::{
 };
 pub use expr::{CaseBranch, Expr, ExprKind, FunctionCall, GroupingKind, LikeKind, Literal};
 pub use form::{DocumentColumn, DocumentTable, FormCall, FormClauses, FormKind, JsonBehavior};
-pub use linguistic::{LinguisticAction, LinguisticOption, LinguisticStatement};
+pub use linguistic::{LinguisticAction, LinguisticOption, LinguisticStatement, MappingChange};
+
 pub use lock::{LockTables, TableLockMode};
 pub use merge::{MergeClause, MergeStatement, MergeVerb};
 pub use name::{INTERVAL_FIELDS, Name, ObjectName, TypeName};

@@ -295,12 +295,16 @@ pub enum RoutineKind {
     Cast,
     /// `COLLATION`
     Collation,
+    /// `TEXT SEARCH CONFIGURATION`
+    Configuration,
+    /// `TEXT SEARCH DICTIONARY`
+    Dictionary,
 }
 
 impl RoutineKind {
     /// Whether objects of this kind describe a natural language. Their names alone identify them.
     pub fn is_linguistic(self) -> bool {
-        matches!(self, Self::Collation)
+        matches!(self, Self::Collation | Self::Configuration | Self::Dictionary)
     }
 
     /// Returns the word, and the tags of ALTER and DROP.
@@ -313,6 +317,16 @@ impl RoutineKind {
             Self::Operator => ["operator", "ALTER OPERATOR", "DROP OPERATOR"],
             Self::Cast => ["cast", "ALTER CAST", "DROP CAST"],
             Self::Collation => ["collation", "ALTER COLLATION", "DROP COLLATION"],
+            Self::Configuration => [
+                "text search configuration",
+                "ALTER TEXT SEARCH CONFIGURATION",
+                "DROP TEXT SEARCH CONFIGURATION",
+            ],
+            Self::Dictionary => [
+                "text search dictionary",
+                "ALTER TEXT SEARCH DICTIONARY",
+                "DROP TEXT SEARCH DICTIONARY",
+            ],
         }
     }
 }

@@ -24,7 +24,7 @@ impl Binder<'_> {
         }
         if let (Expr::Param(index), DataType::Unknown) = (&value.expr, &value.ty) {
             // Only the executor can convert the name of an object to its OID.
-            let is_name = to.names_objects() || to.oid() == oid::REGCONFIG;
+            let is_name = to.names_objects() || to.names_search_objects();
             let ty = if is_name { DataType::Text } else { to.without_modifier() };
             self.decide(*index, &ty);
             let typed = Typed { ty, ..value };

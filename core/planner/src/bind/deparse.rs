@@ -146,6 +146,11 @@ pub fn split_name(text: &str) -> Vec<String> {
     parts
 }
 
+/// Does the same, and returns the parts as a name.
+pub fn object_name(text: &str) -> ObjectName {
+    ObjectName { parts: split_name(text).iter().map(|part| Name::new(part, true, 0)).collect() }
+}
+
 /// Returns a string literal.
 pub fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))

@@ -3,7 +3,7 @@
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
-use shardforge_value::functions::BindHook;
+use shardforge_value::functions::{BindHook, FunctionId};
 use shardforge_value::types::dimensions::stacked_type;
 use shardforge_value::types::enums::{EnumLabel, EnumValue};
 use shardforge_value::types::type_table::oid;
@@ -36,6 +36,7 @@ impl Binder<'_> {
                 );
                 candidate.args = types_of(args);
             }
+            BindHook::QueryRows => self.query_argument(candidate, args)?,
             BindHook::EnumFirst => {
                 return Ok(Some(
                     enum_values(candidate, args)?.into_iter().next().unwrap_or(Datum::Null),
@@ -86,6 +87,26 @@ impl Binder<'_> {
             BindHook::ToRecord | BindHook::ToRecords => {}
         }
         Ok(None)
+    }
+
+    fn query_argument(
+        &mut self,
+        candidate: &mut Candidate,
+        args: &mut [Typed],
+    ) -> Result<(), SqlError> {
+        let Some((ty, arg)) =
+            candidate.args.iter_mut().zip(args).find(|own| *own.0 == DataType::Text)
+        else {
+            return Ok(());
+        };
+        let args = vec![self.coerce(arg.clone(), ty)?.expr];
+        *ty = DataType::array_of(DataType::Record);
+        *arg = Typed::new(
+            Expr::Call { function: FunctionId::QUERY_ROWS, args, ty: ty.clone() },
+            ty.clone(),
+            arg.position,
+        );
+        Ok(())
     }
 
     fn json_arguments(

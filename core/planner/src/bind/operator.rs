@@ -255,7 +255,7 @@ pub(super) fn comparison_type(left: &DataType, right: &DataType) -> Option<DataT
             _ => Text,
         });
     }
-    let is_oid = |ty: &DataType| *ty == Oid || ty.names_objects();
+    let is_oid = |ty: &DataType| *ty == Oid || ty.names_objects() || ty.names_search_objects();
     if (is_oid(left) && (is_oid(right) || is_integer(right))) || (is_integer(left) && is_oid(right))
     {
         return Some(Oid);

@@ -7,6 +7,7 @@ use super::collation::outside;
 use super::expr::boolean;
 use super::local::Locals;
 use super::operator::{comparison_type, is_textual};
+use super::registry::{self, Choice};
 use super::row::is_constructor;
 use super::types;
 use crate::plan::{LogicalPlan, SubqueryKind};
@@ -90,7 +91,6 @@ impl Binder<'_> {
             }
             ExprKind::Between { operand, low, high, negated, is_symmetric } => {
                 self.between([operand, low, high], (*negated, *is_symmetric), position)
-
             }
             ExprKind::Like { kind, operand, pattern, escape, negated } => {
                 let like = self.like(*kind, [operand, pattern], escape.as_deref(), *negated)?;
@@ -306,7 +306,17 @@ impl Binder<'_> {
         let (mut left, mut array) = (self.decided(left)?, array);
         if array.ty == DataType::Unknown {
             let element =
-                if left.ty.is_string() { DataType::Text } else { left.ty.without_modifier() };
+                match registry::choose_operator(op, &[left.ty.clone(), DataType::Unknown], |oid| {
+                    self.sees(oid, None)
+                }) {
+                    _ if left.ty.is_string() => DataType::Text,
+                    Choice::One(own)
+                        if !own.args[1].is_pseudo() && own.args[1].element().is_none() =>
+                    {
+                        own.args[1].clone()
+                    }
+                    _ => left.ty.without_modifier(),
+                };
             array = self.coerce(array, &DataType::array_of(element))?;
         }
         let Some(element) = array.ty.element() else {

@@ -222,6 +222,7 @@ impl Printer<'_> {
             (FunctionId::SORT_KEY | FunctionId::CHANGE_CASE, _) => {
                 return Err(SqlError::unsupported("COLLATE in the catalog"));
             }
+            (FunctionId::QUERY_ROWS, [text]) => return self.put(text),
             (FunctionId::CHECK_DOMAIN, [Expr::Const(Datum::Oid(oid), _), value]) => {
                 if *oid == DataType::Record.oid() {
                     return self.operand(value, Around::Other);

@@ -21,6 +21,7 @@ use shardforge_parser::{TextPart, respelled};
 use shardforge_value::codec::{decode_field, encode_field};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{Expr, is_identical};
+use shardforge_value::search::configuration::object_value;
 use shardforge_value::types::record::RowType;
 use shardforge_value::types::{CastContext, DataType};
 
@@ -302,6 +303,11 @@ impl<'a> Binder<'a> {
         context: CastContext,
     ) -> Result<Typed, SqlError> {
         if matches!(self.resolver, NameResolver::Session) {
+            if to.names_search_objects()
+                && let Some(known) = self.search_object(&value, to)?
+            {
+                return Ok(known);
+            }
             let cast = cast_to(value, to, context)?;
             return self.check_literal(&cast).map(|()| cast);
         }
@@ -343,6 +349,22 @@ impl<'a> Binder<'a> {
         literal.value = bytes;
         literal.positions.insert(position);
         Ok(constant(datum))
+    }
+
+    /// Returns the constant for the name of a user's configuration or dictionary. An index has the same constant.
+    fn search_object(&self, value: &Typed, to: &DataType) -> Result<Option<Typed>, SqlError> {
+        let (Expr::Const(Datum::Text(text), _), Some(scope)) = (&value.expr, self.names.scope())
+        else {
+            return Ok(None);
+        };
+        let found = scope.search_object(to.oid(), &super::deparse::object_name(text)).ok();
+        let Some(own) = found.and_then(|oid| scope.catalog.routine(oid)) else { return Ok(None) };
+        self.names.use_schema(&own.schema)?;
+        Ok(Some(Typed::new(
+            Expr::Const(object_value(to.oid(), own.oid), to.clone()),
+            to.clone(),
+            value.position,
+        )))
     }
 
     /// Gives the strings in `ROW(…)` the types of the fields of `to`. The cast of the row would read them at each use.

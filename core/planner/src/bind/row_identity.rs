@@ -38,6 +38,7 @@ impl Binder<'_> {
         for (table_oid, at) in ids {
             items.values.push(Typed::new(Expr::Column(at), DataType::Bytea, 0));
             items.fields.push(Field {
+                collation: None,
                 name: String::new(),
                 ty: DataType::Bytea,
                 table_oid,

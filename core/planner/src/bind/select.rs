@@ -264,14 +264,21 @@ impl Binder<'_> {
     }
 
     /// Binds ORDER BY and DISTINCT, and returns all clauses.
-fn with_keys(&mut self, items: Items, having: Option<Expr>, (distinct, query): (&Distinct, &Query)) -> Result<SelectClauses, SqlError> {
-let (mut order, mut rules) = (Vec::new(), Vec::new());
-for item in &query.order_by { order.push(self.output_value(&item.expr, &items, "ORDER BY", &mut rules)?); }
-let distinct_on = self.distinct_on(distinct, &items, &mut rules)?;
-Ok(SelectClauses { items, having, order, distinct_on, rules })
-}
+    fn with_keys(
+        &mut self,
+        items: Items,
+        having: Option<Expr>,
+        (distinct, query): (&Distinct, &Query),
+    ) -> Result<SelectClauses, SqlError> {
+        let (mut order, mut rules) = (Vec::new(), Vec::new());
+        for item in &query.order_by {
+            order.push(self.output_value(&item.expr, &items, "ORDER BY", &mut rules)?);
+        }
+        let distinct_on = self.distinct_on(distinct, &items, &mut rules)?;
+        Ok(SelectClauses { items, having, order, distinct_on, rules })
+    }
 
-/// Binds a key of ORDER BY or DISTINCT ON, and appends its rule. A name or number refers to an output column first.
+    /// Binds a key of ORDER BY or DISTINCT ON, and appends its rule. A name or number refers to an output column first.
     fn output_value(
         &mut self,
         expr: &ast::Expr,

@@ -25,8 +25,14 @@ struct Rows {
 }
 
 pub(super) fn plain(name: &str, ty: DataType) -> Field {
-    Field { name: name.to_owned(), ty, collation: None, table_oid: 0, column: 0, rules: Default::default() }
-
+    Field {
+        name: name.to_owned(),
+        ty,
+        collation: None,
+        table_oid: 0,
+        column: 0,
+        rules: Default::default(),
+    }
 }
 
 impl Binder<'_> {
@@ -284,7 +290,7 @@ fn flatten(exprs: &mut Vec<Expr>, fields: &mut Vec<Field>) -> bool {
         // The fields without a name are newer than a stored text, and come last.
         let count = ty.fields.iter().take_while(|own| ty.oid == 0 || !own.0.is_empty()).count();
         exprs.splice(at..=at, (0..count).map(|at| Expr::Field { record: record.clone(), at }));
-let of_row = fields[at].collation.clone();
+        let of_row = fields[at].collation.clone();
         fields.splice(
             at..=at,
             ty.fields[..count].iter().enumerate().map(|(at, (name, own))| Field {

@@ -40,7 +40,8 @@ impl Binder<'_> {
             ty,
             collation: super::collation::of_field(&rows.collation, at),
             table_oid: 0,
-            column: 0, rules: row.rules_at(at),
+            column: 0,
+            rules: row.rules_at(at),
         };
         let mut fields: Vec<_> = row.fields.iter().cloned().enumerate().map(field).collect();
         rename(&mut fields, renamed, alias)?;

@@ -150,7 +150,8 @@ impl Binder<'_> {
                 Expr::Array { element: row.ty.clone(), items: vec![row.expr] },
                 DataType::array_of(row.ty),
                 0,
-            ).collated(row.collation)),
+            )
+            .collated(row.collation)),
         }
     }
 }

@@ -47,9 +47,9 @@ pub struct IndexOptions {
     /// Whether its keys contain each `tsquery` without weights and `:*`.
     #[serde(skip)]
     pub omits_weights: bool,
-/// How its entries depend on collations.
-#[serde(skip)]
-pub collation: super::collation::IndexCollation,
+    /// How its entries depend on collations.
+    #[serde(skip)]
+    pub collation: super::collation::IndexCollation,
     /// Whether this secondary index is the primary key, because of USING INDEX or DEFERRABLE.
     #[serde(skip)]
     pub is_adopted_key: bool,

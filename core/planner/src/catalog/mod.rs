@@ -28,6 +28,7 @@ pub mod snapshot;
 pub mod statistics;
 pub mod stored;
 pub mod system_table;
+pub mod text_search;
 pub mod tuning;
 pub mod update;
 mod uses;

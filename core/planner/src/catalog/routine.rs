@@ -156,6 +156,8 @@ impl RoutineDescriptor {
             RoutineForm::Operator(..) => "operator",
             RoutineForm::Cast(..) => "cast",
             RoutineForm::Collation(_) => "collation",
+            RoutineForm::Configuration(_) => "text search configuration",
+            RoutineForm::Dictionary(..) => "text search dictionary",
         }
     }
 }

@@ -23,6 +23,10 @@ pub enum RoutineForm {
     Constructor,
     /// A collation. It has no parameters.
     Collation(Box<CollationDefinition>),
+    /// A text search configuration.
+    Configuration(super::text_search::StoredMapping),
+    /// A text search dictionary: the OID of its template, and the names and values of its options.
+    Dictionary(u32, Vec<(String, String)>),
 }
 
 /// How an aggregate is computed.
@@ -71,10 +75,12 @@ impl RoutineForm {
         matches!(self, Self::Aggregate(..))
     }
 
-/// Returns the kind of a collation or of an object of text search.
+    /// Returns the kind of a collation or of an object of text search.
     pub fn linguistic_kind(&self) -> Option<RoutineKind> {
         match self {
             Self::Collation(_) => Some(RoutineKind::Collation),
+            Self::Configuration(_) => Some(RoutineKind::Configuration),
+            Self::Dictionary(..) => Some(RoutineKind::Dictionary),
             _ => None,
         }
     }
@@ -91,13 +97,22 @@ impl RoutineForm {
             Self::Operator(..) => 2617,
             Self::Cast(..) => 2605,
             Self::Collation(_) => 3456,
+            Self::Configuration(_) => 3602,
+            Self::Dictionary(..) => 3600,
         }
     }
 
-    /// Returns the OIDs of the user-defined functions and types in it.
+    /// Returns the OIDs of the user-defined objects in it.
     pub fn uses(&self) -> Vec<u32> {
+        self.parts().filter(|oid| super::descriptor::FIRST_USER_OID <= *oid).collect()
+    }
+
+    /// Returns the OIDs of all objects in it.
+    pub fn parts(&self) -> impl Iterator<Item = u32> {
         let all = match self {
             Self::Code | Self::Constructor | Self::Collation(_) => Vec::new(),
+            Self::Dictionary(template, _) => vec![Some(*template)],
+            Self::Configuration(all) => all.values().flatten().copied().map(Some).collect(),
             Self::Aggregate(plain, moving) => moving
                 .iter()
                 .chain([plain])
@@ -106,6 +121,6 @@ impl RoutineForm {
             Self::Operator(function, _) => vec![Some(*function)],
             Self::Cast(function, _) => vec![*function],
         };
-        all.into_iter().flatten().filter(|oid| super::descriptor::FIRST_USER_OID <= *oid).collect()
+        all.into_iter().flatten()
     }
 }

@@ -18,10 +18,14 @@ use super::objects::{TypeDescriptor, TypeShape, ViewDescriptor};
 use super::property::PropertyVisitor;
 use super::routine::RoutineDescriptor;
 use super::security::Protection;
+use shardforge_base::codec::Reader;
 use shardforge_base::codec::{CodecError, from_postcard};
 use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::ObjectName;
 use shardforge_parser::{TextPart, respelled};
+use shardforge_value::codec::decode_field;
+use shardforge_value::types::DataType;
+use shardforge_value::types::compound::Compound;
 use shardforge_value::types::type_table::oid;
 
 /// An expression or query in a descriptor.
@@ -134,8 +138,16 @@ impl StoredSql {
                 matches!(*ty, oid::REGCLASS | oid::REGTYPE | oid::REGPROC | oid::REGPROCEDURE)
             })
             .filter_map(|(_, own)| Some(u32::from_le_bytes(own.value[..].try_into().ok()?)));
+        let of_search = literals
+            .iter()
+            .filter(|((_, ty, _), _)| matches!(*ty, oid::REGCONFIG | oid::REGDICTIONARY));
+        let of_search = of_search.filter_map(|((_, ty, _), own)| {
+            let value =
+                decode_field(&mut Reader::new(&own.value), &DataType::compound(*ty)).ok()?;
+            value.get::<&Compound>().ok()?.text().parse::<u32>().ok()
+        });
         let named = routines.values().copied().chain(types.values().map(|(oid, _)| *oid));
-        named.chain(objects).filter(|oid| FIRST_USER_OID <= *oid)
+        named.chain(objects).chain(of_search).filter(|oid| FIRST_USER_OID <= *oid)
     }
 
     /// Returns the ids of the columns that the text names.

@@ -266,7 +266,7 @@ impl Described for TableDescriptor {
             all.field("revised", at, &mut index.options.is_revised[0]);
             all.field("revised again", at, &mut index.options.is_revised[1]);
             all.field("omits weights", at, &mut index.options.omits_weights);
-all.field("index collation", at, &mut index.options.collation);
+            all.field("index collation", at, &mut index.options.collation);
         }
     }
 

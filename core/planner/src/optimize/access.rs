@@ -139,8 +139,11 @@ impl<'a> IndexConditions<'a> {
             .bound
             .0
             .get()
-            .filter(|own| index.options.build.is_none() && !own.is_outdated() && !index.options.collation.is_stale())?
-
+            .filter(|own| {
+                index.options.build.is_none()
+                    && !own.is_outdated()
+                    && !index.options.collation.is_stale()
+            })?
             .normalized;
         if let Some(predicate) = predicate {
             let all: Vec<Expr> = conjuncts.iter().map(Expr::normalized).collect();

@@ -355,7 +355,9 @@ pub(super) fn covers(
     mut missing: Vec<bool>,
 ) -> bool {
     if !index.options.expressions.is_empty()
-|| index.options.is_approximate() || index.options.is_checked_later() || !index.options.collation.rules.is_empty()
+        || index.options.is_approximate()
+        || index.options.is_checked_later()
+        || !index.options.collation.rules.is_empty()
     {
         return false;
     }

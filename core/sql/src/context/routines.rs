@@ -63,6 +63,9 @@ pub(crate) trait Routines {
         context: &'a ExecContext,
     ) -> Pending<'a, (Vec<Field>, Vec<Vec<Datum>>)>;
 
+    /// Runs a query of the user as a STABLE function does, and returns an array of its rows.
+    fn query_rows<'a>(&self, sql: &'a str, context: &'a ExecContext) -> Pending<'a, Datum>;
+
     /// Runs the code of a DO block.
     fn run_block<'a>(&self, code: &'a str, context: &'a ExecContext) -> Pending<'a, ()>;
 

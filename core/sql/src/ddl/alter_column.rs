@@ -340,7 +340,7 @@ async fn check_references(
         let other = if other.oid == table.oid { table } else { &*other };
         if let Some(key) = other.foreign_keys.get(at) {
             foreign_key::check_columns(other, table, key, change.context)?;
-super::collation::check_reference(table, key, &catalog)?;
+            super::collation::check_reference(table, key, &catalog)?;
         }
     }
     if 0 < count && !stays_equal {

@@ -54,7 +54,7 @@ pub(super) async fn create(define: &DefineRoutine, context: &ExecContext) -> Res
     let last = match &form {
         RoutineForm::Aggregate(steps, _) => steps.finish,
         RoutineForm::Operator(function, _) => Some(*function),
-        RoutineForm::Code | RoutineForm::Constructor | RoutineForm::Cast(..) => None,
+        _ => None, // a cast
     };
     new.domain = last.and_then(|oid| parts.facts.catalog.routine(oid)?.domain);
     (new.form, new.returns) = (form, returns);

@@ -125,7 +125,9 @@ fn dependent<'a>(catalog: &'a Catalog, extension: &ExtensionDescriptor) -> Optio
     });
     let view = catalog.views(extension.database).find(|own| uses(&own.query));
     let routine = catalog.routines(extension.database).find(|own| {
-        is_own(own.returns.oid()) || own.parameters.iter().any(|own| is_own(own.ty.oid()))
+        is_own(own.returns.oid())
+            || own.form.parts().any(is_own)
+            || own.parameters.iter().any(|own| is_own(own.ty.oid()))
     });
     table.map(|own| &own.name).or(view.map(|own| &own.name)).or(routine.map(|own| &own.name))
 }

@@ -1,18 +1,19 @@
-//! CREATE and ALTER of collations. They are stored as routines without parameters.
+//! CREATE and ALTER of collations and objects of text search. They are stored as routines without parameters.
 
-use super::{collation, names, routine};
+use super::{collation, names, routine, text_search};
 use crate::context::execution::ExecContext;
 use crate::pg_catalog::scope;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::{
-    LinguisticAction, LinguisticOption, LinguisticStatement, ObjectName, RoutineName,
+    LinguisticAction, LinguisticOption, LinguisticStatement, ObjectName, RoutineKind, RoutineName,
 };
 use shardforge_planner::catalog::lookup::CatalogScope;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::routine_form::RoutineForm;
 use shardforge_planner::catalog::view_settings::ViewSettings;
 use shardforge_value::types::DataType;
+use shardforge_value::types::type_table::oid::{REGCONFIG, REGDICTIONARY};
 use std::rc::Rc;
 
 pub(super) async fn run(
@@ -28,6 +29,7 @@ pub(super) async fn run(
             super::alter_table::notice(context, "version has not changed".to_owned());
             return Ok(());
         }
+        action => return text_search::alter(object, action, context).await,
     };
     let (schema, name) =
         (names::schema_for_new(context, &catalog, &object.name)?, object.name.name().text.clone());
@@ -40,7 +42,11 @@ pub(super) async fn run(
             SqlError::new(sqlstate::DUPLICATE_OBJECT, format!("{word} \"{name}\" already exists"));
         return names::skip_or_fail(context, error, if_not_exists);
     }
-    let form = RoutineForm::Collation(Box::new(collation::define(options, context)?));
+    let form = match object.kind {
+        RoutineKind::Configuration => text_search::configuration(options, context)?,
+        RoutineKind::Dictionary => text_search::dictionary(options, scope(context, &catalog))?,
+        _ => RoutineForm::Collation(Box::new(collation::define(options, context)?)),
+    };
     context.named_objects.borrow_mut().extend(form.uses());
     names::hold_schema(context, &schema).await?;
     let (oid, owner, returns) =
@@ -82,7 +88,11 @@ pub(super) fn find(
     {
         return Err(names::no_schema(&schema.text));
     }
-    let oid = scope.collation(&object.name)?;
+    let oid = match object.kind {
+        RoutineKind::Configuration => scope.search_object(REGCONFIG, &object.name)?,
+        RoutineKind::Dictionary => scope.search_object(REGDICTIONARY, &object.name)?,
+        _ => scope.collation(&object.name)?,
+    };
     scope.catalog.routine(oid).cloned().ok_or_else(|| {
         SqlError::unsupported(format!("a change of a built-in {}", object.kind.words()[0]))
     })

@@ -65,6 +65,7 @@ mod system;
 mod table_as;
 pub(crate) mod table_job;
 mod temporary;
+mod text_search;
 mod trigger;
 mod trigger_rules;
 mod truncate;

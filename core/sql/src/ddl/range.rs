@@ -10,10 +10,10 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Name, ObjectName, ParameterMode, RangeAttributes, RoutineOptions};
 use shardforge_planner::bind::{bind_function, find_function, resolve_type, rules_in};
 use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::collation::{FIRST_LOCALE, built_in_collation};
 use shardforge_planner::catalog::objects::{RangeDefinition, TypeDescriptor, TypeShape};
 use shardforge_planner::catalog::routine::{RoutineDescriptor, RoutineParameter};
 use shardforge_planner::catalog::routine_form::RoutineForm;
-use shardforge_planner::catalog::tuning::STORED_COLLATIONS;
 use shardforge_value::types::DataType;
 use shardforge_value::types::compound::range_type::DefinedRange;
 use shardforge_value::types::enums::EnumType;
@@ -132,9 +132,8 @@ fn collation(name: &ObjectName, bound: &DataType) -> Result<u32, SqlError> {
         return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
     }
     let is_built_in = name.schema().is_none_or(|schema| schema.text == "pg_catalog");
-    let found = STORED_COLLATIONS.iter().find(|own| is_built_in && own.1 == name.name().text);
-    found
-        .map(|own| own.0)
+    built_in_collation(&name.name().text)
+        .filter(|oid| is_built_in && *oid < FIRST_LOCALE)
         .ok_or_else(|| SqlError::unsupported(format!("a range with collation \"{name}\"")))
 }
 

@@ -22,6 +22,7 @@ pub(crate) enum WaitingCall {
     Routine,
     Sleep,
     Crypt,
+    Query,
     Blockers,
     LargeObject,
     Sequence(SequenceCall),
@@ -68,6 +69,7 @@ pub(crate) fn implementation(oid: u32) -> Option<WaitingCall> {
         _ if FunctionId(oid) == FunctionId::SEQUENCE_STATE => {
             WaitingCall::Sequence(SequenceCall::State)
         }
+        _ if FunctionId(oid) == FunctionId::QUERY_ROWS => WaitingCall::Query,
         _ if FunctionId(oid) == FunctionId::CRYPT => WaitingCall::Crypt,
         _ if FunctionId(oid).is_routine() => WaitingCall::Routine,
         _ => return None,
@@ -89,6 +91,9 @@ impl WaitingCall {
             Self::Routine => {
                 let oid = args.remove(0).as_i64().and_then(|oid| oid.try_into().ok());
                 context.holding(held_bytes, routines.call(oid.unwrap_or(0), args, context)).await
+            }
+            Self::Query => {
+                context.holding(held_bytes, routines.query_rows(args[0].get()?, context)).await
             }
             Self::Blockers => Box::pin(blocking::processes(&args, context)).await,
             Self::Crypt => {

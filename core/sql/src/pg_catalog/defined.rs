@@ -11,7 +11,11 @@ pub(super) fn rows(source: &Source<'_>, kind: &str) -> Vec<Row> {
     let all = source.catalog.routines(source.database).filter(|own| own.kind() == kind);
     all.filter_map(|own| {
         Some(match &own.form {
-            RoutineForm::Code | RoutineForm::Constructor | RoutineForm::Collation(_) => return None,
+            RoutineForm::Code
+            | RoutineForm::Constructor
+            | RoutineForm::Collation(_)
+            | RoutineForm::Configuration(_)
+            | RoutineForm::Dictionary(..) => return None,
 
             RoutineForm::Aggregate(plain, moving) => {
                 let line = source

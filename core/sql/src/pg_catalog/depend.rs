@@ -7,6 +7,7 @@ use shardforge_planner::catalog::lookup::extension_of;
 use shardforge_planner::catalog::objects::ViewDescriptor;
 use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_value::datum::Row;
+use shardforge_value::search::dictionary::TextDictionary;
 use shardforge_value::types::type_table::TYPES;
 use std::collections::BTreeSet;
 
@@ -16,6 +17,9 @@ const TYPE: u32 = 1247;
 const RELATION: u32 = 1259;
 const CONSTRAINT: u32 = 2606;
 const DEFAULT: u32 = 2604;
+/// OIDs of `pg_ts_dict` and `pg_ts_template`.
+const DICTIONARY: u32 = 3600;
+const TEMPLATE: u32 = 3764;
 /// OID of `pg_extension`.
 const EXTENSION: u32 = 3079;
 /// OID of `pg_rewrite`.
@@ -50,7 +54,10 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
     rows.extend(of_policies(source));
     rows.extend(catalog.tables(database).flat_map(|table| of_foreign_keys(source, table)));
     for extension in catalog.extensions(database) {
-        let all = TYPES.iter().map(|ty| (TYPE, ty.oid)).chain(super::vectors::members());
+        let all = TYPES.iter().map(|ty| (TYPE, ty.oid)).chain(super::vectors::members()).chain(
+            TextDictionary::built_in()
+                .flat_map(|own| [(DICTIONARY, own.oid), (TEMPLATE, own.template)]),
+        );
         for (class, oid) in all.filter(|own| extension_of(own.1) == Some(&extension.name)) {
             rows.push(
                 source

@@ -10,7 +10,9 @@ use shardforge_planner::catalog::security::kind_of;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
-use shardforge_value::types::type_table::oid::{REGCOLLATION, REGOPERATOR, REGPROCEDURE};
+use shardforge_value::types::type_table::oid::{
+    REGCOLLATION, REGCONFIG, REGDICTIONARY, REGOPERATOR, REGPROCEDURE,
+};
 
 /// Returns null if there is no such object. Fails with 0A000 for a class without descriptions.
 pub(super) fn describe(context: &ExecContext, class: u32, oid: u32, column: i64) -> Outcome {
@@ -26,6 +28,8 @@ pub(super) fn describe(context: &ExecContext, class: u32, oid: u32, column: i64)
         "pg_proc" => named("function", DataType::Reg(REGPROCEDURE)),
         "pg_operator" => named("operator", DataType::Reg(REGOPERATOR)),
         "pg_collation" => named("collation", DataType::Reg(REGCOLLATION)),
+        "pg_ts_config" => named("text search configuration", DataType::compound(REGCONFIG)),
+        "pg_ts_dict" => named("text search dictionary", DataType::compound(REGDICTIONARY)),
         "pg_authid" => catalog.security.roles.get(&oid).map(|own| format!("role {}", own.name)),
         "pg_namespace" | "pg_database" => {
             catalog.secured(database, oid).map(|own| format!("{} {}", own.word, own.name))

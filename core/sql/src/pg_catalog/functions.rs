@@ -23,7 +23,10 @@ use shardforge_planner::catalog::snapshot::{PG_CATALOG, Relation};
 use shardforge_value::codec::text::OidNames;
 use shardforge_value::datum::Datum;
 use shardforge_value::functions::{Arguments, FunctionDef};
+use shardforge_value::search::configuration::TextMapping;
+use shardforge_value::search::dictionary::TextDictionary;
 use shardforge_value::types::DataType;
+use shardforge_value::types::type_table::oid::{REGCONFIG, REGDICTIONARY};
 
 pub(super) type Outcome = Result<Datum, SqlError>;
 
@@ -120,6 +123,10 @@ implementations! {
     pg_type_is_visible(2080) => names::type_is_visible(_);
     pg_function_is_visible(2081) => properties::function_is_visible(_);
     pg_collation_is_visible(3815) => super::linguistic::collation_is_visible(_);
+    pg_ts_config_is_visible(3758) => super::linguistic::search_object_is_visible(REGCONFIG, _);
+    pg_ts_dict_is_visible(3757) => super::linguistic::search_object_is_visible(REGDICTIONARY, _);
+    pg_ts_parser_is_visible(3756) => properties::is_listed("pg_ts_parser", _);
+    pg_ts_template_is_visible(3768) => properties::is_listed("pg_ts_template", _);
     pg_operator_is_visible(2082) => signatures::operator_is_visible(_);
     pg_opclass_is_visible(2083) => properties::is_listed("pg_opclass", _);
     pg_opfamily_is_visible(3829) => properties::is_listed("pg_opfamily", _);
@@ -177,10 +184,6 @@ implementations! {
     pg_filenode_relation(3454) => unsupported(_);
     pg_get_ruledef(1573 | 2504) => unsupported(_);
     pg_relation_filepath(3034) => unsupported(_);
-    pg_ts_config_is_visible(3758) => unsupported(_);
-    pg_ts_dict_is_visible(3757) => unsupported(_);
-    pg_ts_parser_is_visible(3756) => unsupported(_);
-    pg_ts_template_is_visible(3768) => unsupported(_);
 }
 
 fn null(_: &ExecContext) -> Outcome {
@@ -348,6 +351,14 @@ impl shardforge_value::expr::Catalog for ExecContext {
                 Err(SqlError::unsupported(format!("function {} here", arguments.function.name)))
             }
         }
+    }
+
+    fn text_mapping(&self, oid: u32) -> Result<Rc<TextMapping>, SqlError> {
+        super::linguistic::mapping(self, oid)
+    }
+
+    fn text_dictionary(&self, oid: u32) -> Result<TextDictionary, SqlError> {
+        names::scope(self, &*self.catalog()?).dictionary(oid)
     }
 
     fn oid_of(&self, ty: &DataType, name: &str) -> Outcome {

@@ -1,5 +1,6 @@
-//! Collations in the system views.
+//! Collations and the objects of text search in the system views.
 
+use std::rc::Rc;
 use std::sync::OnceLock;
 
 use super::functions::Outcome;
@@ -9,8 +10,8 @@ use crate::context::execution::ExecContext;
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{Name, ObjectName};
-use shardforge_planner::bind::deparse::split_name;
+use shardforge_parser::ast::ObjectName;
+use shardforge_planner::bind::deparse::{object_name, quoted, split_name};
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::collation::{
     BUILT_IN_COLLATIONS, CollationDefinition, DEFAULT_COLLATION,
@@ -19,6 +20,9 @@ use shardforge_planner::catalog::routine_form::RoutineForm;
 use shardforge_planner::catalog::snapshot::PG_CATALOG;
 use shardforge_value::collation::COLLATOR_VERSION;
 use shardforge_value::datum::{Datum, Row};
+use shardforge_value::search::configuration::{DEFAULT_PARSER, TextMapping, built_in_objects};
+use shardforge_value::search::dictionary::{TEMPLATES, TextDictionary};
+use shardforge_value::types::type_table::oid::REGCONFIG;
 
 /// `pg_collation`
 pub(super) fn collations(source: &Source<'_>) -> Vec<Row> {
@@ -96,5 +100,105 @@ pub(super) fn parsed_name(context: &ExecContext, text: &str) -> Result<ObjectNam
         }
         _ => return Err(SqlError::new(sqlstate::INVALID_NAME, "invalid name syntax")),
     }
-    Ok(ObjectName { parts: parts.iter().map(|part| Name::new(part, true, 0)).collect() })
+    Ok(object_name(text))
+}
+
+/// `pg_ts_config_is_visible` and `pg_ts_dict_is_visible`
+pub(super) fn search_object_is_visible(context: &ExecContext, ty: u32, oid: u32) -> Outcome {
+    Ok(has_no_schema(super::scope(context, &*context.catalog()?).shown_search_object(ty, oid)))
+}
+
+/// Returns the dictionaries of a configuration. The catalog keeps them.
+pub(super) fn mapping(context: &ExecContext, oid: u32) -> Result<Rc<TextMapping>, SqlError> {
+    let (catalog, key) = (context.catalog()?, (oid, context.facts.database.oid));
+    if let Some(known) =
+        catalog.compiled.borrow().get(&key).and_then(|own| Rc::clone(own).downcast().ok())
+    {
+        return Ok(known);
+    }
+    let (scope, mut all) = (super::scope(context, &catalog), TextMapping::new());
+    for (class, oids) in scope.mapping(oid)? {
+        all.insert(
+            class,
+            oids.into_iter().map(|oid| scope.dictionary(oid)).collect::<Result<_, _>>()?,
+        );
+    }
+    let all = Rc::new(all);
+    catalog.compiled.borrow_mut().insert(key, all.clone());
+    Ok(all)
+}
+
+/// The tables `pg_ts_*`.
+pub(super) fn text_search(source: &Source<'_>) -> Vec<Row> {
+    let (scope, mut lines) = (super::scope(source.context, &source.catalog), Vec::new());
+    let line = |prefix: &str, oid: u32, name: &str| {
+        let schema = source
+            .catalog
+            .routine(oid)
+            .map(|own| own.schema.as_str())
+            .or(scope.built_in_schema(oid))?;
+        Some(
+            source
+                .line()
+                .oid("oid", oid)
+                .text(&format!("{prefix}name"), name)
+                .oid(&format!("{prefix}namespace"), source.namespace(schema)),
+        )
+    };
+    let configurations = built_in_objects(REGCONFIG).map(|(oid, name)| {
+        (oid, name, RoutineForm::Configuration(scope.mapping(oid).unwrap_or_default()))
+    });
+    let dictionaries = TextDictionary::built_in()
+        .map(|own| (own.oid, own.name(), RoutineForm::Dictionary(own.template, own.options())));
+    let of_users = source
+        .catalog
+        .routines(source.database)
+        .map(|own| (own.oid, own.name.clone(), own.form.clone()));
+    for (oid, name, form) in configurations.chain(dictionaries).chain(of_users) {
+        let owner = source.catalog.routine(oid).map_or(SUPERUSER_OID, |own| own.owner);
+        match (source.view.name, form) {
+            ("pg_ts_config", RoutineForm::Configuration(_)) => lines.extend(
+                line("cfg", oid, &name)
+                    .map(|own| own.oid("cfgowner", owner).oid("cfgparser", DEFAULT_PARSER)),
+            ),
+            ("pg_ts_config_map", RoutineForm::Configuration(all)) => {
+                for (class, oids) in all {
+                    let start =
+                        || source.line().oid("mapcfg", oid).int4("maptokentype", class.into());
+                    lines.extend(
+                        (1..).zip(oids).map(|(number, own)| {
+                            start().int4("mapseqno", number).oid("mapdict", own)
+                        }),
+                    );
+                }
+            }
+            ("pg_ts_dict", RoutineForm::Dictionary(template, options)) => {
+                let text = Vec::from_iter(
+                    options.iter().map(|(key, own)| format!("{key} = {}", quoted(own))),
+                )
+                .join(", ");
+                let text = if text.is_empty() { Datum::Null } else { Datum::text(&text) };
+                lines.extend(line("dict", oid, &name).map(|own| {
+                    own.oid("dictowner", owner)
+                        .oid("dicttemplate", template)
+                        .set("dictinitoption", text)
+                }));
+            }
+            _ => {} // belongs to another table
+        }
+    }
+    match source.view.name {
+        "pg_ts_parser" => lines.extend(line("prs", DEFAULT_PARSER, "default").map(|own| {
+            ["prsstart", "prstoken", "prsend", "prsheadline", "prslextype"]
+                .into_iter()
+                .zip(3717..)
+                .fold(own, |own, (column, oid)| own.oid(column, oid))
+        })),
+        // PostgreSQL's functions of a template have the OIDs before its own.
+        "pg_ts_template" => lines.extend(TEMPLATES.into_iter().filter_map(|(oid, name)| {
+            Some(line("tmpl", oid, name)?.oid("tmplinit", oid - 2).oid("tmpllexize", oid - 1))
+        })),
+        _ => {}
+    }
+    lines.into_iter().map(Line::done).collect()
 }

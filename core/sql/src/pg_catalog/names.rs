@@ -42,6 +42,11 @@ pub(super) fn named(context: &ExecContext, ty: &DataType, name: &str) -> Outcome
         oid::REGCOLLATION => {
             scope(context, &catalog).collation(&super::linguistic::parsed_name(context, name)?)?
         }
+        ty @ (oid::REGCONFIG | oid::REGDICTIONARY) => {
+            let found = scope(context, &catalog)
+                .search_object(ty, &super::linguistic::parsed_name(context, name)?)?;
+            return Ok(shardforge_value::search::configuration::object_value(ty, found));
+        }
         other => return signatures::find(context, other, name),
     };
     Ok(Datum::Oid(found))
@@ -130,6 +135,9 @@ pub(crate) fn name_of(context: &ExecContext, ty: &DataType, oid: u32) -> Option<
             catalog.principals().find(|role| role.oid == oid).map(|role| identifier(&role.name))
         }
         DataType::Reg(oid::REGCOLLATION) => scope(context, &catalog).shown_collation(oid),
+        _ if ty.names_search_objects() => {
+            scope(context, &catalog).shown_search_object(ty.oid(), oid)
+        }
         DataType::Reg(ty) => signatures::shown(context, *ty, oid),
         _ => None, // displayed as a number
     }

@@ -144,6 +144,7 @@ fn of_fixed_table(source: &Source<'_>) -> Vec<Row> {
     match source.view.name {
         "pg_language" => cluster::languages(source),
         "pg_tablespace" => cluster::tablespaces(source),
+        name if name.starts_with("pg_ts_") => super::linguistic::text_search(source),
         "pg_collation" => super::linguistic::collations(source),
         // There is no such process, so it has done nothing since the start. Exporters fail on NULL here.
         "pg_stat_archiver" | "pg_stat_bgwriter" | "pg_stat_wal" | "pg_stat_recovery_prefetch" => {

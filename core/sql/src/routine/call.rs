@@ -266,6 +266,38 @@ async fn policy_holds(
     Ok(frame.run(context).await? == Datum::Bool(true))
 }
 
+/// Runs a query that may not write, and returns an array of its rows.
+pub(super) async fn query_rows(text: &str, context: &ExecContext) -> Result<Datum, SqlError> {
+    let parsed = context
+        .services
+        .parsed(text, shardforge_parser::parse)
+        .await
+        .map_err(|error| in_text(error, text))?;
+    let Ok([query @ Statement::Query(_)]) =
+        <[_; 1]>::try_from(Vec::from_iter(parsed.into_iter().map(|own| own.statement)))
+    else {
+        return Err(SqlError::new(
+            shardforge_base::error::SqlState::new("42P11"),
+            "the text must be one query",
+        ));
+    };
+    let mut frame = CallFrame::new(
+        CompiledCode::new(sql_code([query], "", &[]), ""),
+        Vec::new(),
+        DataType::Void,
+        context,
+    )?;
+    (frame.is_volatile, frame.context.nesting.is_read_only) = (false, true);
+    let result = StackChecked(Box::pin(frame.site(0, usize::MAX))).await;
+    let result = context.absorb(&frame.context).and(result)?;
+    let (Some(ty), mut all) = (result.ty, shardforge_value::types::bounds::ArrayBuilder::default())
+    else {
+        return Ok(Datum::Null);
+    };
+    result.rows.into_iter().try_for_each(|row| all.push(Record::datum(&ty, row)))?;
+    Ok(all.into_array(DataType::Row(ty)))
+}
+
 /// Runs a DO block.
 pub(super) async fn anonymous(text: &str, context: &ExecContext) -> Result<(), SqlError> {
     let code =

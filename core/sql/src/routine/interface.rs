@@ -64,6 +64,10 @@ impl Routines for Interpreter {
         })
     }
 
+    fn query_rows<'a>(&self, sql: &'a str, context: &'a ExecContext) -> Pending<'a, Datum> {
+        Box::pin(call::query_rows(sql, context))
+    }
+
     fn run_block<'a>(&self, code: &'a str, context: &'a ExecContext) -> Pending<'a, ()> {
         Box::pin(call::anonymous(code, context))
     }

@@ -142,7 +142,15 @@ fn cast_text(
 ) -> Result<Datum, SqlError> {
     match to {
         DataType::Bool => parse_bool(text).map(Datum::Bool),
-        DataType::Compound(ty) => ty.parse(text, explicit, &context.moment()),
+        DataType::Compound(ty) => match ty.parse(text, explicit, &context.moment()) {
+            Err(_)
+                if to.names_search_objects()
+                    && let Some(catalog) = context.catalog =>
+            {
+                catalog.oid_of(to, text)
+            }
+            other => other,
+        },
         DataType::InternalChar if *from != DataType::Unknown => fit_string(to, text, true),
         DataType::Int4 if *from == DataType::InternalChar => {
             Ok(Datum::Int4(text.bytes().next().map_or(0, i32::from)))

@@ -6,6 +6,8 @@ use crate::codec::style::TextStyle;
 use crate::codec::text::{OidNames, RenderOptions};
 use crate::datum::Datum;
 use crate::functions::Arguments;
+use crate::search::configuration::TextMapping;
+use crate::search::dictionary::TextDictionary;
 use crate::types::DataType;
 use crate::types::datetime::{Moment, Zone};
 use shardforge_base::error::{SqlError, sqlstate};
@@ -26,6 +28,20 @@ pub trait Catalog: OidNames {
     ///
     /// An error of class 42 or 3F if there is no such object.
     fn oid_of(&self, ty: &DataType, name: &str) -> Result<Datum, SqlError>;
+
+    /// Returns a text search configuration of a user.
+    ///
+    /// # Errors
+    ///
+    /// 42704 if there is none with this OID.
+    fn text_mapping(&self, oid: u32) -> Result<std::rc::Rc<TextMapping>, SqlError>;
+
+    /// Returns a text search dictionary.
+    ///
+    /// # Errors
+    ///
+    /// 42704 if there is none with this OID.
+    fn text_dictionary(&self, oid: u32) -> Result<TextDictionary, SqlError>;
 }
 
 /// The user and the database of the session.

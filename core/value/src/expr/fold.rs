@@ -222,8 +222,13 @@ fn is_immutable_cast(from: &DataType, to: &DataType) -> bool {
         matches!(ty, DataType::Row(_))
             || matches!(ty.oid(), 1266 | 3908 | 3910 | 3912 | 4533..=4535)
     };
-    let changing =
-        depends(from) || has_times(from) || has_times(to) || depends(to) || styled_text || words;
+    let changing = depends(from)
+        || from.names_search_objects()
+        || has_times(from)
+        || has_times(to)
+        || depends(to)
+        || styled_text
+        || words;
     !changing && !matches!(from, DataType::Array(_))
 }
 
@@ -300,6 +305,8 @@ impl Expr {
                     || text.bytes().take(4).all(|byte| byte.is_ascii_digit());
                 is_iso && read(0, 0).is_some() && read(0, 0) == read(3_600, 1 << 40)
             }
+            // The name of a built-in object is a constant already. Other names depend on the search path.
+            Self::Cast { from, to, .. } if from.is_string() && to.names_search_objects() => false,
             Self::Cast { from: DataType::Enum(_), .. }
             | Self::Cast { to: DataType::Enum(_), .. } => false,
             Self::Cast { expr, from, to, .. } => {

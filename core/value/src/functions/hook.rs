@@ -7,6 +7,8 @@ pub enum BindHook {
     TypeOf,
     /// The argument becomes the name of its collation.
     CollationName,
+    /// The first argument of type `text` is a query. It becomes an array of its rows.
+    QueryRows,
     /// The result is the first value of the argument's enumerated type.
     EnumFirst,
     /// The result is the last value of that type.

@@ -95,4 +95,5 @@ pub use registry::{
     all, by_id, call, call_set, candidates, operator_of, operators,
 };
 pub use transaction::transaction_datum;
+pub(crate) use unaccent::without_accents;
 pub use window::WindowFunction;

@@ -4,6 +4,7 @@ use super::registry::Implementation;
 
 declarations! {
     #[sql(9204 domain(OID, ANYELEMENT) -> ANYELEMENT, Immutable, lax, internal)]
+    #[sql(9343 query_rows(TEXT) -> ANY, Volatile, internal)]
     #[sql(9200 routine(OID) -> ANY, Immutable, lax, internal)]
     #[sql(9201 routine(OID) -> ANY, Stable, lax, internal)]
     #[sql(9202 routine(OID) -> ANY, Volatile, lax, internal)]

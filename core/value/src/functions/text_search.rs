@@ -1,11 +1,12 @@
 //! Functions and operators of full text search.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::hook::BindHook;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 
 use super::arguments::{Arguments, FromArguments};
-use super::registry::{FunctionId, Outcome, SetOutcome, by_id, call, invalid};
+use super::registry::{FunctionId, Outcome, SetOutcome, by_id, call, int, invalid};
 use crate::datum::{Array, Datum};
 use crate::expr::EvalContext;
 use crate::search::configuration::{TextConfiguration, check_length};
@@ -120,8 +121,16 @@ functions!(
     }
 
     #[sql(3759 get_current_ts_config() -> REGCONFIG, Stable)]
-    fn current_configuration(configuration: TextConfiguration) -> Outcome {
-        Ok(Compound::datum(oid::REGCONFIG, vec![Datum::text(configuration.name)]))
+    fn current_configuration(context: &EvalContext<'_>) -> Outcome {
+        let setting = by_id(FunctionId::CURRENT_SETTING).expect("the function is declared");
+        let name = call(setting, &[Datum::text("default_text_search_config")], context)?;
+        crate::expr::cast(
+            &name,
+            &DataType::Text,
+            &DataType::compound(oid::REGCONFIG),
+            true,
+            context,
+        )
     }
 
     /// `kinds` names the parts of the document that are converted. The default is its strings.
@@ -157,6 +166,31 @@ functions!(
         }
         texts.retain(|(kind, _)| kinds.contains(kind) || kinds.contains("all"));
         tsvector::of_texts(configuration, texts.into_iter().map(|(_, text)| text))
+    }
+
+    #[sql(3689 ts_stat(TEXT) -> RECORD {word: TEXT, ndoc: INT4, nentry: INT4}, Volatile, bind(BindHook::QueryRows))]
+    #[sql(3690 ts_stat(TEXT, TEXT) -> RECORD {word: TEXT, ndoc: INT4, nentry: INT4}, Volatile, bind(BindHook::QueryRows))]
+    fn ts_stat(rows: &Array, labels: Option<&str>) -> SetOutcome {
+        let weights =
+            BTreeSet::from_iter(labels.unwrap_or("").chars().filter_map(tsvector::weight));
+        let (mut counts, allowance) = (BTreeMap::<&str, [usize; 2]>::new(), Allowance::begin());
+        for row in rows_of(rows, &[oid::TSVECTOR], "ts_stat query must return one tsvector column")?
+        {
+            for (word, positions) in tsvector::entries(row[0].get()?, "") {
+                allowance.spend(1)?;
+                let chosen = positions.iter().filter(|at| weights.contains(&(**at >> 14))).count();
+                let count = if weights.is_empty() { positions.len().max(1) } else { chosen };
+                if 0 < count {
+                    let own = counts.entry(word).or_default();
+                    *own = [own[0] + 1, own[1] + count];
+                }
+            }
+        }
+        let all = counts
+            .into_iter()
+            .rev()
+            .map(|(word, own)| Ok(vec![Datum::text(word), int(own[0]), int(own[1])]));
+        Ok(Box::new(Vec::from_iter(all).into_iter()))
     }
 
     #[sql(3623 strip(TSVECTOR) -> TSVECTOR, Immutable)]
@@ -258,6 +292,23 @@ functions!(
     }
 );
 
+/// Returns the rows of [`BindHook::QueryRows`] without a NULL. Fails with a message unless the columns have these types.
+pub(super) fn rows_of<'a>(
+    rows: &'a Array,
+    types: &[u32],
+    message: &str,
+) -> Result<Vec<&'a [Datum]>, SqlError> {
+    if !matches!(&rows.element, DataType::Row(own) if own.types().map(DataType::oid).eq(types.iter().copied()))
+    {
+        return Err(invalid(message));
+    }
+    let all = rows
+        .items
+        .iter()
+        .filter_map(|row| if let Datum::Record(own) = row { Some(&own.values[..]) } else { None });
+    Ok(all.filter(|row| !row.iter().any(Datum::is_null)).collect())
+}
+
 /// Returns the text after the word "or" of a web search, if an operand can follow.
 fn after_or(text: &str) -> Option<&str> {
     let (word, after) = text.split_at_checked(2)?;
@@ -329,14 +380,12 @@ fn combine(
 impl FromArguments<'_> for TextConfiguration {
     fn take(arguments: &mut Arguments<'_>) -> Result<Self, SqlError> {
         match arguments.values.first() {
-            Some(Datum::Compound(_)) => Self::named(arguments.take::<&Compound>()?.text()),
+            Some(Datum::Compound(_)) => Self::of(arguments.take()?, arguments.context),
             _ => default_configuration(arguments.context), // the text is first
         }
     }
 }
 
 fn default_configuration(context: &EvalContext<'_>) -> Result<TextConfiguration, SqlError> {
-    let setting = by_id(FunctionId::CURRENT_SETTING).expect("the function is declared");
-    let name = call(setting, &[Datum::text("default_text_search_config")], context)?;
-    TextConfiguration::named(name.get()?)
+    TextConfiguration::of(current_configuration(context)?.get()?, context)
 }

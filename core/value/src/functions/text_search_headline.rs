@@ -255,9 +255,9 @@ impl<'a> Document<'a> {
         for (class, text) in
             tokens(text)?.into_iter().filter(|(_, own)| own.len() <= WORD_BYTES_MAX)
         {
-            let dictionary = request.configuration.dictionary(class);
-            position = POSITION.min(position + u16::from(dictionary.is_some()));
-            let (lexeme, before) = (dictionary.and_then(|own| own.lexeme(text)), all.len());
+            let found = request.configuration.lexeme(class, text);
+            position = POSITION.min(position + u16::from(found.is_some()));
+            let (lexeme, before) = (found.flatten(), all.len());
             let mut operands = nodes
                 .iter()
                 .copied()

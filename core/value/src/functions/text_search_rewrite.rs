@@ -3,12 +3,14 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
+use super::hook::BindHook;
+use crate::types::type_table::oid;
 use shardforge_base::error::SqlError;
 
 use super::digest::word_checksum;
 use super::registry::{Outcome, text};
-use super::text_search::parsed;
-use crate::datum::Datum;
+use super::text_search::{parsed, rows_of};
+use crate::datum::{Array, Datum};
 use crate::types::bounds::Allowance;
 use crate::types::compound::Compound;
 use crate::types::compound::tsquery::{self, TextQuery};
@@ -32,6 +34,18 @@ functions!(
     fn querytree(query: &Compound) -> Outcome {
         let Some(query) = parsed(query)? else { return text("") };
         text(without_negations(&query).map_or("T".to_owned(), |own| own.text(0)))
+    }
+
+    #[sql(3685 ts_rewrite(TSQUERY, TEXT) -> TSQUERY, Volatile, bind(BindHook::QueryRows))]
+    fn rewrite_by_rows(query: &Datum, rows: &Array) -> Outcome {
+        let (mut query, allowance) = (query.clone(), Allowance::begin());
+        for row in
+            rows_of(rows, &[oid::TSQUERY; 2], "ts_rewrite query must return two tsquery columns")?
+        {
+            allowance.spend((query.size_bytes() + row[0].size_bytes()) as u64 / 4)?;
+            query = ts_rewrite(query.get()?, row[0].get()?, row[1].get()?)?;
+        }
+        Ok(tsquery::datum(parsed(query.get()?)?.map(|own| Node::of(&own, false).sorted().query())))
     }
 
     #[sql(3684 ts_rewrite(TSQUERY, TSQUERY, TSQUERY) -> TSQUERY, Immutable)]

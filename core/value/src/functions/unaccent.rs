@@ -19,19 +19,23 @@ static RULES: LazyLock<BTreeMap<char, &str>> = LazyLock::new(|| {
 
 functions!(
     #[sql(14500 unaccent(TEXT) -> TEXT, Immutable)]
-    pub(super) fn unaccent(value: &str) -> Outcome {
+    fn unaccent(value: &str) -> Outcome {
         Allowance::begin().spend(value.len() as u64)?;
-        let mut out = String::new();
-        for c in value.chars() {
-            match RULES.get(&c) {
-                _ if revision::is_first() => push_first(c, &mut out),
-                Some(plain) => out.push_str(plain),
-                None => out.push(c),
-            }
-        }
-        text(out)
+        text(without_accents(value))
     }
 );
+
+pub(crate) fn without_accents(value: &str) -> String {
+    let mut out = String::new();
+    for c in value.chars() {
+        match RULES.get(&c) {
+            _ if revision::is_first() => push_first(c, &mut out),
+            Some(plain) => out.push_str(plain),
+            None => out.push(c),
+        }
+    }
+    out
+}
 
 /// Appends a character as the first [`revision`] has replaced it.
 fn push_first(c: char, out: &mut String) {

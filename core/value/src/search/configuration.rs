@@ -1,135 +1,163 @@
-//! Text search configurations and their dictionaries.
+//! Text search configurations, and the values of `regconfig` and `regdictionary`.
 //!
-//! # Source
-//!
-//! PostgreSQL 15, manual, "Dictionaries". The stop words are those of the Snowball project.
+//! Such a value contains the name of a built-in object, or the OID of one that a user has defined.
 
-use rust_stemmers::{Algorithm, Stemmer};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::LazyLock;
+use std::collections::BTreeMap;
+use std::rc::Rc;
 
+use super::dictionary::{Lexized, TextDictionary};
 use super::tokens::{TokenClass, tokens};
+use crate::datum::Datum;
+use crate::expr::EvalContext;
 use crate::revision;
+use crate::types::DataType;
+use crate::types::compound::Compound;
+use crate::types::type_table::oid::{REGCONFIG, REGDICTIONARY};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 
+/// The OID of the only parser.
+pub const DEFAULT_PARSER: u32 = 3722;
 /// Longer tokens are ignored.
 pub(crate) const WORD_BYTES_MAX: usize = 2_046;
-/// Longer words have no stem.
-const STEMMED_BYTES_MAX: usize = 1_000;
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 
-/// The stop words by language.
-static STOP_WORDS: LazyLock<BTreeMap<&str, BTreeSet<&str>>> = LazyLock::new(|| {
-    let lines = include_str!("stop_words.txt").lines().filter_map(|line| line.split_once(' '));
-    lines.map(|(language, words)| (language, words.split(' ').collect())).collect()
-});
-
-#[rustfmt::skip]
-const LANGUAGES: &[(&str, Algorithm)] = &[
-    ("arabic", Algorithm::Arabic), ("danish", Algorithm::Danish), ("dutch", Algorithm::Dutch),
-    ("english", Algorithm::English), ("finnish", Algorithm::Finnish), ("french", Algorithm::French),
-    ("german", Algorithm::German), ("greek", Algorithm::Greek), ("hungarian", Algorithm::Hungarian),
-    ("italian", Algorithm::Italian), ("norwegian", Algorithm::Norwegian), ("portuguese", Algorithm::Portuguese),
-    ("romanian", Algorithm::Romanian), ("russian", Algorithm::Russian), ("spanish", Algorithm::Spanish),
-    ("swedish", Algorithm::Swedish), ("tamil", Algorithm::Tamil), ("turkish", Algorithm::Turkish),
+/// The alias and the description of each class of tokens. Their numbers begin with 1.
+pub const CLASSES: [[&str; 2]; 23] = [
+    ["asciiword", "Word, all ASCII"],
+    ["word", "Word, all letters"],
+    ["numword", "Word, letters and digits"],
+    ["email", "Email address"],
+    ["url", "URL"],
+    ["host", "Host"],
+    ["sfloat", "Scientific notation"],
+    ["version", "Version number"],
+    ["hword_numpart", "Hyphenated word part, letters and digits"],
+    ["hword_part", "Hyphenated word part, all letters"],
+    ["hword_asciipart", "Hyphenated word part, all ASCII"],
+    ["blank", "Space symbols"],
+    ["tag", "XML tag"],
+    ["protocol", "Protocol head"],
+    ["numhword", "Hyphenated word, letters and digits"],
+    ["asciihword", "Hyphenated word, all ASCII"],
+    ["hword", "Hyphenated word, all letters"],
+    ["url_path", "URL path"],
+    ["file", "File or path name"],
+    ["float", "Decimal notation"],
+    ["int", "Signed integer"],
+    ["uint", "Unsigned integer"],
+    ["entity", "XML entity"],
 ];
 
-/// A text search configuration, or the dictionary of its language.
-#[derive(Clone, Copy)]
-pub(crate) struct TextConfiguration {
-    pub name: &'static str,
-    algorithm: Option<Algorithm>,
+/// The dictionaries of a configuration, by the number of a class of tokens.
+pub type TextMapping = BTreeMap<u8, Vec<TextDictionary>>;
+
+impl DataType {
+    /// Whether it is `regconfig` or `regdictionary`.
+    #[inline]
+    pub fn names_search_objects(&self) -> bool {
+        matches!(self, Self::Compound(own) if matches!(own.oid, REGCONFIG | REGDICTIONARY))
+    }
+}
+
+/// Returns the OIDs and names of the built-in objects of the type `regconfig` or `regdictionary`.
+pub fn built_in_objects(ty: u32) -> impl Iterator<Item = (u32, String)> {
+    TextDictionary::built_in().filter_map(move |own| match ty {
+        REGCONFIG => Some((own.configuration()?, own.language.to_owned())),
+        _ => Some((own.oid, own.name())),
+    })
+}
+
+/// Returns the value of one of these types for an OID.
+pub fn object_value(ty: u32, oid: u32) -> Datum {
+    let name =
+        built_in_objects(ty).find(|own| own.0 == oid).map_or_else(|| oid.to_string(), |own| own.1);
+    Compound::datum(ty, vec![Datum::text(&name)])
+}
+
+/// Returns the OID for the name of a built-in object, or for a number.
+///
+/// # Errors
+///
+/// 42704 for any other text.
+pub fn object_oid(ty: u32, text: &str) -> Result<u32, SqlError> {
+    let plain = text.trim_start_matches("pg_catalog.").to_lowercase();
+    // The schema of an extension is not known here.
+    let plain = if plain.ends_with(".unaccent") { "unaccent" } else { plain.as_str() };
+    text.parse()
+        .ok()
+        .or_else(|| Some(built_in_objects(ty).find(|own| own.1 == plain)?.0))
+        .ok_or_else(|| missing_object(ty, text))
+}
+
+/// Returns the error for a name without an object.
+pub fn missing_object(ty: u32, name: &str) -> SqlError {
+    let kind = if ty == REGCONFIG { "configuration" } else { "dictionary" };
+    SqlError::new(
+        sqlstate::UNDEFINED_OBJECT,
+        format!("text search {kind} \"{name}\" does not exist"),
+    )
+}
+
+/// A text search configuration.
+pub(crate) enum TextConfiguration {
+    /// With the dictionary of its language.
+    BuiltIn(TextDictionary),
+    Defined(Rc<TextMapping>),
 }
 
 impl TextConfiguration {
-    const SIMPLE: Self = Self { name: "simple", algorithm: None };
-    const ENGLISH: Self = Self { name: "english", algorithm: Some(Algorithm::English) };
+    /// Returns the configuration for a `regconfig`. One of a user needs the catalog.
+    pub(crate) fn of(value: &Compound, context: &EvalContext<'_>) -> Result<Self, SqlError> {
+        match TextDictionary::built_in().find(|own| own.language == value.text()) {
+            Some(own) => Ok(Self::BuiltIn(own)),
+            None => context
+                .catalog()?
+                .text_mapping(object_oid(REGCONFIG, value.text())?)
+                .map(Self::Defined),
+        }
+    }
 
-    /// Returns the configuration with a name, or 42704.
-    pub(crate) fn named(name: &str) -> Result<Self, SqlError> {
-        let plain = name.trim_start_matches("pg_catalog.").to_lowercase();
-        match LANGUAGES.iter().find(|(name, _)| *name == plain) {
-            Some((name, algorithm)) => Ok(Self { name, algorithm: Some(*algorithm) }),
-            None if plain == "simple" => Ok(Self::SIMPLE),
-            None => {
-                let message = format!("text search configuration \"{name}\" does not exist");
-                Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message))
+    /// Returns the dictionaries for a class of tokens.
+    pub(crate) fn dictionaries(&self, class: TokenClass) -> &[TextDictionary] {
+        match self {
+            Self::BuiltIn(own) => own.for_class(class as u8).map_or(&[][..], std::slice::from_ref),
+            Self::Defined(all) => all.get(&(class as u8)).map_or(&[][..], Vec::as_slice),
+        }
+    }
+
+    /// Returns the lexeme of a token, which is `None` for a stop word. Returns `None` if no dictionary knows the token.
+    /// It then has no position in a document.
+    pub(crate) fn lexeme(&self, class: TokenClass, token: &str) -> Option<Option<String>> {
+        let mut filtered = None;
+        for dictionary in self.dictionaries(class) {
+            match dictionary.lexize(filtered.as_deref().unwrap_or(token)) {
+                Lexized::Unknown => {}
+                Lexized::Filtered(word) => filtered = Some(word),
+                Lexized::Known(lexeme) => return Some(lexeme),
             }
         }
-    }
-
-    /// Returns the dictionary with a name, `None` for that of the extension `unaccent`, or 42704.
-    pub(crate) fn of_dictionary(name: &str) -> Result<Option<Self>, SqlError> {
-        let plain = name.trim_start_matches("pg_catalog.").to_lowercase();
-        let found = Self::named(plain.trim_end_matches("_stem"))
-            .ok()
-            .filter(|own| own.dictionary_name() == plain);
-        if found.is_some() || plain.rsplit('.').next() == Some("unaccent") {
-            return Ok(found);
-        }
-        Err(SqlError::new(
-            sqlstate::UNDEFINED_OBJECT,
-            format!("text search dictionary \"{name}\" does not exist"),
-        ))
-    }
-
-    pub(crate) fn dictionary_name(self) -> String {
-        [self.name, if self.algorithm.is_some() { "_stem" } else { "" }].concat()
-    }
-
-    /// Returns the dictionary for a class of tokens, or `None` if they have no position in a document.
-    pub(crate) fn dictionary(self, class: TokenClass) -> Option<Self> {
-        use TokenClass::*;
-        match class {
-            Blank | Tag | Protocol | Entity => None,
-            AsciiWord | AsciiHyphenated | AsciiPart if self.name == "russian" => {
-                Some(Self::ENGLISH)
-            }
-            AsciiWord | AsciiHyphenated | AsciiPart | Word | Hyphenated | Part => Some(self),
-            _ => Some(Self::SIMPLE), // numbers and addresses
-        }
-    }
-
-    /// Returns the lexeme of a word in this dictionary, or `None` for a stop word.
-    pub(crate) fn lexeme(self, word: &str) -> Option<String> {
-        work::charge(work::ROW);
-        let lower = lower_case(word);
-        if lower.is_empty()
-            || STOP_WORDS.get(self.name).is_some_and(|all| all.contains(lower.as_str()))
-        {
-            return None;
-        }
-        Some(match self.name {
-            _ if STEMMED_BYTES_MAX < word.len() => lower,
-            "russian" => self.stem(lower.replace('ё', "е")), // a rule of Snowball 2.0 that the crate lacks
-            _ => self.stem(lower),
-        })
-    }
-
-    fn stem(self, word: String) -> String {
-        match self.algorithm {
-            Some(algorithm) => Stemmer::create(algorithm).stem(&word).into_owned(),
-            None => word,
-        }
+        None
     }
 
     /// Returns the lexeme at each position of a text, or `None` for a stop word.
-    pub(crate) fn lexemes(self, text: &str) -> Result<Vec<Option<String>>, SqlError> {
+    pub(crate) fn lexemes(&self, text: &str) -> Result<Vec<Option<String>>, SqlError> {
         check_length(text.len())?;
-        if revision::is_first() {
-            return Ok(self.first_lexemes(text));
+        if let (Self::BuiltIn(own), true) = (self, revision::is_first()) {
+            return Ok(own.first_lexemes(text));
         }
         let all = tokens(text)?.into_iter().filter(|(_, word)| word.len() <= WORD_BYTES_MAX);
-        Ok(all.filter_map(|(class, word)| Some(self.dictionary(class)?.lexeme(word))).collect())
+        Ok(all.filter_map(|(class, word)| self.lexeme(class, word)).collect())
     }
+}
 
+impl TextDictionary {
     /// Returns the lexemes of the first [`revision`].
     fn first_lexemes(self, text: &str) -> Vec<Option<String>> {
         let lexeme = |word: &str| {
             work::charge(work::ROW);
             let has_stem = word.chars().all(|c| c.is_alphabetic() || c == '-');
-            let is_kept = self.name != "english" || !STOP_WORDS[self.name].contains(word);
+            let is_kept = self.language != "english" || !self.is_stop_word(word);
             is_kept.then(|| if has_stem { self.stem(word.to_owned()) } else { word.to_owned() })
         };
         first_tokens(&text.to_lowercase())

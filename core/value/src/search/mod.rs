@@ -2,5 +2,6 @@
 //!
 //! The types `tsvector` and `tsquery` are in `types::compound`.
 
-pub(crate) mod configuration;
+pub mod configuration;
+pub mod dictionary;
 pub(crate) mod tokens;

@@ -1,17 +1,23 @@
-//! Parses the statements for collations.
+//! Parses the statements for collations and objects of text search.
 
 use sqlparser::tokenizer::Token;
 
 use crate::ast::{
-    DropOptions, LinguisticAction, LinguisticOption, LinguisticStatement, Name, ObjectKind,
-    ObjectName, ObjectStatement, RoutineKind, RoutineName,
+    DropOptions, LinguisticAction, LinguisticOption, LinguisticStatement, MappingChange, Name,
+    ObjectKind, ObjectName, ObjectStatement, RoutineKind, RoutineName,
 };
 use crate::cursor::Cursor;
 use shardforge_base::error::SqlError;
 
 /// Reads the words for the kind of such an object, if they are next.
 pub(super) fn kind(cursor: &mut Cursor) -> Option<RoutineKind> {
-    cursor.eat("collation").then_some(RoutineKind::Collation)
+    if cursor.eat_all(&["text", "search", "configuration"]) {
+        Some(RoutineKind::Configuration)
+    } else if cursor.eat_all(&["text", "search", "dictionary"]) {
+        Some(RoutineKind::Dictionary)
+    } else {
+        cursor.eat("collation").then_some(RoutineKind::Collation)
+    }
 }
 
 pub(super) fn name(cursor: &mut Cursor, kind: RoutineKind) -> Result<RoutineName, SqlError> {
@@ -49,6 +55,8 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<ObjectStatement>, 
             )));
         }
         _ if is_collation && cursor.eat_all(&["refresh", "version"]) => LinguisticAction::Refresh,
+        _ if kind == RoutineKind::Dictionary => LinguisticAction::Options(cursor.parens(option)?),
+        (_, "add" | "alter" | "drop") if !is_collation => mapping(cursor)?,
         _ => return Err(cursor.unexpected()),
     };
     Ok(Some(ObjectStatement::Linguistic(LinguisticStatement { object, action })))
@@ -69,4 +77,29 @@ fn option(cursor: &mut Cursor) -> Result<LinguisticOption, SqlError> {
         }
     };
     Ok((key, Some(value)))
+}
+
+fn mapping(cursor: &mut Cursor) -> Result<LinguisticAction, SqlError> {
+    let verb = cursor.keyword();
+    cursor.skip(1);
+    cursor.expect("mapping")?;
+    let if_exists = verb == "drop" && cursor.if_exists();
+    let is_for_all = verb == "alter" && cursor.at_word("replace");
+    let classes = if is_for_all {
+        Vec::new()
+    } else {
+        cursor.expect("for").and_then(|()| cursor.list(Cursor::name))?
+    };
+    if verb == "drop" {
+        return Ok(LinguisticAction::Mapping(classes, MappingChange::Drop(if_exists)));
+    }
+    let old =
+        (verb == "alter" && cursor.eat("replace")).then(|| cursor.object_name()).transpose()?;
+    cursor.expect("with")?;
+    let change = match old {
+        Some(old) => MappingChange::Replace(old, cursor.object_name()?),
+        None if verb == "add" => MappingChange::Add(cursor.list(Cursor::object_name)?),
+        None => MappingChange::Set(cursor.list(Cursor::object_name)?),
+    };
+    Ok(LinguisticAction::Mapping(classes, change))
 }

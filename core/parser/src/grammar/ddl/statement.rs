@@ -73,7 +73,6 @@ fn unknown_object(cursor: &Cursor, verb: &str) -> SqlError {
     const KNOWN: &[&str] = &[
         "aggregate",
         "cast",
-
         "default",
         "domain",
         "extension",

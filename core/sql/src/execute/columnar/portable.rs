@@ -1,9 +1,11 @@
 //! Decides which expressions a worker can evaluate, and computes in advance what does not depend on the row.
 
 use crate::execute::run::PlanState;
+use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::{self, Implementation, Volatility};
 use shardforge_value::types::DataType;
+use shardforge_value::types::type_table::oid;
 
 /// Deeper expressions are evaluated row by row.
 const DEPTH_MAX: usize = 48;
@@ -18,6 +20,7 @@ enum Dependence {
 fn is_self_contained(ty: &DataType) -> bool {
     match ty {
         DataType::Array(element) => is_self_contained(element),
+        _ if ty.names_search_objects() => false,
         _ => !matches!(
             ty,
             DataType::Regclass
@@ -42,14 +45,20 @@ fn dependence(expr: &Expr, depth: usize) -> Option<Dependence> {
         Expr::Deferred { .. } | Expr::Local(_) => return None,
         Expr::Cast { from, to, .. } => is_self_contained(from) && is_self_contained(to),
         Expr::Quantified { test, .. } => test.is_indexable(),
-        Expr::Call { function, .. } => {
+        Expr::Call { function, args, .. } => {
             let def = functions::by_id(*function)
                 .filter(|def| def.volatility != Volatility::Volatile && !function.is_routine())?;
             // Stable functions of times need only the time zone and the formats.
             let is_of_time = [DataType::Timestamp, DataType::Timestamptz, DataType::Interval]
                 .iter()
                 .any(|ty| def.args.contains(&ty.oid()));
-            !matches!(def.implementation, Implementation::Session)
+            // A configuration or a dictionary of a user is in the catalog.
+            let is_built_in = !matches!(
+                def.args.first(),
+                Some(&(oid::REGCONFIG | oid::REGDICTIONARY))
+            ) || matches!(&args[0], Expr::Const(Datum::Compound(own), _) if own.text().parse::<u32>().is_err());
+            is_built_in
+                && !matches!(def.implementation, Implementation::Session)
                 && (def.volatility == Volatility::Immutable || is_of_time)
         }
         _ => true,

@@ -8,6 +8,7 @@ use super::{Compound, CompoundType};
 use crate::codec::text::{ParseContext, invalid};
 use crate::datum::{DAY_MICROS, Datum};
 use crate::expr::EvalContext;
+use crate::search::configuration::{object_oid, object_value};
 use crate::types::DataType;
 use crate::types::bounds::check_size;
 use crate::types::datetime::{parse_zoned_time, write_time};
@@ -155,6 +156,9 @@ pub(crate) fn cast_into(
         (Datum::Compound(own), _, oid::MACADDR | oid::MACADDR8) if own.oid != oid::CITEXT => {
             super::network::cast_mac(own, to.oid)?
         }
+        (_, Some(number), oid::REGCONFIG | oid::REGDICTIONARY) => {
+            object_value(to.oid, number as u32)
+        }
         (_, Some(number), oid::BIT) => {
             let bit = |at: u32| if number >> at.min(63) & 1 == 1 { '1' } else { '0' };
             parse_bits(to, &(0..to.length.unwrap_or(1)).rev().map(bit).collect::<String>(), true)?
@@ -181,6 +185,9 @@ pub(crate) fn cast_through(value: &Compound, to: &DataType) -> Result<Option<Dat
         ),
         (oid::CITEXT | oid::XML, _) => Datum::text(value.text()),
         (oid::XID8, DataType::Xid) => Datum::Oid(value.number(1) as u32),
+        (oid::REGCONFIG | oid::REGDICTIONARY, _) if !to.is_string() => {
+            Datum::Oid(object_oid(value.oid, value.text())?)
+        }
         (oid::INET, _) => Datum::text(&InetAddress::of(value).text(true)),
         (oid::MONEY, DataType::Numeric { .. }) => {
             Datum::Numeric(Numeric::parse(&format!("{}e-2", value.number(0)))?)

@@ -11,7 +11,7 @@ use crate::codec::binary::{read_binary, read_text};
 use crate::codec::text::{ParseContext, RenderOptions};
 use crate::datum::Datum;
 use crate::expr::EvalContext;
-use crate::search::configuration::TextConfiguration;
+use crate::search::configuration::{object_oid, object_value};
 use crate::types::DataType;
 use crate::types::datetime::Zone;
 use crate::types::geometry::format::is_geometric;
@@ -108,14 +108,8 @@ impl CompoundType {
             oid::SPARSEVEC => sparse::parse(self, text),
             oid::HSTORE => hstore::parse(text),
             oid::LTREE | oid::LQUERY | oid::LTXTQUERY => ltree::parse(self.oid, text),
-            oid::REGCONFIG => {
-                let name = TextConfiguration::named(text)?.name;
-                Ok(Compound::datum(self.oid, vec![Datum::text(name)]))
-            }
-            oid::REGDICTIONARY => {
-                let name = TextConfiguration::of_dictionary(text)?
-                    .map_or("unaccent".into(), TextConfiguration::dictionary_name);
-                Ok(Compound::datum(self.oid, vec![Datum::text(&name)]))
+            oid::REGCONFIG | oid::REGDICTIONARY => {
+                Ok(object_value(self.oid, object_oid(self.oid, text)?))
             }
             oid::TSVECTOR => tsvector::datum(tsvector::parse(text)?),
             oid::TSQUERY => Ok(tsquery::datum(tsquery::parse(text, None)?)),
@@ -218,6 +212,12 @@ impl Compound {
             }
             (oid::VECTOR | oid::HALFVEC, _) => embedding::write(self, out),
             (oid::SPARSEVEC, _) => sparse::write(self, out),
+            (ty @ (oid::REGCONFIG | oid::REGDICTIONARY), _) => {
+                let name = options.names.and_then(|all| {
+                    all.name_of(&DataType::compound(ty), object_oid(ty, self.text()).ok()?)
+                });
+                out.push_str(name.as_deref().unwrap_or(self.text()));
+            }
             (oid::HSTORE, _) => hstore::write(self, out),
             (oid::TSVECTOR, _) => tsvector::write(self, out),
             (oid::XML, _) => out.push_str(&DeclaredXml::of(self.text()).shown()),

@@ -407,6 +407,11 @@ fn equal_text_queries() {
 }
 
 #[test]
+fn element_types() {
+    run(include_str!("../slt/element_types.slt"));
+}
+
+#[test]
 fn merge_triggers() {
     run(include_str!("../slt/merge_triggers.slt"));
 }

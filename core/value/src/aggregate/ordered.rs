@@ -65,7 +65,7 @@ impl Percentiles {
             _ => Ok(Datum::Null), // a null fraction, or no values
         };
         match &self.fraction {
-            Datum::Array(all) => Ok(Datum::array(
+            Datum::Array(all) => Ok(all.with_items(
                 element.clone(),
                 all.items.iter().map(of).collect::<Result<_, _>>()?,
             )),

@@ -189,6 +189,7 @@ declarations! {
     #[sql(2728 stddev_pop(FLOAT8) -> FLOAT8, Immutable)]
     => Aggregate(Kind::SpreadFloat { population: true, root: true });
     #[sql(3538 string_agg(TEXT, TEXT) -> TEXT, Immutable)]
+    #[sql(3545 string_agg(BYTEA, BYTEA) -> BYTEA, Immutable)]
     => Aggregate(Kind::StringAgg);
     #[sql(2901 xmlagg(XML) -> XML, Immutable)]
     => Aggregate(Kind::XmlAgg);

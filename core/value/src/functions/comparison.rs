@@ -1,6 +1,10 @@
 //! Comparison functions and operators.
 
-use super::registry::{Implementation, Outcome, int};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::work;
+use crate::types::record::Record;
+use std::cmp::Ordering;
+use super::registry::{FunctionDef, Implementation, Outcome, int};
 use crate::datum::Datum;
 use crate::expr::CompareOp;
 
@@ -11,12 +15,47 @@ functions!(
         Ok(int(count))
     }
 
+    #[sql(3181 record_image_eq(RECORD, RECORD) -> BOOL as "*=", Immutable)]
+    #[sql(3182 record_image_ne(RECORD, RECORD) -> BOOL as "*<>", Immutable)]
+    #[sql(3183 record_image_lt(RECORD, RECORD) -> BOOL as "*<", Immutable)]
+    #[sql(3184 record_image_gt(RECORD, RECORD) -> BOOL as "*>", Immutable)]
+    #[sql(3185 record_image_le(RECORD, RECORD) -> BOOL as "*<=", Immutable)]
+    #[sql(3186 record_image_ge(RECORD, RECORD) -> BOOL as "*>=", Immutable)]
+    fn compare_images(left: &Datum, right: &Datum, function: &FunctionDef) -> Outcome {
+        use CompareOp::{Eq, Ge, Gt, Le, Lt, Ne};
+        let (Datum::Record(left), Datum::Record(right)) = (left, right) else {
+            return Ok(Datum::Null);
+        };
+        let op = [Eq, Ne, Lt, Gt, Le, Ge][function.oid as usize - 3181];
+        Ok(Datum::Bool(op.holds(image_order(left, right)?)))
+    }
+
     #[sql(440 num_nonnulls(ANY) -> INT4, Immutable, lax, variadic)]
     fn num_nonnulls(values: &[Datum]) -> Outcome {
         let count = values.iter().filter(|datum| !datum.is_null()).count();
         Ok(int(count))
     }
 );
+
+/// Compares two records by the binary formats of their fields. So `1.0` differs from `1.00`. Nulls come last.
+fn image_order(left: &Record, right: &Record) -> Result<Ordering, SqlError> {
+let mismatch = |message: String| Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
+for (at, (one, other)) in left.ty.types().zip(right.ty.types()).enumerate() {
+if one.oid() != other.oid() {
+let (one, other, number) = (one.base_name(), other.base_name(), at + 1);
+return mismatch(format!("cannot compare dissimilar column types {one} and {other} at record column {number}"));
+}
+let [first, second] = [(left, one), (right, other)].map(|(record, ty)| {
+let (value, mut bytes) = (record.values.get(at).filter(|own| !own.is_null()), Vec::new());
+value.iter().for_each(|own| own.write_binary(ty, &mut bytes));
+work::charge_bytes(bytes.len());
+(value.is_none(), bytes)
+});
+if first != second { return Ok(first.cmp(&second)); }
+}
+if left.values.len() != right.values.len() { return mismatch("cannot compare record types with different numbers of columns".to_owned()); }
+Ok(Ordering::Equal)
+}
 
 declarations! {
     #[sql(56 boollt(BOOL, BOOL) -> BOOL as "<", Immutable)]

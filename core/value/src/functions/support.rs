@@ -145,6 +145,23 @@ functions!(
         Ok(Datum::array(DataType::Float8, [count, sum, squares].map(Datum::Float8).into()))
     }
 
+    /// Merges two results of `float8_accum`.
+    #[sql(276 float8_combine(FLOAT8_ARRAY, FLOAT8_ARRAY) -> FLOAT8_ARRAY, Immutable)]
+    fn merge_floats(one: &Array, other: &Array) -> Outcome {
+        merged::<3>(floats(one)?, floats(other)?)
+    }
+
+    #[sql(3342 float8_regr_combine(FLOAT8_ARRAY, FLOAT8_ARRAY) -> FLOAT8_ARRAY, Immutable)]
+    fn merge_pairs(one: &Array, other: &Array) -> Outcome {
+        merged::<6>(floats(one)?, floats(other)?)
+    }
+
+    #[sql(2806 float8_regr_accum(FLOAT8_ARRAY, FLOAT8, FLOAT8) -> FLOAT8_ARRAY, Immutable)]
+    fn add_pair(state: &Array, y: f64, x: f64) -> Outcome {
+        let [of_x, of_y] = [x, y].map(|own| if own.is_finite() { 0.0 } else { f64::NAN });
+        merged(floats(state)?, [1.0, x, of_x, y, of_y, of_x + of_y])
+    }
+
     #[sql(1830 float8_avg(FLOAT8_ARRAY) -> FLOAT8, Immutable)]
     fn float_average(state: &Array) -> Outcome {
         let [count, sum, _] = fields(state, |item| item.get::<f64>().ok())?;
@@ -160,4 +177,20 @@ fn fields<T, const N: usize>(
     let all: Option<Vec<T>> = state.items.iter().take(N + 1).map(read).collect();
     all.and_then(|all| all.try_into().ok())
         .ok_or_else(|| invalid(&format!("expected {N}-element array")))
+}
+
+fn floats<const N: usize>(state: &Array) -> Result<[f64; N], SqlError> { fields(state, |item| item.get::<f64>().ok()) }
+
+/// Merges two states (Chan, Golub and LeVeque, 1979). Each has a count, and for each variable a sum and a sum of squared
+/// deviations. With two variables, the sum of the products of their deviations follows.
+fn merged<const N: usize>(one: [f64; N], other: [f64; N]) -> Outcome {
+let mut all = Vec::from_iter(one.iter().zip(&other).map(|(a, b)| a + b));
+if one[0] != 0.0 && other[0] != 0.0 {
+let distance = |at: usize| one[at] / one[0] - other[at] / other[0];
+for (at, x, y) in [(2, 1, 1), (4, 3, 3), (5, 1, 3)].into_iter().filter(|own| own.0 < N) {
+all[at] += one[0] * other[0] * distance(x) * distance(y) / (one[0] + other[0]);
+}
+}
+if all.iter().any(|own| own.is_infinite()) && one.iter().chain(&other).all(|own| own.is_finite()) { return Err(beyond("value out of range: overflow")); }
+Ok(Datum::array(DataType::Float8, all.into_iter().map(Datum::Float8).collect()))
 }

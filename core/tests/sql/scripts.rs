@@ -412,6 +412,11 @@ fn element_types() {
 }
 
 #[test]
+fn row_forms() {
+    run(include_str!("../slt/row_forms.slt"));
+}
+
+#[test]
 fn merge_triggers() {
     run(include_str!("../slt/merge_triggers.slt"));
 }

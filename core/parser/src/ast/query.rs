@@ -223,8 +223,8 @@ pub struct FunctionTable {
     pub ordinality: bool,
     /// The alias.
     pub alias: Option<TableAlias>,
-    /// The types of the columns, as in `AS t(a integer, b text)`. Empty if they are not given.
-    pub types: Vec<TypeName>,
+    /// For each call its column definition list, as in `AS t(a integer, b text)`. Empty if no call has one.
+pub types: Vec<Vec<(Name, TypeName)>>,
 }
 
 impl FunctionTable {

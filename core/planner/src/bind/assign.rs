@@ -1,5 +1,6 @@
 //! Binds the assignments of SET.
 
+use shardforge_value::types::DataType;
 use super::assign_part::{changed, check_not_default};
 use super::binder::{Binder, Clause, Typed};
 use super::row::field_named;
@@ -67,18 +68,22 @@ impl Binder<'_> {
                 }
             };
             bound.push((ordinal, value));
+if let Some((source, Typed { ty: DataType::Row(own), .. })) = &row && matches!(source.kind, ExprKind::Row(_)) {
+budget::search(assignments.len());
+if assignments.iter().filter(|own| own.value.position == source.position).count() != own.fields.len() { return Err(wrong_count(source)); }
+}
         }
         Ok(bound)
     }
 
-    /// Binds an assigned value. In `(a, b) = (SELECT …)` each value is a field of one subquery, which `row` keeps.
+    /// Binds an assigned value. In `(a, b) = (SELECT …)` each value is a field of one subquery or row, which `row` keeps.
     fn assigned<'e>(
         &mut self,
         value: &'e ast::Expr,
         row: &mut Option<(&'e ast::Expr, Typed)>,
     ) -> Result<Typed, SqlError> {
         if let ExprKind::Field { operand, field } = &value.kind
-            && matches!(operand.kind, ExprKind::ScalarQuery(_))
+            && matches!(operand.kind, ExprKind::ScalarQuery(_) | ExprKind::Row(_))
             && field.position == operand.position
         {
             if row.as_ref().is_none_or(|(known, _)| *known != &**operand) {
@@ -86,7 +91,7 @@ impl Binder<'_> {
             }
             if let Some(value) = row.as_ref().and_then(|(_, row)| field_named(row, field)) {
                 return Ok(value);
-            }
+            } return Err(wrong_count(operand));
         }
         self.expr(value)
     }
@@ -127,3 +132,5 @@ impl Binder<'_> {
         Ok(whole)
     }
 }
+
+fn wrong_count(row: &ast::Expr) -> SqlError { SqlError::new(sqlstate::SYNTAX_ERROR, "number of columns does not match number of values").at(row.position) }

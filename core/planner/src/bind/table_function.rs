@@ -8,11 +8,11 @@ use super::types::{restricted, restricted_row};
 use crate::plan::{Field, LogicalPlan, SetCall};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast;
-use shardforge_parser::ast::{ExprKind, FunctionCall, FunctionTable, Name};
+use shardforge_parser::ast::{ExprKind, FunctionCall, FunctionTable, Name, TypeName};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::{self, BindHook, FunctionId};
-use shardforge_value::types::record::RowType;
+use shardforge_value::types::record::{RowType, TypeRules};
 use shardforge_value::types::{CastContext, DataType};
 use std::sync::Arc;
 
@@ -22,6 +22,8 @@ struct Rows {
     fields: Vec<Field>,
     /// Whether its row is a value of a type that is no record.
     is_scalar: bool,
+/// Whether a column definition list gives its record the type of the only field.
+is_defined: bool,
 }
 
 pub(super) fn plain(name: &str, ty: DataType) -> Field {
@@ -33,6 +35,19 @@ pub(super) fn plain(name: &str, ty: DataType) -> Field {
         column: 0,
         rules: Default::default(),
     }
+}
+
+impl Rows {
+/// Returns the value of one of its columns, which is at a position of the plan's rows.
+fn value(&self, at: usize, ty: &DataType) -> Result<Expr, SqlError> {
+if self.is_defined {
+let record = cast_to(Typed::new(Expr::Column(at), DataType::Record, 0), ty, CastContext::Assignment)?.expr;
+let has_rules = matches!(ty, DataType::Row(row) if row.restricts_fields());
+return Ok(restricted(record, ty, TypeRules::of_domain(has_rules.then_some(ty.oid()))));
+}
+let populates = hook_of(&self.call) == Some(BindHook::PopulateRecord);
+Ok(if populates { restricted_row(Expr::Column(at), ty) } else { Expr::Column(at) })
+}
 }
 
 impl Binder<'_> {
@@ -48,9 +63,13 @@ impl Binder<'_> {
         let ((input, functions), captures) = self.nested(|binder| {
             binder.within(Clause::From, |binder| {
                 let mut functions = Vec::new();
-                for call in &arrays_apart(&function.calls) {
-                    functions.push(binder.rows(call)?);
-                }
+                for (at, written) in function.calls.iter().enumerate() {
+for call in &arrays_apart(written) {
+let mut rows = binder.rows(call)?;
+binder.define_columns(&mut rows, call, function.types.get(at).map_or(&[], Vec::as_slice))?;
+functions.push(rows);
+}
+}
                 let args = functions.iter_mut().flat_map(|function| &mut function.call.args);
                 let mut args: Vec<&mut Expr> = args.collect();
                 Ok((binder.apply_subqueries(LogicalPlan::one_row(), &mut args), functions))
@@ -63,45 +82,24 @@ impl Binder<'_> {
             .or(function.calls.first().map(|call| call.name.name()));
         let name = name.map(|own| own.text.clone()).unwrap_or_default();
         let is_scalar = matches!(functions.as_slice(), [one] if one.is_scalar && !matches!(one.fields[0].ty, DataType::Row(_)));
-        let (mut calls, mut fields) = (Vec::new(), Vec::new());
-        for function in functions {
-            calls.push(function.call);
-            fields.extend(function.fields);
-        }
+        let (mut calls, mut fields, mut exprs, width) = (Vec::new(), Vec::new(), Vec::new(), input.width());
+for rows in functions {
+for field in &rows.fields { exprs.push(rows.value(width + exprs.len(), &field.ty)?); }
+calls.push(rows.call); fields.extend(rows.fields);
+}
         if let ([field], [call]) = (fields.as_mut_slice(), function.calls.as_slice())
             && is_scalar
             && field.name == call.name.name().text
         {
             field.name = self.output_name(call).unwrap_or_else(|| name.clone());
         }
-        let populates = calls.iter().any(|call| hook_of(call) == Some(BindHook::PopulateRecord));
-        let defined = match &fields[..] {
-            [Field { ty: DataType::Row(row), .. }] if populates && row.oid == 0 => {
-                self.check_defined(function, row).map(|()| None)?
-            }
-            _ => self.defined_type(function, &fields)?,
-        };
-        defined.iter().for_each(|ty| populate(&mut calls[0], ty));
         let ordinality = function.ordinality;
-        let width = input.width();
         let single =
-            (calls.len() == 1 && !ordinality && defined.is_none()).then(|| calls[0].clone());
+            (calls.len() == 1 && !ordinality && function.types.is_empty()).then(|| calls[0].clone());
         let mut plan = LogicalPlan::Expand { input: Box::new(input), calls, ordinality };
-        let mut exprs: Vec<Expr> = (width..plan.width()).map(Expr::Column).collect();
-        if let Some(ty) = defined {
-            let record = Typed::new(exprs[0].clone(), DataType::Record, function.position());
-            exprs[0] = cast_to(record, &ty, CastContext::Assignment)?.expr;
-            fields[0].ty = ty;
-        }
-        for (expr, field) in exprs.iter_mut().zip(&fields).filter(|_| populates) {
-            *expr = restricted_row(expr.clone(), &field.ty);
-        }
-        fields.iter_mut().for_each(|field| self.add_former_names(field));
-        if flatten(&mut exprs, &mut fields) || 0 < width || !function.types.is_empty() {
-            for ((expr, field), ty) in exprs.iter_mut().zip(&mut fields).zip(&function.types) {
-                field.rules = self.type_rules(ty);
-                *expr = restricted(restricted_row(expr.clone(), &field.ty), &field.ty, field.rules);
-            }
+        exprs.extend((width + exprs.len()..plan.width()).map(Expr::Column));
+fields.iter_mut().for_each(|field| self.add_former_names(field));
+        if flatten(&mut exprs, &mut fields) || 0 < width {
             plan = LogicalPlan::Project { input: Box::new(plan), exprs };
         }
         if let Some(call) = single {
@@ -118,28 +116,7 @@ impl Binder<'_> {
         Ok((plan, self.own_captures(captures, true)?))
     }
 
-    /// Fails if a list of columns has other types than the record that a function fills.
-    fn check_defined(&mut self, function: &FunctionTable, row: &RowType) -> Result<(), SqlError> {
-        let (count, wanted) = (row.fields.len(), function.types.len());
-        let message = "function return row and query-specified return row do not match";
-        let wrong =
-            |detail| Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).detail(detail));
-        if wanted != 0 && wanted != count {
-            let noun = if count == 1 { "attribute" } else { "attributes" };
-            return wrong(format!(
-                "Returned row contains {count} {noun}, but query expects {wanted}."
-            ));
-        }
-        for ((own, name), at) in row.types().zip(&function.types).zip(1..) {
-            let ty = self.data_type(name)?;
-            if ty.oid() != own.oid() {
-                return wrong(format!(
-                    "Returned type {own} at ordinal position {at}, but query expects {ty}."
-                ));
-            }
-        }
-        Ok(())
-    }
+    
 
     fn add_former_names(&mut self, field: &mut Field) {
         if let DataType::Row(row) = &field.ty {
@@ -168,7 +145,7 @@ impl Binder<'_> {
                 ..plain(name, value.ty)
             }];
             let call = SetCall { function: None, args: vec![value.expr], width: 1 };
-            return Ok(Rows { call, fields, is_scalar: true });
+            return Ok(Rows { call, fields, is_scalar: true, is_defined: false });
         };
         if value.expr != Expr::Column(SET_BASE) {
             let message = "set-returning functions must appear at top level of FROM";
@@ -186,52 +163,45 @@ impl Binder<'_> {
             .collect();
         Ok(Rows {
             is_scalar: set.call.width == 1 && set.ty != DataType::Record,
-            call: set.call,
+            is_defined: false, call: set.call,
             fields,
         })
     }
 
-    /// Returns the type of the rows that a list such as `AS t(a integer, b text)` defines, if there is such a list.
-    fn defined_type(
-        &mut self,
-        function: &FunctionTable,
-        fields: &[Field],
-    ) -> Result<Option<DataType>, SqlError> {
-        let position = function.position();
-        let error =
-            |message: &str| Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
-        let returns_record = fields.iter().any(|field| field.ty == DataType::Record);
-        match (returns_record, function.types.as_slice()) {
-            (false, []) => return Ok(None),
-            (false, _)
-                if fields
-                    .iter()
-                    .any(|field| matches!(&field.ty, DataType::Row(row) if row.oid == 0)) =>
-            {
-                let what = "a column definition list for a row with known fields";
-                return Err(SqlError::unsupported(what).at(position));
-            }
-            (false, _) => {
-                let message =
-                    "a column definition list is only allowed for functions returning \"record\"";
-                return error(message);
-            }
-            (true, []) => {
-                let message =
-                    "a column definition list is required for functions returning \"record\"";
-                return error(message);
-            }
-            (true, _) if function.calls.len() != 1 => {
-                let what = "a column definition list for several functions";
-                return Err(SqlError::unsupported(what).at(position));
-            }
-            (true, _) => {}
-        }
-        let Some(alias) = &function.alias else { return Ok(None) };
-        let columns = alias.columns.iter().zip(&function.types);
-        let columns = columns.map(|(name, ty)| Ok((name.text.clone(), self.data_type(ty)?)));
-        Ok(Some(DataType::Row(Arc::new(RowType::new(columns.collect::<Result<_, SqlError>>()?)))))
-    }
+    /// Applies a list such as `AS t(a integer, b text)` to a function. The list is empty if there is none.
+fn define_columns(&mut self, rows: &mut Rows, call: &FunctionCall, list: &[(Name, TypeName)]) -> Result<(), SqlError> {
+let position = list.first().map_or(call.name.position(), |own| own.0.position);
+let error = |rest: &str| Err(SqlError::new(sqlstate::SYNTAX_ERROR, format!("a column definition list is {rest}")).at(position));
+let known = match rows.fields.first().map(|own| &own.ty) {
+Some(DataType::Record) if list.is_empty() => return error("required for functions returning \"record\""),
+_ if list.is_empty() => return Ok(()),
+Some(DataType::Record) => None,
+Some(DataType::Row(row)) if row.oid != 0 => return error("redundant for a function returning a named composite type"),
+_ if 1 < rows.fields.len() || self.output_name(call).is_some() => return error("redundant for a function with OUT parameters"),
+Some(DataType::Row(row)) => Some(Arc::clone(row)),
+_ => return error("only allowed for functions returning \"record\""),
+};
+let fields = list.iter().map(|(name, ty)| Ok((name.text.clone(), self.data_type(ty)?)));
+let mut row = RowType::new(fields.collect::<Result<_, SqlError>>()?);
+row.rules = TypeRules::of_fields(list.iter().map(|(_, ty)| self.type_rules(ty)));
+known.map_or(Ok(()), |known| check_defined(&known, &row))?;
+(rows.fields[0].ty, rows.is_defined) = (DataType::Row(Arc::new(row)), true);
+populate(&mut rows.call, &rows.fields[0].ty);
+Ok(())
+}
+}
+
+/// Fails with 42804 if a list of columns has other types than the record of a function.
+fn check_defined(known: &RowType, defined: &RowType) -> Result<(), SqlError> {
+let (count, wanted) = (known.fields.len(), defined.fields.len());
+let noun = if count == 1 { "attribute" } else { "attributes" };
+let detail = match known.types().zip(defined.types()).zip(1..).find(|((own, ty), _)| own.oid() != ty.oid()) {
+_ if count != wanted => format!("Returned row contains {count} {noun}, but query expects {wanted}."),
+Some(((own, ty), at)) => format!("Returned type {own} at ordinal position {at}, but query expects {ty}."),
+None => return Ok(()),
+};
+let message = "function return row and query-specified return row do not match";
+Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).detail(detail))
 }
 
 /// Changes a call of `json_to_record` or `json_to_recordset` into one of `json_populate_record` or
@@ -270,15 +240,13 @@ fn hook_of(call: &SetCall) -> Option<BindHook> {
 }
 
 /// Replaces `unnest(a, b)` by `unnest(a), unnest(b)`.
-fn arrays_apart(calls: &[FunctionCall]) -> Vec<FunctionCall> {
-    let apart = |call: &FunctionCall| match call.args.len() {
+fn arrays_apart(call: &FunctionCall) -> Vec<FunctionCall> { match call.args.len() {
         2.. if call.name.name().text == "unnest" => {
             let one = |arg: &_| FunctionCall { args: vec![Clone::clone(arg)], ..call.clone() };
             call.args.iter().map(one).collect()
         }
         _ => vec![call.clone()],
-    };
-    calls.iter().flat_map(apart).collect()
+    }
 }
 
 /// Replaces columns of composite types by their fields. Returns whether there was one.

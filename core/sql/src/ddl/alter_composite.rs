@@ -67,9 +67,6 @@ pub(super) async fn alter(
         let message = format!("composite type {name} cannot be made a member of itself");
         return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
     }
-    if fields.is_empty() {
-        return Err(SqlError::unsupported("a composite type without fields"));
-    }
     let nests =
         fields.iter().any(|(_, ty)| ty.user_oid().is_some() && old.iter().all(|own| own.1 != *ty));
     keeps_values &=

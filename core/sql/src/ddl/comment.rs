@@ -1,5 +1,7 @@
 //! COMMENT ON.
 
+use shardforge_planner::catalog::objects::TypeShape;
+use shardforge_planner::catalog::descriptor::CheckDescriptor;
 use super::depend::{Object, Target};
 use super::{names, permit};
 use crate::context::execution::ExecContext;
@@ -49,7 +51,8 @@ pub(super) async fn comment(comment: &Comment, context: &ExecContext) -> Result<
             (STATISTICS, super::statistics::owned(name, &catalog, context)?, 0)
         }
         CommentTarget::Column(table, column) => column_of(context, &catalog, table, column)?,
-        CommentTarget::Constraint(name, table) => {
+        CommentTarget::DomainConstraint(name, domain) => (CONSTRAINT, domain_check(context, &catalog, name, domain)?, 0),
+CommentTarget::Constraint(name, table) => {
             let table = names::table(context, &catalog, table)?;
             let keys = table.indexes.iter().filter(|index| index.constraint).map(|own| own.oid);
             let oids = keys
@@ -132,6 +135,21 @@ fn find(
     found.map(|oid| (class, oid)).ok_or(error)
 }
 
+/// Returns the constraints of a domain. Other objects have none.
+fn checks_of(catalog: &Catalog, oid: u32) -> &[CheckDescriptor] {
+match catalog.type_by_oid(oid).map(|own| &own.descriptor.shape) { Some(TypeShape::Domain(own)) => &own.checks, _ => &[] }
+}
+
+/// Returns the OID of a domain's constraint.
+fn domain_check(context: &ExecContext, catalog: &Catalog, name: &Name, domain: &ObjectName) -> Result<u32, SqlError> {
+let (_, oid) = find(context, catalog, ObjectKind::Domain, domain)?;
+let found = checks_of(catalog, oid).iter().find(|own| own.name == name.text);
+found.map(|own| own.oid).ok_or_else(|| {
+let message = format!("constraint \"{name}\" for domain {domain} does not exist");
+SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
+})
+}
+
 fn column_of(
     context: &ExecContext,
     catalog: &Catalog,
@@ -189,7 +207,7 @@ pub(super) async fn remove(
             continue;
         };
         let indexes = catalog.table_by_oid(oid).map_or(&[][..], |table| &table.indexes);
-        for oid in indexes.iter().map(|index| index.oid).chain([oid]) {
+        for oid in indexes.iter().map(|index| index.oid).chain([oid]).chain(checks_of(catalog, oid).iter().map(|own| own.oid)) {
             remove_on(context, catalog, oid).await?;
         }
     }

@@ -204,7 +204,7 @@ fn set_rules(frame: &mut CallFrame, routine: &RoutineDescriptor, actual: Option<
 /// Whether a field within a result has rules. The row of the output parameters counts, too.
 fn has_field_rules(ty: &DataType) -> bool {
     match ty {
-        DataType::Row(row) => !row.rules.is_empty() || row.types().any(DataType::has_field_rules),
+        DataType::Row(row) => row.restricts_fields(),
         other => other.has_field_rules(),
     }
 }

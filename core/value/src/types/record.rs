@@ -58,7 +58,7 @@ impl DataType {
     pub fn has_field_rules(&self) -> bool {
         match self {
             Self::Row(row) => {
-                row.oid != 0 && (!row.rules.is_empty() || row.types().any(Self::has_field_rules))
+                row.oid != 0 && row.restricts_fields()
             }
             Self::Array(element) => element.has_field_rules(),
             _ => false, // has no fields
@@ -118,7 +118,10 @@ impl RowType {
         self.rules.get(at).copied().unwrap_or_default()
     }
 
-    /// Returns the types of the fields.
+    /// Whether a field, or a part of a field, has rules.
+pub fn restricts_fields(&self) -> bool { !self.rules.is_empty() || self.types().any(DataType::has_field_rules) }
+
+/// Returns the types of the fields.
     pub fn types(&self) -> impl Iterator<Item = &DataType> {
         self.fields.iter().map(|(_, ty)| ty)
     }

@@ -76,10 +76,7 @@ pub(super) fn role(cursor: &mut Cursor) -> Result<Name, SqlError> {
 fn enumeration(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let name = cursor.object_name()?;
     if cursor.scan.raw(cursor.index() + 1) == "(" && cursor.eat("as") {
-        if cursor.peek_at(1) == Some(&Token::RParen) {
-            return Err(cursor.unsupported("a composite type without fields"));
-        }
-        let fields = cursor.parens(|cursor| {
+        let fields = cursor.parens_or_empty(|cursor| {
             let field = (cursor.name()?, cursor.type_name()?);
             cursor.refuse(&["COLLATE"]).map(|()| field)
         })?;

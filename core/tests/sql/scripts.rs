@@ -417,6 +417,11 @@ fn row_forms() {
 }
 
 #[test]
+fn variable_parts() {
+    run(include_str!("../slt/variable_parts.slt"));
+}
+
+#[test]
 fn merge_triggers() {
     run(include_str!("../slt/merge_triggers.slt"));
 }

@@ -225,8 +225,10 @@ impl Accumulator {
             | Kind::Reduce(_)
             | Kind::BitXor => State::Datum(Datum::Null),
             Kind::AvgInterval => State::Intervals { count: 0, sum: Datum::Null },
-            Kind::StringAgg if call.returns == DataType::Bytea => State::Items { items: Vec::new(), bytes: 0 },
-Kind::StringAgg | Kind::JsonAgg { .. } | Kind::JsonObjectAgg { .. } => {
+            Kind::StringAgg if call.returns == DataType::Bytea => {
+                State::Items { items: Vec::new(), bytes: 0 }
+            }
+            Kind::StringAgg | Kind::JsonAgg { .. } | Kind::JsonObjectAgg { .. } => {
                 State::Text { text: None }
             }
             Kind::AvgVector => State::Vector(Default::default()),
@@ -301,8 +303,11 @@ Kind::StringAgg | Kind::JsonAgg { .. } | Kind::JsonObjectAgg { .. } => {
             State::Mode(values) => values.add(value),
             State::Vector(mean) => mean.add(value.get()?)?,
             State::Items { items, bytes } => {
-                if let (AggregateKind::StringAgg, [_, separator]) = (kind, args) { *bytes += separator.size_bytes(); items.push(separator.clone()); }
-*bytes += value.size_bytes();
+                if let (AggregateKind::StringAgg, [_, separator]) = (kind, args) {
+                    *bytes += separator.size_bytes();
+                    items.push(separator.clone());
+                }
+                *bytes += value.size_bytes();
                 check_array(*bytes)?;
                 items.push(value.clone());
             }
@@ -469,7 +474,10 @@ Kind::StringAgg | Kind::JsonAgg { .. } | Kind::JsonObjectAgg { .. } => {
                     Datum::text(text)
                 }),
             },
-            State::Items { items, .. } if items.is_empty() => Datum::Null, State::Items { items, .. } if self.kind == Kind::StringAgg => concat::bytes(&items[1..])?,
+            State::Items { items, .. } if items.is_empty() => Datum::Null,
+            State::Items { items, .. } if self.kind == Kind::StringAgg => {
+                concat::bytes(&items[1..])?
+            }
             State::Items { items, .. } if self.kind == Kind::XmlAgg => xml::text::concat(items)?,
             State::Items { items, .. } if self.kind == Kind::RangeAgg => RangeSet::union(0, items)?,
             State::Items { items, bytes } => {

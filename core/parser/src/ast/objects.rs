@@ -146,8 +146,8 @@ pub enum CommentTarget {
     Column(ObjectName, Name),
     /// A constraint of a table.
     Constraint(Name, ObjectName),
-/// A constraint of a domain.
-DomainConstraint(Name, ObjectName),
+    /// A constraint of a domain.
+    DomainConstraint(Name, ObjectName),
     /// `TRIGGER name ON table`
     Trigger(Name, ObjectName),
     /// `POLICY name ON table`

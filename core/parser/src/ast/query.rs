@@ -224,7 +224,7 @@ pub struct FunctionTable {
     /// The alias.
     pub alias: Option<TableAlias>,
     /// For each call its column definition list, as in `AS t(a integer, b text)`. Empty if no call has one.
-pub types: Vec<Vec<(Name, TypeName)>>,
+    pub types: Vec<Vec<(Name, TypeName)>>,
 }
 
 impl FunctionTable {

@@ -62,21 +62,26 @@ fn several(cursor: &mut Cursor) -> Result<Vec<Assignment>, SqlError> {
     let (start, built, count) = (cursor.index(), budget::built_bytes(), columns.len());
     let Expr { kind, position } = cursor.expr()?;
     // Each column gets a copy of the row. The binder recognizes the copies, so that a subquery runs once.
-let (tokens, text_bytes) = (cursor.index() - start, cursor.scan.bytes_of(start..cursor.index()).len());
-let bytes = (tokens + count) * size_of::<Expr>() + text_bytes + budget::built_bytes() - built;
-let fields = |kind| {
-let row = Expr { kind, position };
-let value = |number| {
-budget::build(bytes);
-let field = Name::new(&format!("f{number}"), true, position);
-Expr { kind: ExprKind::Field { operand: Box::new(row.clone()), field }, position }
-};
-Vec::from_iter((1..=count).map(value))
-};
-let values = match kind {
-        ExprKind::Row(items) if items.iter().any(Expr::is_all_fields) => fields(ExprKind::Row(items)),
+    let (tokens, text_bytes) =
+        (cursor.index() - start, cursor.scan.bytes_of(start..cursor.index()).len());
+    let bytes = (tokens + count) * size_of::<Expr>() + text_bytes + budget::built_bytes() - built;
+    let fields = |kind| {
+        let row = Expr { kind, position };
+        let value = |number| {
+            budget::build(bytes);
+            let field = Name::new(&format!("f{number}"), true, position);
+            Expr { kind: ExprKind::Field { operand: Box::new(row.clone()), field }, position }
+        };
+        Vec::from_iter((1..=count).map(value))
+    };
+    let values = match kind {
+        ExprKind::Row(items) if items.iter().any(Expr::is_all_fields) => {
+            fields(ExprKind::Row(items))
+        }
         ExprKind::Row(items) if items.len() == count => items,
-        ExprKind::ScalarQuery(query) if width(&query).is_none_or(|width| width == count) => fields(ExprKind::ScalarQuery(Box::new(row_of(query, count)))),
+        ExprKind::ScalarQuery(query) if width(&query).is_none_or(|width| width == count) => {
+            fields(ExprKind::ScalarQuery(Box::new(row_of(query, count))))
+        }
         ExprKind::Row(_) | ExprKind::ScalarQuery(_) => {
             return Err(syntax_error(
                 "number of columns does not match number of values",

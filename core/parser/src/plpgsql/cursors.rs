@@ -70,7 +70,7 @@ impl CodeParser<'_, '_> {
         for mut variable in wanted.iter().copied() {
             let position = self.cursor.position();
             if self.cursor.scan.raw(self.cursor.index() + 1) == ":=" {
-                let name = self.cursor.name()?.text;
+                let name = self.declared_name()?.text;
                 self.cursor.skip(1);
                 let found = wanted.iter().find(|at| self.code.variables[**at].name == name);
                 variable = *found.ok_or_else(|| {

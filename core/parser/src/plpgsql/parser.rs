@@ -4,8 +4,9 @@ use std::ops::Range;
 
 use super::program::{
     AssignTarget, CodeBlock, CodeSite, CodeStep, CodeVariable, RoutineCode, SiteId, SiteSource,
+    TargetStep,
 };
-use crate::ast::Statement;
+use crate::ast::{Name, Statement};
 use crate::cursor::{Cursor, Origin, Visible, parse_text};
 use crate::error::{scan_error, syntax_error};
 use crate::grammar::{ddl, query};
@@ -107,8 +108,13 @@ fn parse_body(
         labels: Vec::new(),
     };
     parser.declare("found", routine)?;
-    if parser.eat("#") {
-        parser.cursor.refuse(&["PRINT_STRICT_PARAMS", "OPTION"])?;
+    while parser.eat("#") {
+        parser.cursor.refuse(&["OPTION"])?;
+        if parser.eat("print_strict_params") {
+            parser.code.prints_parameters =
+                Some(parser.cursor.choose(&[("on", true), ("off", false)])?);
+            continue;
+        }
         parser.cursor.expect("variable_conflict")?;
         parser.code.precedence = match parser.cursor.name()?.text.as_str() {
             "use_column" => NamePrecedence::Column,
@@ -297,15 +303,14 @@ impl CodeParser<'_, '_> {
             self.cursor.skip(1);
             return Ok((number - 1, None));
         }
-        let name = self.cursor.object_name()?;
-        let found = self
-            .code
-            .variable(self.scope, &name.parts)
-            .filter(|(_, parts)| name.parts.len() <= parts + 1);
+        let (start, name) = (self.cursor.index(), self.cursor.object_name()?);
+        let found = self.code.variable(self.scope, &name.parts);
         let Some((variable, parts)) = found else {
             let message = format!("\"{name}\" is not a known variable");
             return Err(syntax_error(message, name.position()));
         };
+        // The caller reads further fields.
+        self.cursor.seek(self.cursor.index().min(start + 2 * parts + 1));
         Ok((variable, name.parts.get(parts).map(|field| field.text.clone())))
     }
 
@@ -316,15 +321,32 @@ impl CodeParser<'_, '_> {
             return Err(SqlError::new(sqlstate::ERROR_IN_ASSIGNMENT, message).at(position));
         }
         let mut subscripts = Vec::new();
-        while let Some(site) = self.after("[", &["]", ":"])? {
-            subscripts.push(site);
-            if !self.eat("]") || self.is_at(&["."]) {
-                return Err(self
-                    .cursor
-                    .unsupported("an assignment to a slice or to a field of an element"));
+        while self.is_at(&["[", "."]) {
+            if self.eat(".") {
+                subscripts.push(TargetStep::Field(self.cursor.label()?.text));
+                continue;
             }
+            self.cursor.skip(1);
+            subscripts.push(match (self.bound()?, self.eat(":")) {
+                (low, true) => TargetStep::Slice([low, self.bound()?]),
+                (index, false) => TargetStep::Index(index.ok_or_else(|| self.cursor.unexpected())?),
+            });
+            self.expect("]")?;
         }
         Ok(AssignTarget { variable, field, subscripts })
+    }
+
+    fn bound(&mut self) -> Result<Option<SiteId>, SqlError> {
+        (!self.is_at(&["]", ":"])).then(|| self.expression(&["]", ":"])).transpose()
+    }
+
+    /// Parses the name in a declaration.
+    pub(super) fn declared_name(&mut self) -> Result<Name, SqlError> {
+        let name = self.cursor.name()?;
+        if self.code.variable(self.scope, std::slice::from_ref(&name)).is_some() {
+            self.code.shadowing.push(name.clone());
+        }
+        Ok(name)
     }
 
     pub(super) fn label(&mut self) -> Result<String, SqlError> {
@@ -401,7 +423,7 @@ impl CodeParser<'_, '_> {
     }
 
     fn declaration(&mut self, label: &str) -> Result<Vec<CodeStep>, SqlError> {
-        let name = self.cursor.name()?.text;
+        let name = self.declared_name()?.text;
         if self.cursor.eat_all(&["alias", "for"]) {
             let (other, _) = self.variable()?;
             let at = self.declare(&name, label)?;

@@ -15,6 +15,10 @@ pub struct RoutineCode {
     pub sites: Vec<CodeSite>,
     pub steps: Vec<CodeStep>,
     pub precedence: NamePrecedence,
+    /// The value of `#print_strict_params`.
+    pub prints_parameters: Option<bool>,
+    /// The declared names that hide another variable.
+    pub shadowing: Vec<Name>,
     /// For each RETURN and RETURN NEXT: whether it has NEXT, whether it has a value, and the position after the words.
     pub returns: Vec<(bool, bool, u32)>,
 }
@@ -89,12 +93,23 @@ pub struct CodeSite {
     pub scope: Option<usize>,
 }
 
-/// A variable, a field of it, or an element of either.
+/// A variable, a field of it, or a part of either.
 #[derive(Debug)]
 pub struct AssignTarget {
     pub variable: usize,
     pub field: Option<String>,
-    pub subscripts: Vec<SiteId>,
+    pub subscripts: Vec<TargetStep>,
+}
+
+/// A step from a value to one of its parts.
+#[derive(Debug)]
+pub enum TargetStep {
+    /// `[index]`
+    Index(SiteId),
+    /// `[low:high]`
+    Slice([Option<SiteId>; 2]),
+    /// `.field`
+    Field(String),
 }
 
 impl AssignTarget {

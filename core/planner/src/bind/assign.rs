@@ -1,6 +1,5 @@
 //! Binds the assignments of SET.
 
-use shardforge_value::types::DataType;
 use super::assign_part::{changed, check_not_default};
 use super::binder::{Binder, Clause, Typed};
 use super::row::field_named;
@@ -13,6 +12,7 @@ use shardforge_parser::ast;
 use shardforge_parser::ast::{Assignment, ExprKind};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
+use shardforge_value::types::DataType;
 
 impl Binder<'_> {
     /// Binds assignments to columns of a table. Returns the ordinal and the new value of each.
@@ -68,10 +68,16 @@ impl Binder<'_> {
                 }
             };
             bound.push((ordinal, value));
-if let Some((source, Typed { ty: DataType::Row(own), .. })) = &row && matches!(source.kind, ExprKind::Row(_)) {
-budget::search(assignments.len());
-if assignments.iter().filter(|own| own.value.position == source.position).count() != own.fields.len() { return Err(wrong_count(source)); }
-}
+            if let Some((source, Typed { ty: DataType::Row(own), .. })) = &row
+                && matches!(source.kind, ExprKind::Row(_))
+            {
+                budget::search(assignments.len());
+                if assignments.iter().filter(|own| own.value.position == source.position).count()
+                    != own.fields.len()
+                {
+                    return Err(wrong_count(source));
+                }
+            }
         }
         Ok(bound)
     }
@@ -91,7 +97,8 @@ if assignments.iter().filter(|own| own.value.position == source.position).count(
             }
             if let Some(value) = row.as_ref().and_then(|(_, row)| field_named(row, field)) {
                 return Ok(value);
-            } return Err(wrong_count(operand));
+            }
+            return Err(wrong_count(operand));
         }
         self.expr(value)
     }
@@ -133,4 +140,7 @@ impl Binder<'_> {
     }
 }
 
-fn wrong_count(row: &ast::Expr) -> SqlError { SqlError::new(sqlstate::SYNTAX_ERROR, "number of columns does not match number of values").at(row.position) }
+fn wrong_count(row: &ast::Expr) -> SqlError {
+    SqlError::new(sqlstate::SYNTAX_ERROR, "number of columns does not match number of values")
+        .at(row.position)
+}

@@ -219,8 +219,12 @@ impl Binder<'_> {
         };
         let mut args =
             args.into_iter().zip(&candidate.args).map(named).collect::<Result<Vec<_>, _>>()?;
-        if function.returns == oid::ANYARRAY || function.args.contains(&oid::ANYARRAY) && function.args.contains(&oid::ANYELEMENT) { args = self.unify_elements(function, args, position)?; }
-candidate.settle(&types_of(&args))?;
+        if function.returns == oid::ANYARRAY
+            || function.args.contains(&oid::ANYARRAY) && function.args.contains(&oid::ANYELEMENT)
+        {
+            args = self.unify_elements(function, args, position)?;
+        }
+        candidate.settle(&types_of(&args))?;
         let mut rules = self.result_rules(function, &args);
         let mut expr = match self.apply_hook(&mut candidate, &mut args)? {
             // The argument of `pg_typeof` has its effects and its number of rows.
@@ -339,7 +343,8 @@ fn cast_call(
     if let [ty] = types
         && binder.can_be_built_in(name)
         && let Ok(to) = DataType::from_sql_name(&name.name().text, &[])
-        && can_cast(ty, &to, CastContext::Explicit) && (binder.resolver.is_stored() || !matches!(ty, DataType::Row(_)))
+        && can_cast(ty, &to, CastContext::Explicit)
+        && (binder.resolver.is_stored() || !matches!(ty, DataType::Row(_)))
         && let Some(arg) = args.into_iter().next()
     {
         let to = to.without_modifier();

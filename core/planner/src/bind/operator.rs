@@ -165,11 +165,14 @@ impl Binder<'_> {
         {
             return Ok((left, right));
         }
-        if let (ty @ DataType::Row(row), DataType::Unknown) | (DataType::Unknown, ty @ DataType::Row(row)) = (&left.ty, &right.ty) && row.oid != 0 {
-let ty = ty.clone();
-return Ok((self.coerce(left, &ty)?, self.coerce(right, &ty)?));
-}
-// Values of `xid` are stored like OIDs.
+        if let (ty @ DataType::Row(row), DataType::Unknown)
+        | (DataType::Unknown, ty @ DataType::Row(row)) = (&left.ty, &right.ty)
+            && row.oid != 0
+        {
+            let ty = ty.clone();
+            return Ok((self.coerce(left, &ty)?, self.coerce(right, &ty)?));
+        }
+        // Values of `xid` are stored like OIDs.
         if left.ty == DataType::Xid && right.ty == DataType::Int4 && matches!(op, "=" | "<>") {
             return Ok((left, self.coerce(right, &DataType::Oid)?));
         }

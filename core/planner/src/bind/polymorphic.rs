@@ -13,11 +13,11 @@ use crate::catalog::routine::RoutineDescriptor;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Name, ObjectName, ParameterMode};
 use shardforge_value::functions::FunctionDef;
-use shardforge_value::types::{CastContext, can_cast};
 use shardforge_value::types::DataType;
 use shardforge_value::types::compound::range::RangeFamily;
 use shardforge_value::types::record::RowType;
 use shardforge_value::types::type_table::oid;
+use shardforge_value::types::{CastContext, can_cast};
 
 #[derive(Clone, Copy, PartialEq)]
 enum Shape {
@@ -215,31 +215,54 @@ impl ActualTypes {
 }
 
 impl Binder<'_> {
-/// Gives the elements and arrays that a built-in function combines one element type. Fails with 42883 if there is none.
-pub(super) fn unify_elements(&mut self, function: &FunctionDef, args: Vec<Typed>, position: u32) -> Result<Vec<Typed>, SqlError> {
-let element = |(declared, arg): (&u32, &Typed)| match *declared {
-oid::ANYARRAY => arg.ty.element(),
-oid::ANYELEMENT => Some(arg.ty.clone()).filter(|ty| *ty != DataType::Unknown),
-_ => None, // not polymorphic
-};
-let types = Vec::from_iter(function.args.iter().zip(&args).filter_map(element));
-let is_text = |ty: &DataType| matches!(ty, DataType::Text | DataType::Varchar(_));
-let is_nested = |ty: &DataType| matches!(ty, DataType::Row(_) | DataType::Record | DataType::Array(_));
-if types.iter().all(|ty| ty.oid() == types[0].oid()) || types.iter().all(is_text) || types.iter().any(is_nested) { return Ok(args); }
-// Earlier programs took the first type. Their definitions lack this entry, and keep their types and index keys.
-let key = ObjectName { parts: vec![Name::new("common elements", true, 0)] };
-if self.resolver.is_stored() && self.resolved_routine(&key).is_none() { return Ok(args); }
-self.record_routine(&key, 0);
-let ty = match common(types.iter()) {
-Ok(ty) => ty,
-Err(_) if types.iter().all(|ty| can_cast(ty, &types[0], CastContext::Implicit)) => types[0].without_modifier(),
-Err(_) => return Err(super::call::no_function(function.name, &super::call::types_of(&args), position)),
-};
-let cast = |(declared, arg): (&u32, Typed)| match element((declared, &arg)) {
-Some(own) if own.oid() != ty.oid() && *declared == oid::ANYARRAY => self.coerce(arg, &DataType::array_of(ty.clone())),
-Some(own) if own.oid() != ty.oid() => self.coerce(arg, &ty),
-_ => Ok(arg),
-};
-function.args.iter().zip(args).map(cast).collect()
-}
+    /// Gives the elements and arrays that a built-in function combines one element type. Fails with 42883 if there is none.
+    pub(super) fn unify_elements(
+        &mut self,
+        function: &FunctionDef,
+        args: Vec<Typed>,
+        position: u32,
+    ) -> Result<Vec<Typed>, SqlError> {
+        let element = |(declared, arg): (&u32, &Typed)| match *declared {
+            oid::ANYARRAY => arg.ty.element(),
+            oid::ANYELEMENT => Some(arg.ty.clone()).filter(|ty| *ty != DataType::Unknown),
+            _ => None, // not polymorphic
+        };
+        let types = Vec::from_iter(function.args.iter().zip(&args).filter_map(element));
+        let is_text = |ty: &DataType| matches!(ty, DataType::Text | DataType::Varchar(_));
+        let is_nested =
+            |ty: &DataType| matches!(ty, DataType::Row(_) | DataType::Record | DataType::Array(_));
+        if types.iter().all(|ty| ty.oid() == types[0].oid())
+            || types.iter().all(is_text)
+            || types.iter().any(is_nested)
+        {
+            return Ok(args);
+        }
+        // Earlier programs took the first type. Their definitions lack this entry, and keep their types and index keys.
+        let key = ObjectName { parts: vec![Name::new("common elements", true, 0)] };
+        if self.resolver.is_stored() && self.resolved_routine(&key).is_none() {
+            return Ok(args);
+        }
+        self.record_routine(&key, 0);
+        let ty = match common(types.iter()) {
+            Ok(ty) => ty,
+            Err(_) if types.iter().all(|ty| can_cast(ty, &types[0], CastContext::Implicit)) => {
+                types[0].without_modifier()
+            }
+            Err(_) => {
+                return Err(super::call::no_function(
+                    function.name,
+                    &super::call::types_of(&args),
+                    position,
+                ));
+            }
+        };
+        let cast = |(declared, arg): (&u32, Typed)| match element((declared, &arg)) {
+            Some(own) if own.oid() != ty.oid() && *declared == oid::ANYARRAY => {
+                self.coerce(arg, &DataType::array_of(ty.clone()))
+            }
+            Some(own) if own.oid() != ty.oid() => self.coerce(arg, &ty),
+            _ => Ok(arg),
+        };
+        function.args.iter().zip(args).map(cast).collect()
+    }
 }

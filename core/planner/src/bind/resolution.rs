@@ -272,7 +272,11 @@ impl<'a> Binder<'a> {
         let (mut former, ids) = (row.clone(), self.field_ids(row));
         let table = self.names.scope().and_then(|scope| scope.catalog.table_by_oid(row.oid));
         match (&mut self.resolver, table) {
-            (NameResolver::New { resolved, .. }, Some(_)) => self.names.scope().iter().for_each(|scope| resolved.record_columns(row.oid, scope.catalog)),
+            (NameResolver::New { resolved, .. }, Some(_)) => self
+                .names
+                .scope()
+                .iter()
+                .for_each(|scope| resolved.record_columns(row.oid, scope.catalog)),
             (NameResolver::Stored(resolved), _) => {
                 let (names, is_complete) =
                     (resolved.field_names(row.oid), resolved.former_columns(row.oid).is_some());

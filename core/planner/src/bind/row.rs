@@ -116,13 +116,15 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Typed, SqlError> {
         if field.text.is_empty() {
-// `name.*` is the row of a table, also if columns have that name.
-return match (self.expr(operand), &operand.kind) {
-(value @ Ok(Typed { ty: DataType::Row(_), .. }), _) => value,
-(value, ast::ExprKind::Column(names)) => self.whole_row(names, position).map_or(value, Ok),
-(value, _) => value,
-};
-}
+            // `name.*` is the row of a table, also if columns have that name.
+            return match (self.expr(operand), &operand.kind) {
+                (value @ Ok(Typed { ty: DataType::Row(_), .. }), _) => value,
+                (value, ast::ExprKind::Column(names)) => {
+                    self.whole_row(names, position).map_or(value, Ok)
+                }
+                (value, _) => value,
+            };
+        }
         let value = self.operand_of_field(operand)?;
         let DataType::Row(ty) = &value.ty else {
             let message = format!(
@@ -144,8 +146,10 @@ return match (self.expr(operand), &operand.kind) {
                         let table = names.last().map_or("", |name| name.text.as_str());
                         format!("column {table}.{field} does not exist")
                     }
-                    _ if ty.oid != 0 => format!("column \"{field}\" not found in data type {}", ty.name),
-_ => format!("could not identify column \"{field}\" in record data type"),
+                    _ if ty.oid != 0 => {
+                        format!("column \"{field}\" not found in data type {}", ty.name)
+                    }
+                    _ => format!("could not identify column \"{field}\" in record data type"),
                 };
                 Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message).at(position))
             }

@@ -22,8 +22,8 @@ struct Rows {
     fields: Vec<Field>,
     /// Whether its row is a value of a type that is no record.
     is_scalar: bool,
-/// Whether a column definition list gives its record the type of the only field.
-is_defined: bool,
+    /// Whether a column definition list gives its record the type of the only field.
+    is_defined: bool,
 }
 
 pub(super) fn plain(name: &str, ty: DataType) -> Field {
@@ -38,16 +38,21 @@ pub(super) fn plain(name: &str, ty: DataType) -> Field {
 }
 
 impl Rows {
-/// Returns the value of one of its columns, which is at a position of the plan's rows.
-fn value(&self, at: usize, ty: &DataType) -> Result<Expr, SqlError> {
-if self.is_defined {
-let record = cast_to(Typed::new(Expr::Column(at), DataType::Record, 0), ty, CastContext::Assignment)?.expr;
-let has_rules = matches!(ty, DataType::Row(row) if row.restricts_fields());
-return Ok(restricted(record, ty, TypeRules::of_domain(has_rules.then_some(ty.oid()))));
-}
-let populates = hook_of(&self.call) == Some(BindHook::PopulateRecord);
-Ok(if populates { restricted_row(Expr::Column(at), ty) } else { Expr::Column(at) })
-}
+    /// Returns the value of one of its columns, which is at a position of the plan's rows.
+    fn value(&self, at: usize, ty: &DataType) -> Result<Expr, SqlError> {
+        if self.is_defined {
+            let record = cast_to(
+                Typed::new(Expr::Column(at), DataType::Record, 0),
+                ty,
+                CastContext::Assignment,
+            )?
+            .expr;
+            let has_rules = matches!(ty, DataType::Row(row) if row.restricts_fields());
+            return Ok(restricted(record, ty, TypeRules::of_domain(has_rules.then_some(ty.oid()))));
+        }
+        let populates = hook_of(&self.call) == Some(BindHook::PopulateRecord);
+        Ok(if populates { restricted_row(Expr::Column(at), ty) } else { Expr::Column(at) })
+    }
 }
 
 impl Binder<'_> {
@@ -64,12 +69,16 @@ impl Binder<'_> {
             binder.within(Clause::From, |binder| {
                 let mut functions = Vec::new();
                 for (at, written) in function.calls.iter().enumerate() {
-for call in &arrays_apart(written) {
-let mut rows = binder.rows(call)?;
-binder.define_columns(&mut rows, call, function.types.get(at).map_or(&[], Vec::as_slice))?;
-functions.push(rows);
-}
-}
+                    for call in &arrays_apart(written) {
+                        let mut rows = binder.rows(call)?;
+                        binder.define_columns(
+                            &mut rows,
+                            call,
+                            function.types.get(at).map_or(&[], Vec::as_slice),
+                        )?;
+                        functions.push(rows);
+                    }
+                }
                 let args = functions.iter_mut().flat_map(|function| &mut function.call.args);
                 let mut args: Vec<&mut Expr> = args.collect();
                 Ok((binder.apply_subqueries(LogicalPlan::one_row(), &mut args), functions))
@@ -82,11 +91,15 @@ functions.push(rows);
             .or(function.calls.first().map(|call| call.name.name()));
         let name = name.map(|own| own.text.clone()).unwrap_or_default();
         let is_scalar = matches!(functions.as_slice(), [one] if one.is_scalar && !matches!(one.fields[0].ty, DataType::Row(_)));
-        let (mut calls, mut fields, mut exprs, width) = (Vec::new(), Vec::new(), Vec::new(), input.width());
-for rows in functions {
-for field in &rows.fields { exprs.push(rows.value(width + exprs.len(), &field.ty)?); }
-calls.push(rows.call); fields.extend(rows.fields);
-}
+        let (mut calls, mut fields, mut exprs, width) =
+            (Vec::new(), Vec::new(), Vec::new(), input.width());
+        for rows in functions {
+            for field in &rows.fields {
+                exprs.push(rows.value(width + exprs.len(), &field.ty)?);
+            }
+            calls.push(rows.call);
+            fields.extend(rows.fields);
+        }
         if let ([field], [call]) = (fields.as_mut_slice(), function.calls.as_slice())
             && is_scalar
             && field.name == call.name.name().text
@@ -94,11 +107,11 @@ calls.push(rows.call); fields.extend(rows.fields);
             field.name = self.output_name(call).unwrap_or_else(|| name.clone());
         }
         let ordinality = function.ordinality;
-        let single =
-            (calls.len() == 1 && !ordinality && function.types.is_empty()).then(|| calls[0].clone());
+        let single = (calls.len() == 1 && !ordinality && function.types.is_empty())
+            .then(|| calls[0].clone());
         let mut plan = LogicalPlan::Expand { input: Box::new(input), calls, ordinality };
         exprs.extend((width + exprs.len()..plan.width()).map(Expr::Column));
-fields.iter_mut().for_each(|field| self.add_former_names(field));
+        fields.iter_mut().for_each(|field| self.add_former_names(field));
         if flatten(&mut exprs, &mut fields) || 0 < width {
             plan = LogicalPlan::Project { input: Box::new(plan), exprs };
         }
@@ -115,8 +128,6 @@ fields.iter_mut().for_each(|field| self.add_former_names(field));
         self.level().scope = scope;
         Ok((plan, self.own_captures(captures, true)?))
     }
-
-    
 
     fn add_former_names(&mut self, field: &mut Field) {
         if let DataType::Row(row) = &field.ty {
@@ -163,45 +174,72 @@ fields.iter_mut().for_each(|field| self.add_former_names(field));
             .collect();
         Ok(Rows {
             is_scalar: set.call.width == 1 && set.ty != DataType::Record,
-            is_defined: false, call: set.call,
+            is_defined: false,
+            call: set.call,
             fields,
         })
     }
 
     /// Applies a list such as `AS t(a integer, b text)` to a function. The list is empty if there is none.
-fn define_columns(&mut self, rows: &mut Rows, call: &FunctionCall, list: &[(Name, TypeName)]) -> Result<(), SqlError> {
-let position = list.first().map_or(call.name.position(), |own| own.0.position);
-let error = |rest: &str| Err(SqlError::new(sqlstate::SYNTAX_ERROR, format!("a column definition list is {rest}")).at(position));
-let known = match rows.fields.first().map(|own| &own.ty) {
-Some(DataType::Record) if list.is_empty() => return error("required for functions returning \"record\""),
-_ if list.is_empty() => return Ok(()),
-Some(DataType::Record) => None,
-Some(DataType::Row(row)) if row.oid != 0 => return error("redundant for a function returning a named composite type"),
-_ if 1 < rows.fields.len() || self.output_name(call).is_some() => return error("redundant for a function with OUT parameters"),
-Some(DataType::Row(row)) => Some(Arc::clone(row)),
-_ => return error("only allowed for functions returning \"record\""),
-};
-let fields = list.iter().map(|(name, ty)| Ok((name.text.clone(), self.data_type(ty)?)));
-let mut row = RowType::new(fields.collect::<Result<_, SqlError>>()?);
-row.rules = TypeRules::of_fields(list.iter().map(|(_, ty)| self.type_rules(ty)));
-known.map_or(Ok(()), |known| check_defined(&known, &row))?;
-(rows.fields[0].ty, rows.is_defined) = (DataType::Row(Arc::new(row)), true);
-populate(&mut rows.call, &rows.fields[0].ty);
-Ok(())
-}
+    fn define_columns(
+        &mut self,
+        rows: &mut Rows,
+        call: &FunctionCall,
+        list: &[(Name, TypeName)],
+    ) -> Result<(), SqlError> {
+        let position = list.first().map_or(call.name.position(), |own| own.0.position);
+        let error = |rest: &str| {
+            Err(SqlError::new(
+                sqlstate::SYNTAX_ERROR,
+                format!("a column definition list is {rest}"),
+            )
+            .at(position))
+        };
+        let known = match rows.fields.first().map(|own| &own.ty) {
+            Some(DataType::Record) if list.is_empty() => {
+                return error("required for functions returning \"record\"");
+            }
+            _ if list.is_empty() => return Ok(()),
+            Some(DataType::Record) => None,
+            Some(DataType::Row(row)) if row.oid != 0 => {
+                return error("redundant for a function returning a named composite type");
+            }
+            _ if 1 < rows.fields.len() || self.output_name(call).is_some() => {
+                return error("redundant for a function with OUT parameters");
+            }
+            Some(DataType::Row(row)) => Some(Arc::clone(row)),
+            _ => return error("only allowed for functions returning \"record\""),
+        };
+        let fields = list.iter().map(|(name, ty)| Ok((name.text.clone(), self.data_type(ty)?)));
+        let mut row = RowType::new(fields.collect::<Result<_, SqlError>>()?);
+        row.rules = TypeRules::of_fields(list.iter().map(|(_, ty)| self.type_rules(ty)));
+        known.map_or(Ok(()), |known| check_defined(&known, &row))?;
+        (rows.fields[0].ty, rows.is_defined) = (DataType::Row(Arc::new(row)), true);
+        populate(&mut rows.call, &rows.fields[0].ty);
+        Ok(())
+    }
 }
 
 /// Fails with 42804 if a list of columns has other types than the record of a function.
 fn check_defined(known: &RowType, defined: &RowType) -> Result<(), SqlError> {
-let (count, wanted) = (known.fields.len(), defined.fields.len());
-let noun = if count == 1 { "attribute" } else { "attributes" };
-let detail = match known.types().zip(defined.types()).zip(1..).find(|((own, ty), _)| own.oid() != ty.oid()) {
-_ if count != wanted => format!("Returned row contains {count} {noun}, but query expects {wanted}."),
-Some(((own, ty), at)) => format!("Returned type {own} at ordinal position {at}, but query expects {ty}."),
-None => return Ok(()),
-};
-let message = "function return row and query-specified return row do not match";
-Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).detail(detail))
+    let (count, wanted) = (known.fields.len(), defined.fields.len());
+    let noun = if count == 1 { "attribute" } else { "attributes" };
+    let detail = match known
+        .types()
+        .zip(defined.types())
+        .zip(1..)
+        .find(|((own, ty), _)| own.oid() != ty.oid())
+    {
+        _ if count != wanted => {
+            format!("Returned row contains {count} {noun}, but query expects {wanted}.")
+        }
+        Some(((own, ty), at)) => {
+            format!("Returned type {own} at ordinal position {at}, but query expects {ty}.")
+        }
+        None => return Ok(()),
+    };
+    let message = "function return row and query-specified return row do not match";
+    Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).detail(detail))
 }
 
 /// Changes a call of `json_to_record` or `json_to_recordset` into one of `json_populate_record` or
@@ -240,7 +278,8 @@ fn hook_of(call: &SetCall) -> Option<BindHook> {
 }
 
 /// Replaces `unnest(a, b)` by `unnest(a), unnest(b)`.
-fn arrays_apart(call: &FunctionCall) -> Vec<FunctionCall> { match call.args.len() {
+fn arrays_apart(call: &FunctionCall) -> Vec<FunctionCall> {
+    match call.args.len() {
         2.. if call.name.name().text == "unnest" => {
             let one = |arg: &_| FunctionCall { args: vec![Clone::clone(arg)], ..call.clone() };
             call.args.iter().map(one).collect()

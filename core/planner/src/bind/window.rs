@@ -337,11 +337,13 @@ impl Binder<'_> {
             DataType::Int2 | DataType::Int4 | DataType::Int8 => DataType::Int8,
             DataType::Numeric { .. } => DataType::NUMERIC,
             DataType::Float4 | DataType::Float8 => DataType::Float8,
-            DataType::Time | DataType::Date | DataType::Timestamp | DataType::Timestamptz | DataType::Interval => {
-                DataType::Interval
-            }
+            DataType::Time
+            | DataType::Date
+            | DataType::Timestamp
+            | DataType::Timestamptz
+            | DataType::Interval => DataType::Interval,
             _ if ty.oid() == shardforge_value::types::type_table::oid::TIMETZ => DataType::Interval,
-_ => return Err(unsupported(&format!("{what} {}", ty.base_name()), position)),
+            _ => return Err(unsupported(&format!("{what} {}", ty.base_name()), position)),
         };
         match self.try_coerce(offset, &to, CastContext::Implicit)? {
             Some(value) => Ok(value.expr),

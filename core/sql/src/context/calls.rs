@@ -64,3 +64,26 @@ impl CallPlace {
         if lines.is_empty() { error } else { error.context(&lines) }
     }
 }
+
+impl super::execution::ExecContext {
+    /// Returns the error of a check that `plpgsql.extra_errors` lists, or sends it as a warning if `plpgsql.extra_warnings` does.
+    /// `error` gets the name of that setting.
+    #[cold]
+    pub(crate) fn extra_check(
+        &self,
+        check: &str,
+        error: impl FnOnce(&str) -> SqlError,
+    ) -> Result<(), SqlError> {
+        let is_in = |setting: &str| {
+            let list = self.settings().show(setting).unwrap_or_default().to_ascii_lowercase();
+            list.split(',').any(|own| [check, "all"].contains(&own.trim()))
+        };
+        if is_in("plpgsql.extra_errors") {
+            return Err(error("extra_errors"));
+        }
+        if is_in("plpgsql.extra_warnings") {
+            self.notice(crate::protocol::NoticeSeverity::Warning, error("extra_warnings"));
+        }
+        Ok(())
+    }
+}

@@ -192,7 +192,10 @@ async fn apply(
             validated = (!clause.not_valid).then_some(table.checks.len());
         }
         DomainChange::Drop(check, if_exists) => match find(check) {
-            Ok(at) => { let oid = domain.checks.remove(at).oid; super::comment::remove_on(context, &*context.open.catalog().await?, oid).await? }
+            Ok(at) => {
+                let oid = domain.checks.remove(at).oid;
+                super::comment::remove_on(context, &*context.open.catalog().await?, oid).await?
+            }
             Err(error) => names::skip_or_fail(context, error, *if_exists)?,
         },
         DomainChange::Rename(check, to) => domain.checks[find(check)?].name.clone_from(&to.text),

@@ -1,14 +1,14 @@
 //! COMMENT ON.
 
-use shardforge_planner::catalog::objects::TypeShape;
-use shardforge_planner::catalog::descriptor::CheckDescriptor;
 use super::depend::{Object, Target};
 use super::{names, permit};
 use crate::context::execution::ExecContext;
 use crate::store::rows;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Comment, CommentTarget, Name, ObjectKind, ObjectName};
+use shardforge_planner::catalog::descriptor::CheckDescriptor;
 use shardforge_planner::catalog::objects::CommentDescriptor;
+use shardforge_planner::catalog::objects::TypeShape;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::catalog::system_table::Described;
 
@@ -51,8 +51,10 @@ pub(super) async fn comment(comment: &Comment, context: &ExecContext) -> Result<
             (STATISTICS, super::statistics::owned(name, &catalog, context)?, 0)
         }
         CommentTarget::Column(table, column) => column_of(context, &catalog, table, column)?,
-        CommentTarget::DomainConstraint(name, domain) => (CONSTRAINT, domain_check(context, &catalog, name, domain)?, 0),
-CommentTarget::Constraint(name, table) => {
+        CommentTarget::DomainConstraint(name, domain) => {
+            (CONSTRAINT, domain_check(context, &catalog, name, domain)?, 0)
+        }
+        CommentTarget::Constraint(name, table) => {
             let table = names::table(context, &catalog, table)?;
             let keys = table.indexes.iter().filter(|index| index.constraint).map(|own| own.oid);
             let oids = keys
@@ -137,17 +139,25 @@ fn find(
 
 /// Returns the constraints of a domain. Other objects have none.
 fn checks_of(catalog: &Catalog, oid: u32) -> &[CheckDescriptor] {
-match catalog.type_by_oid(oid).map(|own| &own.descriptor.shape) { Some(TypeShape::Domain(own)) => &own.checks, _ => &[] }
+    match catalog.type_by_oid(oid).map(|own| &own.descriptor.shape) {
+        Some(TypeShape::Domain(own)) => &own.checks,
+        _ => &[],
+    }
 }
 
 /// Returns the OID of a domain's constraint.
-fn domain_check(context: &ExecContext, catalog: &Catalog, name: &Name, domain: &ObjectName) -> Result<u32, SqlError> {
-let (_, oid) = find(context, catalog, ObjectKind::Domain, domain)?;
-let found = checks_of(catalog, oid).iter().find(|own| own.name == name.text);
-found.map(|own| own.oid).ok_or_else(|| {
-let message = format!("constraint \"{name}\" for domain {domain} does not exist");
-SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
-})
+fn domain_check(
+    context: &ExecContext,
+    catalog: &Catalog,
+    name: &Name,
+    domain: &ObjectName,
+) -> Result<u32, SqlError> {
+    let (_, oid) = find(context, catalog, ObjectKind::Domain, domain)?;
+    let found = checks_of(catalog, oid).iter().find(|own| own.name == name.text);
+    found.map(|own| own.oid).ok_or_else(|| {
+        let message = format!("constraint \"{name}\" for domain {domain} does not exist");
+        SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
+    })
 }
 
 fn column_of(
@@ -207,7 +217,12 @@ pub(super) async fn remove(
             continue;
         };
         let indexes = catalog.table_by_oid(oid).map_or(&[][..], |table| &table.indexes);
-        for oid in indexes.iter().map(|index| index.oid).chain([oid]).chain(checks_of(catalog, oid).iter().map(|own| own.oid)) {
+        for oid in indexes
+            .iter()
+            .map(|index| index.oid)
+            .chain([oid])
+            .chain(checks_of(catalog, oid).iter().map(|own| own.oid))
+        {
             remove_on(context, catalog, oid).await?;
         }
     }

@@ -102,7 +102,9 @@ pub(super) fn targets(catalog: &Catalog, database: u32, roots: &[Object]) -> Vec
 /// Returns the objects whose definitions name an object.
 pub(super) fn users(catalog: &Catalog, database: u32, oid: u32) -> Vec<Object> {
     let search = Search { catalog, database, found: Vec::new(), open: Vec::new() };
-    let mut all = Vec::from_iter(search.users_of(oid).into_iter().map(|(object, _)| object)); all.sort_by_key(|own| own.order()); all
+    let mut all = Vec::from_iter(search.users_of(oid).into_iter().map(|(object, _)| object));
+    all.sort_by_key(|own| own.order());
+    all
 }
 
 struct Search<'a> {

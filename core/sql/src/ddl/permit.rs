@@ -491,7 +491,7 @@ pub(super) fn authorize_comment(
     match target {
         CommentTarget::Object(kind, name) => permit.own_object(*kind, name),
         CommentTarget::DomainConstraint(_, name) => permit.own_object(ObjectKind::Domain, name),
-CommentTarget::Routine(_) => permit.need(Some(oid), Operation::Own),
+        CommentTarget::Routine(_) => permit.need(Some(oid), Operation::Own),
         CommentTarget::Column(table, _)
         | CommentTarget::Constraint(_, table)
         | CommentTarget::Policy(_, table)

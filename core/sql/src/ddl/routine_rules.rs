@@ -147,7 +147,7 @@ pub(super) async fn check_body(
     offset: Option<u32>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let Err(mut error) = bind_body(routine, context).await else { return Ok(()) };
+    let Err(mut error) = bind_body(routine, offset, context).await else { return Ok(()) };
     match (error.position.take(), offset) {
         (Some(position), Some(offset)) => error.position = Some(position + offset),
         (Some(position), None) => error.query = Some((routine.options.body.clone(), position)),
@@ -157,8 +157,23 @@ pub(super) async fn check_body(
     Err(error)
 }
 
-async fn bind_body(routine: &mut RoutineDescriptor, context: &ExecContext) -> Result<(), SqlError> {
+async fn bind_body(
+    routine: &mut RoutineDescriptor,
+    offset: Option<u32>,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
     let code = context.services.routines.parse_body(routine, context).await?;
+    for name in &code.shadowing {
+        let error = SqlError::new(
+            sqlstate::DUPLICATE_ALIAS,
+            format!("variable \"{name}\" shadows a previously defined variable"),
+        );
+        let located =
+            |_: &str| error.with(|own| own.position = offset.map(|start| start + name.position));
+        context
+            .extra_check("shadowed_variables", located)
+            .map_err(|error| error.without_position().at(name.position))?;
+    }
     if routine.options.is_plpgsql || routine.signature().any(is_generic) {
         return code.returns.iter().try_for_each(|(is_next, has_value, at)| {
             check_return(routine, *is_next, *has_value).map_err(|error| error.at(*at))

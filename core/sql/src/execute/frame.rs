@@ -9,7 +9,6 @@
 
 use std::ops::Range;
 
-use shardforge_value::types::compound::Compound;
 use super::columnar::paged::PagedRows;
 use super::merge_sort::order;
 use super::run::PlanState;
@@ -19,6 +18,7 @@ use shardforge_planner::plan::{Frame, FrameEnd, SortKey};
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::functions;
 use shardforge_value::functions::FunctionId;
+use shardforge_value::types::compound::Compound;
 use shardforge_value::types::numeric::Numeric;
 
 /// The rows of a frame in up to three ranges. Some may be empty.
@@ -218,8 +218,10 @@ fn moved_exactly(
         Datum::Float8(if minus { value - offset } else { value + offset })
     };
     // A time of day does not wrap, and ignores the days of an offset.
-let time = |value: i64, by: i64| if minus { value.saturating_sub(by) } else { value.saturating_add(by) };
-// The functions of the operators `-` and `+`.
+    let time = |value: i64, by: i64| {
+        if minus { value.saturating_sub(by) } else { value.saturating_add(by) }
+    };
+    // The functions of the operators `-` and `+`.
     let (minus_id, plus_id) = match (key, offset) {
         (Datum::Null, _) => return Ok(Datum::Null),
         (Datum::Numeric(value), Datum::Numeric(offset)) => {
@@ -230,9 +232,16 @@ let time = |value: i64, by: i64| if minus { value.saturating_sub(by) } else { va
             return Ok(float(f64::from(*value), *offset));
         }
         (Datum::Float8(value), Datum::Float8(offset)) => return Ok(float(*value, *offset)),
-        (Datum::Time(value), Datum::Interval(by)) => return Ok(Datum::Time(time(*value, by.micros))),
-(Datum::Compound(own), Datum::Interval(by)) => return Ok(Compound::datum(own.oid, vec![Datum::Int8(time(own.number(0), by.micros)), own.parts[1].clone()])),
-(Datum::Date(_), _) => (2072, 2071),
+        (Datum::Time(value), Datum::Interval(by)) => {
+            return Ok(Datum::Time(time(*value, by.micros)));
+        }
+        (Datum::Compound(own), Datum::Interval(by)) => {
+            return Ok(Compound::datum(
+                own.oid,
+                vec![Datum::Int8(time(own.number(0), by.micros)), own.parts[1].clone()],
+            ));
+        }
+        (Datum::Date(_), _) => (2072, 2071),
         (Datum::Timestamp(_), _) => (2033, 2032),
         (Datum::Timestamptz(_), _) => (1190, 1189),
         _ => (1170, 1169), // intervals

@@ -208,8 +208,7 @@ fn split<'a>(context: &ExecContext, text: &'a str) -> Result<(&'a str, Vec<u32>)
             Some((oid, _)) => oid,
             None => names::named(context, &DataType::Regtype, ty)?.get::<u32>()?,
         };
-        // The signature of a routine has the base types of domains.
-        types.push(context.catalog()?.data_type(oid, -1).map_or(oid, |ty| ty.oid()));
+        types.push(oid);
     }
     Ok((name, types))
 }

@@ -8,12 +8,12 @@ use crate::execute::evaluator::Evaluator;
 use crate::execute::planned::Planned;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::types::CommandNumber;
-use shardforge_parser::plpgsql::program::{AssignTarget, RoutineCode, SiteId};
+use shardforge_parser::plpgsql::program::{AssignTarget, RoutineCode, SiteId, TargetStep};
 use shardforge_planner::bind::restricted;
 use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
-use shardforge_value::datum::{Array, Datum, Row};
+use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::{EvalContext, Expr, cast};
 use shardforge_value::types::record::{Record, RowType, check_nesting};
 use shardforge_value::types::{CastContext, DataType, can_cast};
@@ -88,6 +88,8 @@ pub(super) struct ResultRows {
     pub(super) rows: VecDeque<Row>,
     /// `None` if the statement does not count rows.
     pub(super) count: Option<u64>,
+    /// The values of USING, if only two rows were kept for INTO.
+    pub(super) using: Vec<TypedValue>,
     /// Set if the rows end with ids of table rows.
     pub(super) tracking: Option<Box<CursorTracking>>,
 }
@@ -368,16 +370,13 @@ impl CallFrame {
         target: &AssignTarget,
         value: TypedValue,
     ) -> Result<(), SqlError> {
-        let mut index = Vec::new();
-        for site in &target.subscripts {
-            index.push(self.value_as(*site, &DataType::Int4).await?);
-        }
+        let steps = &target.subscripts[..];
         let mut slot = self.slots[target.variable].clone();
         match (&target.field, &slot.ty) {
-            (None, _) if slot.is_open => {
+            (None, _) if slot.is_open && steps.is_empty() => {
                 slot = VariableSlot { is_open: true, ..VariableSlot::new(value) }
             }
-            (None, ty) => slot.value = self.replaced(&slot.value, ty, index, value).await?,
+            (None, ty) => slot.value = self.replaced(&slot.value, ty, steps, value).await?,
             (Some(field), ty) => {
                 let found = if let DataType::Row(ty) = ty {
                     ty.fields.iter().position(|(name, _)| name == field).map(|at| (ty, at))
@@ -395,7 +394,7 @@ impl CallFrame {
                     Datum::Record(record) => record.values.clone(),
                     _ => vec![Datum::Null; ty.fields.len()],
                 };
-                let field = self.replaced(&values[at], &ty.fields[at].1, index, value).await?;
+                let field = self.replaced(&values[at], &ty.fields[at].1, steps, value).await?;
                 let rules = ty.rules_at(at);
                 values[at] =
                     Box::pin(restrict_value(field, &ty.fields[at].1, rules, &self.context)).await?;
@@ -416,24 +415,18 @@ impl CallFrame {
         if is_new { restrict_fields(value, &self.context).await } else { Ok(value) }
     }
 
-    /// Returns a new value, or an array with a new element.
+    /// Returns a new value, or the old one with a new part.
     async fn replaced(
         &self,
         old: &Datum,
         ty: &DataType,
-        index: Vec<Datum>,
+        steps: &[TargetStep],
         new: TypedValue,
     ) -> Result<Datum, SqlError> {
-        if index.is_empty() {
-            return self.checked(new, ty).await;
-        }
-        let Some(element) = ty.element() else {
-            return Err(SqlError::unsupported("an assignment to this subscript"));
-        };
-        let new = self.checked(new, &element).await?;
-        match old {
-            Datum::Array(array) => array.with_element(&index, new),
-            _ => Array::flat(element, Vec::new()).with_element(&index, new),
+        if steps.is_empty() {
+            self.checked(new, ty).await
+        } else {
+            Box::pin(self.with_part(old, ty, steps, new)).await
         }
     }
 
@@ -451,7 +444,9 @@ impl CallFrame {
             .cloned()
             .zip(ty.types().cloned())
             .chain(std::iter::repeat((Datum::Null, DataType::Text)));
-        if let [target @ AssignTarget { variable, field: None, .. }] = targets {
+        if let [target @ AssignTarget { variable, field: None, subscripts }] = targets
+            && subscripts.is_empty()
+        {
             match self.slots[*variable].clone() {
                 VariableSlot { is_open: true, .. } => {
                     return self
@@ -459,6 +454,9 @@ impl CallFrame {
                         .await;
                 }
                 VariableSlot { ty: DataType::Row(own), .. } => {
+                    if is_found && own.fields.len() != row.len() {
+                        self.report_widths()?;
+                    }
                     let fields = own
                         .types()
                         .zip(&mut values)
@@ -472,6 +470,9 @@ impl CallFrame {
                 }
                 _ => {} // a single value
             }
+        }
+        if is_found && targets.len() != row.len() && !targets.is_empty() {
+            self.report_widths()?;
         }
         for (target, value) in targets.iter().zip(values) {
             self.assign(target, value).await?;

@@ -9,10 +9,12 @@ mod call;
 mod cursors;
 mod frame;
 mod interface;
+mod part;
 mod query;
 mod raise;
 mod simple;
 mod step;
+mod strict;
 mod trigger;
 mod utility;
 

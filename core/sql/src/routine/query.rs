@@ -154,6 +154,14 @@ impl CallFrame {
                 let run = self.statement(&parsed.statement, values.as_slice().into(), &plan, keep);
                 result = self.context.holding(bytes, run).await?;
             }
+            if keep == 2 {
+                result.using = values
+                    .iter()
+                    .cloned()
+                    .zip(types.iter().flatten().cloned())
+                    .take(count)
+                    .collect();
+            }
             Ok(result)
         };
         self.with_source(SiteSource::statement(&text, 0), Box::pin(work)).await
@@ -333,7 +341,7 @@ async fn rows(
         Some(last) if last.is_row_id() => Some(Box::new(CursorTracking::begin(fields, context)?)),
         _ => None,
     };
-    Ok(ResultRows { ty, rows, tracking, count: Some(cursor.count()) })
+    Ok(ResultRows { ty, rows, tracking, count: Some(cursor.count()), using: Vec::new() })
 }
 
 /// The statement itself, or the part of CREATE TABLE AS, DECLARE or EXPLAIN that has a plan.

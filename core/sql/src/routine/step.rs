@@ -179,6 +179,12 @@ impl CallFrame {
             CodeQuery::Dynamic(..) => self.row_count = count.unwrap_or(0),
         }
         let changes = matches!(query, CodeQuery::Static(site) if !matches!(self.compiled.code.sites[*site].statement, Statement::Query(_)));
+        let fails = |state, message: &str| {
+            self.with_parameters(SqlError::new(state, message), query, &result.using)
+        };
+        let too_many = || fails(sqlstate::TOO_MANY_ROWS, "query returned more than one row");
+        let with_hint =
+            |_: &str| too_many().hint("Make sure the query returns a single row, or use LIMIT 1.");
         match (&result.ty, into, result.rows.len()) {
             (Some(_), [], _) if matches!(query, CodeQuery::Static(_)) => Err(SqlError::new(
                 sqlstate::SYNTAX_ERROR,
@@ -190,17 +196,15 @@ impl CallFrame {
                 sqlstate::SYNTAX_ERROR,
                 "INTO used with a command that cannot return data",
             )),
-            (.., 0) if strict => {
-                Err(SqlError::new(sqlstate::NO_DATA_FOUND, "query returned no rows"))
+            (.., 0) if strict => Err(fails(sqlstate::NO_DATA_FOUND, "query returned no rows")),
+            (.., 2) if strict && matches!(query, CodeQuery::Dynamic(..)) => Err(too_many()),
+            (.., 2) if strict || changes => Err(with_hint("")),
+            (Some(ty), _, count) => {
+                if count == 2 && matches!(query, CodeQuery::Static(_)) {
+                    self.context.extra_check("too_many_rows", with_hint)?;
+                }
+                self.assign_row(into, ty, result.rows.pop_front()).await
             }
-            (.., 2) if strict && matches!(query, CodeQuery::Dynamic(..)) => {
-                Err(SqlError::new(sqlstate::TOO_MANY_ROWS, "query returned more than one row"))
-            }
-            (.., 2) if strict || changes => {
-                Err(SqlError::new(sqlstate::TOO_MANY_ROWS, "query returned more than one row")
-                    .hint("Make sure the query returns a single row, or use LIMIT 1."))
-            }
-            (Some(ty), ..) => self.assign_row(into, ty, result.rows.pop_front()).await,
         }
     }
 

@@ -205,6 +205,7 @@ fn column(name: &str, values: Vec<Datum>) -> ResultRows {
     ResultRows {
         ty: Some(ty),
         count: Some(count),
+        using: Vec::new(),
         tracking: None,
         rows: values.into_iter().map(|own| vec![own]).collect(),
     }

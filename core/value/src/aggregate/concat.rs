@@ -77,7 +77,13 @@ pub(super) fn finish(text: Option<&str>, end: &str, binary: bool) -> Result<Datu
 
 /// Joins values of `bytea`, and skips nulls.
 pub(super) fn bytes(parts: &[Datum]) -> Result<Datum, SqlError> {
-let mut all = Vec::new();
-for part in parts { if let Datum::Bytea(part) = part { check_size(all.len() + part.len())?; work::charge_bytes(part.len()); all.extend_from_slice(part); } }
-Ok(Datum::Bytea(all.into()))
+    let mut all = Vec::new();
+    for part in parts {
+        if let Datum::Bytea(part) = part {
+            check_size(all.len() + part.len())?;
+            work::charge_bytes(part.len());
+            all.extend_from_slice(part);
+        }
+    }
+    Ok(Datum::Bytea(all.into()))
 }

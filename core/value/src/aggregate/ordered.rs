@@ -65,10 +65,8 @@ impl Percentiles {
             _ => Ok(Datum::Null), // a null fraction, or no values
         };
         match &self.fraction {
-            Datum::Array(all) => Ok(all.with_items(
-                element.clone(),
-                all.items.iter().map(of).collect::<Result<_, _>>()?,
-            )),
+            Datum::Array(all) => Ok(all
+                .with_items(element.clone(), all.items.iter().map(of).collect::<Result<_, _>>()?)),
             one => of(one),
         }
     }

@@ -1,12 +1,12 @@
 //! Comparison functions and operators.
 
-use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::work;
-use crate::types::record::Record;
-use std::cmp::Ordering;
 use super::registry::{FunctionDef, Implementation, Outcome, int};
 use crate::datum::Datum;
 use crate::expr::CompareOp;
+use crate::types::record::Record;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::work;
+use std::cmp::Ordering;
 
 functions!(
     #[sql(438 num_nulls(ANY) -> INT4, Immutable, lax, variadic)]
@@ -39,22 +39,31 @@ functions!(
 
 /// Compares two records by the binary formats of their fields. So `1.0` differs from `1.00`. Nulls come last.
 fn image_order(left: &Record, right: &Record) -> Result<Ordering, SqlError> {
-let mismatch = |message: String| Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
-for (at, (one, other)) in left.ty.types().zip(right.ty.types()).enumerate() {
-if one.oid() != other.oid() {
-let (one, other, number) = (one.base_name(), other.base_name(), at + 1);
-return mismatch(format!("cannot compare dissimilar column types {one} and {other} at record column {number}"));
-}
-let [first, second] = [(left, one), (right, other)].map(|(record, ty)| {
-let (value, mut bytes) = (record.values.get(at).filter(|own| !own.is_null()), Vec::new());
-value.iter().for_each(|own| own.write_binary(ty, &mut bytes));
-work::charge_bytes(bytes.len());
-(value.is_none(), bytes)
-});
-if first != second { return Ok(first.cmp(&second)); }
-}
-if left.values.len() != right.values.len() { return mismatch("cannot compare record types with different numbers of columns".to_owned()); }
-Ok(Ordering::Equal)
+    let mismatch = |message: String| Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
+    for (at, (one, other)) in left.ty.types().zip(right.ty.types()).enumerate() {
+        if one.oid() != other.oid() {
+            let (one, other, number) = (one.base_name(), other.base_name(), at + 1);
+            return mismatch(format!(
+                "cannot compare dissimilar column types {one} and {other} at record column {number}"
+            ));
+        }
+        let [first, second] = [(left, one), (right, other)].map(|(record, ty)| {
+            let (value, mut bytes) =
+                (record.values.get(at).filter(|own| !own.is_null()), Vec::new());
+            value.iter().for_each(|own| own.write_binary(ty, &mut bytes));
+            work::charge_bytes(bytes.len());
+            (value.is_none(), bytes)
+        });
+        if first != second {
+            return Ok(first.cmp(&second));
+        }
+    }
+    if left.values.len() != right.values.len() {
+        return mismatch(
+            "cannot compare record types with different numbers of columns".to_owned(),
+        );
+    }
+    Ok(Ordering::Equal)
 }
 
 declarations! {

@@ -94,6 +94,7 @@ pub use registry::{
     FunctionDef, FunctionId, Implementation, NativeFn, OperatorDef, SetFn, SetRows, Volatility,
     all, by_id, call, call_set, candidates, operator_of, operators,
 };
+pub use subscript::with_part;
 pub use transaction::transaction_datum;
 pub(crate) use unaccent::without_accents;
 pub use window::WindowFunction;

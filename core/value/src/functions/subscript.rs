@@ -29,7 +29,7 @@ functions!(
 /// * a record of nulls, and the position of a field;
 /// * an empty array, whether the part is a slice, the number of dimensions, and a subscript or two bounds for each;
 /// * all subscripts of a `jsonb` value.
-fn with_part(old: &Datum, path: &[Datum], new: &Datum) -> Outcome {
+pub fn with_part(old: &Datum, path: &[Datum], new: &Datum) -> Outcome {
     match path {
         [] => Ok(new.clone()),
         [Datum::Record(nulls), Datum::Int4(at), rest @ ..] => {

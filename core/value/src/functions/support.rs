@@ -179,18 +179,24 @@ fn fields<T, const N: usize>(
         .ok_or_else(|| invalid(&format!("expected {N}-element array")))
 }
 
-fn floats<const N: usize>(state: &Array) -> Result<[f64; N], SqlError> { fields(state, |item| item.get::<f64>().ok()) }
+fn floats<const N: usize>(state: &Array) -> Result<[f64; N], SqlError> {
+    fields(state, |item| item.get::<f64>().ok())
+}
 
 /// Merges two states (Chan, Golub and LeVeque, 1979). Each has a count, and for each variable a sum and a sum of squared
 /// deviations. With two variables, the sum of the products of their deviations follows.
 fn merged<const N: usize>(one: [f64; N], other: [f64; N]) -> Outcome {
-let mut all = Vec::from_iter(one.iter().zip(&other).map(|(a, b)| a + b));
-if one[0] != 0.0 && other[0] != 0.0 {
-let distance = |at: usize| one[at] / one[0] - other[at] / other[0];
-for (at, x, y) in [(2, 1, 1), (4, 3, 3), (5, 1, 3)].into_iter().filter(|own| own.0 < N) {
-all[at] += one[0] * other[0] * distance(x) * distance(y) / (one[0] + other[0]);
-}
-}
-if all.iter().any(|own| own.is_infinite()) && one.iter().chain(&other).all(|own| own.is_finite()) { return Err(beyond("value out of range: overflow")); }
-Ok(Datum::array(DataType::Float8, all.into_iter().map(Datum::Float8).collect()))
+    let mut all = Vec::from_iter(one.iter().zip(&other).map(|(a, b)| a + b));
+    if one[0] != 0.0 && other[0] != 0.0 {
+        let distance = |at: usize| one[at] / one[0] - other[at] / other[0];
+        for (at, x, y) in [(2, 1, 1), (4, 3, 3), (5, 1, 3)].into_iter().filter(|own| own.0 < N) {
+            all[at] += one[0] * other[0] * distance(x) * distance(y) / (one[0] + other[0]);
+        }
+    }
+    if all.iter().any(|own| own.is_infinite())
+        && one.iter().chain(&other).all(|own| own.is_finite())
+    {
+        return Err(beyond("value out of range: overflow"));
+    }
+    Ok(Datum::array(DataType::Float8, all.into_iter().map(Datum::Float8).collect()))
 }

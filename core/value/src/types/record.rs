@@ -57,9 +57,7 @@ impl DataType {
     /// Whether a field of a named row type within the type has rules.
     pub fn has_field_rules(&self) -> bool {
         match self {
-            Self::Row(row) => {
-                row.oid != 0 && row.restricts_fields()
-            }
+            Self::Row(row) => row.oid != 0 && row.restricts_fields(),
             Self::Array(element) => element.has_field_rules(),
             _ => false, // has no fields
         }
@@ -119,9 +117,11 @@ impl RowType {
     }
 
     /// Whether a field, or a part of a field, has rules.
-pub fn restricts_fields(&self) -> bool { !self.rules.is_empty() || self.types().any(DataType::has_field_rules) }
+    pub fn restricts_fields(&self) -> bool {
+        !self.rules.is_empty() || self.types().any(DataType::has_field_rules)
+    }
 
-/// Returns the types of the fields.
+    /// Returns the types of the fields.
     pub fn types(&self) -> impl Iterator<Item = &DataType> {
         self.fields.iter().map(|(_, ty)| ty)
     }

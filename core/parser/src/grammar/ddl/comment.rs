@@ -66,7 +66,8 @@ fn target(cursor: &mut Cursor) -> Result<CommentTarget, SqlError> {
             let name = cursor.name()?;
             cursor.expect("on")?;
             if cursor.at_word("domain") && cursor.keyword_at(1) != "is" {
-                cursor.skip(1); return Ok(CommentTarget::DomainConstraint(name, cursor.object_name()?));
+                cursor.skip(1);
+                return Ok(CommentTarget::DomainConstraint(name, cursor.object_name()?));
             }
             return Ok(CommentTarget::Constraint(name, cursor.object_name()?));
         }

@@ -296,7 +296,8 @@ pub(super) fn column_constraints(
 }
 
 fn column_constraint(cursor: &mut Cursor) -> Result<Option<ColumnConstraintKind>, SqlError> {
-    if !matches!(cursor.keyword_at(1), "deferrable" | "valid") && cursor.eat("not") { cursor.expect("null")?;
+    if !matches!(cursor.keyword_at(1), "deferrable" | "valid") && cursor.eat("not") {
+        cursor.expect("null")?;
         return Ok(Some(ColumnConstraintKind::NotNull));
     }
     if cursor.eat("null") {

@@ -71,7 +71,11 @@ pub(super) fn name(cursor: &mut Cursor, word: &str) -> Result<RoutineName, SqlEr
                         "postfix operators are not supported",
                     ));
                 }
-                _ => return Err(SqlError::new(sqlstate::SYNTAX_ERROR, "missing argument").hint("Use NONE to denote the missing argument of a unary operator.").at(cursor.scan.position(cursor.index() - 1))),
+                _ => {
+                    return Err(SqlError::new(sqlstate::SYNTAX_ERROR, "missing argument")
+                        .hint("Use NONE to denote the missing argument of a unary operator.")
+                        .at(cursor.scan.position(cursor.index() - 1)));
+                }
             }
         }
         _ => {
@@ -174,8 +178,10 @@ fn attribute(cursor: &mut Cursor, new: &mut DefineRoutine) -> Result<(), SqlErro
         )
         | (Operator, "function" | "restrict" | "join") => {
             new.names.insert(key, cursor.function_name()?);
-// As in PostgreSQL, only the other attributes determine the types of the function.
-if cursor.peek_is_open() { cursor.parens(type_reference)?; }
+            // As in PostgreSQL, only the other attributes determine the types of the function.
+            if cursor.peek_is_open() {
+                cursor.parens(type_reference)?;
+            }
         }
         (Operator, "commutator" | "negator") => {
             new.names.insert(

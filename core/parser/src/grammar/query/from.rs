@@ -89,14 +89,22 @@ fn item(cursor: &mut Cursor) -> Result<TableRef, SqlError> {
     if cursor.eat_all(&["rows", "from"]) {
         let calls = cursor.parens(|cursor| {
             let call = table_call(cursor)?;
-            Ok((call, if cursor.eat("as") { cursor.parens(definition)? } else { Vec::new() })) })?;
-let (calls, types): (_, Vec<_>) = calls.into_iter().unzip();
-let mut item = functions(cursor, calls)?;
-if let TableRef::Function(own) = &mut item && types.iter().any(|list| !list.is_empty()) {
-if let Some(second) = own.types.first() { return Err(syntax_error("multiple column definition lists are not allowed for the same function", second[0].0.position)); }
-own.types = types;
-}
-return Ok(item);
+            Ok((call, if cursor.eat("as") { cursor.parens(definition)? } else { Vec::new() }))
+        })?;
+        let (calls, types): (_, Vec<_>) = calls.into_iter().unzip();
+        let mut item = functions(cursor, calls)?;
+        if let TableRef::Function(own) = &mut item
+            && types.iter().any(|list| !list.is_empty())
+        {
+            if let Some(second) = own.types.first() {
+                return Err(syntax_error(
+                    "multiple column definition lists are not allowed for the same function",
+                    second[0].0.position,
+                ));
+            }
+            own.types = types;
+        }
+        return Ok(item);
     }
     if cursor.at_word("cast") {
         let call = table_cast(cursor)?;
@@ -170,15 +178,13 @@ pub(super) fn alias(cursor: &mut Cursor) -> Result<Option<TableAlias>, SqlError>
 
 /// Parses an item of a column definition list.
 fn definition(cursor: &mut Cursor) -> Result<(Name, TypeName), SqlError> {
-let column = (cursor.name()?, cursor.type_name()?);
-if cursor.collation()?.is_some_and(|own| {
-                    !matches!(
-                        &*own.name().text,
-                        "default" | "C" | "POSIX" | "C.UTF-8" | "C.utf8" | "ucs_basic"
-                    )
-                }) {
-                    return Err(cursor.unsupported("this collation in a column definition list"));
-                } Ok(column)
+    let column = (cursor.name()?, cursor.type_name()?);
+    if cursor.collation()?.is_some_and(|own| {
+        !matches!(&*own.name().text, "default" | "C" | "POSIX" | "C.UTF-8" | "C.utf8" | "ucs_basic")
+    }) {
+        return Err(cursor.unsupported("this collation in a column definition list"));
+    }
+    Ok(column)
 }
 
 /// Parses `[WITH ORDINALITY] [[AS] [name] [(column [type], …)]]` after one or more calls.
@@ -189,16 +195,21 @@ fn functions(cursor: &mut Cursor, calls: Vec<FunctionCall>) -> Result<TableRef, 
         let is_unnamed = cursor.peek_is_open();
         let name = if is_unnamed { calls[0].name.name().clone() } else { cursor.name()? };
         let has_types = is_unnamed || matches!(cursor.peek_at(2), Some(Token::Word(_)));
-let columns = if has_types && cursor.peek_is_open() {
-let list = cursor.parens(definition)?;
-if 1 < calls.len() {
-let message = "ROWS FROM() with multiple functions cannot have a column definition list";
-return Err(syntax_error(message, list[0].0.position).hint("Put a separate column definition list for each function inside ROWS FROM()."));
-}
-types.push(list);
-types[0].iter().map(|(name, _)| name.clone()).collect()
-} else { cursor.column_names()? };
-alias = Some(TableAlias { name, columns });
+        let columns = if has_types && cursor.peek_is_open() {
+            let list = cursor.parens(definition)?;
+            if 1 < calls.len() {
+                let message =
+                    "ROWS FROM() with multiple functions cannot have a column definition list";
+                return Err(syntax_error(message, list[0].0.position).hint(
+                    "Put a separate column definition list for each function inside ROWS FROM().",
+                ));
+            }
+            types.push(list);
+            types[0].iter().map(|(name, _)| name.clone()).collect()
+        } else {
+            cursor.column_names()?
+        };
+        alias = Some(TableAlias { name, columns });
     }
     Ok(TableRef::Function(FunctionTable { calls, ordinality, alias, types }))
 }

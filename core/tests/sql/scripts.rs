@@ -528,6 +528,16 @@ fn collations() {
 }
 
 #[test]
+fn column_collations() {
+    run(include_str!("../slt/column_collations.slt"));
+}
+
+#[test]
+fn search_objects() {
+    run(include_str!("../slt/search_objects.slt"));
+}
+
+#[test]
 fn a_routine_does_not_change_the_path_of_the_expression_that_calls_it() {
     run(include_str!("../slt/passes.slt"));
 }

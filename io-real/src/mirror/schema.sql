@@ -9,6 +9,23 @@ FROM pg_namespace WHERE 16384 <= oid AND left(nspname, 3) <> 'pg_' ORDER BY nspn
 SELECT 'first', e.oid, format('CREATE EXTENSION IF NOT EXISTS %I WITH SCHEMA %I', e.extname, n.nspname)
 FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace WHERE 16384 <= e.oid ORDER BY e.extname;
 
+SELECT 'first', c.oid, format('CREATE COLLATION %I.%I (%s)', n.nspname, collname, CASE collprovider
+    WHEN 'i' THEN format('PROVIDER = icu, LOCALE = %L, DETERMINISTIC = %s', colliculocale, collisdeterministic::text)
+    ELSE format('LC_COLLATE = %L, LC_CTYPE = %L', collcollate, collctype) END)
+FROM pg_collation c JOIN pg_namespace n ON n.oid = collnamespace WHERE 16384 <= c.oid AND left(n.nspname, 3) <> 'pg_' ORDER BY c.oid;
+
+SELECT 'first', d.oid, format('CREATE TEXT SEARCH DICTIONARY %I.%I (TEMPLATE = %s.%I%s)', n.nspname, dictname, t.tmplnamespace::regnamespace, t.tmplname, ', ' || dictinitoption)
+FROM pg_ts_dict d JOIN pg_ts_template t ON t.oid = dicttemplate JOIN pg_namespace n ON n.oid = dictnamespace
+WHERE 16384 <= d.oid AND left(n.nspname, 3) <> 'pg_' AND d.oid NOT IN (SELECT objid FROM pg_depend WHERE deptype = 'e') ORDER BY d.oid;
+
+SELECT 'first', c.oid, format('CREATE TEXT SEARCH CONFIGURATION %I.%I (PARSER = "default")', n.nspname, cfgname)
+FROM pg_ts_config c JOIN pg_namespace n ON n.oid = cfgnamespace WHERE 16384 <= c.oid AND left(n.nspname, 3) <> 'pg_' ORDER BY c.oid;
+
+SELECT 'first', c.oid, format('ALTER TEXT SEARCH CONFIGURATION %I.%I ADD MAPPING FOR %I WITH %s', n.nspname, cfgname, t.alias,
+    string_agg(mapdict::regdictionary::text, ', ' ORDER BY mapseqno))
+FROM pg_ts_config c JOIN pg_namespace n ON n.oid = cfgnamespace JOIN pg_ts_config_map ON mapcfg = c.oid JOIN ts_token_type('default') t ON t.tokid = maptokentype
+WHERE 16384 <= c.oid AND left(n.nspname, 3) <> 'pg_' GROUP BY c.oid, n.nspname, cfgname, t.alias ORDER BY c.oid, t.alias;
+
 SELECT 'object', t.oid, format('CREATE TYPE %s AS ENUM (%s)', format_type(t.oid, NULL),
     string_agg(quote_literal(e.enumlabel), ', ' ORDER BY e.enumsortorder))
 FROM pg_type t LEFT JOIN pg_enum e ON e.enumtypid = t.oid WHERE t.typtype = 'e' GROUP BY t.oid;
@@ -19,6 +36,7 @@ SELECT 'object', rngtypid, concat('CREATE TYPE ', format_type(rngtypid, NULL), '
 FROM pg_range WHERE 16384 <= rngtypid;
 
 SELECT 'object', oid, concat('CREATE DOMAIN ', format_type(oid, NULL), ' AS ', format_type(typbasetype, typtypmod),
+    (SELECT format(' COLLATE %s.%I', collnamespace::regnamespace, collname) FROM pg_collation WHERE oid = typcollation AND oid <> 100),
     ' DEFAULT ' || typdefault, CASE WHEN typnotnull THEN ' NOT NULL' END,
     (SELECT string_agg(format(' CONSTRAINT %I %s', k.conname, pg_get_constraintdef(k.oid)), '' ORDER BY k.oid) FROM pg_constraint k WHERE k.contypid = t.oid AND k.convalidated))
 FROM pg_type t WHERE typtype = 'd' AND 16384 <= oid;
@@ -60,6 +78,8 @@ WHERE c.relpersistence <> 't' ORDER BY c.oid;
 SELECT 'object', CASE c.relkind WHEN 'c' THEN c.reltype ELSE c.oid END, concat(
     CASE c.relkind WHEN 'c' THEN format('CREATE TYPE %s AS (', format_type(c.reltype, NULL)) ELSE format('CREATE TABLE %s (', c.oid::regclass) END,
     string_agg(E'\n    ' || quote_ident(a.attname) || concat(' ', format_type(a.atttypid, a.atttypmod),
+        (SELECT format(' COLLATE %s.%I', collnamespace::regnamespace, collname) FROM pg_collation
+            WHERE oid = a.attcollation AND c.relkind <> 'c' AND oid <> (SELECT typcollation FROM pg_type WHERE oid = a.atttypid)),
         CASE WHEN a.attgenerated = 's' THEN format(' GENERATED ALWAYS AS (%s) STORED', pg_get_expr(d.adbin, d.adrelid)) END,
         CASE WHEN a.attnotnull THEN ' NOT NULL' END), ',' ORDER BY a.attnum),
     E'\n)', CASE c.relkind WHEN 'p' THEN ' PARTITION BY ' || pg_get_partkeydef(c.oid) END)

@@ -18,7 +18,7 @@ const NAMES: u64 = 6;
 const LEVELS: [&str; 3] = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];
 
 /// Pairs of queries that must return the same rows, with a name.
-const EQUAL: [(&str, &str, &str); 17] = [
+const EQUAL: [(&str, &str, &str); 18] = [
     ("cards", "SELECT count(*) FROM (TABLE cards ORDER BY place LIMIT 6) c", "SELECT 6"),
     ("tags", "SELECT count(*) FROM cards WHERE tags @> '{9}'", "SELECT 6"),
     (
@@ -63,6 +63,11 @@ const EQUAL: [(&str, &str, &str); 17] = [
         "index of purses",
         "SELECT * FROM purses WHERE 10 < amount AND amount * 2 BETWEEN 0 AND 999",
         "SELECT * FROM purses WHERE 10 < amount + 0",
+    ),
+    (
+        "collation",
+        "SELECT * FROM members WHERE name COLLATE folded = 'N1'",
+        "SELECT * FROM members WHERE upper(name) = 'N1'",
     ),
     (
         "index of members",

@@ -30,6 +30,8 @@ CREATE TRIGGER book AFTER UPDATE ON purses FOR EACH ROW EXECUTE FUNCTION book();
 CREATE TABLE clubs (id int PRIMARY KEY);
 CREATE TABLE members (id bigint PRIMARY KEY, club int REFERENCES clubs ON DELETE CASCADE, name text, active bool);
 CREATE UNIQUE INDEX members_name ON members (lower(name)) WHERE active;
+CREATE COLLATION folded (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+CREATE INDEX members_folded ON members (name COLLATE folded);
 CREATE TABLE roster (id bigint PRIMARY KEY, club int, name text, active bool);
 CREATE TABLE club_sizes (club int PRIMARY KEY, size int);
 

@@ -22,7 +22,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, ObjectName};
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
-use shardforge_value::types::record::RowType;
+use shardforge_value::types::record::{RowType, TypeRules};
 
 /// The collation of a value. `None` stands for the default, and for a type without collations.
 pub type Collation = Option<Arc<Derivation>>;
@@ -130,6 +130,11 @@ pub fn column_collation(field: &Field) -> Result<Option<u32>, SqlError> {
     Err(SqlError::new(sqlstate::INDETERMINATE_COLLATION, message).hint(USE_COLLATE))
 }
 
+/// Returns the rules for the field of a record variable that holds a result.
+pub fn variable_rules(field: &Field) -> TypeRules {
+    TypeRules { collation: oid_of(&field.collation), ..field.rules }
+}
+
 /// Returns the collation of an expression in an index, unless it is the default.
 ///
 /// # Errors
@@ -192,6 +197,17 @@ impl<'a> Binder<'a> {
         {
             value.collation = self.of_row_type(row);
         }
+    }
+
+    /// Gives a variable of a routine its collation: its own, that of its type, or that of the call.
+    pub(super) fn collate_variable(&self, mut value: Typed) -> Typed {
+        if let DataType::Row(row) = scalar(&value.ty) {
+            value.collation = of_fields(row.rules.iter().map(|own| implicit(own.collation)));
+        }
+        self.collate_row(&mut value);
+        self.collate_domain(&mut value);
+        let collation = implicit(value.rules.collation.take()).or(value.collation.take());
+        value.collated(collation.or_else(|| implicit(self.names.parameter_collation())))
     }
 
     fn of_row_type(&self, row: &RowType) -> Collation {

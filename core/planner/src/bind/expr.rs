@@ -122,16 +122,8 @@ impl Binder<'_> {
             self.parameters.resize(index + 1, None);
         }
         let ty = self.parameters[index].clone().unwrap_or(DataType::Unknown);
-        let mut value =
-            Typed::new(Expr::Param(index), ty, position).ruled(self.names.parameter_rules(index));
-        self.collate_row(&mut value);
-        self.collate_domain(&mut value);
-        match self.names.parameter_collation() {
-            Some(oid) if value.collation.is_none() => {
-                Ok(value.collated(super::collation::implicit(Some(oid))))
-            }
-            _ => Ok(value),
-        }
+        let value = Typed::new(Expr::Param(index), ty, position);
+        Ok(self.collate_variable(value.ruled(self.names.parameter_rules(index))))
     }
 
     /// Resolves a column name. Searches this level first, then the outer ones.

@@ -177,7 +177,7 @@ impl<'a> Binder<'a> {
             known.is_some_and(|own| matches!(own.descriptor.shape, TypeShape::Domain(_)));
         let oid =
             known.filter(|_| name.array).map_or(oid, |own| own.descriptor.definition.array_oid);
-        TypeRules { precision: None, domain: is_domain.then_some(oid) }
+        TypeRules::of_domain(is_domain.then_some(oid))
     }
 
     /// Whether the text can use a built-in function. Earlier programs have stored calls without their extension.

@@ -157,7 +157,10 @@ pub(super) fn built_in_rules(name: &TypeName) -> Option<TypeRules> {
     let ty = built_in(name).ok()?;
     let is_time = matches!(ty.element().unwrap_or(ty).category(), b'D' | b'T');
     let digits = name.modifiers.first().filter(|_| is_time);
-    Some(TypeRules { precision: digits.map(|digits| (*digits).clamp(0, 6) as u8), domain: None })
+    Some(TypeRules {
+        precision: digits.map(|digits| (*digits).clamp(0, 6) as u8),
+        ..TypeRules::default()
+    })
 }
 
 /// Returns the precision or the domain that the name of a type specifies.
@@ -170,6 +173,7 @@ pub fn rules_in(name: &TypeName, names: &dyn Names) -> TypeRules {
         return rules;
     }
     TypeRules {
+        collation: None,
         precision: None,
         domain: known
             .filter(|ty| matches!(ty.shape, TypeShape::Domain(_)))
@@ -243,7 +247,8 @@ pub fn rules_of(ty: &TypeReference, names: &dyn Names) -> TypeRules {
                 let scope = names.scope().filter(|_| !table.parts.is_empty())?;
                 let DataType::Row(row) = scope.row_type(&table)? else { return None };
                 let table = scope.catalog.table_by_oid(row.oid)?;
-                Some(table.columns[table.ordinal(&name.name().text)?].rules)
+                let column = &table.columns[table.ordinal(&name.name().text)?];
+                Some(TypeRules { collation: column.tuning.collation, ..column.rules })
             };
             column().unwrap_or_default()
         }

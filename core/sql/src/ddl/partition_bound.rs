@@ -101,7 +101,7 @@ pub(super) async fn bound(
         let value = restricted(
             bind_written(expr, StoredKind::Default(ty, &name), &facts)?.0,
             ty,
-            TypeRules { domain: None, precision },
+            TypeRules { precision, ..TypeRules::default() },
         );
         Evaluator::of(context).value(&value, &[]).await.map(|value| value.without_padding())
     };

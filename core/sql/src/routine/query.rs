@@ -332,7 +332,8 @@ async fn rows(
         rows.extend(batch);
     }
     let ty = cursor.fields().map(|fields| {
-        let rules = TypeRules::of_fields(fields.iter().map(|own| own.rules));
+        let rules =
+            TypeRules::of_fields(fields.iter().map(shardforge_planner::bind::variable_rules));
         let fields = fields.iter().map(|own| (own.name.clone(), own.ty.clone())).collect();
         Arc::new(RowType { rules, ..RowType::new(fields) })
     });

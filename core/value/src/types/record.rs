@@ -33,12 +33,15 @@ pub struct TypeRules {
     pub precision: Option<u8>,
     /// OID of a domain, or of the type of its arrays.
     pub domain: Option<u32>,
+    /// OID of the collation of a variable or of its field. It is not stored: a column has its own.
+    #[serde(skip)]
+    pub collation: Option<u32>,
 }
 
 impl TypeRules {
     /// Returns the rules of a domain, or none.
     pub fn of_domain(domain: Option<u32>) -> Self {
-        Self { precision: None, domain }
+        Self { domain, ..Self::default() }
     }
 
     /// Returns the rules that all values have. There are none if two differ.

@@ -21,6 +21,21 @@ fn the_second_of_two_conflicting_rows_waits_and_fails() {
 }
 
 #[test]
+fn do_nothing_waits_for_the_writer_of_an_overlapping_row() {
+    for (level, end, expected) in [("read committed", "commit", "INSERT 0 0"), ("read committed", "rollback", "INSERT 0 1"), ("repeatable read", "commit", "40001")] {
+        let mut world = World::new();
+        let (first, second) = (world.client(), world.client());
+        world.query(&first, "create table t (r int4range, exclude using gist (r with &&))");
+        world.query(&first, "begin isolation level read committed; insert into t values ('[1,5)')");
+        world.query(&second, &format!("begin isolation level {level}"));
+        send_waiting(&mut world, &second, "insert into t values ('[3,7)') on conflict do nothing");
+        world.query(&first, end);
+        let answer = new_replies(&mut world, &second);
+        assert!(answer.contains(expected), "{answer}");
+    }
+}
+
+#[test]
 fn a_terminated_session_rolls_back() {
     let mut world = World::new();
     let (victim, other) = (world.client(), world.client());

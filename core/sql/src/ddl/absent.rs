@@ -49,29 +49,28 @@ async fn missing(
     }
     let (relation, what) =
         (names::find(context, catalog, name)?, format!("{} \"{name}\"", kind.to_lowercase()));
-    let required = |user: &str| {
+    let required = |reason: &str| {
         Err(SqlError::new(
             sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
-            format!("cannot drop {what} because {user} requires it"),
+            format!("cannot drop {what} because {reason}"),
         ))
     };
     if let Some(table) = table
         && is_listed(table, name, context).await?
     {
-        return required("the database system");
+        return required("it is required by the database system");
+    }
+    if let ("FOREIGN TABLE", Some(relation)) = (kind, &relation) {
+        return Err(super::drop::wrong_kind("foreign table", relation));
     }
     match (kind, &dropped.within) {
-        ("FOREIGN TABLE", _) if relation.is_some() => Err(SqlError::new(
-            sqlstate::WRONG_OBJECT_TYPE,
-            format!("\"{}\" is not a foreign table", name.name()),
-        )),
         ("RULE", Some(table)) => {
             let oid =
                 names::find(context, catalog, table)?.ok_or_else(|| names::undefined(table))?.oid();
             if name.name().text == "_RETURN"
                 && catalog.queries(context.facts.database.oid).any(|view| view.oid == oid)
             {
-                return required(&format!("view {table}"));
+                return required(&format!("view {table} requires it"));
             }
             Ok(format!("{what} for relation \"{table}\" does not exist"))
         }

@@ -207,7 +207,7 @@ fn find(
                 }
                 Ok(found.map(|relation| Object::Relation(relation.oid())))
             }
-            (_, Some(other)) => Err(wrong_kind(kind, other)),
+            (_, Some(other)) => Err(wrong_kind(word(kind), other)),
             (_, None) => {
                 let schema = name.schema().map_or(PG_CATALOG, |schema| &schema.text);
                 match pg_catalog::view(schema, &name.name().text) {
@@ -254,8 +254,7 @@ pub(super) fn word(kind: ObjectKind) -> &'static str {
     }
 }
 
-fn wrong_kind(kind: ObjectKind, relation: &Relation) -> SqlError {
-    let word = word(kind);
+pub(super) fn wrong_kind(word: &str, relation: &Relation) -> SqlError {
     let article = if word == "index" { "an" } else { "a" };
     let message = format!("\"{}\" is not {article} {word}", relation.name());
     let (article, verb) = match relation {
@@ -506,7 +505,7 @@ async fn remove_index(
             }
             Ok(Some(Rc::clone(table)))
         }
-        Some(other) => Err(wrong_kind(ObjectKind::Index, other)),
+        Some(other) => Err(wrong_kind("index", other)),
         None => Ok(None),
     };
     let Some(locked) = lock::bind(context, find).await? else { return Ok(false) };

@@ -106,7 +106,8 @@ fn subtype(given: &RangeAttributes, facts: &PlanFacts) -> Result<DataType, SqlEr
             format!("range subtype cannot be {ty}"),
         ));
     }
-    super::index::check_type(&ty)?;
+    let hint = "You must specify an operator class for the range type or define a default operator class for the subtype.";
+    super::index::check_type(&ty).map_err(|error| error.hint(hint))?;
     // The keys of the bounds must have the order of their values. Nested quotes would make texts grow exponentially.
     let is_plain = match ty.element().as_ref().unwrap_or(&ty) {
         DataType::Row(_) | DataType::Range(_) | DataType::Jsonb | DataType::Char(_) => false,

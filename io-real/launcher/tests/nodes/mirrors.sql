@@ -7,6 +7,7 @@ create view v as select 1 as one, ''::text as two;
 create type mood as enum ('sad', 'ok'); alter type mood add value 'so so' before 'ok'; create type nothing as enum ();
 create domain small as int default 1 not null check (value < 10); create domain smaller as small check (value < 5);
 create type pair as (m mood, s int);
+create type mood_span as range (subtype = mood, multirange_type_name = mood_spans);
 create function twice(x int default 2) returns int language sql immutable as 'select x * 2';
 create domain even as int default twice(1) check (value = twice(value / 2)); alter table early add e even;
 alter table early add p pair, add ms mood[], add d int generated always as (twice(id)) stored, add check (twice(id) < 900);

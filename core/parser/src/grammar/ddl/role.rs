@@ -12,9 +12,6 @@ pub(super) fn create_role(
     login: Option<bool>,
     position: u32,
 ) -> Result<Statement, SqlError> {
-    if cursor.at_word("mapping") && matches!(cursor.keyword_at(1), "for" | "if") {
-        return Err(cursor.unsupported("USER MAPPING"));
-    }
     let mut role = CreateRole {
         name: if login.is_none() { object::role(cursor)? } else { cursor.unreserved_name()? },
         inherit: None,

@@ -12,7 +12,8 @@ use shardforge_base::budget;
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::Query;
 use shardforge_parser::parse_query;
-use shardforge_value::expr::Expr;
+use shardforge_value::expr::{CompareOp, Expr};
+use shardforge_value::types::DataType;
 
 /// Words of the clauses that a syntax tree or a plan does not keep.
 const LOST_WORDS: [&str; 3] = ["collate", "tablesample", "not materialized"];
@@ -70,6 +71,12 @@ fn bound(
 
 /// Removes differences between an expression and its printed form: casts without a modifier become explicit, and `ELSE NULL` goes.
 pub fn make_comparable(expr: &mut Expr) {
+    if let Some(short) = short_form(expr) {
+        *expr = short;
+    }
+    if let Expr::InList { expr, list, .. } = expr {
+        list.iter_mut().chain([&mut **expr]).for_each(varchar_as_text);
+    }
     if let Expr::Cast { to, explicit, .. } = expr
         && to.typmod() == -1
     {
@@ -79,4 +86,38 @@ pub fn make_comparable(expr: &mut Expr) {
         otherwise.take_if(|own| matches!(&**own, Expr::Const(value, _) if value.is_null()));
     }
     expr.children_mut().into_iter().for_each(make_comparable);
+}
+
+/// Returns IN, NOT BETWEEN or IS NOT DISTINCT FROM for the expression that is printed in its place.
+fn short_form(expr: &Expr) -> Option<Expr> {
+    match expr {
+        Expr::AnyAll { op: CompareOp::Eq, left, array, all: all @ false } | Expr::AnyAll { op: CompareOp::Ne, left, array, all: all @ true } => {
+            let array = match &**array {
+                Expr::Cast { expr, from, to, .. } if matches!((from.element(), to.element()), (Some(DataType::Varchar(_)), Some(DataType::Text))) => expr,
+                _ => array,
+            };
+            let Expr::Array { items, .. } = &**array else { return None };
+            Some(Expr::InList { expr: left.clone(), list: items.clone(), negated: *all })
+        }
+        Expr::Not(inner) => {
+            let Expr::IsDistinct { left, right, negated } = &**inner else { return None };
+            Some(Expr::IsDistinct { left: left.clone(), right: right.clone(), negated: !negated })
+        }
+        Expr::Or(parts) => {
+            let [Expr::Compare { op: CompareOp::Lt, left, right: low }, Expr::Compare { op: CompareOp::Gt, left: again, right: high }] = parts.as_slice() else { return None };
+            let both = [(CompareOp::Ge, left, low), (CompareOp::Le, again, high)].map(|(op, left, right)| Expr::Compare { op, left: left.clone(), right: right.clone() });
+            Some(Expr::Not(Box::new(Expr::And(both.into()))))
+        }
+        _ => None,
+    }
+}
+
+/// Removes the difference between `varchar` and `text` from an operand. They are compared in the same way.
+fn varchar_as_text(operand: &mut Expr) {
+    if let Expr::Cast { expr, from: DataType::Varchar(_), to: DataType::Text, .. } = operand {
+        *operand = (**expr).clone();
+    }
+    if let Expr::Const(_, ty @ DataType::Varchar(_)) = operand {
+        *ty = DataType::Text;
+    }
 }

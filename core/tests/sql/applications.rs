@@ -22,7 +22,11 @@ fn the_second_of_two_conflicting_rows_waits_and_fails() {
 
 #[test]
 fn do_nothing_waits_for_the_writer_of_an_overlapping_row() {
-    for (level, end, expected) in [("read committed", "commit", "INSERT 0 0"), ("read committed", "rollback", "INSERT 0 1"), ("repeatable read", "commit", "40001")] {
+    for (level, end, expected) in [
+        ("read committed", "commit", "INSERT 0 0"),
+        ("read committed", "rollback", "INSERT 0 1"),
+        ("repeatable read", "commit", "40001"),
+    ] {
         let mut world = World::new();
         let (first, second) = (world.client(), world.client());
         world.query(&first, "create table t (r int4range, exclude using gist (r with &&))");

@@ -121,7 +121,9 @@ impl Printer<'_> {
                 return Err(SqlError::unsupported("this kind of expression in the catalog"));
             }
             Expr::Call { args, .. } => self.call(expr, args)?,
-            Expr::Compare { op, left, right } => self.binary(op.sign(), compared(left), compared(right))?,
+            Expr::Compare { op, left, right } => {
+                self.binary(op.sign(), compared(left), compared(right))?
+            }
             Expr::And(parts) => self.connective(parts, " AND ", Around::And)?,
             Expr::Or(parts) => self.connective(parts, " OR ", Around::Or)?,
             Expr::Not(inner) => self.not(inner)?,
@@ -487,7 +489,13 @@ impl Printer<'_> {
 /// Removes an implicit cast between dates and timestamps. PostgreSQL has operators for these pairs.
 fn compared(operand: &Expr) -> &Expr {
     match operand {
-        Expr::Cast { expr, from: DataType::Date | DataType::Timestamp, to: DataType::Timestamp | DataType::Timestamptz, explicit: false, .. } => expr,
+        Expr::Cast {
+            expr,
+            from: DataType::Date | DataType::Timestamp,
+            to: DataType::Timestamp | DataType::Timestamptz,
+            explicit: false,
+            ..
+        } => expr,
         _ => operand,
     }
 }

@@ -140,7 +140,8 @@ pub(super) fn check_no_type(
 
 /// Whether a view uses a relation or type.
 pub(super) fn is_used_by(view: &ViewDescriptor, oid: u32) -> bool {
-    view.uses.iter().any(|used| used.oid == oid) || view.query.resolved.literals.keys().any(|(_, ty, _)| *ty == oid)
+    view.uses.iter().any(|used| used.oid == oid)
+        || view.query.resolved.literals.keys().any(|(_, ty, _)| *ty == oid)
 }
 
 /// Fails if a name has a schema that does not exist.

@@ -91,9 +91,17 @@ pub fn make_comparable(expr: &mut Expr) {
 /// Returns IN, NOT BETWEEN or IS NOT DISTINCT FROM for the expression that is printed in its place.
 fn short_form(expr: &Expr) -> Option<Expr> {
     match expr {
-        Expr::AnyAll { op: CompareOp::Eq, left, array, all: all @ false } | Expr::AnyAll { op: CompareOp::Ne, left, array, all: all @ true } => {
+        Expr::AnyAll { op: CompareOp::Eq, left, array, all: all @ false }
+        | Expr::AnyAll { op: CompareOp::Ne, left, array, all: all @ true } => {
             let array = match &**array {
-                Expr::Cast { expr, from, to, .. } if matches!((from.element(), to.element()), (Some(DataType::Varchar(_)), Some(DataType::Text))) => expr,
+                Expr::Cast { expr, from, to, .. }
+                    if matches!(
+                        (from.element(), to.element()),
+                        (Some(DataType::Varchar(_)), Some(DataType::Text))
+                    ) =>
+                {
+                    expr
+                }
                 _ => array,
             };
             let Expr::Array { items, .. } = &**array else { return None };
@@ -104,8 +112,16 @@ fn short_form(expr: &Expr) -> Option<Expr> {
             Some(Expr::IsDistinct { left: left.clone(), right: right.clone(), negated: !negated })
         }
         Expr::Or(parts) => {
-            let [Expr::Compare { op: CompareOp::Lt, left, right: low }, Expr::Compare { op: CompareOp::Gt, left: again, right: high }] = parts.as_slice() else { return None };
-            let both = [(CompareOp::Ge, left, low), (CompareOp::Le, again, high)].map(|(op, left, right)| Expr::Compare { op, left: left.clone(), right: right.clone() });
+            let [
+                Expr::Compare { op: CompareOp::Lt, left, right: low },
+                Expr::Compare { op: CompareOp::Gt, left: again, right: high },
+            ] = parts.as_slice()
+            else {
+                return None;
+            };
+            let both = [(CompareOp::Ge, left, low), (CompareOp::Le, again, high)].map(
+                |(op, left, right)| Expr::Compare { op, left: left.clone(), right: right.clone() },
+            );
             Some(Expr::Not(Box::new(Expr::And(both.into()))))
         }
         _ => None,

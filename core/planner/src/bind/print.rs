@@ -150,11 +150,11 @@ impl Printer<'_> {
             }
             Expr::Array { element, items } => self.array(element, items)?,
             Expr::Subscript { array, index, .. } => {
-                self.operand(array, Around::Other)?;
+                self.subscripted(array)?;
                 self.bracketed(&[Some(&**index)])?;
             }
             Expr::Slice { array, low, high } => {
-                self.operand(array, Around::Other)?;
+                self.subscripted(array)?;
                 self.bracketed(&[low.as_deref(), high.as_deref()])?;
             }
         }
@@ -461,6 +461,14 @@ impl Printer<'_> {
             self.out.push_str(&format!("::{}[]", self.spelling.type_name(element)));
         }
         Ok(())
+    }
+
+    /// Prints the value before a subscript. A call or a cast is not valid there without parentheses.
+    fn subscripted(&mut self, value: &Expr) -> Result<(), SqlError> {
+        match value {
+            Expr::Column(_) | Expr::Subscript { .. } => self.put(value),
+            _ => self.listed("", std::slice::from_ref(value)),
+        }
     }
 
     fn bracketed(&mut self, bounds: &[Option<&Expr>]) -> Result<(), SqlError> {

@@ -630,6 +630,21 @@ fn string_forms() {
 }
 
 #[test]
+fn sql_json() {
+    run(include_str!("../slt/sql_json.slt"));
+}
+
+#[test]
+fn json_routines() {
+    run(include_str!("../slt/json_routines.slt"));
+}
+
+#[test]
+fn xml() {
+    run(include_str!("../slt/xml.slt"));
+}
+
+#[test]
 fn json_forms() {
     run(include_str!("../slt/json_forms.slt"));
 }

@@ -44,6 +44,13 @@ impl Binder<'_> {
         }
         let mut value = self.expr(leftmost)?;
         while let Some((op, right, position)) = spine.pop() {
+            if let ExprKind::ScalarQuery(query) = &right.kind
+                && super::row::is_constructor(&value)
+                && let Some(compare) = comparison(op)
+            {
+                value = self.compare_with_query((op, compare), value, query, position)?;
+                continue;
+            }
             let right = self.expr(right)?;
             value = self.binary_typed(op, value, right, position)?;
         }

@@ -384,6 +384,64 @@ impl Binder<'_> {
         Ok(boolean(expr, position))
     }
 
+    /// Binds `(a, b) op (SELECT x, y)`. The subquery may have one row at most.
+    pub(super) fn compare_with_query(
+        &mut self,
+        (op, compare): (&str, CompareOp),
+        left: Typed,
+        query: &Query,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let ((mut bound, outer), width) =
+            (self.nested_query(query)?, super::row::parts(&left).len());
+        // PostgreSQL refuses a single column of rows. Stored definitions may have one.
+        if let [only] = bound.fields.as_slice()
+            && matches!(only.ty, DataType::Row(_))
+        {
+            let value =
+                self.typed_subquery(SubqueryKind::Scalar, (bound.plan, outer), query, &only.ty);
+            return self.binary_typed(
+                op,
+                left,
+                Typed::new(value, only.ty.clone(), position),
+                position,
+            );
+        }
+        if bound.fields.len() != width {
+            let message = format!(
+                "subquery has too {} columns",
+                if bound.fields.len() < width { "few" } else { "many" }
+            );
+            return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
+        }
+        let left = self.row_of_query(left, &mut bound, (op, position))?;
+        let value = self.typed_subquery(SubqueryKind::Scalar, (bound.plan, outer), query, &left.ty);
+        self.compare_rows(
+            op,
+            compare,
+            &left,
+            &Typed::new(value, left.ty.clone(), position),
+            position,
+        )
+    }
+
+    /// Adds a subquery whose value has a type.
+    fn typed_subquery(
+        &mut self,
+        kind: SubqueryKind,
+        (plan, outer): (LogicalPlan, Vec<(usize, Expr)>),
+        query: &Query,
+        ty: &DataType,
+    ) -> Expr {
+        let value = self.add_subquery(kind, plan, outer, Some(query));
+        if let Expr::Subquery(number) = value
+            && let Some(Some(added)) = self.level().subqueries.get_mut(number)
+        {
+            added.ty = ty.clone();
+        }
+        value
+    }
+
     /// Binds EXISTS, a scalar subquery or ARRAY(…).
     pub(super) fn subquery(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
         let position = expr.position;
@@ -411,12 +469,7 @@ impl Binder<'_> {
             ),
             _ => (SubqueryKind::Scalar, field.ty.clone(), field.rules),
         };
-        let value = self.add_subquery(kind, bound.plan, outer, Some(query));
-        if let Expr::Subquery(number) = value
-            && let Some(Some(added)) = self.level().subqueries.get_mut(number)
-        {
-            added.ty = ty.clone();
-        }
+        let value = self.typed_subquery(kind, (bound.plan, outer), query, &ty);
         Ok(Typed::new(value, ty, position).collated(outside(&field.collation)).ruled(rules))
     }
 }

@@ -215,7 +215,7 @@ pub struct DomainDefinition {
 }
 
 impl DomainDefinition {
-    /// Returns a table whose only column is the `value` of the domain's conditions.
+    /// Returns a table whose only column is the `value` of the domain's conditions. As in PostgreSQL, that has the collation of the base type.
     pub fn table_for(name: &str, base: &DataType, collation: Option<u32>) -> TableDescriptor {
         let mut columns = vec![ColumnDescriptor::new(0, "value", base.clone())];
         columns[0].tuning.collation = collation;

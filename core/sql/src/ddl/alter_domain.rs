@@ -153,9 +153,10 @@ async fn apply(
     change: &DomainChange,
     context: &ExecContext,
 ) -> Result<Demand, SqlError> {
+    let collation = context.open.catalog().await?.domain_collation(domain.rules.domain);
     let table = Rc::new(TableDescriptor {
         checks: domain.checks.clone(),
-        ..DomainDefinition::table_for(name, &domain.base, domain.collation)
+        ..DomainDefinition::table_for(name, &domain.base, collation)
     });
     let find = |check: &Name| {
         table.checks.iter().position(|own| own.name == check.text).ok_or_else(|| {

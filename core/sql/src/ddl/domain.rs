@@ -31,8 +31,9 @@ pub(super) async fn create(
         &base,
         context.open.catalog().await?.domain_collation(rules.domain),
     );
+    let mut declared = table.columns[0].clone();
     for setting in &definition.settings {
-        super::tuning::set_column(&mut table.columns[0], setting, context)
+        super::tuning::set_column(&mut declared, setting, context)
             .map_err(SqlError::without_position)?;
     }
     let (mut not_null, mut default) = (false, default_of(rules, &facts.catalog));
@@ -68,7 +69,7 @@ pub(super) async fn create(
             base,
             rules,
             not_null,
-            collation: table.columns[0].tuning.collation,
+            collation: declared.tuning.collation,
             default,
             checks: table.checks,
         }),

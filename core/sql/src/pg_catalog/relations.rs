@@ -130,14 +130,7 @@ pub(super) fn attributes(source: &Source<'_>) -> Vec<Row> {
             let generated = None;
             let attribute_of =
                 Attribute { relation: oid, number, name, ty, not_null, has_default, generated };
-            let collation = source
-                .catalog
-                .view_by_oid(oid)
-                .and_then(|own| own.settings.collations.get(&(number - 1)));
-            let line = attribute(source, &attribute_of);
-            rows.push(
-                collation.into_iter().fold(line, |line, own| line.oid("attcollation", *own)).done(),
-            );
+            rows.push(attribute(source, &attribute_of).done());
         };
         match relation {
             Relation::Table(table) => {

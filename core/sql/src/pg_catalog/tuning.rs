@@ -188,14 +188,18 @@ impl Line {
 
     /// Adds the settings of a column to its row in `pg_attribute`.
     pub(super) fn tuned_column(self, own: &ColumnTuning) -> Self {
-        let line = self
-            .set("attoptions", listed(&own.parameters))
+        self.set("attoptions", listed(&own.parameters))
             .int4("attstattarget", own.statistics.unwrap_or(-1))
             .letter("attstorage", own.storage)
-            .letter("attcompression", own.compression);
-        match own.collation {
-            Some(oid) => line.oid("attcollation", oid),
-            None => line,
+            .letter("attcompression", own.compression)
+            .collated(own.collation)
+    }
+
+    /// Sets `attcollation`, if a column has a collation of its own.
+    pub(super) fn collated(self, collation: Option<u32>) -> Self {
+        match collation {
+            Some(oid) => self.oid("attcollation", oid),
+            None => self,
         }
     }
 }

@@ -74,7 +74,8 @@ pub(super) fn view_attributes(source: &Source<'_>, view: &Rc<ViewDescriptor>) ->
             generated: None,
         };
         let (ty, modifier) = declared(&column.ty, *rules);
-        rows.push(attribute(source, &own).oid("atttypid", ty).int4("atttypmod", modifier).done());
+        let line = attribute(source, &own).oid("atttypid", ty).int4("atttypmod", modifier);
+        rows.push(line.collated(view.settings.collations.get(&at).copied()).done());
     }
     rows
 }
@@ -250,6 +251,7 @@ pub(super) fn attributes(source: &Source<'_>) -> impl Iterator<Item = Row> {
                 },
             )
             .oid("atttypid", declared)
+            .collated(source.catalog.domain_collation(row.rules_at(number - 1).domain))
             .int4("atttypmod", modifier)
             .done()
         })

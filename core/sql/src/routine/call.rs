@@ -434,7 +434,8 @@ async fn restrict(
     for at in check_order(&domain.checks) {
         let check = &domain.checks[at];
         let bind = |names: &dyn Names| {
-            let table = Rc::new(DomainDefinition::table_for("", &domain.base, domain.collation));
+            let collation = catalog.domain_collation(domain.rules.domain);
+            let table = Rc::new(DomainDefinition::table_for("", &domain.base, collation));
             bind_stored(&check.expr, StoredKind::Check(&table), names)
         };
         let row = std::slice::from_ref(&value);

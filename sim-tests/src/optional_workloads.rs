@@ -94,14 +94,14 @@ pub enum Extra {
     Operators,
     /// Indexes that are built and replaced while their tables are written.
     Online,
-    /// Large objects.
-    Blobs,
     /// Partitions that come and go, and rows with large values.
     Partitions,
     /// TPC-C with its consistency conditions.
     Tpcc,
     /// Searches in a vector index, beside changes of its table.
     Vectors,
+    /// Large objects.
+    Blobs,
 }
 
 /// The extra workloads and faults of a run.
@@ -259,10 +259,10 @@ impl Extra {
         Self::Api,
         Self::Operators,
         Self::Online,
-        Self::Blobs,
         Self::Partitions,
         Self::Tpcc,
         Self::Vectors,
+        Self::Blobs,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -416,10 +416,8 @@ impl Extra {
                     setting.client(first + 5, remover, stop),
                     setting.client(first + 6, adopter, stop),
                 ];
-                (first..first + 5)
-                    .map(|n| setting.client(n, ReferencesClient::new(n), stop))
-                    .chain(slow)
-                    .collect()
+                let client = |n| setting.client(n, ReferencesClient::new(n), stop);
+                (first..first + 5).map(client).chain(slow).collect()
             }
             Self::Blobs => setting.scripted(first, blobs::transaction),
             Self::Partitions => setting.scripted(first, partitions::transaction),

@@ -58,9 +58,10 @@ pub(crate) async fn find(
 pub(super) async fn authorize(
     id: LargeObjectId,
     rights: Rights,
+    command: CommandNumber,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (object, catalog) = (find(id, CommandNumber::NEWEST, context).await?, context.catalog()?);
+    let (object, catalog) = (find(id, command, context).await?, context.catalog()?);
     if context.authority(&catalog).is_superuser() || context.trusts_with_large_objects() {
         return Ok(());
     }

@@ -34,7 +34,8 @@ pub(crate) async fn perform(name: &str, args: &[Datum], context: &ExecContext) -
         }
         "lo_get" => {
             let id = context.large_object(args[0].get()?);
-            authorize(id, privilege::SELECT, context).await?;
+            let command = context.nesting.command.get();
+            authorize(id, privilege::SELECT, command, context).await?;
             let range = match args {
                 [_, start, count] => {
                     let count = u64::try_from(count.get::<i64>()?)
@@ -43,12 +44,13 @@ pub(crate) async fn perform(name: &str, args: &[Datum], context: &ExecContext) -
                 }
                 _ => (0, u64::MAX), // the whole object
             };
-            Ok(Datum::Bytea(read(id, range, CommandNumber::NEWEST, context).await?.into()))
+            Ok(Datum::Bytea(read(id, range, command, context).await?.into()))
         }
         "lo_put" => {
             check_writable()?;
             let id = context.large_object(args[0].get()?);
-            authorize(id, privilege::SELECT | privilege::UPDATE, context).await?;
+            authorize(id, privilege::SELECT | privilege::UPDATE, CommandNumber::NEWEST, context)
+                .await?;
             let start = checked(args[1].get()?, "seek")?;
             LockedLargeObject::new(id, context).await?.write(start, args[2].get()?).await?;
             Ok(Datum::text(""))
@@ -92,7 +94,7 @@ async fn open(oid: u32, mode: i64, context: &ExecContext) -> Outcome {
     }
     let writes = mode & MODE_WRITE != 0;
     let rights = privilege::SELECT | if writes { privilege::UPDATE } else { 0 };
-    authorize(context.large_object(oid), rights, context).await?;
+    authorize(context.large_object(oid), rights, CommandNumber::NEWEST, context).await?;
     let mut state = context.open.routines.borrow_mut();
     let all = state.large_objects();
     if DESCRIPTORS_MAX <= all.len() {

@@ -182,11 +182,11 @@ pub(super) async fn rows(
     Ok(Some(out))
 }
 
-/// Returns the primary key that a scan reads, if it is exactly one and the scan has no counters.
+/// Returns the primary key that a scan reads, if it is exactly one and the scan has neither counters nor row ids.
 fn key_of(scan: &TableScan) -> Option<&[Expr]> {
     match &scan.access {
         Access::Points { index, keys }
-            if scan.table.indexes[*index].primary && scan.actual.is_none() =>
+            if scan.table.indexes[*index].primary && scan.actual.is_none() && !scan.row_ids =>
         {
             match keys.as_slice() {
                 [one] => Some(one),

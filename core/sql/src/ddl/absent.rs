@@ -52,7 +52,7 @@ async fn missing(
     let required = |reason: &str| {
         Err(SqlError::new(
             sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
-            format!("cannot drop {what} because {reason}"),
+            format!("cannot drop {} {name} because {reason}", kind.to_lowercase()),
         ))
     };
     if let Some(table) = table

@@ -249,6 +249,9 @@ impl BoundText<'_> {
         let test = match texts.as_slice() {
             [] => None,
             [one] => Some(format!("({key} = {one})")),
+            _ if values.iter().any(|value| matches!(value, Datum::Array(_))) => {
+                Some(joined(texts.iter().map(|one| format!("({key} = {one})")).collect(), " OR "))
+            }
             _ => Some(format!("({key} = ANY (ARRAY[{}]))", texts.join(", "))),
         };
         let (first, word) =

@@ -199,7 +199,7 @@ impl Accumulator {
     /// Creates an accumulator without rows.
     pub fn new(call: &AggregateCall) -> Self {
         use AggregateKind as Kind;
-        let zero = Numeric::zero;
+        let (zero, list) = (Numeric::zero, || State::Items { items: Vec::new(), bytes: 0 });
         let state = match call.kind {
             Kind::CountStar | Kind::Count => State::Count(0),
             Kind::SumInt | Kind::SumBigint => State::Int { count: 0, sum: 0 },
@@ -225,9 +225,7 @@ impl Accumulator {
             | Kind::Reduce(_)
             | Kind::BitXor => State::Datum(Datum::Null),
             Kind::AvgInterval => State::Intervals { count: 0, sum: Datum::Null },
-            Kind::StringAgg if call.returns == DataType::Bytea => {
-                State::Items { items: Vec::new(), bytes: 0 }
-            }
+            Kind::StringAgg if call.returns == DataType::Bytea => list(),
             Kind::StringAgg | Kind::JsonAgg { .. } | Kind::JsonObjectAgg { .. } => {
                 State::Text { text: None }
             }
@@ -235,9 +233,7 @@ impl Accumulator {
             Kind::Pairs(_) => State::Pairs(PairSums::default()),
             Kind::Percentile { .. } => State::Percentile(Box::default()),
             Kind::Mode => State::Mode(Box::default()),
-            Kind::RangeAgg | Kind::ArrayAgg | Kind::XmlAgg => {
-                State::Items { items: Vec::new(), bytes: 0 }
-            }
+            Kind::RangeAgg | Kind::ArrayAgg | Kind::XmlAgg => list(),
         };
         let element = call.args.first().cloned().unwrap_or(DataType::Unknown);
         Self { kind: call.kind, element, state }

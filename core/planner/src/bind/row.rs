@@ -25,6 +25,9 @@ use shardforge_value::expr::{CompareOp, Expr};
 use shardforge_value::types::record::RowType;
 use shardforge_value::types::{CastContext, DataType};
 
+/// Begins a name that is the position of a field. No text can contain such a name.
+const POSITIONAL: char = '\0';
+
 /// Returns the type of a row with these field types. The fields have the names `f1`, `f2` and so on.
 fn unnamed<'a>(types: impl Iterator<Item = &'a DataType>) -> Arc<RowType> {
     let fields = types.enumerate().map(|(at, ty)| (format!("f{}", at + 1), ty.clone()));
@@ -46,14 +49,22 @@ impl Binder<'_> {
                 all.push(item.clone());
                 continue;
             }
-            let field = |(name, _): (String, Typed)| ast::Expr {
+            let mut names = Vec::from_iter(self.fields_of(item)?.into_iter().map(|own| own.0));
+            // A repeated name would find the first field with that name.
+            let mut seen = std::collections::BTreeSet::new();
+            for (at, name) in names.iter_mut().enumerate() {
+                if !seen.insert(name.clone()) {
+                    *name = format!("{POSITIONAL}{at}");
+                }
+            }
+            let field = |at: usize| ast::Expr {
                 kind: ast::ExprKind::Field {
                     operand: Box::new(item.clone()),
-                    field: Name::new(&name, true, 0),
+                    field: Name::new(&names[at], true, 0),
                 },
                 position: item.position,
             };
-            all.extend(self.fields_of(item)?.into_iter().map(field));
+            all.extend((0..names.len()).map(field));
         }
         Ok(Cow::Owned(all))
     }
@@ -133,7 +144,11 @@ impl Binder<'_> {
             );
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
         };
-        match self.field_position(ty, &field.text).inspect(|at| self.trace_field(ty, *at)) {
+        let numbered = field.text.strip_prefix(POSITIONAL).and_then(|at| at.parse::<usize>().ok());
+        match numbered
+            .or_else(|| self.field_position(ty, &field.text))
+            .inspect(|at| self.trace_field(ty, *at))
+        {
             Some(at) => {
                 self.respell(std::slice::from_ref(field), || {
                     Some(super::deparse::identifier(&ty.fields[at].0))

@@ -385,7 +385,10 @@ fn aliased(
             || uses.contains(&ViewUse { oid: table.oid, column: Some(*id) })
     };
     let former = pairs.iter().map(|(_, former)| former.as_str()).collect::<Vec<_>>().join(", ");
-    if pairs.len() < present.len() && text.contains('*') && table.columns.iter().all(is_used) {
+    if pairs.len() < present.len()
+        && (text.contains('*') || may_capture(text, "table"))
+        && table.columns.iter().all(is_used)
+    {
         // `*` must not return the new columns.
         let now: Vec<_> = pairs.iter().map(|(now, _)| now.as_str()).collect();
         format!("(SELECT {} FROM {name}) {alias}({former})", now.join(", "))

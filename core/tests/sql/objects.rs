@@ -163,6 +163,8 @@ fn extensions_have_their_documented_limits() {
         ("select crypt('a', 'xy')", "ERROR 0A000"),
         ("select pgp_sym_encrypt('a', 'b')", "ERROR 0A000"),
         ("drop extension pgcrypto", "ERROR 2BP01"),
+        ("create extension bloom; create index on t using bloom (s)", "CREATE INDEX"),
+        ("drop extension bloom", "ERROR 2BP01"),
         ("revoke execute on function gen_salt(text) from public", "ERROR 0A000"),
         ("grant execute on function pg_reload_conf() to public", "ERROR 0A000"),
         ("create view v as select t.to_json from t", "ERROR 0A000"),

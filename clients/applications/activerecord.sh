@@ -56,6 +56,10 @@ describe 'Active Record' do
     assert_equal 1970, Author.find(author.id)[:born]
   end
 
+  it 'sends a statement of 2 MiB' do
+    assert_equal 0, Author.where('name = ?', 'x' * (2 << 20)).count
+  end
+
   it 'explains a query with parameters' do
     assert_match(/QUERY PLAN.*authors/m, Author.where(name: 'Ann').explain)
   end

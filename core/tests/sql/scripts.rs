@@ -533,6 +533,11 @@ fn column_collations() {
 }
 
 #[test]
+fn nondeterministic_collations() {
+    run(include_str!("../slt/nondeterministic_collations.slt"));
+}
+
+#[test]
 fn search_objects() {
     run(include_str!("../slt/search_objects.slt"));
 }

@@ -1,7 +1,6 @@
 //! State of the binder: parameters, query levels and common table expressions.
 
 use super::apply::apply;
-use super::collation::Collation;
 use super::inlining::InlinedCall;
 use super::resolution::NameResolver;
 use super::statement::BoundRoot;
@@ -11,6 +10,7 @@ use crate::bind::scope::Scope;
 use crate::bind::sets::BoundSet;
 use crate::bind::view::ViewState;
 use crate::bind::window::BoundWindow;
+use crate::catalog::collation::Collation;
 use crate::catalog::objects::TypeRules;
 use crate::plan::{Aggregate, Field, LogicalPlan, Subquery, SubqueryKind};
 use shardforge_base::budget;

@@ -61,12 +61,7 @@ impl Binder<'_> {
                 all.map(|arg| binder.expr(arg)).collect::<Result<Vec<_>, _>>()
             })?;
         let types = types_of(&args);
-        // `name('literal')` is a cast if a type has that name.
-        if is_built_in
-            && is_plain(call)
-            && types == [DataType::Unknown]
-            && matches!(DataType::from_sql_name(name, &[]), Ok(ty) if ty.is_geometric() || ty.oid() == oid::PG_LSN)
-        {
+        if is_built_in && is_plain(call) && types == [DataType::Unknown] && casts_literals(name) {
             return cast_call(self, &call.name, args, &types, position);
         }
 
@@ -375,4 +370,9 @@ fn wrong_kind(call: &FunctionCall, types: &[DataType], is_call: bool) -> SqlErro
     };
     let message = format!("{} {verb} a procedure", shown(&call.name.to_string(), types));
     SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).hint(hint)
+}
+
+/// Whether `name('literal')` is a cast, although functions have that name too.
+fn casts_literals(name: &str) -> bool {
+    DataType::from_sql_name(name, &[]).is_ok_and(|ty| ty.is_geometric() || ty.oid() == oid::PG_LSN)
 }

@@ -3,8 +3,9 @@
 //! So the optimizer and the executor only compare bytes. Equality needs keys only in a nondeterministic collation.
 
 use super::binder::{Binder, Typed};
-use super::collation::{Collation, of_field, oid_of, outside, scalar};
+use super::collation::{of_field, oid_of, outside, scalar};
 use super::operator::is_textual;
+use crate::catalog::collation::Collation;
 use crate::plan::{Field, JoinType, LogicalPlan};
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};

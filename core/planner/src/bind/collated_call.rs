@@ -3,8 +3,9 @@
 use super::binder::{Binder, Typed};
 use super::call::{no_function, types_of};
 use super::collated::{KeyUse, nondeterministic};
-use super::collation::{Collation, check_collatable, oid_of, scalar};
+use super::collation::{check_collatable, oid_of, scalar};
 use super::registry::{self, Candidate, Choice};
+use crate::catalog::collation::Collation;
 use crate::catalog::collation::{CollationDefinition, DEFAULT_COLLATION, FIRST_LOCALE};
 use crate::plan::Aggregate;
 use shardforge_base::error::SqlError;
@@ -38,7 +39,7 @@ fn search_of(chosen: &Candidate) -> Option<&'static str> {
     })
 }
 
-/// Returns the further argument that tells a routine the collation of its parameters and variables, if it needs one.
+/// Returns the further argument that gives a routine the collation of its parameters and variables, if it needs one.
 pub(super) fn collation_argument(collation: &Collation) -> Option<Expr> {
     oid_of(collation).filter(|oid| FIRST_LOCALE <= *oid).map(|oid| Expr::constant(Datum::Oid(oid)))
 }

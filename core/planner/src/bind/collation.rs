@@ -12,7 +12,8 @@ use super::names::Names;
 use super::operator::is_textual;
 use super::resolution::NameResolver;
 use crate::catalog::collation::{
-    BUILT_IN_COLLATIONS, CollationDefinition, DEFAULT_COLLATION, FIRST_LOCALE, built_in_collation,
+    BUILT_IN_COLLATIONS, Collation, CollationDefinition, DEFAULT_COLLATION, Derivation,
+    FIRST_LOCALE, built_in_collation,
 };
 use crate::catalog::descriptor::TableDescriptor;
 use crate::catalog::stored::{StoredSql, collation_key};
@@ -23,22 +24,6 @@ use shardforge_parser::ast::{self, ObjectName};
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::{RowType, TypeRules};
-
-/// The collation of a value. `None` stands for the default, and for a type without collations.
-pub type Collation = Option<Arc<Derivation>>;
-
-/// Where a collation comes from. The first field has OIDs.
-#[derive(Debug, Eq, PartialEq)]
-pub enum Derivation {
-    /// From a column or a domain.
-    Implicit(u32),
-    /// From the COLLATE at a position.
-    Explicit(u32, u32),
-    /// From two implicit ones that differ. The position is that of the second, or 0 outside of its query.
-    Conflict([u32; 2], u32),
-    /// The value is a row or an array of rows, and each field has its own.
-    Fields(Vec<Collation>),
-}
 
 /// The OID that a routine gets for arguments whose collations conflict. No collation has it.
 pub(super) const INDETERMINATE: u32 = u32::MAX;

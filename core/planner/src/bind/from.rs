@@ -305,12 +305,8 @@ impl Binder<'_> {
                 presence: Presence::Always,
                 origin: ColumnOrigin::Derived,
             });
-            for column in left_columns.iter_mut().filter(|c| c.index == l.index) {
-                column.merged = true;
-            }
-            for column in right_columns.iter_mut().filter(|c| c.index == r.index) {
-                column.merged = true;
-            }
+            left_columns.iter_mut().filter(|c| c.index == l.index).for_each(|c| c.merged = true);
+            right_columns.iter_mut().filter(|c| c.index == r.index).for_each(|c| c.merged = true);
         }
         front.append(&mut left_columns);
         front.append(&mut right_columns);

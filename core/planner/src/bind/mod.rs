@@ -77,9 +77,7 @@ mod window;
 mod with;
 
 pub(crate) use binder::SLOT_BASE;
-pub use collation::{
-    Collation, Derivation, column_collation, key_collation, named_collation, variable_rules,
-};
+pub use collation::{column_collation, key_collation, named_collation, variable_rules};
 pub use defined::{bind_function, find_function};
 pub use names::{Names, Relation, ViewColumn};
 pub use polymorphic::{check_determined, is_generic};

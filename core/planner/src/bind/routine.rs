@@ -11,6 +11,7 @@ use super::registry::{self, Candidate, Choice};
 use super::row::part;
 use super::stored::{StoredKind, bind_default, bind_stored};
 use super::types::restricted;
+use crate::catalog::collation::Collation;
 use crate::catalog::objects::TypeRules;
 use crate::catalog::routine::RoutineDescriptor;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -345,14 +346,10 @@ impl Binder<'_> {
                 variable
             }
             Ok(_) if variable.is_ok() && precedence == NamePrecedence::Neither => {
-                Err(SqlError::new(
-                    sqlstate::AMBIGUOUS_COLUMN,
-                    format!(
-                        "column reference \"{}\" is ambiguous",
-                        ObjectName { parts: names.to_vec() }
-                    ),
-                )
-                .detail("It could refer to either a PL/pgSQL variable or a table column."))
+                let name = ObjectName { parts: names.to_vec() };
+                let message = format!("column reference \"{name}\" is ambiguous");
+                Err(SqlError::new(sqlstate::AMBIGUOUS_COLUMN, message)
+                    .detail("It could refer to either a PL/pgSQL variable or a table column."))
             }
             column => column,
         }
@@ -370,7 +367,7 @@ impl Binder<'_> {
         routine: &RoutineDescriptor,
         mut args: Vec<Expr>,
         types: &ActualTypes,
-        collation: &super::Collation,
+        collation: &Collation,
         position: u32,
     ) -> Result<Typed, SqlError> {
         self.names.note_routine(routine);

@@ -1,5 +1,6 @@
 //! Name lookup at one level of a query.
 
+use crate::catalog::collation::Collation;
 use crate::catalog::objects::TypeRules;
 use crate::plan::LockedTable;
 use shardforge_base::budget;
@@ -15,7 +16,7 @@ pub(super) struct ScopeColumn {
     /// Empty if no name refers to the column: it is newer than the view that reads its table, or it stands for an item without columns.
     pub(super) name: String,
     pub(super) ty: DataType,
-    pub(super) collation: super::Collation,
+    pub(super) collation: Collation,
     pub(super) table_oid: u32,
     pub(super) attnum: i16,
     pub(super) rules: TypeRules,

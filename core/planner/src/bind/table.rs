@@ -231,11 +231,8 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
                 .enumerate()
                 .map(|(at, c)| column(at, &c.name, &c.ty, table.oid, &table.schema))
                 .collect();
-            for key in table
-                .declared_key()
-                .filter(|key| key.unique)
-                .map_or(&[][..], |primary| &primary.columns)
-            {
+            let primary = table.declared_key().filter(|key| key.unique);
+            for key in primary.iter().flat_map(|own| &own.columns) {
                 columns[usize::from(key.column)].primary = true;
             }
             for (column, described) in columns.iter_mut().zip(&table.columns) {

@@ -1,7 +1,7 @@
 //! The built-in collations and those of users. See `docs/decisions/0940-collations.md`.
 
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +14,22 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::{ObjectName, RoutineKind};
 use shardforge_value::collation::{COLLATOR_VERSION, string_rule};
+
+/// The collation of a value. `None` stands for the default, and for a type without collations.
+pub type Collation = Option<Arc<Derivation>>;
+
+/// Where a collation comes from. The first field has OIDs.
+#[derive(Debug, Eq, PartialEq)]
+pub enum Derivation {
+    /// From a column or a domain.
+    Implicit(u32),
+    /// From the COLLATE at a position.
+    Explicit(u32, u32),
+    /// From two implicit ones that differ. The position is that of the second, or 0 outside of its query.
+    Conflict([u32; 2], u32),
+    /// The value is a row or an array of rows, and each field has its own.
+    Fields(Vec<Collation>),
+}
 
 /// The OID of the collation `default`.
 pub const DEFAULT_COLLATION: u32 = 100;

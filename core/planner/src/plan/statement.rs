@@ -17,7 +17,7 @@ pub struct Field {
     /// Its type.
     pub ty: DataType,
     /// Its collation.
-    pub collation: crate::bind::Collation,
+    pub collation: crate::catalog::collation::Collation,
     /// `pg_class.oid` of the table if the value is an unchanged table column, otherwise 0.
     pub table_oid: u32,
     /// `pg_attribute.attnum` of that column, or 0.

@@ -261,12 +261,8 @@ async fn object(
 
         ObjectStatement::Attach(table, name, bound) => {
             let parent = partition::lock_named(table, context).await?.value.oid;
-            partition::attach(
-                [parent, partition::lock_named(name, context).await?.value.oid],
-                bound,
-                context,
-            )
-            .await?
+            let child = partition::lock_named(name, context).await?.value.oid;
+            partition::attach([parent, child], bound, context).await?
         }
         ObjectStatement::CreateRange(name, own) => super::range::create(name, own, context).await?,
         ObjectStatement::SetEstimates(query) => return set_estimates(query, context).await,

@@ -131,13 +131,8 @@ async fn rebuild(
                 SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message + ", skipping"),
             );
         } else {
-            let name = names::choose(
-                &catalog,
-                old.database,
-                &old.schema,
-                (&own.name, "", "ccnew"),
-                &taken,
-            );
+            let parts = (own.name.as_str(), "", "ccnew");
+            let name = names::choose(&catalog, old.database, &old.schema, parts, &taken);
             names::claim(context, &old.schema, &name, oid).await?;
             taken.push(name.clone());
             let (replaces, last) = (Some(own.oid), new.indexes.len());

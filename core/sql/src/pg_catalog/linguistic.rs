@@ -132,18 +132,10 @@ pub(super) fn mapping(context: &ExecContext, oid: u32) -> Result<Rc<TextMapping>
 pub(super) fn text_search(source: &Source<'_>) -> Vec<Row> {
     let (scope, mut lines) = (super::scope(source.context, &source.catalog), Vec::new());
     let line = |prefix: &str, oid: u32, name: &str| {
-        let schema = source
-            .catalog
-            .routine(oid)
-            .map(|own| own.schema.as_str())
-            .or(scope.built_in_schema(oid))?;
-        Some(
-            source
-                .line()
-                .oid("oid", oid)
-                .text(&format!("{prefix}name"), name)
-                .oid(&format!("{prefix}namespace"), source.namespace(schema)),
-        )
+        let of_user = source.catalog.routine(oid).map(|own| own.schema.as_str());
+        let schema = of_user.or(scope.built_in_schema(oid))?;
+        let named = source.line().oid("oid", oid).text(&format!("{prefix}name"), name);
+        Some(named.oid(&format!("{prefix}namespace"), source.namespace(schema)))
     };
     let configurations = built_in_objects(REGCONFIG).map(|(oid, name)| {
         (oid, name, RoutineForm::Configuration(scope.mapping(oid).unwrap_or_default()))

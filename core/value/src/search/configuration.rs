@@ -126,7 +126,7 @@ impl TextConfiguration {
         }
     }
 
-    /// Returns the lexeme of a token, which is `None` for a stop word. Returns `None` if no dictionary knows the token.
+    /// Returns the lexeme of a token, which is `None` for a stop word. Returns `None` if no dictionary accepts the token.
     /// It then has no position in a document.
     pub(crate) fn lexeme(&self, class: TokenClass, token: &str) -> Option<Option<String>> {
         let mut filtered = None;

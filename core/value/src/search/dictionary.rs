@@ -56,7 +56,7 @@ pub struct TextDictionary {
     algorithm: Option<Algorithm>,
     /// The language of its stop words.
     stop_words: &'static str,
-    /// Whether it knows other words than those.
+    /// Whether it accepts other words than those.
     accepts: bool,
 }
 

@@ -27,11 +27,13 @@ fn start(shards: u32, vector_bytes: usize) -> (World, Client) {
     (world, client)
 }
 
-/// Returns the lines of an answer without the last one.
+/// Returns the rows of an answer.
 fn ask(world: &mut World, client: &Client, sql: &str) -> String {
     let answer = world.query(client, sql);
     assert!(!answer.contains("ERROR"), "{sql}\n{answer}");
-    answer.trim_end().rsplit_once('\n').unwrap_or_default().0.to_owned()
+    let mut lines = Vec::from_iter(answer.lines().filter(|line| !line.starts_with("-- ")));
+    lines.pop();
+    lines.join("\n")
 }
 
 #[test]

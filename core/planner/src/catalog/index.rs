@@ -144,6 +144,11 @@ impl IndexOptions {
         self.method.as_deref().is_none_or(|method| method == "hash") || !self.operators.is_empty()
     }
 
+    /// Whether CREATE INDEX and REINDEX read the rows for it. Any other index exists only in the catalog.
+    pub fn is_built(&self) -> bool {
+        self.has_entries() || self.is_inverted || self.is_approximate()
+    }
+
     /// Whether writers add the entries of new rows.
     #[inline]
     pub fn takes_entries(&self) -> bool {

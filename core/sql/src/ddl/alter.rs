@@ -35,7 +35,7 @@ pub(super) async fn create_index(
     };
     let (catalog, table) = (context.open.catalog().await?, &locked.value);
     let (columns, options) = super::index::describe(create, table, context)?;
-    let has_entries = options.has_entries() || options.is_inverted || options.is_approximate();
+    let has_entries = options.is_built();
     if !has_entries {
         context.notice(
             NoticeSeverity::Notice,

@@ -101,12 +101,7 @@ async fn rebuild(
         own.options.is_inverted = index::has_terms(old, &own.columns, &own.options, context);
         own.options.is_covering = index::is_covering(own.unique, &own.options, context);
         own.options.is_revised = index::is_revised(&own.options, context);
-        if own.primary
-            || only.is_some_and(|only| only != own.oid)
-            || !(own.options.has_entries()
-                || own.options.is_inverted
-                || own.options.is_approximate())
-        {
+        if own.primary || only.is_some_and(|only| only != own.oid) || !own.options.is_built() {
             continue;
         }
         let (oid, is_invalid) = (context.new_number().await?, own.options.build.take().is_some());

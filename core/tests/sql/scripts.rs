@@ -32,306 +32,11 @@ fn run_in(mut world: World, script: &str) {
 }
 
 #[test]
-fn basic() {
-    run(include_str!("../slt/basic.slt"));
-}
-
-#[test]
-fn system_relations_and_parameters_are_those_of_postgresql() {
-    run(include_str!("../slt/system_catalog.slt"));
-}
-
-#[test]
-fn keys_of_system_views_lose_no_rows() {
-    run(include_str!("../slt/catalog_keys.slt"));
-}
-
-#[test]
-fn rare_statements_of_frameworks() {
-    run(include_str!("../slt/frameworks.slt"));
-}
-
-#[test]
-fn the_standard_views_list_what_a_view_uses() {
-    run(include_str!("../slt/view_usage.slt"));
-}
-
-#[test]
-fn keys() {
-    run(include_str!("../slt/keys.slt"));
-}
-
-#[test]
-fn transactions() {
-    run(include_str!("../slt/transactions.slt"));
-}
-
-#[test]
-fn mixed() {
-    run(include_str!("../slt/mixed.slt"));
-}
-
-#[test]
-fn savepoints() {
-    run(include_str!("../slt/savepoints.slt"));
-}
-
-#[test]
-fn copy() {
-    run(include_str!("../slt/copy.slt"));
-}
-
-#[test]
-fn no_text_and_no_name_contains_the_zero_character() {
-    run(include_str!("../slt/zero_character.slt"));
-}
-
-#[test]
-fn named_classes_contain_the_characters_of_all_scripts() {
-    run(include_str!("../slt/character_classes.slt"));
-}
-
-#[test]
-fn definitions_keep_their_meaning_in_every_session_and_after_renames() {
-    run(include_str!("../slt/resolved_definitions.slt"));
-}
-
-#[test]
-fn definitions_are_shown_with_present_names_and_keep_their_objects() {
-    run(include_str!("../slt/shown_definitions.slt"));
-}
-
-#[test]
-fn psql() {
-    run(include_str!("../slt/psql.slt"));
-}
-
-#[test]
-fn tpcb() {
-    run(include_str!("../slt/tpcb.slt"));
-}
-
-#[test]
-fn wide() {
-    run(include_str!("../slt/wide.slt"));
-}
-
-#[test]
-fn more() {
-    run(include_str!("../slt/defaults_and_errors.slt"));
-}
-
-#[test]
-fn values() {
-    run(include_str!("../slt/values.slt"));
-}
-
-#[test]
-fn order() {
-    run(include_str!("../slt/order.slt"));
-}
-
-#[test]
-fn sets() {
-    run(include_str!("../slt/sets.slt"));
-}
-
-#[test]
-fn join() {
-    run(include_str!("../slt/join.slt"));
-}
-
-#[test]
-fn locks() {
-    run(include_str!("../slt/locks.slt"));
-}
-
-#[test]
 fn a_statement_reads_as_of_its_command() {
     let script = include_str!("../slt/commands.slt");
     run(script);
     let config = CoreConfig { initial_shard_count: 4, spill_bytes: 600, ..CoreConfig::default() };
     run_in(World::with(config), script);
-}
-
-#[test]
-fn every_way_into_a_column_applies_its_modifier_and_domain() {
-    run(include_str!("../slt/assignment.slt"));
-}
-
-#[test]
-fn upsert() {
-    run(include_str!("../slt/upsert.slt"));
-}
-
-#[test]
-fn from() {
-    run(include_str!("../slt/from.slt"));
-}
-
-#[test]
-fn windows() {
-    run(include_str!("../slt/windows.slt"));
-}
-
-#[test]
-fn recursive() {
-    run(include_str!("../slt/recursive.slt"));
-}
-
-#[test]
-fn grouping_sets() {
-    run(include_str!("../slt/grouping_sets.slt"));
-}
-
-#[test]
-fn functions() {
-    run(include_str!("../slt/functions.slt"));
-}
-
-#[test]
-fn json_path() {
-    run(include_str!("../slt/json_path.slt"));
-}
-
-#[test]
-fn schemas() {
-    run(include_str!("../slt/schemas.slt"));
-}
-
-#[test]
-fn enums() {
-    run(include_str!("../slt/enums.slt"));
-}
-
-#[test]
-fn views() {
-    run(include_str!("../slt/views.slt"));
-}
-
-#[test]
-fn rare_clauses() {
-    run(include_str!("../slt/rare_clauses.slt"));
-}
-
-#[test]
-fn printed_views() {
-    run(include_str!("../slt/printed_views.slt"));
-}
-
-#[test]
-fn tables_from_queries() {
-    run(include_str!("../slt/table_as.slt"));
-}
-
-#[test]
-fn temporary_tables() {
-    run(include_str!("../slt/temporary.slt"));
-}
-
-#[test]
-fn comments_and_extensions() {
-    run(include_str!("../slt/comments.slt"));
-}
-
-#[test]
-fn like_in_create_table() {
-    run(include_str!("../slt/like.slt"));
-}
-
-#[test]
-fn queries_of_tools() {
-    run(include_str!("../slt/tools.slt"));
-}
-
-#[test]
-fn settings() {
-    run(include_str!("../slt/settings.slt"));
-}
-
-#[test]
-fn cursors() {
-    run(include_str!("../slt/cursors.slt"));
-}
-
-#[test]
-fn rows() {
-    run(include_str!("../slt/rows.slt"));
-}
-
-#[test]
-fn references() {
-    run(include_str!("../slt/references.slt"));
-}
-
-#[test]
-fn alter() {
-    run(include_str!("../slt/alter.slt"));
-}
-
-#[test]
-fn alter_references() {
-    run(include_str!("../slt/alter_references.slt"));
-}
-
-#[test]
-fn tools_more() {
-    run(include_str!("../slt/django_and_pg_dump.slt"));
-}
-
-#[test]
-fn check() {
-    run(include_str!("../slt/check.slt"));
-}
-
-#[test]
-fn generated() {
-    run(include_str!("../slt/generated.slt"));
-}
-
-#[test]
-fn stored_code_runs_as_its_owner() {
-    run(include_str!("../slt/owners.slt"));
-}
-
-#[test]
-fn names_and_settings_need_their_privileges() {
-    run(include_str!("../slt/requirements.slt"));
-}
-
-#[test]
-fn errors_contain_only_readable_values() {
-    run(include_str!("../slt/details.slt"));
-}
-
-#[test]
-fn attach_and_detach_keep_the_object() {
-    run(include_str!("../slt/attach.slt"));
-}
-
-#[test]
-fn roles() {
-    run(include_str!("../slt/roles.slt"));
-}
-
-#[test]
-fn search_tokens() {
-    run(include_str!("../slt/search_tokens.slt"));
-}
-
-#[test]
-fn extensions() {
-    run(include_str!("../slt/extensions.slt"));
-}
-
-#[test]
-fn search_functions() {
-    run(include_str!("../slt/search_functions.slt"));
-}
-
-#[test]
-fn hash_functions() {
-    run(include_str!("../slt/hash_functions.slt"));
 }
 
 #[test]
@@ -342,219 +47,9 @@ fn embeddings() {
 }
 
 #[test]
-fn routines() {
-    run(include_str!("../slt/routines.slt"));
-}
-
-#[test]
-fn routine_calls() {
-    run(include_str!("../slt/routine_calls.slt"));
-}
-
-#[test]
-fn procedures() {
-    run(include_str!("../slt/procedures.slt"));
-}
-
-#[test]
-fn trigger_clauses() {
-    run(include_str!("../slt/trigger_clauses.slt"));
-}
-
-#[test]
-fn defined_routines() {
-    run(include_str!("../slt/defined_routines.slt"));
-}
-
-#[test]
-fn triggers() {
-    run(include_str!("../slt/triggers.slt"));
-}
-
-#[test]
-fn changes() {
-    run(include_str!("../slt/changes.slt"));
-}
-
-#[test]
-fn indexes() {
-    run(include_str!("../slt/indexes.slt"));
-}
-
-#[test]
-fn waiting_calls() {
-    run(include_str!("../slt/waiting_calls.slt"));
-}
-
-#[test]
-fn conditional_subqueries() {
-    run(include_str!("../slt/conditional_subqueries.slt"));
-}
-
-#[test]
-fn domains() {
-    run(include_str!("../slt/domains.slt"));
-}
-
-#[test]
-fn compound() {
-    run(include_str!("../slt/compound.slt"));
-}
-
-#[test]
-fn equal_text_queries() {
-    run(include_str!("../slt/equal_text_queries.slt"));
-}
-
-#[test]
-fn element_types() {
-    run(include_str!("../slt/element_types.slt"));
-}
-
-#[test]
-fn row_forms() {
-    run(include_str!("../slt/row_forms.slt"));
-}
-
-#[test]
-fn variable_parts() {
-    run(include_str!("../slt/variable_parts.slt"));
-}
-
-#[test]
-fn merge_triggers() {
-    run(include_str!("../slt/merge_triggers.slt"));
-}
-
-#[test]
-fn domain_defaults() {
-    run(include_str!("../slt/domain_defaults.slt"));
-}
-
-#[test]
-fn domain_expressions() {
-    run(include_str!("../slt/domain_expressions.slt"));
-}
-
-#[test]
-fn body_columns() {
-    run(include_str!("../slt/body_columns.slt"));
-}
-
-#[test]
-fn read_only_temporary() {
-    run(include_str!("../slt/read_only_temporary.slt"));
-}
-
-#[test]
-fn renamed_casts() {
-    run(include_str!("../slt/renamed_casts.slt"));
-}
-
-#[test]
-fn jsonb_keys() {
-    run(include_str!("../slt/jsonb_keys.slt"));
-}
-
-#[test]
-fn geometry() {
-    run(include_str!("../slt/geometry.slt"));
-}
-
-#[test]
-fn multiranges() {
-    run(include_str!("../slt/multiranges.slt"));
-}
-
-#[test]
-fn defined_ranges() {
-    run(include_str!("../slt/defined_ranges.slt"));
-}
-
-#[test]
-fn small_types() {
-    run(include_str!("../slt/small_types.slt"));
-}
-
-#[test]
-fn array_bounds() {
-    run(include_str!("../slt/array_bounds.slt"));
-}
-
-#[test]
-fn altered_types() {
-    run(include_str!("../slt/altered_types.slt"));
-}
-
-#[test]
-fn dimensions() {
-    run(include_str!("../slt/dimensions.slt"));
-}
-
-#[test]
-fn exclusion() {
-    run(include_str!("../slt/exclusion.slt"));
-}
-
-#[test]
-fn nesting() {
-    run(include_str!("../slt/nesting.slt"));
-}
-
-#[test]
 fn partitions() {
     run(include_str!("../slt/partitions.slt"));
     run(include_str!("../slt/partition_tables.slt"));
-}
-
-#[test]
-fn trailing_blanks() {
-    run(include_str!("../slt/trailing_blanks.slt"));
-}
-
-#[test]
-fn padding_in_queries() {
-    run(include_str!("../slt/padding_queries.slt"));
-}
-
-#[test]
-fn padding_in_tables() {
-    run(include_str!("../slt/padding_tables.slt"));
-}
-
-#[test]
-fn collations() {
-    run(include_str!("../slt/collations.slt"));
-}
-
-#[test]
-fn column_collations() {
-    run(include_str!("../slt/column_collations.slt"));
-}
-
-#[test]
-fn nondeterministic_collations() {
-    run(include_str!("../slt/nondeterministic_collations.slt"));
-}
-
-#[test]
-fn search_objects() {
-    run(include_str!("../slt/search_objects.slt"));
-}
-
-#[test]
-fn a_routine_does_not_change_the_path_of_the_expression_that_calls_it() {
-    run(include_str!("../slt/passes.slt"));
-}
-
-#[test]
-fn first_errors() {
-    run(include_str!("../slt/first_errors.slt"));
-}
-
-#[test]
-fn signatures() {
-    run(include_str!("../slt/signatures.slt"));
 }
 
 #[test]
@@ -569,112 +64,138 @@ fn moving_frames() {
     run_in(World::analytic(1, 300, 2), include_str!("../slt/moving.slt"));
 }
 
-#[test]
-fn large_tables() {
-    run(include_str!("../slt/large.slt"));
+/// Declares tests that each run one script.
+macro_rules! scripts {
+    ($($name:ident: $file:literal,)*) => {$(
+        #[test]
+        fn $name() {
+            run(include_str!(concat!("../slt/", $file)));
+        }
+    )*};
 }
 
-#[test]
-fn whole_rows() {
-    run(include_str!("../slt/whole_rows.slt"));
-}
-
-#[test]
-fn cached_literals() {
-    run(include_str!("../slt/cached_literals.slt"));
-}
-
-#[test]
-fn deferrable_keys() {
-    run(include_str!("../slt/deferrable_keys.slt"));
-}
-
-#[test]
-fn inheritance() {
-    run(include_str!("../slt/inheritance.slt"));
-}
-
-#[test]
-fn table_settings() {
-    run(include_str!("../slt/table_settings.slt"));
-}
-
-#[test]
-fn large_objects() {
-    run(include_str!("../slt/large_objects.slt"));
-}
-
-#[test]
-fn current_rows() {
-    run(include_str!("../slt/current_rows.slt"));
-}
-
-#[test]
-fn row_addresses() {
-    run(include_str!("../slt/row_addresses.slt"));
-}
-
-#[test]
-fn query_clauses() {
-    run(include_str!("../slt/query_clauses.slt"));
-}
-
-#[test]
-fn view_changes() {
-    run(include_str!("../slt/view_changes.slt"));
-}
-
-#[test]
-fn datetime_forms() {
-    run(include_str!("../slt/datetime_forms.slt"));
-}
-
-#[test]
-fn string_forms() {
-    run(include_str!("../slt/string_forms.slt"));
-}
-
-#[test]
-fn sql_json() {
-    run(include_str!("../slt/sql_json.slt"));
-}
-
-#[test]
-fn json_routines() {
-    run(include_str!("../slt/json_routines.slt"));
-}
-
-#[test]
-fn xml() {
-    run(include_str!("../slt/xml.slt"));
-}
-
-#[test]
-fn json_forms() {
-    run(include_str!("../slt/json_forms.slt"));
-}
-
-#[test]
-fn copy_privileges() {
-    run(include_str!("../slt/copy_privileges.slt"));
-}
-
-#[test]
-fn empty_parents() {
-    run(include_str!("../slt/empty_parents.slt"));
-}
-
-#[test]
-fn expanded_rows() {
-    run(include_str!("../slt/expanded_rows.slt"));
-}
-
-#[test]
-fn adopted_keys() {
-    run(include_str!("../slt/adopted_keys.slt"));
-}
-
-#[test]
-fn included_columns() {
-    run(include_str!("../slt/included_columns.slt"));
+scripts! {
+    basic: "basic.slt",
+    system_relations_and_parameters_are_those_of_postgresql: "system_catalog.slt",
+    keys_of_system_views_lose_no_rows: "catalog_keys.slt",
+    rare_statements_of_frameworks: "frameworks.slt",
+    the_standard_views_list_what_a_view_uses: "view_usage.slt",
+    keys: "keys.slt",
+    transactions: "transactions.slt",
+    mixed: "mixed.slt",
+    savepoints: "savepoints.slt",
+    copy: "copy.slt",
+    no_text_and_no_name_contains_the_zero_character: "zero_character.slt",
+    named_classes_contain_the_characters_of_all_scripts: "character_classes.slt",
+    definitions_keep_their_meaning_in_every_session_and_after_renames: "resolved_definitions.slt",
+    definitions_are_shown_with_present_names_and_keep_their_objects: "shown_definitions.slt",
+    psql: "psql.slt",
+    tpcb: "tpcb.slt",
+    wide: "wide.slt",
+    more: "defaults_and_errors.slt",
+    values: "values.slt",
+    order: "order.slt",
+    sets: "sets.slt",
+    join: "join.slt",
+    locks: "locks.slt",
+    every_way_into_a_column_applies_its_modifier_and_domain: "assignment.slt",
+    upsert: "upsert.slt",
+    from: "from.slt",
+    windows: "windows.slt",
+    recursive: "recursive.slt",
+    grouping_sets: "grouping_sets.slt",
+    functions: "functions.slt",
+    json_path: "json_path.slt",
+    schemas: "schemas.slt",
+    enums: "enums.slt",
+    views: "views.slt",
+    rare_clauses: "rare_clauses.slt",
+    printed_views: "printed_views.slt",
+    tables_from_queries: "table_as.slt",
+    temporary_tables: "temporary.slt",
+    comments_and_extensions: "comments.slt",
+    like_in_create_table: "like.slt",
+    queries_of_tools: "tools.slt",
+    settings: "settings.slt",
+    cursors: "cursors.slt",
+    rows: "rows.slt",
+    references: "references.slt",
+    alter: "alter.slt",
+    alter_references: "alter_references.slt",
+    tools_more: "django_and_pg_dump.slt",
+    check: "check.slt",
+    generated: "generated.slt",
+    stored_code_runs_as_its_owner: "owners.slt",
+    names_and_settings_need_their_privileges: "requirements.slt",
+    errors_contain_only_readable_values: "details.slt",
+    attach_and_detach_keep_the_object: "attach.slt",
+    roles: "roles.slt",
+    search_tokens: "search_tokens.slt",
+    extensions: "extensions.slt",
+    search_functions: "search_functions.slt",
+    hash_functions: "hash_functions.slt",
+    routines: "routines.slt",
+    routine_calls: "routine_calls.slt",
+    procedures: "procedures.slt",
+    trigger_clauses: "trigger_clauses.slt",
+    defined_routines: "defined_routines.slt",
+    triggers: "triggers.slt",
+    changes: "changes.slt",
+    indexes: "indexes.slt",
+    waiting_calls: "waiting_calls.slt",
+    conditional_subqueries: "conditional_subqueries.slt",
+    domains: "domains.slt",
+    compound: "compound.slt",
+    equal_text_queries: "equal_text_queries.slt",
+    element_types: "element_types.slt",
+    row_forms: "row_forms.slt",
+    variable_parts: "variable_parts.slt",
+    merge_triggers: "merge_triggers.slt",
+    domain_defaults: "domain_defaults.slt",
+    domain_expressions: "domain_expressions.slt",
+    body_columns: "body_columns.slt",
+    read_only_temporary: "read_only_temporary.slt",
+    renamed_casts: "renamed_casts.slt",
+    jsonb_keys: "jsonb_keys.slt",
+    geometry: "geometry.slt",
+    multiranges: "multiranges.slt",
+    defined_ranges: "defined_ranges.slt",
+    small_types: "small_types.slt",
+    array_bounds: "array_bounds.slt",
+    altered_types: "altered_types.slt",
+    dimensions: "dimensions.slt",
+    exclusion: "exclusion.slt",
+    nesting: "nesting.slt",
+    trailing_blanks: "trailing_blanks.slt",
+    padding_in_queries: "padding_queries.slt",
+    padding_in_tables: "padding_tables.slt",
+    collations: "collations.slt",
+    column_collations: "column_collations.slt",
+    nondeterministic_collations: "nondeterministic_collations.slt",
+    search_objects: "search_objects.slt",
+    a_routine_does_not_change_the_path_of_the_expression_that_calls_it: "passes.slt",
+    first_errors: "first_errors.slt",
+    signatures: "signatures.slt",
+    large_tables: "large.slt",
+    whole_rows: "whole_rows.slt",
+    cached_literals: "cached_literals.slt",
+    deferrable_keys: "deferrable_keys.slt",
+    inheritance: "inheritance.slt",
+    table_settings: "table_settings.slt",
+    large_objects: "large_objects.slt",
+    current_rows: "current_rows.slt",
+    row_addresses: "row_addresses.slt",
+    query_clauses: "query_clauses.slt",
+    view_changes: "view_changes.slt",
+    datetime_forms: "datetime_forms.slt",
+    string_forms: "string_forms.slt",
+    sql_json: "sql_json.slt",
+    json_routines: "json_routines.slt",
+    xml: "xml.slt",
+    json_forms: "json_forms.slt",
+    copy_privileges: "copy_privileges.slt",
+    empty_parents: "empty_parents.slt",
+    expanded_rows: "expanded_rows.slt",
+    adopted_keys: "adopted_keys.slt",
+    included_columns: "included_columns.slt",
 }

@@ -115,13 +115,11 @@ fn objects(
                 .collect());
         }
         GrantTarget::Defaults(roles, schemas) => {
+            let role = |name| Ok(names::role(context, catalog, name)?.oid);
             let roles = if roles.is_empty() {
                 vec![context.facts.user.oid]
             } else {
-                roles
-                    .iter()
-                    .map(|name| Ok(names::role(context, catalog, name)?.oid))
-                    .collect::<Result<_, SqlError>>()?
+                roles.iter().map(role).collect::<Result<_, SqlError>>()?
             };
             let schemas = if schemas.is_empty() {
                 vec![0]

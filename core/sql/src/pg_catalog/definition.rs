@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::fixed::operator_class;
+use super::lineage::WithSystemViews;
 use super::names::{expression, relation_name, scope, spelling};
 use crate::context::execution::ExecContext;
-use crate::execute::planned::PlanFacts;
 use shardforge_parser::ast::ObjectName;
 use shardforge_parser::parse_expression;
 use shardforge_parser::{TableMention, table_ends};
@@ -226,7 +226,7 @@ pub(super) fn view(
     view: &ViewDescriptor,
     pretty: bool,
 ) -> String {
-    let names = super::lineage::WithSystemViews(scope(context, catalog));
+    let names = WithSystemViews(scope(context, catalog));
     if let Some(text) =
         printed_view(view, pretty, spelling(context, catalog), Definer::new(&names, context))
     {
@@ -273,22 +273,22 @@ pub(super) fn policy_condition(
 
 /// Returns the body of a routine, or `None` if it is a string.
 pub(super) fn body(context: &ExecContext, routine: &RoutineDescriptor) -> Option<String> {
-    let (mut body, facts) = (routine.standard_body()?, PlanFacts::held(context).ok()?);
-    let parts = changed_parts(context, &facts, routine).unwrap_or_default();
+    let (mut body, catalog) = (routine.standard_body()?, context.catalog().ok()?);
+    let parts = changed_parts(context, &catalog, routine).unwrap_or_default();
     // The parts contain the names of fields. Several relations can have a column with one name.
     body.resolved.fields.clear();
-    Some(spelling(context, &facts.catalog).shown(&body, &parts, |_| None))
+    Some(spelling(context, &catalog).shown(&body, &parts, |_| None))
 }
 
 /// Returns the ends and the new texts of the names in a body by their positions. Returns `None` if no relation has changed.
 fn changed_parts(
     context: &ExecContext,
-    facts: &PlanFacts,
+    catalog: &Catalog,
     routine: &RoutineDescriptor,
 ) -> Option<BTreeMap<u32, (usize, String)>> {
-    let (catalog, resolved, text) =
-        (&*facts.catalog, routine.resolved.as_ref()?, &routine.options.body);
-    let all = body_references(&Rc::new(routine.clone()), facts)?;
+    let (resolved, text) = (routine.resolved.as_ref()?, &routine.options.body);
+    let all =
+        body_references(&Rc::new(routine.clone()), &WithSystemViews(scope(context, catalog)))?;
     let mut is_changed =
         catalog.row_sources(routine).into_iter().any(|oid| match resolved.former_columns(oid) {
             None => !resolved.field_names(oid).is_empty(),

@@ -2,10 +2,10 @@
 
 use super::fixed::{default_class, type_functions};
 use super::line::Line;
+use super::lineage::WithSystemViews;
 use super::relations::{Attribute, attribute};
 use super::rows::Source;
 use crate::context::execution::ExecContext;
-use crate::execute::planned::PlanFacts;
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_parser::{TextPart, respelled};
 use shardforge_planner::bind::view_as_table;
@@ -53,7 +53,8 @@ pub(super) fn view_rules(source: &Source<'_>, view: &Rc<ViewDescriptor>) -> Rc<V
     if let Some(known) = cache.borrow().get(&key).and_then(|own| Rc::clone(own).downcast().ok()) {
         return known;
     }
-    let table = PlanFacts::held(source.context).and_then(|facts| view_as_table(view, &facts));
+    let table =
+        view_as_table(view, &WithSystemViews(super::scope(source.context, &source.catalog)));
     let Ok(table) = table else { return Rc::new(vec![TypeRules::default(); view.columns.len()]) };
     let rules = Rc::new(Vec::from_iter(table.columns.iter().map(|own| own.rules)));
     cache.borrow_mut().insert(key, rules.clone());

@@ -324,11 +324,10 @@ impl Session {
             ClientRequest::CopyData(_) | ClientRequest::CopyDone | ClientRequest::CopyFail(_) => {
                 Ok(())
             }
-            ClientRequest::Terminate => Err(End::Quietly),
+            ClientRequest::Terminate | ClientRequest::Cancel { .. } => Err(End::Quietly),
             ClientRequest::Startup { .. }
             | ClientRequest::Authenticated
             | ClientRequest::AuthenticationFailed => Err(violation("unexpected start-up message")),
-            ClientRequest::Cancel { .. } => Err(End::Quietly),
             ClientRequest::ProtocolViolation(what) => Err(violation(&what)),
         }
     }

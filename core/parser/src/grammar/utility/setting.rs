@@ -41,13 +41,7 @@ pub(super) fn set(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         SettingScope::Session
     };
     if cursor.eat_all(&["time", "zone"]) {
-        let value = if cursor.eat("local") || cursor.eat("default") {
-            None
-        } else if cursor.eat("interval") {
-            Some(interval(cursor)?)
-        } else {
-            Some(cursor.option_value()?)
-        };
+        let value = time_zone(cursor)?;
         return Ok(Statement::Set(Setting { name: "timezone".to_owned(), value, scope }));
     }
     for (word, name) in [("names", "client_encoding"), ("schema", "search_path")] {
@@ -170,4 +164,15 @@ fn named(cursor: &mut Cursor) -> Result<String, SqlError> {
     }
     let name = parameter(cursor)?;
     Ok(name)
+}
+
+/// Parses the value of SET TIME ZONE. `None` is the default.
+fn time_zone(cursor: &mut Cursor) -> Result<Option<String>, SqlError> {
+    if cursor.eat("local") || cursor.eat("default") {
+        Ok(None)
+    } else if cursor.eat("interval") {
+        interval(cursor).map(Some)
+    } else {
+        cursor.option_value().map(Some)
+    }
 }

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Runs PostgreSQL's isolation specs with its isolationtester, and compares the whole output with the expected one.
 
-    scripts/launcher.sh 1 scripts/conformance/isolation.py [--update]      fails if a spec of isolation.txt does not pass
-    scripts/launcher.sh 1 scripts/conformance/isolation.py --show nowait skip-locked
+    scripts/e2e/isolation.sh [--update]      fails if a spec of isolation.txt does not pass
+    scripts/e2e/isolation.sh --show nowait skip-locked
 
 PGHOST, PGPORT and PGUSER name the server. Only --update runs all specs.
 """

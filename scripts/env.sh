@@ -17,6 +17,8 @@ if [[ -n ${CI:-} && ${CI:-} != false && -z ${CARGO_TARGET_DIR:-} ]]; then
     CARGO_TARGET_DIR=$cache/target
     # Each clone compiles our crates anew. Incremental compilation and line tables would only add to that.
     export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+    # Without link-time optimisation, functions are only inlined within a unit.
+    export CARGO_PROFILE_DEV_CODEGEN_UNITS=1
 fi
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target}
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Replays all fuzz corpora, then runs each fuzz target for a while.
 #
-#     scripts/fuzz.sh [--seconds 20] [--seed 1] [--no-run] [TARGET...]
+#     scripts/fuzz.sh [--seconds 20] [--seed 1] [--unguided] [TARGET...]
 #
 # A target is a file in fuzz/fuzz_targets. Its corpus is the directory fuzz/corpus/<target>, its dictionary
 # the file fuzz/dictionaries/<target>.dict.
@@ -11,6 +11,9 @@
 #
 # With seed 1 each run starts from the corpus alone, so its result does not depend on earlier runs. With any
 # other seed a run continues from the inputs that earlier runs with that seed have found.
+#
+# The fuzzer is guided by coverage, so all crates are compiled again with instrumentation. With --unguided it uses the
+# libraries of the tests, and only mutates the corpus.
 
 set -euo pipefail
 source "$(dirname -- "${BASH_SOURCE[0]}")/env.sh"
@@ -18,14 +21,14 @@ cd -- "$root"
 
 seconds=20
 seed=1
-runs=yes
+guided=yes
 targets=()
 while [[ $# -gt 0 ]]; do
     case $1 in
         --seconds) seconds=${2:?--seconds needs a number}; shift ;;
         --seed) seed=${2:?--seed needs a number}; shift ;;
-        --no-run) runs=no ;;
-        -*) sed -n '2,13s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"; exit 2 ;;
+        --unguided) guided=no ;;
+        -*) sed -n '2,16s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"; exit 2 ;;
         *) targets+=("$1") ;;
     esac
     shift
@@ -40,14 +43,20 @@ if [[ ${#targets[@]} -eq 0 ]]; then
     exit 0
 fi
 
-# The flags in fuzz/.cargo/config.toml apply only if cargo is started in that directory.
-triple=x86_64-unknown-linux-gnu
-(cd fuzz && cargo build --locked --release --target "$triple" --bins)
-[[ $runs == yes ]] || exit 0
+if [[ $guided == yes ]]; then
+    # The flags in fuzz/.cargo/config.toml apply only if cargo is started in that directory.
+    triple=x86_64-unknown-linux-gnu
+    (cd fuzz && cargo build --locked --profile fuzz --target "$triple" --bins)
+    programs=$CARGO_TARGET_DIR/$triple/fuzz
+else
+    # With these packages and any test, cargo selects the same features as for the stage `tests`.
+    cargo build --locked --workspace --exclude shardforge-io-real --test purity "${targets[@]/#/--bin=}"
+    programs=$CARGO_TARGET_DIR/debug
+fi
 
 run() {
     local target=$1 binary corpus found artifacts words count inputs=() options
-    binary=$CARGO_TARGET_DIR/$triple/release/$target
+    binary=$programs/$target
     corpus=fuzz/corpus/$target
     found=$CARGO_TARGET_DIR/fuzz-found/$target-$seed
     [[ $seed != 1 ]] || rm -rf -- "$found"
@@ -55,6 +64,7 @@ run() {
     mkdir -p "$found" "$artifacts"
     [[ -d $corpus ]] && inputs=("$corpus")
     options=(-artifact_prefix="$artifacts/" -timeout=10 -rss_limit_mb=2048 -print_final_stats=1)
+    [[ $guided == yes ]] || options+=(-keep_seed=1)
     # One input of this target starts a node and runs many statements.
     [[ $target != sql_statements ]] || options+=(-timeout=60 -len_control=0 -max_len=2048)
     words=fuzz/dictionaries/$target.dict

@@ -13,7 +13,11 @@ set -euo pipefail
 source "$(dirname -- "${BASH_SOURCE[0]}")/env.sh"
 cd -- "$root"
 
-stages=(setup fmt archive clippy docs house tests server symbols instructions e2e fuzz)
+stages=(setup fmt archive clippy docs server symbols instructions e2e house tests fuzz)
+# The server's core is compiled on one thread, and its tests mostly wait. So in a run of all stages, these stages use the idle
+# processor time meanwhile. Their results do not depend on time.
+background=(house tests)
+checked=(--release --workspace --exclude shardforge-fuzz)
 not_server=(--workspace --exclude shardforge-io-real)
 server=(--release -p shardforge-io-real)
 server_binary=$CARGO_TARGET_DIR/release/shardforge
@@ -33,23 +37,20 @@ about() {
         symbols) echo "the server contains no simulated clock and no planted bug" ;;
         instructions) echo "typical operations need at most 2 % more instructions than is recorded" ;;
         e2e) echo "the server's tests: processes, psql, pgbench" ;;
-        fuzz) echo "replay the fuzz corpora, then fuzz each target for 20 s" ;;
+        fuzz) echo "replay the fuzz corpora, then mutate each for 20 s" ;;
         docs) echo "cargo doc, warnings are errors" ;;
     esac
 }
 
 stage_setup() { "$here/setup.sh" --for test "${setup[@]}"; }
 
-stage_fmt() {
-    cargo fmt --all --check
-    [[ ! -f fuzz/Cargo.toml ]] || cargo fmt --manifest-path fuzz/Cargo.toml --all --check
-}
+stage_fmt() { cargo fmt --all --check; }
 
 # Use the server's profile, so that build scripts compile its C code (such as the allocator) only once.
 stage_clippy() {
-    cargo clippy --locked --release --workspace --all-targets -- -D warnings
+    cargo clippy --locked "${checked[@]}" --all-targets -- -D warnings
     # --all-targets omits a target with `test = false`.
-    cargo clippy --locked --release --workspace --test nodes -- -D warnings
+    cargo clippy --locked "${checked[@]}" --test nodes -- -D warnings
 }
 
 # All stages must select the same packages. Another selection, such as `-p shardforge-core`, enables other features of
@@ -85,10 +86,13 @@ stage_symbols() {
 stage_e2e() {
     # The tests must also pass on a disk that other files have mostly filled.
     export SHARDFORGE_STORAGE_DISK_WARN_PERCENT=98 SHARDFORGE_STORAGE_DISK_FULL_PERCENT=99
-    cargo test --locked "${server[@]}"
-    # This also builds the launcher's program. The stage `tests` has compiled the dependencies.
+    # The unit tests compile the crate a second time, which takes minutes with optimisation.
+    cargo test --locked "${server[@]}" --lib --config profile.release.package.shardforge-io-real.opt-level=0
+    # This also builds the launcher's program. The stage `tests` has the same dependencies.
     SHARDFORGE_BIN=$server_binary cargo test --locked "${not_server[@]}" --test nodes -- --test-threads 1 --skip ::long::
     export LAUNCHER_BIN=$CARGO_TARGET_DIR/debug/launcher
+    cargo test --locked "${server[@]}" --bins --test '*'
+    cargo test --locked "${server[@]}" --doc
     local script any=no
     for script in scripts/e2e/*.sh; do
         [[ -f $script ]] || continue
@@ -99,24 +103,14 @@ stage_e2e() {
     [[ $any == yes ]] || echo "scripts/e2e contains no scripts"
 }
 
-# The server's core is compiled on one thread. So the programs of the later stages are compiled beside the stages `house`
-# and `tests`, whose results do not depend on time. An error appears again in the stage that needs the program.
-build_ahead() {
-    use_rocksdb_archive
-    cargo test --locked "${server[@]}" --no-run
-    stage_server
-    "$here/instructions.sh" --no-run
-    "$here/fuzz.sh" --no-run
-}
-
 stage_instructions() { "$here/instructions.sh"; }
 
-stage_fuzz() { "$here/fuzz.sh"; }
+stage_fuzz() { "$here/fuzz.sh" --unguided; }
 
 # The same profile as for clippy, so that checked crates are reused.
 stage_docs() {
     RUSTDOCFLAGS="-D warnings --cfg madsim --cfg tokio_unstable" \
-        cargo doc --locked --no-deps --release --workspace --lib
+        cargo doc --locked --no-deps "${checked[@]}" --lib
 }
 
 setup=()
@@ -152,25 +146,46 @@ table() {
 }
 verdict() { [[ $1 == 0 ]] && echo ok || echo FAILED; }
 
-for stage in "${stages[@]}"; do
-    printf '\n== %s: %s\n' "$stage" "$(about "$stage")"
-    stage_began=$SECONDS
-    case $stage in clippy | server | instructions | e2e | docs) use_rocksdb_archive ;; esac
-    if [[ $stage == house && ${#chosen[@]} == 0 ]]; then
-        # With job control the builds get a process group, which ends with this script.
-        set -m
-        build_ahead </dev/null >/dev/null 2>&1 &
-        set +m
-        ahead=$!
-        trap 'kill -- "-$ahead" 2>/dev/null || true' EXIT
-    elif [[ $stage == server ]]; then
-        wait
-    fi
+logs=$(mktemp -d)
+lane=
+trap '[[ -z $lane ]] || kill -- "-$lane" 2>/dev/null || true; rm -rf -- "$logs"' EXIT
+
+# Runs a stage, and writes its seconds and its exit code to a file.
+run_stage() {
+    local stage_began=$SECONDS code
+    case $1 in clippy | server | instructions | e2e | docs) use_rocksdb_archive ;; esac
     set +e
-    (set -e; "stage_$stage")
+    (set -e; "stage_$1")
     code=$?
     set -e
-    results+=("$stage $((SECONDS - stage_began)) $(verdict "$code")")
+    echo "$((SECONDS - stage_began)) $code" >"$logs/$1.result"
+}
+
+run_background() {
+    renice -n 19 -p "$BASHPID" >/dev/null
+    for stage in "${background[@]}"; do
+        run_stage "$stage" >"$logs/$stage.log" 2>&1
+        grep -q ' 0$' "$logs/$stage.result" || echo "the stage $stage has failed in the background: $logs/$stage.log" >&2
+    done
+}
+
+for stage in "${stages[@]}"; do
+    printf '\n== %s: %s\n' "$stage" "$(about "$stage")"
+    if [[ $stage == archive && ${#chosen[@]} == 0 ]]; then
+        # With job control the stages get a process group, which ends with this script.
+        set -m
+        run_background </dev/null &
+        set +m
+        lane=$!
+    fi
+    if [[ -n $lane && " ${background[*]} " == *" $stage "* ]]; then
+        wait
+        cat -- "$logs/$stage.log"
+    else
+        run_stage "$stage"
+    fi
+    read -r seconds code <"$logs/$stage.result"
+    results+=("$stage $seconds $(verdict "$code")")
     if [[ $code -ne 0 ]]; then
         failed=1
         [[ $keep_going == yes ]] || break

@@ -96,6 +96,12 @@ impl SecretRng {
         }
     }
 
+    /// Returns a generator for another thread. Its secret consists of the next 256 bits of this one.
+    pub fn fork(&mut self) -> Self {
+        let words = [(); 4].map(|()| self.next_u64().to_be_bytes());
+        Self::new(&std::array::from_fn(|at| words[at / 8][at % 8]), 0)
+    }
+
     /// Returns 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
         let word = (self.counter % 4) as usize;

@@ -161,7 +161,6 @@ fn extensions_have_their_documented_limits() {
         ),
         ("select crypt('a', gen_salt('bf', 31))", "ERROR 54001"),
         ("select crypt('a', 'xy')", "ERROR 0A000"),
-        ("select pgp_sym_encrypt('a', 'b')", "ERROR 0A000"),
         ("drop extension pgcrypto", "ERROR 2BP01"),
         ("create extension bloom; create index on t using bloom (s)", "CREATE INDEX"),
         ("drop extension bloom", "ERROR 2BP01"),

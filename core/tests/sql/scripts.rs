@@ -81,6 +81,7 @@ scripts! {
     rare_statements_of_frameworks: "frameworks.slt",
     the_standard_views_list_what_a_view_uses: "view_usage.slt",
     keys: "keys.slt",
+    pgp: "pgp.slt",
     transactions: "transactions.slt",
     mixed: "mixed.slt",
     savepoints: "savepoints.slt",

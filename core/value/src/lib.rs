@@ -36,6 +36,7 @@ pub mod datum;
 pub mod expr;
 pub mod functions;
 pub mod nearest;
+mod pgp;
 pub mod revision;
 pub mod search;
 pub mod terms;

@@ -11,7 +11,7 @@ use crate::context::sequence::{self, SequenceCall};
 use shardforge_base::error::SqlError;
 use shardforge_kv::txn::advisory::AdvisoryKind;
 use shardforge_value::datum::{Datum, Row};
-use shardforge_value::functions::{FunctionId, crypt};
+use shardforge_value::functions::{FunctionId, crypt, pgp_convert};
 
 /// Maximum duration of `pg_sleep`.
 const SLEEP_SECONDS_MAX: f64 = 86_400.0 * 365.0;
@@ -23,6 +23,7 @@ pub(crate) enum WaitingCall {
     Sleep,
     Crypt,
     Query,
+    Pgp,
     Blockers,
     LargeObject,
     Sequence(SequenceCall),
@@ -71,6 +72,7 @@ pub(crate) fn implementation(oid: u32) -> Option<WaitingCall> {
         }
         _ if FunctionId(oid) == FunctionId::QUERY_ROWS => WaitingCall::Query,
         _ if FunctionId(oid) == FunctionId::CRYPT => WaitingCall::Crypt,
+        _ if FunctionId(oid).is_pgp() => WaitingCall::Pgp,
         _ if FunctionId(oid).is_routine() => WaitingCall::Routine,
         _ => return None,
     })
@@ -100,6 +102,11 @@ impl WaitingCall {
                 context.services.compute(move || crypt(args[0].get()?, args[1].get()?)).await
             }
             Self::LargeObject => Box::pin(large_object_calls::perform(name, &args, context)).await,
+            Self::Pgp => {
+                let mut rng = Box::new(context.services.rng.borrow_mut().fork());
+                let name = name.to_owned();
+                context.services.compute(move || pgp_convert(&name, &args, &mut rng)).await
+            }
             Self::Sleep => Ok(sleep(&args, context).await),
             Self::Sequence(call) => sequence::perform(context, call, &args).await,
             Self::Advisory(call) => Box::pin(advisory::perform(context, call, &args)).await,

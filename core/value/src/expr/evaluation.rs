@@ -195,7 +195,10 @@ impl<'a> Evaluation<'a> {
 /// Whether a call may wait, or must not be repeated.
 pub(super) fn has_effect(def: &FunctionDef) -> bool {
     let id = FunctionId(def.oid);
-    def.volatility == Volatility::Volatile || id.is_routine() || id == FunctionId::CRYPT
+    def.volatility == Volatility::Volatile
+        || id.is_routine()
+        || id == FunctionId::CRYPT
+        || id.is_pgp()
 }
 
 /// Returns the size of a value in bytes, or 0 if it is small.

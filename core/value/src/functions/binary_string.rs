@@ -221,7 +221,7 @@ fn base64_value(c: char) -> Option<u32> {
     })
 }
 
-fn decode_base64(string: &str) -> Result<Vec<u8>, SqlError> {
+pub(super) fn decode_base64(string: &str) -> Result<Vec<u8>, SqlError> {
     let fail = |message: String| SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message);
     let mut out = Vec::with_capacity(string.len() * 3 / 4);
     let (mut bits, mut count, mut padding) = (0u32, 0, 0);

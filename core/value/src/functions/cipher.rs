@@ -6,7 +6,7 @@ use aes::{Aes128, Aes192, Aes256};
 use blowfish::Blowfish;
 use shardforge_base::error::{SqlError, SqlState};
 
-use super::registry::{FunctionDef, Outcome, SetOutcome, invalid};
+use super::registry::{FunctionDef, Outcome, invalid};
 use crate::datum::Datum;
 use crate::types::bounds::{Allowance, check_size};
 
@@ -60,7 +60,12 @@ functions!(
                     1
                 }))
             }
-            ("des" | "3des" | "des3" | "cast5", ..) | ("bf" | "blowfish", "cfb", _) => {
+            ("des", "cbc" | "ecb", _) => job.run::<des::Des>(&resized(key, 8)),
+            ("3des" | "des3", "cbc" | "ecb", _) => job.run::<des::TdesEde3>(&resized(key, 24)),
+            ("cast5", "cbc" | "ecb", len) => {
+                job.run::<cast5::Cast5>(&resized(key, len.clamp(5, 16)))
+            }
+            ("bf" | "blowfish", "cfb", _) => {
                 return Err(SqlError::unsupported(format!("the cipher {name}")));
             }
             _ => return wrong("No such cipher algorithm"),
@@ -69,37 +74,6 @@ functions!(
             let step = if encrypts { "Encryption" } else { "Decryption" };
             SqlError::new(SqlState::new("39000"), format!("{} error: {step} failed", function.name))
         })
-    }
-
-    #[sql(15010 pgp_sym_encrypt(TEXT, TEXT) -> BYTEA, Volatile)]
-    #[sql(15011 pgp_sym_encrypt(TEXT, TEXT, TEXT) -> BYTEA, Volatile)]
-    #[sql(15012 pgp_sym_encrypt_bytea(BYTEA, TEXT) -> BYTEA, Volatile)]
-    #[sql(15013 pgp_sym_encrypt_bytea(BYTEA, TEXT, TEXT) -> BYTEA, Volatile)]
-    #[sql(15014 pgp_sym_decrypt(BYTEA, TEXT) -> TEXT, Immutable)]
-    #[sql(15015 pgp_sym_decrypt(BYTEA, TEXT, TEXT) -> TEXT, Immutable)]
-    #[sql(15016 pgp_sym_decrypt_bytea(BYTEA, TEXT) -> BYTEA, Immutable)]
-    #[sql(15017 pgp_sym_decrypt_bytea(BYTEA, TEXT, TEXT) -> BYTEA, Immutable)]
-    #[sql(15018 pgp_pub_encrypt(TEXT, BYTEA) -> BYTEA, Volatile)]
-    #[sql(15019 pgp_pub_encrypt(TEXT, BYTEA, TEXT) -> BYTEA, Volatile)]
-    #[sql(15020 pgp_pub_encrypt_bytea(BYTEA, BYTEA) -> BYTEA, Volatile)]
-    #[sql(15021 pgp_pub_encrypt_bytea(BYTEA, BYTEA, TEXT) -> BYTEA, Volatile)]
-    #[sql(15022 pgp_pub_decrypt(BYTEA, BYTEA) -> TEXT, Immutable)]
-    #[sql(15023 pgp_pub_decrypt(BYTEA, BYTEA, TEXT) -> TEXT, Immutable)]
-    #[sql(15024 pgp_pub_decrypt(BYTEA, BYTEA, TEXT, TEXT) -> TEXT, Immutable)]
-    #[sql(15025 pgp_pub_decrypt_bytea(BYTEA, BYTEA) -> BYTEA, Immutable)]
-    #[sql(15026 pgp_pub_decrypt_bytea(BYTEA, BYTEA, TEXT) -> BYTEA, Immutable)]
-    #[sql(15027 pgp_pub_decrypt_bytea(BYTEA, BYTEA, TEXT, TEXT) -> BYTEA, Immutable)]
-    #[sql(15028 pgp_key_id(BYTEA) -> TEXT, Immutable)]
-    #[sql(15029 armor(BYTEA) -> TEXT, Immutable)]
-    #[sql(15030 armor(BYTEA, TEXT_ARRAY, TEXT_ARRAY) -> TEXT, Immutable)]
-    #[sql(15031 dearmor(TEXT) -> BYTEA, Immutable)]
-    fn refuse_pgp(function: &FunctionDef) -> Outcome {
-        Err(SqlError::unsupported(format!("the OpenPGP function {}", function.name)))
-    }
-
-    #[sql(15009 pgp_armor_headers(TEXT) -> RECORD {key: TEXT, value: TEXT}, Immutable)]
-    fn refuse_pgp_headers() -> SetOutcome {
-        Err(SqlError::unsupported("the OpenPGP function pgp_armor_headers"))
     }
 );
 

@@ -53,6 +53,7 @@ mod network;
 mod number_format;
 mod password;
 mod pattern_matching;
+mod pgp;
 mod privileges;
 mod range;
 mod registry;
@@ -89,6 +90,7 @@ pub use arguments::{Arguments, FromArguments, FromDatum};
 pub use form::FormFunction;
 pub use hook::BindHook;
 pub use password::crypt;
+pub use pgp::pgp_convert;
 pub(crate) use registry::call_id;
 pub use registry::{
     FunctionDef, FunctionId, Implementation, NativeFn, OperatorDef, SetFn, SetRows, Volatility,

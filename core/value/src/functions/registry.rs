@@ -59,6 +59,11 @@ impl FunctionId {
     /// Replaces elements of an array or of a `jsonb` value.
     pub const ASSIGN: Self = Self(9214);
 
+    /// Whether it encrypts or decrypts an OpenPGP message. The evaluation waits while a worker does that.
+    pub fn is_pgp(self) -> bool {
+        matches!(self.0, 15010..=15027)
+    }
+
     /// Whether the executor computes the result while the evaluation waits.
     pub fn is_routine(self) -> bool {
         Self::ROUTINES.contains(&self) || self == Self::CHECK_DOMAIN
@@ -208,6 +213,8 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::password::FUNCTIONS,
     super::password::DECLARATIONS,
     super::pattern_matching::FUNCTIONS,
+    super::pgp::FUNCTIONS,
+    super::pgp::DECLARATIONS,
     super::privileges::FUNCTIONS,
     super::privileges::DECLARATIONS,
     super::range::FUNCTIONS,

@@ -71,6 +71,7 @@ fn resolutions(position: u32) -> Resolutions {
         types: [(vec!["app".into(), "mood".into()], (16_410, false))].into(),
         literals: [(("01/02/2025".into(), 1082, -1), literal)].into(),
         pending: None,
+        has_forms: false,
     }
 }
 

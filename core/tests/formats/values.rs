@@ -493,7 +493,7 @@ fn extension() -> ExtensionDescriptor {
     ExtensionDescriptor { oid: 16_430, database: 5, name, schema }
 }
 
-fn catalog() -> [Case; 15] {
+fn catalog() -> [Case; 16] {
     let (schema, ty, view) = objects();
     let database =
         DatabaseDescriptor { oid: 16_390, name: "app".to_owned(), owner: 10, ..Default::default() };

@@ -25,7 +25,10 @@ fn do_nothing_waits_for_the_writer_of_an_overlapping_row() {
     for (level, end, expected) in [
         ("read committed", "commit", "INSERT 0 0"),
         ("read committed", "rollback", "INSERT 0 1"),
-        ("repeatable read", "commit", "40001"),
+        ("repeatable read; set transaction_retry = off", "commit", "40001"),
+        ("repeatable read; table t", "commit", "40001"),
+        // Unlike PostgreSQL, the node repeats a block whose replies stay the same.
+        ("repeatable read", "commit", "INSERT 0 0"),
     ] {
         let mut world = World::new();
         let (first, second) = (world.client(), world.client());

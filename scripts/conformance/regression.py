@@ -26,6 +26,8 @@ import report
 
 HERE = Path(__file__).parent
 COUNTS = HERE / "counts.txt"
+# The most statements that can be equal by chance. A sample depends on the generated keys of the rows.
+VARYING = {"tablesample": 8}
 # The files about features that docs/SQL.md excludes.
 EXCLUDED = {
     "C functions": "create_function_c create_type indirect_toast",
@@ -138,7 +140,7 @@ def fallen(counts):
         name, equal, total = line.split()
         now, now_total = counts.get(name, (0, 0))
         # Another minor version of PostgreSQL may have fewer statements.
-        if now < int(equal) - max(0, int(total) - now_total):
+        if now + VARYING.get(name, 0) < int(equal) - max(0, int(total) - now_total):
             yield f"{name}: {now} statements are equal, but {equal} are recorded"
 
 

@@ -28,6 +28,7 @@ use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::Field;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
+use shardforge_value::types::DataType;
 use shardforge_value::types::bounds::InputSize;
 use shardforge_value::types::datetime::Moment;
 
@@ -336,8 +337,9 @@ impl<'a> CopyIn<'a> {
         for (field, ordinal) in fields.into_iter().zip(&self.columns) {
             let Some(text) = field else { continue };
             let column = &self.table.columns[*ordinal];
-            let value =
-                field_value(&column.ty, &text, &moment).and_then(|value| size.counted(value));
+            let value = field_value(&column.ty, &text, &moment)
+                .or_else(|error| self.named_object(&column.ty, &text).unwrap_or(Err(error)))
+                .and_then(|value| size.counted(value));
             row[*ordinal] = value.map_err(|error| {
                 let place = format!("{line}, column {}: \"{text}\"", column.name);
                 error.context(&format!("COPY {}, line {place}", self.table.name))
@@ -345,6 +347,13 @@ impl<'a> CopyIn<'a> {
         }
         self.defaults.fill(&mut row).await?;
         Ok(row)
+    }
+
+    /// Converts a field with the help of the catalog, if its type is one like `regclass`.
+    fn named_object(&self, ty: &DataType, text: &str) -> Option<Result<Datum, SqlError>> {
+        let own = ty.element().unwrap_or_else(|| ty.clone());
+        (own.names_objects() || own.names_search_objects())
+            .then(|| planned::assign(&Datum::text(text), &DataType::Text, ty, self.context))
     }
 }
 

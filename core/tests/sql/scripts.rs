@@ -152,6 +152,7 @@ scripts! {
     row_forms: "row_forms.slt",
     variable_parts: "variable_parts.slt",
     merge_triggers: "merge_triggers.slt",
+    combined_features: "combined_features.slt",
     domain_defaults: "domain_defaults.slt",
     domain_expressions: "domain_expressions.slt",
     body_columns: "body_columns.slt",

@@ -297,6 +297,13 @@ fn sort_key(item: &OrderItem, expr: Expr) -> SortKey {
 /// Adds the columns in `used` as keys if the whole primary key of their table is grouped by: they depend on it.
 /// Returns the OIDs of these tables.
 fn add_dependent_columns(scope: &Scope, keys: &mut Vec<Expr>, used: &[usize]) -> Vec<u32> {
+    // A widened integer of USING determines the column of its side. Views of earlier programs rely on that.
+    for own in scope.columns.iter().filter(|own| own.cast_from.is_some()) {
+        let (key, is_integer) = (Expr::Column(own.index), matches!(own.ty, DataType::Int4 | DataType::Int8));
+        if is_integer && keys.contains(&own.value(key.clone())) && !keys.contains(&key) {
+            keys.push(key);
+        }
+    }
     let mut tables = Vec::new();
     for (table, primary) in primary_keys(scope) {
         let covered = primary.iter().all(|column| keys.contains(&Expr::Column(*column)));

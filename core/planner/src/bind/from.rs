@@ -255,45 +255,36 @@ impl Binder<'_> {
             self.note_column((l.table_oid, l.attnum));
             self.note_column((r.table_oid, r.attnum));
             let typed = |column: &ScopeColumn| {
-                Typed::new(Expr::Column(column.index), column.ty.clone(), name.position)
+                Typed::new(column.value(Expr::Column(column.index)), column.ty.clone(), name.position)
                     .collated(column.collation.clone())
             };
             let test = self.compare("=", CompareOp::Eq, typed(&l), typed(&r), name.position)?;
             merged.conditions.push(test.expr);
             let (exprs, ty) = self.unify("JOIN/USING", vec![typed(&l), typed(&r)])?;
-            // Integers of all widths, and strings with the same meaning of trailing blanks, need no cast.
-            let fits = |own: &ScopeColumn| match (&own.ty, &ty) {
-                (DataType::Int2 | DataType::Int4, DataType::Int4 | DataType::Int8) => true,
-                (own, _) if own.is_string() => {
-                    kind != JoinType::Right
-                        || matches!(own, DataType::Char(_)) == matches!(ty, DataType::Char(_))
-                }
-                (own, _) => own.oid() == ty.oid(),
+            let side = shown_side(kind, [&l.ty, &r.ty], &ty);
+            let own = [&l, &r][side];
+            let collation = match kind {
+                JoinType::Full => self.merged(&l.collation, &r.collation, 0)?,
+                _ => own.collation.clone(),
             };
-            let (index, table_oid, attnum) = match kind {
-                JoinType::Inner | JoinType::Left
-                    if l.ty == ty
-                        || fits(&l) && (kind == JoinType::Left || r.ty != ty || ty.is_string()) =>
-                {
-                    (l.index, l.table_oid, l.attnum)
-                }
-                JoinType::Inner | JoinType::Right if fits(&r) => (r.index, r.table_oid, r.attnum),
-                _ => {
-                    let side = usize::from(kind == JoinType::Right);
-                    merged.computed.push(if kind == JoinType::Full {
-                        Expr::Coalesce(exprs)
-                    } else {
-                        exprs[side].clone()
-                    });
-                    (width + merged.computed.len() - 1, 0, 0)
-                }
+            let mut computed = |value| {
+                merged.computed.push(value);
+                (width + merged.computed.len() - 1, 0, 0, None)
+            };
+            let of_side = |cast_from| (own.index, own.table_oid, own.attnum, cast_from);
+            let (index, table_oid, attnum, cast_from) = match exprs[side].clone() {
+                _ if kind == JoinType::Full => computed(Expr::Coalesce(exprs)),
+                _ if needs_no_cast(kind, &own.ty, &ty) => of_side(own.cast_from.clone()),
+                // Each reference has the cast, so that GROUP BY the column of the side permits it.
+                Expr::Cast { expr, from, .. } if *expr == Expr::Column(own.index) => of_side(Some(Box::new(from))),
+                value => computed(value),
             };
             front.push(ScopeColumn {
                 table: None,
                 schema: None,
                 name: name.text.clone(),
                 ty,
-                collation: self.merged(&l.collation, &r.collation, 0)?,
+                collation,
                 table_oid,
                 attnum,
                 rules: TypeRules::common([l.rules, r.rules]),
@@ -302,7 +293,7 @@ impl Binder<'_> {
                 merged: false,
                 is_whole: false,
                 is_required: false,
-                presence: Presence::Always,
+                presence: Presence::Always, cast_from,
                 origin: ColumnOrigin::Derived,
             });
             left_columns.iter_mut().filter(|c| c.index == l.index).for_each(|c| c.merged = true);
@@ -314,6 +305,19 @@ impl Binder<'_> {
         merged.scope.locked = left.locked.iter().chain(&right.locked).cloned().collect();
         Ok(merged)
     }
+}
+
+/// Whether a value of one side of USING is also one of the common type.
+fn needs_no_cast(kind: JoinType, own: &DataType, common: &DataType) -> bool {
+    let is_padded = |ty: &DataType| matches!(ty, DataType::Char(_));
+    own.oid() == common.oid() || own.is_string() && (kind != JoinType::Right || is_padded(own) == is_padded(common))
+}
+
+/// Returns 0 if a column of USING has the value of the left side, and 1 for the right side.
+fn shown_side(kind: JoinType, [left, right]: [&DataType; 2], common: &DataType) -> usize {
+    let keeps_left = left == common || needs_no_cast(kind, left, common) && (right != common || common.is_string());
+    let prefers_right = !keeps_left && needs_no_cast(kind, right, common);
+    usize::from(kind == JoinType::Right || kind == JoinType::Inner && prefers_right)
 }
 
 /// Applies the aliases of a join to its columns.
@@ -336,7 +340,7 @@ pub(super) fn name_join(join: &Join, scope: &mut Scope) -> Result<(), SqlError> 
     let mut fields = Vec::from_iter(scope.columns.iter().map(super::select::column_field));
     rename(&mut fields, &alias.columns, &alias.name.text)?;
     let mut columns = derived(&alias.name.text, &fields).columns;
-    columns.iter_mut().zip(&scope.columns).for_each(|(new, old)| new.index = old.index);
+    for (new, old) in columns.iter_mut().zip(&mut scope.columns) { (new.index, new.cast_from) = (old.index, old.cast_from.take()); }
     scope.columns = columns;
     Ok(())
 }
@@ -436,7 +440,7 @@ pub(super) fn derived(table: &str, fields: &[Field]) -> Scope {
             merged: false,
             is_whole: false,
             is_required: false,
-            presence: Presence::Always,
+            presence: Presence::Always, cast_from: None,
             origin: ColumnOrigin::Derived,
         })
         .chain(fields.is_empty().then(|| ScopeColumn::of_empty(table)))

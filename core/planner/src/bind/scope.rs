@@ -4,6 +4,7 @@ use crate::catalog::collation::Collation;
 use crate::catalog::objects::TypeRules;
 use crate::plan::LockedTable;
 use shardforge_base::budget;
+use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
 
 /// A column that expressions can name.
@@ -22,6 +23,8 @@ pub(super) struct ScopeColumn {
     pub(super) rules: TypeRules,
     /// Position in the row.
     pub(super) index: usize,
+    /// The type of the value at that position, if USING has given the column another one.
+    pub(super) cast_from: Option<Box<DataType>>,
     /// Whether the column is part of its table's primary key.
     pub(super) primary: bool,
     /// Whether USING or NATURAL has merged the column into another. Then only `table.column` refers to it.
@@ -54,9 +57,21 @@ impl ScopeColumn {
             merged: true,
             is_whole: false,
             is_required: false,
-            presence: Presence::Always,
+            presence: Presence::Always, cast_from: None,
             origin: ColumnOrigin::Derived,
         }
+    }
+
+    /// Returns the type of the value at its position.
+    pub(super) fn type_in_row(&self) -> &DataType {
+        self.cast_from.as_deref().unwrap_or(&self.ty)
+    }
+
+    /// Returns its value for the value at its position.
+    #[inline]
+    pub(super) fn value(&self, in_row: Expr) -> Expr {
+        let Some(from) = self.cast_from.as_deref().cloned() else { return in_row };
+        Expr::Cast { expr: Box::new(in_row), from, to: self.ty.clone(), explicit: false }
     }
 
     /// Returns the column without its name.

@@ -177,7 +177,7 @@ impl Binder<'_> {
                             level.named.push((index, *position));
                         }
                         out.values.push(
-                            Typed::new(level.column(index), column.ty, *position)
+                            Typed::new(column.value(level.column(index)), column.ty, *position)
                                 .collated(column.collation)
                                 .ruled(column.rules),
                         );

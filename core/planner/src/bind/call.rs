@@ -220,7 +220,7 @@ impl Binder<'_> {
             args = self.unify_elements(function, args, position)?;
         }
         candidate.settle(&types_of(&args))?;
-        let mut rules = self.result_rules(function, &args);
+        let rules = self.result_rules(function, &args);
         let mut expr = match self.apply_hook(&mut candidate, &mut args)? {
             // The argument of `pg_typeof` has its effects and its number of rows.
             Some(value)
@@ -242,17 +242,8 @@ impl Binder<'_> {
                 candidate.returns.clone(),
             ),
         };
-        if function.hook == Some(BindHook::PopulateRecord) {
-            match function.returns_set() {
-                true => rules = Default::default(),
-                false => {
-                    expr = restricted(
-                        restricted_row(expr, &candidate.returns),
-                        &candidate.returns,
-                        rules,
-                    )
-                }
-            }
+        if function.hook == Some(BindHook::PopulateRecord) && !function.returns_set() {
+            expr = restricted(restricted_row(expr, &candidate.returns), &candidate.returns, rules);
         }
         Ok(Typed::new(expr, candidate.returns, position).ruled(rules).collated(collation))
     }

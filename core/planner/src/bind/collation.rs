@@ -174,11 +174,11 @@ impl<'a> Binder<'a> {
         Ok(operand.collated(Some(Arc::new(Derivation::Explicit(oid, position)))))
     }
 
-    /// Gives a row of a named type the collations of that type's columns.
+    /// Gives a row of a named type the collations of that type's columns. Another row without any gets those of its domains.
     #[inline]
     pub(super) fn collate_row(&self, value: &mut Typed) {
         if let DataType::Row(row) = scalar(&value.ty)
-            && row.oid != 0
+            && (row.oid != 0 || value.collation.is_none() && !row.rules.is_empty())
         {
             value.collation = self.of_row_type(row);
         }
@@ -195,7 +195,7 @@ impl<'a> Binder<'a> {
         value.collated(collation.or_else(|| implicit(self.names.parameter_collation())))
     }
 
-    fn of_row_type(&self, row: &RowType) -> Collation {
+    pub(super) fn of_row_type(&self, row: &RowType) -> Collation {
         let catalog = self.names.scope()?.catalog;
         if let Some(table) = catalog.table_by_oid(row.oid) {
             return of_fields(table.columns.iter().map(|own| implicit(own.tuning.collation)));

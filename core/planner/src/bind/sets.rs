@@ -10,11 +10,12 @@
 
 use super::binder::{Binder, Clause, SET_BASE, Typed, WINDOW_BASE};
 use super::registry::Candidate;
+use super::types::{restricted, restricted_row};
 use crate::plan::{LogicalPlan, SetCall};
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_value::expr::Expr;
-use shardforge_value::functions;
+use shardforge_value::functions::{self, BindHook};
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::RowType;
 use std::sync::Arc;
@@ -109,7 +110,12 @@ impl Binder<'_> {
         };
         let sets = &mut self.level().sets;
         sets.push(Some(BoundSet { call, ty: ty.clone(), position }));
-        Ok(Typed::new(Expr::Column(SET_BASE + sets.len() - 1), ty, position).ruled(rules))
+        let mut expr = Expr::Column(SET_BASE + sets.len() - 1);
+        // In FROM, the module `table_function` applies the rules.
+        if candidate.function.hook == Some(BindHook::PopulateRecord) && self.level().clause != Clause::From {
+            expr = restricted(restricted_row(expr, &ty), &ty, rules);
+        }
+        Ok(Typed::new(expr, ty, position).ruled(rules))
     }
 
     /// Binds a part of an expression whose operands are not always evaluated. They may not contain set-returning

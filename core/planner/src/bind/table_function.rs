@@ -39,7 +39,7 @@ pub(super) fn plain(name: &str, ty: DataType) -> Field {
 
 impl Rows {
     /// Returns the value of one of its columns, which is at a position of the plan's rows.
-    fn value(&self, at: usize, ty: &DataType) -> Result<Expr, SqlError> {
+    fn value(&self, at: usize, Field { ty, rules, .. }: &Field) -> Result<Expr, SqlError> {
         if self.is_defined {
             let record = cast_to(
                 Typed::new(Expr::Column(at), DataType::Record, 0),
@@ -51,7 +51,7 @@ impl Rows {
             return Ok(restricted(record, ty, TypeRules::of_domain(has_rules.then_some(ty.oid()))));
         }
         let populates = hook_of(&self.call) == Some(BindHook::PopulateRecord);
-        Ok(if populates { restricted_row(Expr::Column(at), ty) } else { Expr::Column(at) })
+        Ok(if populates { restricted(restricted_row(Expr::Column(at), ty), ty, *rules) } else { Expr::Column(at) })
     }
 }
 
@@ -95,7 +95,7 @@ impl Binder<'_> {
             (Vec::new(), Vec::new(), Vec::new(), input.width());
         for rows in functions {
             for field in &rows.fields {
-                exprs.push(rows.value(width + exprs.len(), &field.ty)?);
+                exprs.push(rows.value(width + exprs.len(), field)?);
             }
             calls.push(rows.call);
             fields.extend(rows.fields);
@@ -214,6 +214,7 @@ impl Binder<'_> {
         let mut row = RowType::new(fields.collect::<Result<_, SqlError>>()?);
         row.rules = TypeRules::of_fields(list.iter().map(|(_, ty)| self.type_rules(ty)));
         known.map_or(Ok(()), |known| check_defined(&known, &row))?;
+        rows.fields[0].collation = self.of_row_type(&row);
         (rows.fields[0].ty, rows.is_defined) = (DataType::Row(Arc::new(row)), true);
         populate(&mut rows.call, &rows.fields[0].ty);
         Ok(())

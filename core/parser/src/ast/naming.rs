@@ -28,6 +28,7 @@ fn figure(expr: &Expr) -> (Option<String>, u8) {
         ExprKind::Subscript { operand, .. }
         | ExprKind::Slice { operand, .. }
         | ExprKind::Collate { operand, .. } => figure(operand),
+        ExprKind::Field { operand, .. } if expr.is_all_fields() => figure(operand),
         ExprKind::Field { field, .. } => strong(&field.text),
         ExprKind::Exists(_) => strong("exists"),
         ExprKind::ArrayQuery(_) | ExprKind::Array(_) => strong("array"),

@@ -47,10 +47,7 @@ fn part(cursor: &mut Cursor, operand: Box<Expr>, position: u32) -> Result<Expr, 
                 position,
             });
         }
-        // Before an operator, `name.*` is the row as one value.
-        let is_operand = cursor.dialect.level(cursor.parser) != crate::precedence::Precedence::End;
-        let is_name = matches!(operand.kind, ExprKind::Column(_));
-        return Ok(if is_operand && is_name { *operand } else { operand.all_fields() });
+        return Ok(operand.all_fields());
     }
     let bound = |cursor: &mut Cursor, end: Token| {
         (cursor.peek() != Some(&end)).then(|| cursor.expr().map(Box::new)).transpose()

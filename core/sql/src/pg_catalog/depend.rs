@@ -9,7 +9,7 @@ use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_value::datum::Row;
 use shardforge_value::search::dictionary::TextDictionary;
 use shardforge_value::types::type_table::TYPES;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// OIDs of `pg_type`,  `pg_class`, `pg_constraint` and `pg_attrdef`.
 const TYPE: u32 = 1247;
@@ -29,13 +29,17 @@ const POLICY: u32 = 3256;
 
 pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
     let (catalog, database, mut rows) = (&source.catalog, source.database, Vec::new());
+    // An array type has no row that leads to its element type.
+    let definitions = catalog.types(database).map(|own| &own.descriptor.definition);
+    let elements = BTreeMap::from_iter(definitions.map(|own| (own.array_oid, own.oid)));
     let mut add = |(class, oid): (u32, u32), used: BTreeSet<u32>| {
         let whole = catalog
             .range_of_part(oid)
             .map(|range| catalog.routine(oid).map_or(range, |own| own.returns.oid()));
         let kind =
             |used| if (class, oid) == (RELATION, used) || whole == Some(used) { "i" } else { "n" };
-        let wanted = used.into_iter().filter(|used| is_wanted(source, oid, *used));
+        let used = used.into_iter().map(|oid| elements.get(&oid).copied().unwrap_or(oid));
+        let wanted = used.filter(|used| is_wanted(source, oid, *used));
         rows.extend(wanted.map(|used| edge(source, (class, oid), (used, 0), kind(used))));
     };
     catalog.types(database).for_each(|own| {

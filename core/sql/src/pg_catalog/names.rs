@@ -101,7 +101,8 @@ pub(crate) fn name_of(context: &ExecContext, ty: &DataType, oid: u32) -> Option<
     match ty {
         DataType::Regclass => match catalog.relation_by_oid(oid) {
             Some(relation) => Some(relation_name(context, &catalog, relation)),
-            None => views::by_oid(oid).map(|view| view.name.to_owned()),
+            None if is_composite(&catalog, oid) => defined_name(context, &catalog, oid),
+None => views::by_oid(oid).map(|view| view.name.to_owned()),
         },
         DataType::Regtype => {
             if let Some(name) = defined_name(context, &catalog, oid) {
@@ -249,8 +250,17 @@ pub(super) fn resolve_class(context: &ExecContext, text: &str) -> Result<Option<
     if let Some(found) = catalog.relation(context.facts.database.oid, path, schema, name) {
         return Ok(Some(found.oid()));
     }
-    let schema = schema.unwrap_or(PG_CATALOG);
-    Ok(views::view(schema, name).map(|view| view.oid))
+    Ok(views::view(schema.unwrap_or(PG_CATALOG), name).map(|view| view.oid).or_else(|| {
+        let ty = catalog.user_type(context.facts.database.oid, path, schema, name)?;
+        // A domain has the type of its base.
+        let is_named = matches!(&ty, DataType::Row(row) if row.name == *name);
+        Some(ty.oid()).filter(|_| is_named)
+    }))
+}
+
+/// Whether an OID is that of a composite type, and so of a row in `pg_class`.
+fn is_composite(catalog: &Catalog, oid: u32) -> bool {
+    catalog.type_by_oid(oid).is_some_and(|own| matches!(&own.ty, DataType::Row(row) if row.oid == oid))
 }
 
 /// `regclassin`

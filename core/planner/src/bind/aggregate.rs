@@ -299,7 +299,8 @@ fn sort_key(item: &OrderItem, expr: Expr) -> SortKey {
 fn add_dependent_columns(scope: &Scope, keys: &mut Vec<Expr>, used: &[usize]) -> Vec<u32> {
     // A widened integer of USING determines the column of its side. Views of earlier programs rely on that.
     for own in scope.columns.iter().filter(|own| own.cast_from.is_some()) {
-        let (key, is_integer) = (Expr::Column(own.index), matches!(own.ty, DataType::Int4 | DataType::Int8));
+        let (key, is_integer) =
+            (Expr::Column(own.index), matches!(own.ty, DataType::Int4 | DataType::Int8));
         if is_integer && keys.contains(&own.value(key.clone())) && !keys.contains(&key) {
             keys.push(key);
         }

@@ -155,7 +155,7 @@ impl Binder<'_> {
             match lookup {
                 Lookup::Column(column) => {
                     let (index, ty) = (column.index, column.type_in_row().clone());
-let cast = column.cast_from.is_some().then(|| Box::new(column.clone()));
+                    let cast = column.cast_from.is_some().then(|| Box::new(column.clone()));
                     let (number, rules) = ((column.table_oid, column.attnum), column.rules);
                     self.respell(names, || {
                         self.present_name(column, depth)
@@ -164,9 +164,11 @@ let cast = column.cast_from.is_some().then(|| Box::new(column.clone()));
                     let collation = column.collation.clone();
                     self.note_column(number);
                     self.record_column(names, depth, Some(number.1));
-let mut value = self.found(depth, index, ty, position);
-if let Some(own) = cast { value = Typed::new(own.value(value.expr), own.ty, position); }
-return Ok(value.collated(collation).ruled(rules));
+                    let mut value = self.found(depth, index, ty, position);
+                    if let Some(own) = cast {
+                        value = Typed::new(own.value(value.expr), own.ty, position);
+                    }
+                    return Ok(value.collated(collation).ruled(rules));
                 }
                 Lookup::Ambiguous => {
                     let name = names.last().map_or("", |name| name.text.as_str());

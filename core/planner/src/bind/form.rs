@@ -129,8 +129,10 @@ impl Binder<'_> {
     pub(super) fn with_rules(&mut self, value: Typed, name: Option<&TypeName>) -> Typed {
         let Some(name) = name else { return value };
         let (expr, rules) = (restricted_row(value.expr, &value.ty), self.type_rules(name));
-let mut value = Typed { expr: restricted(expr, &value.ty, rules), rules, ..value };
-self.collate_row(&mut value); self.collate_domain(&mut value); value
+        let mut value = Typed { expr: restricted(expr, &value.ty, rules), rules, ..value };
+        self.collate_row(&mut value);
+        self.collate_domain(&mut value);
+        value
     }
 
     /// Casts a value explicitly, but does not truncate a string.

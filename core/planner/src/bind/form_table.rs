@@ -71,7 +71,11 @@ impl Binder<'_> {
             };
             let value = self.with_rules(value, column.clauses.returning.as_ref());
             exprs.push(value.expr);
-            fields.push(Field { rules: value.rules, collation: value.collation, ..plain(&column.name.text, value.ty) });
+            fields.push(Field {
+                rules: value.rules,
+                collation: value.collation,
+                ..plain(&column.name.text, value.ty)
+            });
         }
         let rows = LogicalPlan::Expand { input, calls: vec![call], ordinality: false };
         let input = Box::new(self.apply_subqueries(rows, &mut Vec::from_iter(&mut exprs)));

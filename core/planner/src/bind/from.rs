@@ -255,8 +255,12 @@ impl Binder<'_> {
             self.note_column((l.table_oid, l.attnum));
             self.note_column((r.table_oid, r.attnum));
             let typed = |column: &ScopeColumn| {
-                Typed::new(column.value(Expr::Column(column.index)), column.ty.clone(), name.position)
-                    .collated(column.collation.clone())
+                Typed::new(
+                    column.value(Expr::Column(column.index)),
+                    column.ty.clone(),
+                    name.position,
+                )
+                .collated(column.collation.clone())
             };
             let test = self.compare("=", CompareOp::Eq, typed(&l), typed(&r), name.position)?;
             merged.conditions.push(test.expr);
@@ -276,7 +280,9 @@ impl Binder<'_> {
                 _ if kind == JoinType::Full => computed(Expr::Coalesce(exprs)),
                 _ if needs_no_cast(kind, &own.ty, &ty) => of_side(own.cast_from.clone()),
                 // Each reference has the cast, so that GROUP BY the column of the side permits it.
-                Expr::Cast { expr, from, .. } if *expr == Expr::Column(own.index) => of_side(Some(Box::new(from))),
+                Expr::Cast { expr, from, .. } if *expr == Expr::Column(own.index) => {
+                    of_side(Some(Box::new(from)))
+                }
                 value => computed(value),
             };
             front.push(ScopeColumn {
@@ -293,7 +299,8 @@ impl Binder<'_> {
                 merged: false,
                 is_whole: false,
                 is_required: false,
-                presence: Presence::Always, cast_from,
+                presence: Presence::Always,
+                cast_from,
                 origin: ColumnOrigin::Derived,
             });
             left_columns.iter_mut().filter(|c| c.index == l.index).for_each(|c| c.merged = true);
@@ -310,12 +317,14 @@ impl Binder<'_> {
 /// Whether a value of one side of USING is also one of the common type.
 fn needs_no_cast(kind: JoinType, own: &DataType, common: &DataType) -> bool {
     let is_padded = |ty: &DataType| matches!(ty, DataType::Char(_));
-    own.oid() == common.oid() || own.is_string() && (kind != JoinType::Right || is_padded(own) == is_padded(common))
+    own.oid() == common.oid()
+        || own.is_string() && (kind != JoinType::Right || is_padded(own) == is_padded(common))
 }
 
 /// Returns 0 if a column of USING has the value of the left side, and 1 for the right side.
 fn shown_side(kind: JoinType, [left, right]: [&DataType; 2], common: &DataType) -> usize {
-    let keeps_left = left == common || needs_no_cast(kind, left, common) && (right != common || common.is_string());
+    let keeps_left = left == common
+        || needs_no_cast(kind, left, common) && (right != common || common.is_string());
     let prefers_right = !keeps_left && needs_no_cast(kind, right, common);
     usize::from(kind == JoinType::Right || kind == JoinType::Inner && prefers_right)
 }
@@ -340,7 +349,9 @@ pub(super) fn name_join(join: &Join, scope: &mut Scope) -> Result<(), SqlError> 
     let mut fields = Vec::from_iter(scope.columns.iter().map(super::select::column_field));
     rename(&mut fields, &alias.columns, &alias.name.text)?;
     let mut columns = derived(&alias.name.text, &fields).columns;
-    for (new, old) in columns.iter_mut().zip(&mut scope.columns) { (new.index, new.cast_from) = (old.index, old.cast_from.take()); }
+    for (new, old) in columns.iter_mut().zip(&mut scope.columns) {
+        (new.index, new.cast_from) = (old.index, old.cast_from.take());
+    }
     scope.columns = columns;
     Ok(())
 }
@@ -440,7 +451,8 @@ pub(super) fn derived(table: &str, fields: &[Field]) -> Scope {
             merged: false,
             is_whole: false,
             is_required: false,
-            presence: Presence::Always, cast_from: None,
+            presence: Presence::Always,
+            cast_from: None,
             origin: ColumnOrigin::Derived,
         })
         .chain(fields.is_empty().then(|| ScopeColumn::of_empty(table)))

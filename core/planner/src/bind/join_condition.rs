@@ -76,7 +76,10 @@ impl Binder<'_> {
         let known = lateral.iter().find(|(_, value)| value == expr).map(|(slot, _)| *slot);
         let slot = known.unwrap_or_else(|| {
             let columns = &self.level().scope.columns;
-            let ty = columns.iter().find(|c| Expr::Column(c.index) == *expr).map(|c| c.type_in_row().clone());
+            let ty = columns
+                .iter()
+                .find(|c| Expr::Column(c.index) == *expr)
+                .map(|c| c.type_in_row().clone());
             self.slot_types.push(ty.unwrap_or(shardforge_value::types::DataType::Unknown));
             let slot = SLOT_BASE + self.slot_types.len() - 1;
             lateral.push((slot, expr.clone()));

@@ -292,7 +292,8 @@ impl Binder<'_> {
                 merged: false,
                 is_whole: false,
                 is_required: false,
-                presence: Presence::Always, cast_from: None,
+                presence: Presence::Always,
+                cast_from: None,
                 origin: ColumnOrigin::Derived,
             });
             let scope = Scope { columns: columns.collect(), locked: Vec::new() };

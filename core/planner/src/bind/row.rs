@@ -241,7 +241,9 @@ impl Binder<'_> {
         };
         let items = columns
             .iter()
-            .map(|own| own.value(self.found(depth, own.index, own.type_in_row().clone(), position).expr))
+            .map(|own| {
+                own.value(self.found(depth, own.index, own.type_in_row().clone(), position).expr)
+            })
             .collect();
         let row = Expr::Row { ty: Arc::clone(&ty), items, is_whole: true };
         let collation = of_fields(columns.iter().map(|own| own.collation.clone()));

@@ -57,7 +57,8 @@ impl ScopeColumn {
             merged: true,
             is_whole: false,
             is_required: false,
-            presence: Presence::Always, cast_from: None,
+            presence: Presence::Always,
+            cast_from: None,
             origin: ColumnOrigin::Derived,
         }
     }

@@ -112,7 +112,9 @@ impl Binder<'_> {
         sets.push(Some(BoundSet { call, ty: ty.clone(), position }));
         let mut expr = Expr::Column(SET_BASE + sets.len() - 1);
         // In FROM, the module `table_function` applies the rules.
-        if candidate.function.hook == Some(BindHook::PopulateRecord) && self.level().clause != Clause::From {
+        if candidate.function.hook == Some(BindHook::PopulateRecord)
+            && self.level().clause != Clause::From
+        {
             expr = restricted(restricted_row(expr, &ty), &ty, rules);
         }
         Ok(Typed::new(expr, ty, position).ruled(rules))

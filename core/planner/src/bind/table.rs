@@ -216,7 +216,8 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
         merged: false,
         is_whole: false,
         is_required: false,
-        presence: Presence::Always, cast_from: None,
+        presence: Presence::Always,
+        cast_from: None,
         origin: if let Relation::UserView(_) = relation {
             ColumnOrigin::View
         } else {

@@ -51,7 +51,11 @@ impl Rows {
             return Ok(restricted(record, ty, TypeRules::of_domain(has_rules.then_some(ty.oid()))));
         }
         let populates = hook_of(&self.call) == Some(BindHook::PopulateRecord);
-        Ok(if populates { restricted(restricted_row(Expr::Column(at), ty), ty, *rules) } else { Expr::Column(at) })
+        Ok(if populates {
+            restricted(restricted_row(Expr::Column(at), ty), ty, *rules)
+        } else {
+            Expr::Column(at)
+        })
     }
 }
 

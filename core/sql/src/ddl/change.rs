@@ -488,11 +488,12 @@ impl<'a> TableChange<'a> {
         if self.recursion.only || self.context.open.catalog().await?.children(&self.new).is_empty()
         {
             self.recursion.altered.clear();
+            self.recursion.switched.clear();
         }
         if self.recursion.only {
             inherit::await_copies(&self.old.value, &mut self.new);
         }
-        if self.new == *self.old.value && !self.converts && self.recursion.altered.is_empty() {
+        if self.new == *self.old.value && !self.converts && self.recursion.repeats_nothing() {
             return Ok(());
         }
         let context = self.context;

@@ -49,6 +49,8 @@ pub(super) struct Recursion {
     pub(super) cascade: bool,
     /// The changes of columns that each child repeats.
     pub(super) altered: Vec<(String, ColumnChange)>,
+    /// The row triggers that ENABLE or DISABLE names. Their copies follow, also if their own state stays.
+    pub(super) switched: Vec<String>,
     /// The existing rows of children get these values for new columns.
     first_defaults: FirstDefaults,
     /// The children that have repeated them. Several paths can lead to one.
@@ -56,6 +58,11 @@ pub(super) struct Recursion {
 }
 
 impl Recursion {
+    /// Whether the descriptors show all that the children need.
+    pub(super) fn repeats_nothing(&self) -> bool {
+        self.altered.is_empty() && self.switched.is_empty()
+    }
+
     /// Records a change of a column, unless children do not inherit it.
     pub(super) fn note(&mut self, column: &ColumnDescriptor, change: &ColumnChange) {
         self.first_defaults.entry(column.name.clone()).or_insert_with(|| column.default.clone());
@@ -139,7 +146,7 @@ pub(super) async fn replaced(
     partition_rules::check_table(new)?;
     let keeps_rest = (&old.columns, &old.checks, &old.triggers, &old.foreign_keys)
         == (&new.columns, &new.checks, &new.triggers, &new.foreign_keys)
-        && how.altered.is_empty()
+        && how.repeats_nothing()
         && old.skips_references == new.skips_references;
     let children = context.open.catalog().await?.children(new);
     if children.is_empty() || keeps_rest && (old.indexes == new.indexes || new.routing().is_none())
@@ -202,7 +209,9 @@ async fn follow_table(
             && !new.indexes.iter().any(|own| own.oid == oid && own.options.build.is_some())
     })
     .await?;
-    for wanted in new.triggers.iter().filter(|own| !how.only && !old.triggers.contains(own)) {
+    let is_set =
+        |own: &TriggerDescriptor| !old.triggers.contains(own) || how.switched.contains(&own.name);
+    for wanted in new.triggers.iter().filter(|own| !how.only && is_set(own)) {
         let copy = copy_of(&change.new, wanted.oid);
         let Some(at) = change.new.triggers.iter().position(|own| Some(own.oid) == copy) else {
             continue;

@@ -195,7 +195,11 @@ pub(super) async fn enable(
         TriggerChoice::Named(name) => find(table, name).map(|at| at..at + 1)?,
         TriggerChoice::User | TriggerChoice::All => 0..table.triggers.len(),
     };
+    let is_partitioned = table.routing().is_some();
     for own in &mut table.triggers[chosen] {
+        if is_partitioned && own.kind.has(TriggerKind::ROW) {
+            change.recursion.switched.push(own.name.clone());
+        }
         (own.enabled, own.clauses.mode) = (mode != 'D', matches!(mode, 'R' | 'A').then_some(mode));
     }
     Ok(())

@@ -3,20 +3,24 @@
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::catalog::descriptor::{IndexColumn, TableDescriptor};
 use shardforge_planner::catalog::index::IndexOptions;
+use shardforge_planner::catalog::vector_index::VectorClass;
 use shardforge_value::types::DataType;
 use shardforge_value::types::type_table::oid;
 
 use super::parameters::invalid;
 
-/// Fails as pgvector does for an invalid definition. Any other kind of index passes.
+/// Fails as pgvector does for an invalid definition. Another kind of index cannot have a class for distances.
 pub(super) fn check(
     table: &TableDescriptor,
     keys: &[IndexColumn],
     options: &IndexOptions,
 ) -> Result<(), SqlError> {
-    let Some(method) = options.method.as_deref().filter(|_| options.is_approximate()) else {
-        return Ok(());
-    };
+    let method = options.method.as_deref().unwrap_or("btree");
+    if !options.is_approximate() {
+        let mut names = options.classes.iter().flatten();
+        let foreign = names.find(|name| VectorClass::all().any(|own| own.name == *name));
+        return foreign.map_or(Ok(()), |name| Err(no_class(name, method)));
+    }
     let lacked = [
         (!options.include.is_empty(), "included columns"),
         (keys.len() != 1, "multicolumn indexes"),
@@ -55,14 +59,17 @@ pub(super) fn check(
     }
 }
 
+fn no_class(name: &str, method: &str) -> SqlError {
+    let message =
+        format!("operator class \"{name}\" does not exist for access method \"{method}\"");
+    SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
+}
+
 fn check_class(method: &str, ty: &DataType, options: &IndexOptions) -> Result<(), SqlError> {
     let (state, message) = match (options.vector_class(), options.classes.iter().flatten().next()) {
         (Some(class), _) if class.ty == ty.oid() => return Ok(()),
         (_, None) => return Err(super::index::no_default_class(&ty.base_name(), method)),
-        (None, Some(name)) => (
-            sqlstate::UNDEFINED_OBJECT,
-            format!("operator class \"{name}\" does not exist for access method \"{method}\""),
-        ),
+        (None, Some(name)) => return Err(no_class(name, method)),
         _ if ty.oid() == oid::VARBIT => {
             (sqlstate::FEATURE_NOT_SUPPORTED, format!("type not supported for {method} index"))
         }

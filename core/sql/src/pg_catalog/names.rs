@@ -102,7 +102,7 @@ pub(crate) fn name_of(context: &ExecContext, ty: &DataType, oid: u32) -> Option<
         DataType::Regclass => match catalog.relation_by_oid(oid) {
             Some(relation) => Some(relation_name(context, &catalog, relation)),
             None if is_composite(&catalog, oid) => defined_name(context, &catalog, oid),
-None => views::by_oid(oid).map(|view| view.name.to_owned()),
+            None => views::by_oid(oid).map(|view| view.name.to_owned()),
         },
         DataType::Regtype => {
             if let Some(name) = defined_name(context, &catalog, oid) {
@@ -260,7 +260,9 @@ pub(super) fn resolve_class(context: &ExecContext, text: &str) -> Result<Option<
 
 /// Whether an OID is that of a composite type, and so of a row in `pg_class`.
 fn is_composite(catalog: &Catalog, oid: u32) -> bool {
-    catalog.type_by_oid(oid).is_some_and(|own| matches!(&own.ty, DataType::Row(row) if row.oid == oid))
+    catalog
+        .type_by_oid(oid)
+        .is_some_and(|own| matches!(&own.ty, DataType::Row(row) if row.oid == oid))
 }
 
 /// `regclassin`

@@ -184,8 +184,8 @@ impl QueryPrinter<'_, '_> {
                 find_shared(&right, name, "right")?.index,
             ];
             rest.retain(|at| !sources.contains(at));
-let is_same = own.cast_from.take().is_none() && own.index < GROUPING_BASE;
-let (name, same) = (name.text.clone(), is_same.then_some(own.index));
+            let is_same = own.cast_from.take().is_none() && own.index < GROUPING_BASE;
+            let (name, same) = (name.text.clone(), is_same.then_some(own.index));
             own.index =
                 self.add_column(PrintedColumn { name, same, sources, ..Default::default() });
             item.shared.push(own.index);

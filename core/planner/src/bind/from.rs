@@ -265,7 +265,8 @@ impl Binder<'_> {
             let test = self.compare("=", CompareOp::Eq, typed(&l), typed(&r), name.position)?;
             merged.conditions.push(test.expr);
             let (exprs, ty) = self.unify("JOIN/USING", vec![typed(&l), typed(&r)])?;
-            let side = shown_side(kind, [&l.ty, &r.ty], &ty);
+            let prefers_right = kind == JoinType::Inner && l.ty != ty && r.ty == ty && !(ty.is_string() && l.ty.is_string());
+let side = usize::from(kind == JoinType::Right || prefers_right);
             let own = [&l, &r][side];
             let collation = match kind {
                 JoinType::Full => self.merged(&l.collation, &r.collation, 0)?,
@@ -319,14 +320,6 @@ fn needs_no_cast(kind: JoinType, own: &DataType, common: &DataType) -> bool {
     let is_padded = |ty: &DataType| matches!(ty, DataType::Char(_));
     own.oid() == common.oid()
         || own.is_string() && (kind != JoinType::Right || is_padded(own) == is_padded(common))
-}
-
-/// Returns 0 if a column of USING has the value of the left side, and 1 for the right side.
-fn shown_side(kind: JoinType, [left, right]: [&DataType; 2], common: &DataType) -> usize {
-    let keeps_left = left == common
-        || needs_no_cast(kind, left, common) && (right != common || common.is_string());
-    let prefers_right = !keeps_left && needs_no_cast(kind, right, common);
-    usize::from(kind == JoinType::Right || kind == JoinType::Inner && prefers_right)
 }
 
 /// Applies the aliases of a join to its columns.

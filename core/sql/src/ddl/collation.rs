@@ -6,6 +6,7 @@ use std::rc::Rc;
 use super::linguistic::{are_stored, flag, value};
 use crate::context::execution::ExecContext;
 use crate::execute::planned::PlanFacts;
+use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::IndexId;
 use shardforge_parser::ast::{LinguisticOption, ObjectName, PartitionStrategy};
@@ -200,6 +201,13 @@ pub(super) fn settle(table: &mut TableDescriptor, context: &ExecContext) -> Resu
             || own.options.collation.version.is_some()
             || own.options.stored().any(may_collate)
     };
+    for index in table.indexes.iter().filter(|own| own.unique || own.constraint) {
+        for ty in index.columns.iter().map(|key| index.key_type(table, key.column)) {
+            if ty.has_field_rules() && has_folded_field(ty, &*context.catalog()?) {
+                return Err(nondeterministic("this kind of key"));
+            }
+        }
+    }
     if has_locale && !are_stored(context) {
         return Err(SqlError::unsupported("this collation during an upgrade")
             .hint("Run `shardforge cluster finalize` first."));
@@ -233,6 +241,19 @@ pub(super) fn settle(table: &mut TableDescriptor, context: &ExecContext) -> Resu
         }
     }
     Ok(())
+}
+
+/// Whether a field within a type has a domain with a nondeterministic collation.
+fn has_folded_field(ty: &DataType, catalog: &Catalog) -> bool {
+    budget::step();
+    match ty {
+        DataType::Array(element) => has_folded_field(element, catalog),
+        DataType::Row(row) => {
+            let mut all = row.rules.iter().filter_map(|own| catalog.collation(catalog.domain_collation(own.domain)?));
+            all.any(|own| !own.1.is_deterministic) || row.types().any(|own| has_folded_field(own, catalog))
+        }
+        _ => false, // has no fields
+    }
 }
 
 /// Returns the collations of the keys of an index, by their positions.

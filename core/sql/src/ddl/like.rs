@@ -24,9 +24,8 @@ impl Draft<'_> {
             && let Some(DataType::Row(row)) = self.catalog.data_type(own.definition.oid, -1)
         {
             self.context.authorize(self.catalog, Operation::Whole(privilege::USAGE), row.oid)?;
-            return row.fields.iter().try_for_each(|(name, ty)| {
-                self.copy_column(&ColumnDescriptor::new(0, name, ty.clone()), like).map(drop)
-            });
+            let columns = super::typed_table::columns_of(&row, self.catalog);
+            return columns.iter().try_for_each(|own| self.copy_column(own, like).map(drop));
         }
         let found = names::find(self.context, self.catalog, &like.source)?.ok_or_else(|| {
             let message = format!("relation \"{}\" does not exist", like.source);

@@ -7,7 +7,9 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{AlterTableAction, ColumnChange, TypeName};
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use shardforge_planner::catalog::objects::TypeShape;
+use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::types::DataType;
+use shardforge_value::types::record::RowType;
 
 /// Makes a table depend on a composite type, and returns the columns that the type defines.
 pub(super) async fn link(
@@ -27,14 +29,21 @@ pub(super) async fn link(
     };
     table.of_type = Some(row.oid);
     names::hold_type(context, table.of_type).await?;
-    let (catalog, mut columns) = (context.open.catalog().await?, Vec::new());
+    let catalog = context.open.catalog().await?;
+    Ok(columns_of(row, &catalog))
+}
+
+/// Returns a column for each field of a composite type.
+pub(super) fn columns_of(row: &RowType, catalog: &Catalog) -> Vec<ColumnDescriptor> {
+    let mut columns = Vec::new();
     for ((name, ty), id) in row.fields.iter().zip(0..) {
         let mut column = ColumnDescriptor::new(id, name, ty.clone());
         column.rules = row.rules_at(columns.len());
-        column.reset_default(&catalog);
+        column.tuning.collation = catalog.domain_collation(column.rules.domain);
+        column.reset_default(catalog);
         columns.push(column);
     }
-    Ok(columns)
+    columns
 }
 
 /// ALTER TABLE … OF, or NOT OF without a name.

@@ -265,8 +265,11 @@ impl Binder<'_> {
             let test = self.compare("=", CompareOp::Eq, typed(&l), typed(&r), name.position)?;
             merged.conditions.push(test.expr);
             let (exprs, ty) = self.unify("JOIN/USING", vec![typed(&l), typed(&r)])?;
-            let prefers_right = kind == JoinType::Inner && l.ty != ty && r.ty == ty && !(ty.is_string() && l.ty.is_string());
-let side = usize::from(kind == JoinType::Right || prefers_right);
+            let prefers_right = kind == JoinType::Inner
+                && l.ty != ty
+                && r.ty == ty
+                && !(ty.is_string() && l.ty.is_string());
+            let side = usize::from(kind == JoinType::Right || prefers_right);
             let own = [&l, &r][side];
             let collation = match kind {
                 JoinType::Full => self.merged(&l.collation, &r.collation, 0)?,

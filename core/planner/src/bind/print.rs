@@ -243,6 +243,9 @@ impl Printer<'_> {
             _ if functions::FormFunction::includes(*function) => {
                 return Err(SqlError::unsupported("SQL/JSON or SQL/XML in the catalog"));
             }
+            _ if has_added_argument(*function) => {
+                return Err(SqlError::unsupported("this kind of call in the catalog"));
+            }
             _ => {} // a built-in function
         }
         let args = &*written_arguments(*function, args);
@@ -506,6 +509,12 @@ fn compared(operand: &Expr) -> &Expr {
         } => expr,
         _ => operand,
     }
+}
+
+/// Whether the binder gives a function an argument that a text cannot have.
+fn has_added_argument(function: FunctionId) -> bool {
+    let hook = functions::by_id(function).and_then(|def| def.hook);
+    matches!(hook, Some(BindHook::PopulateRecord | BindHook::EnumRange | BindHook::CollationName))
 }
 
 fn is_now(expr: &Expr) -> bool {

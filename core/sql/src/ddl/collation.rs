@@ -249,8 +249,12 @@ fn has_folded_field(ty: &DataType, catalog: &Catalog) -> bool {
     match ty {
         DataType::Array(element) => has_folded_field(element, catalog),
         DataType::Row(row) => {
-            let mut all = row.rules.iter().filter_map(|own| catalog.collation(catalog.domain_collation(own.domain)?));
-            all.any(|own| !own.1.is_deterministic) || row.types().any(|own| has_folded_field(own, catalog))
+            let mut all = row
+                .rules
+                .iter()
+                .filter_map(|own| catalog.collation(catalog.domain_collation(own.domain)?));
+            all.any(|own| !own.1.is_deterministic)
+                || row.types().any(|own| has_folded_field(own, catalog))
         }
         _ => false, // has no fields
     }

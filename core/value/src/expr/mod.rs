@@ -30,6 +30,7 @@ pub use cast::cast;
 pub use context::{Catalog, EvalContext, SessionInfo};
 pub use evaluation::{Stop, eval, try_eval, try_filter};
 pub use fold::const_fold;
+pub(crate) use pattern::escape_character;
 pub use pattern::like_matches;
 pub use regex::clear_regex_cache;
 pub use regex::{Matches, Search, with_regex};

@@ -14,7 +14,7 @@ const CHARACTERS_PER_UNIT: usize = 32;
 /// # Errors
 ///
 /// 22025 if there is more than one character.
-pub(super) fn escape_character(text: &str) -> Result<Option<char>, SqlError> {
+pub(crate) fn escape_character(text: &str) -> Result<Option<char>, SqlError> {
     let mut chars = text.chars();
     match (chars.next(), chars.next()) {
         (first, None) => Ok(first),

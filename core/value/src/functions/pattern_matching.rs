@@ -9,7 +9,7 @@ use super::array::unnest;
 use super::registry::{Outcome, SetOutcome, int, invalid, text};
 use super::series::column;
 use crate::datum::Datum;
-use crate::expr::{Matches, Search, like_matches, with_regex};
+use crate::expr::{Matches, Search, escape_character, like_matches, with_regex};
 use crate::types::DataType;
 use crate::types::bounds::{ArrayBuilder, check_size};
 
@@ -246,17 +246,28 @@ functions!(
         Ok(int(characters + 1))
     }
 
+    /// `like_escape(pattern, escape)`: returns the same pattern of LIKE with the backslash as its escape character.
+    #[sql(1637 like_escape(TEXT, TEXT) -> TEXT, Immutable)]
+    fn like_escape(pattern: &str, escape: &str) -> Outcome {
+        let (escape, mut out, mut is_escaped) = (escape_character(escape)?, String::new(), false);
+        for c in pattern.chars() {
+            let escapes = !is_escaped && Some(c) == escape;
+            match c {
+                _ if escapes => out.push('\\'),
+                '\\' if !is_escaped => out.push_str(r"\\"),
+                _ => out.push(c),
+            }
+            is_escaped = escapes;
+        }
+        check_size(out.len())?;
+        text(out)
+    }
+
     /// `similar_to_escape(pattern, escape)`: converts a pattern of SIMILAR TO to a regular expression.
     #[sql(1986 similar_to_escape(TEXT, TEXT) -> TEXT, Immutable)]
     #[sql(1987 similar_to_escape(TEXT) -> TEXT, Immutable)]
     fn similar_to_escape(pattern: &str, escape: Option<&str>) -> Outcome {
-        let escape = escape.unwrap_or("\\");
-        let mut characters = escape.chars();
-        let escape = characters.next();
-        if characters.next().is_some() {
-            return Err(SqlError::new(sqlstate::INVALID_ESCAPE_SEQUENCE, "invalid escape string")
-                .hint("Escape string must be empty or one character."));
-        }
+        let escape = escape_character(escape.unwrap_or("\\"))?;
         let mut out = String::from("^(?:");
         let mut separators = ["){1,1}?(", "){1,1}(?:"].into_iter();
         let (mut is_escaped, mut in_class) = (false, false);

@@ -482,3 +482,17 @@ fn planning_computes_only_a_few_expensive_constants() {
         assert!(used.count_total < 1_000_000, "{constant}: {used:?}");
     }
 }
+
+#[test]
+fn a_system_view_pauses_between_the_views_that_it_binds() {
+    let (mut world, client) = start();
+    let create = format!("create view v# as select coalesce({})", repeated("1 + 1", ", ", 500));
+    assert!(!world.query(&client, &repeated(&create, "; ", 100)).contains("ERROR"));
+    for name in ["pg_attribute", "pg_views", "information_schema.views"] {
+        (world.is_work_timed, world.longest_turn) = (true, 0);
+        let before = work::total();
+        world.query(&client, &format!("select count(*) from {name}"));
+        let (turn, all) = (world.longest_turn, work::total() - before);
+        assert!(2 * turn < all, "{name}: a turn of {turn} of {all} units");
+    }
+}

@@ -17,14 +17,14 @@ use shardforge_value::datum::Row;
 use shardforge_value::types::DataType;
 use shardforge_value::types::compound::CompoundType;
 
-pub(super) fn rows(source: &Source<'_>) -> Vec<Row> {
+pub(super) async fn rows(source: &Source<'_>) -> Vec<Row> {
     match source.view.name {
-        "tables" => tables(source),
-        "columns" => columns(source),
+        "tables" => tables(source).await,
+        "columns" => columns(source).await,
         "schemata" => schemata(source),
         "routines" => super::routines::standard_routines(source),
         "triggers" => super::routines::standard_triggers(source),
-        "views" => views(source),
+        "views" => views(source).await,
         "sequences" => sequences(source),
         "table_constraints" => {
             [constraints(source), references::table_constraints(source)].concat()
@@ -43,7 +43,7 @@ fn database<'a>(source: &'a Source<'_>) -> &'a str {
     &source.context.facts.database.name
 }
 
-fn tables(source: &Source<'_>) -> Vec<Row> {
+async fn tables(source: &Source<'_>) -> Vec<Row> {
     let kind = |schema: &str, permanent: &'static str| {
         if is_temporary(schema) { "LOCAL TEMPORARY" } else { permanent }
     };
@@ -75,14 +75,14 @@ fn tables(source: &Source<'_>) -> Vec<Row> {
     let tables =
         source.tables().filter(|table| is_shown(&table.schema) && table.materialized.is_none());
     let views = source.views().filter(|view| is_shown(&view.schema));
-    tables.map(line).chain(views.map(view)).collect()
+    source.collect(&mut tables.map(line).chain(views.map(view))).await
 }
 
 fn updatable(source: &Source<'_>, view: &std::rc::Rc<ViewDescriptor>) -> &'static str {
     if view_is_updatable(source.context, &source.catalog, view) { "YES" } else { "NO" }
 }
 
-fn views(source: &Source<'_>) -> Vec<Row> {
+async fn views(source: &Source<'_>) -> Vec<Row> {
     let line = |view: &std::rc::Rc<ViewDescriptor>| {
         source
             .line()
@@ -104,10 +104,10 @@ fn views(source: &Source<'_>) -> Vec<Row> {
             .text("is_trigger_insertable_into", answer(view.settings.replaces(TriggerKind::INSERT)))
             .done()
     };
-    source.views().map(line).collect()
+    source.collect(&mut source.views().map(line)).await
 }
 
-fn columns(source: &Source<'_>) -> Vec<Row> {
+async fn columns(source: &Source<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     for table in source.tables().filter(|table| table.materialized.is_none()) {
         for column in &table.columns {
@@ -117,6 +117,7 @@ fn columns(source: &Source<'_>) -> Vec<Row> {
         }
     }
     for view in source.views() {
+        source.context.pause_if_spent().await;
         let (mut table, scope) = (view.as_table(), super::scope(source.context, &source.catalog));
         let rules = super::types::view_rules(source, view);
         table.columns.iter_mut().zip(&*rules).for_each(|(own, rules)| own.rules = *rules);

@@ -119,10 +119,11 @@ pub(super) fn attribute(source: &Source<'_>, attribute: &Attribute<'_>) -> Line 
         .int4("attndims", i32::from(matches!(attribute.ty, DataType::Array(_))))
 }
 
-pub(super) fn attributes(source: &Source<'_>) -> Vec<Row> {
+pub(super) async fn attributes(source: &Source<'_>) -> Vec<Row> {
     let mut rows: Vec<Row> =
         system::attributes(source).chain(super::types::attributes(source)).collect();
     for relation in source.relations() {
+        source.context.pause_if_spent().await;
         let oid = relation.oid();
         // Name, type, NOT NULL, and whether there is a default.
         let mut add = |number: usize, name: &str, ty: &DataType, flags: (bool, bool)| {
@@ -469,7 +470,7 @@ pub(super) fn index_texts(source: &Source<'_>) -> Vec<Row> {
     each_index(source).map(line).collect()
 }
 
-pub(super) fn views(source: &Source<'_>) -> Vec<Row> {
+pub(super) async fn views(source: &Source<'_>) -> Vec<Row> {
     let line = |view: &Rc<ViewDescriptor>| {
         source
             .line()
@@ -479,7 +480,7 @@ pub(super) fn views(source: &Source<'_>) -> Vec<Row> {
             .text("definition", &definition::view(source.context, &source.catalog, view, false))
             .done()
     };
-    source.views().map(line).collect()
+    source.collect(&mut source.views().map(line)).await
 }
 
 /// Returns the dependencies of sequences on the columns that own them.
@@ -519,7 +520,7 @@ fn dropped(source: &Source<'_>, table: u32, number: usize) -> Row {
 }
 
 /// `pg_matviews`
-pub(super) fn materialized_views(source: &Source<'_>) -> Vec<Row> {
+pub(super) async fn materialized_views(source: &Source<'_>) -> Vec<Row> {
     let line = |table: &Rc<TableDescriptor>| {
         let own = table.materialized.as_ref()?;
         Some(
@@ -537,7 +538,7 @@ pub(super) fn materialized_views(source: &Source<'_>) -> Vec<Row> {
                 .done(),
         )
     };
-    source.tables().filter_map(line).collect()
+    source.collect(&mut source.tables().filter_map(line)).await
 }
 
 fn table_class(source: &Source<'_>, line: Line, table: &TableDescriptor) -> Line {

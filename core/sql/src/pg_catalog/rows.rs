@@ -30,6 +30,16 @@ impl Source<'_> {
         Line::new(self.view)
     }
 
+    /// Collects rows, and can pause after each. That is needed if a row binds the query of a view.
+    pub(super) async fn collect(&self, lines: &mut dyn Iterator<Item = Row>) -> Vec<Row> {
+        let mut rows = Vec::new();
+        for row in lines {
+            rows.push(row);
+            self.context.pause_if_spent().await;
+        }
+        rows
+    }
+
     /// Returns the oid of a schema, or 0 if it does not exist.
     pub(super) fn namespace(&self, schema: &str) -> u32 {
         self.catalog.schema(self.database, schema).map_or(0, |schema| schema.oid)
@@ -61,9 +71,9 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "shardforge_lineage" | "view_table_usage" | "view_column_usage") => {
             super::lineage::rows(source).await
         }
-        ("information_schema", _) => information::rows(source),
+        ("information_schema", _) => information::rows(source).await,
         (_, "pg_class") => relations::classes(source),
-        (_, "pg_attribute") => relations::attributes(source),
+        (_, "pg_attribute") => relations::attributes(source).await,
         (_, "pg_attrdef") => relations::defaults(source),
         (_, "pg_index") => relations::indexes(source),
         (_, "pg_constraint") => [
@@ -91,7 +101,7 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "pg_extension") => comments::extensions(source),
         (_, "pg_available_extensions") => comments::available_extensions(source),
         (_, "pg_enum") => types::labels(source),
-        (_, "pg_views") => relations::views(source),
+        (_, "pg_views") => relations::views(source).await,
         (_, "pg_am") => cluster::access_methods(source),
         (_, "pg_settings") => cluster::settings(source),
         (_, "pg_stat_activity") => activity::activity(source).await,
@@ -116,7 +126,7 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "pg_partitioned_table") => super::partitions::partitioned(source),
         (_, "pg_trigger") => super::routines::triggers(source),
         (_, "pg_range") => types::ranges(source),
-        (_, "pg_matviews") => relations::materialized_views(source),
+        (_, "pg_matviews") => relations::materialized_views(source).await,
         (_, "pg_db_role_setting") => cluster::default_settings(source),
         (_, "pg_stats") => column_statistics(source).await?,
         (_, "pg_cursors") => session::cursors(source),

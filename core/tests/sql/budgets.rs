@@ -496,3 +496,11 @@ fn a_system_view_pauses_between_the_views_that_it_binds() {
         assert!(2 * turn < all, "{name}: a turn of {turn} of {all} units");
     }
 }
+
+#[test]
+fn a_collation_refuses_a_long_run_of_combining_marks() {
+    let (mut world, client) = start();
+    let sql = |part: &str| format!("select repeat('{part}', 5000) < 'b' collate \"de-x-icu\"");
+    assert_eq!(world.query(&client, &sql("a\u{301}")), "t\nSELECT 1\n");
+    assert_fails(&mut world, &client, &sql("\u{301}"), "54001");
+}

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use icu_collator::options::{AlternateHandling, CaseLevel, CollatorOptions, MaxVariable, Strength};
 use icu_collator::{Collator, CollatorBorrowed};
 use icu_locale_core::Locale;
+use icu_properties::CodePointMapData;
+use icu_properties::props::{GeneralCategory, GeneralCategoryGroup};
 
 use crate::datum::Datum;
 use crate::types::DataType;
@@ -41,6 +43,8 @@ const SYNONYMS: [(&str, &str); 12] = [
 ];
 
 const LOCALE_BYTES_MAX: usize = 255;
+/// Comparisons of two combining marks in one unit of work.
+const MARK_PAIRS_PER_UNIT: u64 = 8;
 
 thread_local! {
     /// The last collator, with its tag.
@@ -174,9 +178,26 @@ pub fn sort_key(value: &Datum, rule: &Datum, allowance: &Allowance) -> Result<Da
     }
 }
 
+/// Counts the pairs within each run of combining marks.
+fn mark_pairs(value: &str) -> u64 {
+    let (categories, mut run, mut pairs) = (CodePointMapData::<GeneralCategory>::new(), 0, 0);
+    for c in value.chars() {
+        // The halfwidth sound marks of Japanese are letters, but a collation treats them as marks.
+        if !c.is_ascii() && GeneralCategoryGroup::Mark.contains(categories.get(c))
+            || matches!(c, '\u{ff9e}' | '\u{ff9f}')
+        {
+            pairs += run;
+            run += 1;
+        } else {
+            run = 0;
+        }
+    }
+    pairs
+}
+
 /// The key is text, so that an index can store it in place of its string.
 fn string_key(value: &str, rule: &str, allowance: &Allowance) -> Result<Datum, SqlError> {
-    allowance.spend(10 + value.len() as u64)?;
+    allowance.spend(10 + value.len() as u64 + mark_pairs(value) / MARK_PAIRS_PER_UNIT)?;
     let (tag, mut bytes) = (rule.trim_start_matches('~'), Vec::new());
     LAST.with_borrow_mut(|last| {
         if last.as_ref().is_none_or(|own| own.0 != tag) {

@@ -504,3 +504,15 @@ fn a_collation_refuses_a_long_run_of_combining_marks() {
     assert_eq!(world.query(&client, &sql("a\u{301}")), "t\nSELECT 1\n");
     assert_fails(&mut world, &client, &sql("\u{301}"), "54001");
 }
+
+#[test]
+fn a_savepoint_keeps_no_copy_of_the_open_cursors() {
+    let (mut world, client) = start();
+    let open =
+        "do $$ declare c refcursor := 'c'; begin open c for select repeat('a', 8000000); end $$";
+    world.query(&client, "begin");
+    for _ in 0..40 {
+        let replies = world.query(&client, &format!("{open}; savepoint s; close c"));
+        assert!(!replies.contains("ERROR"), "{replies}");
+    }
+}

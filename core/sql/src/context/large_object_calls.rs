@@ -96,7 +96,7 @@ async fn open(oid: u32, mode: i64, context: &ExecContext) -> Outcome {
     let rights = privilege::SELECT | if writes { privilege::UPDATE } else { 0 };
     authorize(context.large_object(oid), rights, CommandNumber::NEWEST, context).await?;
     let mut state = context.open.routines.borrow_mut();
-    let all = state.large_objects();
+    let (serial, all) = (state.next_serial(), state.large_objects());
     if DESCRIPTORS_MAX <= all.len() {
         return Err(SqlError::new(
             sqlstate::CONFIGURATION_LIMIT_EXCEEDED,
@@ -106,7 +106,7 @@ async fn open(oid: u32, mode: i64, context: &ExecContext) -> Outcome {
     let number = (0..).zip(all.keys()).take_while(|(at, used)| at == *used).count() as i32;
     let txn = Rc::clone(&context.open.txn);
     let command = if writes { CommandNumber::NEWEST } else { txn.begin_command() };
-    all.insert(number, (Rc::new(OpenLargeObject { oid, command, txn }), 0));
+    all.insert(number, (Rc::new(OpenLargeObject { serial, oid, command, txn }), 0));
     Ok(Datum::Int4(number))
 }
 

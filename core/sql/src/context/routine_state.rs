@@ -17,6 +17,8 @@ use shardforge_value::types::record::RowType;
 
 /// The result of OPEN.
 pub(crate) struct CursorRows {
+    /// The result of [`RoutineState::next_serial`].
+    pub(crate) serial: u64,
     pub(crate) ty: Arc<RowType>,
     pub(crate) rows: Vec<Row>,
     pub(crate) line: Rc<CursorLine>,
@@ -75,6 +77,8 @@ impl RoutineCursor {
 
 /// A large object that `lo_open` has opened.
 pub(crate) struct OpenLargeObject {
+    /// The result of [`RoutineState::next_serial`].
+    pub(crate) serial: u64,
     pub(crate) oid: u32,
     /// The command as of which it is read. It is [`CommandNumber::NEWEST`] if the object may be written.
     pub(crate) command: CommandNumber,
@@ -98,6 +102,8 @@ type Cursors = Option<Rc<BTreeMap<String, RoutineCursor>>>;
 pub(crate) struct RoutineState {
     cursors: Cursors,
     large_objects: Option<Rc<LargeObjects>>,
+    /// How many cursors and large objects were opened.
+    opened: u64,
     /// The deferred triggers, and whether each has fired.
     pub(crate) events: Vec<(Rc<TriggerEvent>, bool, KeptMemory)>,
     /// The positions in `events` in the order of firing.
@@ -106,20 +112,21 @@ pub(crate) struct RoutineState {
     pub(crate) replacements: Option<Box<Replacements>>,
 }
 
-/// The state at a savepoint or before a statement.
-#[derive(Clone, Default)]
-pub(crate) struct RoutineMark {
-    cursors: Cursors,
-    large_objects: Option<Rc<LargeObjects>>,
+/// The state at a savepoint. It has a fixed size, because a transaction can have very many.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RoutineSavepoint {
+    opened: u64,
     events: usize,
     replacements: u64,
     fired: usize,
 }
 
-impl std::fmt::Debug for RoutineMark {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "RoutineMark({})", self.events)
-    }
+/// The state before a statement.
+#[derive(Clone, Default)]
+pub(crate) struct RoutineMark {
+    cursors: Cursors,
+    large_objects: Option<Rc<LargeObjects>>,
+    savepoint: RoutineSavepoint,
 }
 
 impl RoutineState {
@@ -133,6 +140,12 @@ impl RoutineState {
         all
     }
 
+    /// Returns the number for a new cursor or descriptor. A rollback closes those with later numbers than its savepoint.
+    pub(crate) fn next_serial(&mut self) -> u64 {
+        self.opened += 1;
+        self.opened
+    }
+
     pub(crate) fn has_pending_triggers(&self) -> bool {
         self.fired.len() < self.events.len()
     }
@@ -141,6 +154,13 @@ impl RoutineState {
         RoutineMark {
             cursors: self.cursors.clone(),
             large_objects: self.large_objects.clone(),
+            savepoint: self.savepoint(),
+        }
+    }
+
+    pub(crate) fn savepoint(&self) -> RoutineSavepoint {
+        RoutineSavepoint {
+            opened: self.opened,
             events: self.events.len(),
             replacements: self.replacements.as_ref().map_or(0, |own| own.next),
             fired: self.fired.len(),
@@ -148,27 +168,21 @@ impl RoutineState {
     }
 
     /// Returns to a savepoint. As in PostgreSQL, this undoes OPEN, but neither FETCH nor CLOSE.
-    pub(crate) fn roll_back(&mut self, mark: &RoutineMark) {
+    pub(crate) fn roll_back(&mut self, mark: &RoutineSavepoint) {
         for at in self.fired.drain(mark.fired.min(self.fired.len())..) {
             self.events[at].1 = false;
         }
         self.events.truncate(mark.events);
         self.replacements.iter_mut().for_each(|own| own.roll_back(mark.replacements));
-        if self.large_objects.is_some() {
-            let before = mark.large_objects.clone().unwrap_or_default();
-            self.large_objects().retain(|number, own| {
-                before.get(number).is_some_and(|old| Rc::ptr_eq(&old.0, &own.0))
-            });
+        if mark.opened < self.opened {
+            self.large_objects().retain(|_, (own, _)| own.serial <= mark.opened);
+            self.cursors().retain(|_, own| own.result.serial <= mark.opened);
         }
-        let before = mark.cursors.clone().unwrap_or_default();
-        self.cursors().retain(|name, own| {
-            before.get(name).is_some_and(|old| Rc::ptr_eq(&old.result, &own.result))
-        });
     }
 
     /// Undoes all that a statement has done, before it is repeated.
     pub(crate) fn rewind(&mut self, mark: RoutineMark) {
-        self.roll_back(&mark);
+        self.roll_back(&mark.savepoint);
         self.cursors = mark.cursors;
         self.large_objects = mark.large_objects;
     }

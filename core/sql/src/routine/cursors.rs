@@ -110,7 +110,8 @@ impl CallFrame {
             is_scrollable: scroll != Scroll::No,
             created: self.context.began,
         });
-        let result = Rc::new(CursorRows { ty, rows, line, _memory: memory });
+        let result =
+            Rc::new(CursorRows { serial: state.next_serial(), ty, rows, line, _memory: memory });
         Ok(state.cursors().entry(name).or_insert(RoutineCursor { result, position: 0 }).clone())
     }
 

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use super::OpenTransaction;
 use crate::context::notify::NotificationMark;
 use crate::context::references::ConstraintModes;
-use crate::context::routine_state::RoutineMark;
+use crate::context::routine_state::RoutineSavepoint;
 use crate::context::services::Services;
 use crate::store::numbers::Restarted;
 use crate::store::publish;
@@ -34,7 +34,7 @@ pub(super) struct SavedState {
     restarted: BTreeMap<u32, Restarted>,
     notifications: NotificationMark,
     constraint_modes: ConstraintModes,
-    routines: RoutineMark,
+    routines: RoutineSavepoint,
 }
 
 impl OpenTransaction {
@@ -53,7 +53,7 @@ impl OpenTransaction {
             new_sequences: self.new_sequences.borrow().clone(),
             restarted: self.restarted.borrow().clone(),
             notifications: self.notifications.borrow().mark(),
-            routines: self.routines.borrow().mark(),
+            routines: self.routines.borrow().savepoint(),
             constraint_modes: self.constraint_modes.borrow().clone(),
         }));
         self.txn.set_savepoint();

@@ -173,3 +173,17 @@ fn extensions_have_their_documented_limits() {
         assert!(replies.contains(expected), "{sql}: {replies}");
     }
 }
+
+#[test]
+fn a_field_cannot_have_a_domain_with_a_nondeterministic_collation() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(
+        &client,
+        "create collation folded (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+         create domain mail as text collate folded; create type pair as (a int)",
+    );
+    for sql in ["create type other as (a mail)", "alter type pair add attribute b mail[]"] {
+        assert!(world.query(&client, sql).starts_with("ERROR 0A000"), "{sql}");
+    }
+}

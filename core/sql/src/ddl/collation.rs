@@ -29,7 +29,8 @@ use shardforge_value::functions::FunctionId;
 use shardforge_value::types::DataType;
 use shardforge_value::types::type_table::oid::CITEXT;
 
-fn nondeterministic(what: &str) -> SqlError {
+/// Returns the error for a definition that cannot have a nondeterministic collation.
+pub(super) fn nondeterministic(what: &str) -> SqlError {
     SqlError::new(
         sqlstate::FEATURE_NOT_SUPPORTED,
         format!("nondeterministic collations are not supported for {what}"),

@@ -15,6 +15,9 @@ use shardforge_parser::ast::FetchDirection;
 use shardforge_value::datum::Row;
 use shardforge_value::types::record::RowType;
 
+/// The memory of a cursor or descriptor in its map, in bytes.
+const ENTRY_BYTES: usize = 128;
+
 /// The result of OPEN.
 pub(crate) struct CursorRows {
     /// The result of [`RoutineState::next_serial`].
@@ -127,6 +130,14 @@ pub(crate) struct RoutineMark {
     cursors: Cursors,
     large_objects: Option<Rc<LargeObjects>>,
     savepoint: RoutineSavepoint,
+}
+
+impl RoutineMark {
+    /// Returns the memory that it keeps after the state has changed, in bytes.
+    pub(crate) fn size_bytes(&self) -> usize {
+        let cursors = self.cursors.as_ref().map_or(0, |all| all.len());
+        ENTRY_BYTES * (cursors + self.large_objects.as_ref().map_or(0, |all| all.len()))
+    }
 }
 
 impl RoutineState {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::frame::{CallFrame, CompiledCode, ResultRows, SitePlan, TypedValue};
 use super::simple::SimpleExpr;
 use crate::context::execution::ExecContext;
+use crate::context::objects::KeptMemory;
 use shardforge_planner::catalog::objects::TypeRules;
 
 use super::utility::{check_writable, create_table_as, has_own_query};
@@ -289,6 +290,8 @@ impl CallFrame {
                     planned.tables.iter().for_each(|(table, _)| open.end_bulk_load(*table));
                 }
                 let mark = open.routines.borrow().mark();
+                let mut memory = KeptMemory::new(&context.facts.objects);
+                memory.add(mark.size_bytes())?;
                 let result = rows(&planned, &context, keep).await;
                 self.context.absorb(&context)?;
                 match result {

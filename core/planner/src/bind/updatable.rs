@@ -302,6 +302,9 @@ pub fn updatable_columns(
     names: &dyn Names,
 ) -> Option<Vec<bool>> {
     let mut binder = Binder::new(names, &[]);
-    binder.nested(|binder| binder.target_view(Rc::clone(view), event.unwrap_or(0), true)).ok()?;
+    budget::bounded(|| {
+        binder.nested(|binder| binder.target_view(Rc::clone(view), event.unwrap_or(0), true))
+    })
+    .ok()?;
     Some((0..view.columns.len()).map(|at| binder.target.ordinal(at, "").is_ok()).collect())
 }

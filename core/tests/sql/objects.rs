@@ -175,15 +175,15 @@ fn extensions_have_their_documented_limits() {
 }
 
 #[test]
-fn a_field_cannot_have_a_domain_with_a_nondeterministic_collation() {
+fn a_unique_key_cannot_have_a_field_with_a_nondeterministic_collation() {
     let mut world = World::new();
     let client = world.client();
     world.query(
         &client,
         "create collation folded (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
-         create domain mail as text collate folded; create type pair as (a int)",
+         create domain mail as text collate folded; create type pair as (a mail)",
     );
-    for sql in ["create type other as (a mail)", "alter type pair add attribute b mail[]"] {
+    for sql in ["create table t (p pair unique)", "create table t (p pair primary key)"] {
         assert!(world.query(&client, sql).starts_with("ERROR 0A000"), "{sql}");
     }
 }

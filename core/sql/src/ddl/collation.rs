@@ -29,8 +29,7 @@ use shardforge_value::functions::FunctionId;
 use shardforge_value::types::DataType;
 use shardforge_value::types::type_table::oid::CITEXT;
 
-/// Returns the error for a definition that cannot have a nondeterministic collation.
-pub(super) fn nondeterministic(what: &str) -> SqlError {
+fn nondeterministic(what: &str) -> SqlError {
     SqlError::new(
         sqlstate::FEATURE_NOT_SUPPORTED,
         format!("nondeterministic collations are not supported for {what}"),

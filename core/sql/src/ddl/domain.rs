@@ -125,14 +125,6 @@ pub(super) async fn field_type(
     let facts = PlanFacts::of(context).await?;
     let (ty, rules) = (storable(name, &facts)?, rules_in(name, &facts));
     check_nesting(&ty)?;
-    // A key with the composite type would compare the bytes of the field.
-    let collation = facts.catalog.domain_collation(rules.domain);
-    if collation
-        .and_then(|oid| facts.catalog.collation(oid))
-        .is_some_and(|own| !own.1.is_deterministic)
-    {
-        return Err(super::collation::nondeterministic("fields of composite types"));
-    }
     names::hold_type(context, rules.domain.or(ty.user_oid())).await.map(|()| (ty, rules))
 }
 

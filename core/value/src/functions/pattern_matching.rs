@@ -2,7 +2,7 @@
 
 use std::ops::{Range, RangeBounds};
 
-use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_base::error::{SqlError, SqlState};
 
 use super::arguments::{Arguments, FromArguments, Padded};
 use super::array::unnest;

@@ -291,7 +291,6 @@ impl Binder<'_> {
             };
             front.push(ScopeColumn {
                 table: None,
-                schema: None,
                 name: name.text.clone(),
                 ty,
                 collation,
@@ -299,20 +298,14 @@ impl Binder<'_> {
                 attnum,
                 rules: TypeRules::common([l.rules, r.rules]),
                 index,
-                primary: false,
-                merged: false,
-                is_whole: false,
-                is_required: false,
-                presence: Presence::Always,
                 cast_from,
-                origin: ColumnOrigin::Derived,
+                merged: false,
+                ..ScopeColumn::of_empty("")
             });
             left_columns.iter_mut().filter(|c| c.index == l.index).for_each(|c| c.merged = true);
             right_columns.iter_mut().filter(|c| c.index == r.index).for_each(|c| c.merged = true);
         }
-        front.append(&mut left_columns);
-        front.append(&mut right_columns);
-        merged.scope.columns = front;
+        merged.scope.columns = front.into_iter().chain(left_columns).chain(right_columns).collect();
         merged.scope.locked = left.locked.iter().chain(&right.locked).cloned().collect();
         Ok(merged)
     }

@@ -73,7 +73,8 @@ const LICENCES: &[&str] = &[
 ];
 
 /// Crates with another licence that was checked individually. The same list as in `deny.toml`.
-const LICENCE_EXCEPTIONS: &[(&str, &str)] = &[("x509-certificate", "MPL-2.0")];
+const LICENCE_EXCEPTIONS: &[(&str, &str)] =
+    &[("x509-certificate", "MPL-2.0"), ("libfuzzer-sys", "(MIT OR Apache-2.0) AND NCSA")];
 
 #[test]
 fn the_core_links_nothing_impure() {

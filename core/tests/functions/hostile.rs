@@ -162,6 +162,8 @@ fn compounds(oid: u32, size: usize) -> Vec<Datum> {
             Vec::from_iter((0..size / 12).map(|at| format!("[{at}0,{at}5)"))).join(",")
         ),
         "0,0,1".to_owned(),
+        format!("1:999999999:{}", Vec::from_iter((1..size / 8).map(|at| at.to_string())).join(",")),
+        format!("<a>{}</a>", repeated("<a b='1'>c</a>", size)),
         "{1:3e38,1000000000:-1e-40}/1000000000".to_owned(),
         format!("[{}1]", repeated("65504,", size)),
         "0,0,1e308,-1".to_owned(),

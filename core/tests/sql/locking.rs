@@ -295,12 +295,12 @@ fn a_statement_chooses_addresses_again_if_their_rows_change() {
 }
 
 #[test]
-fn an_address_outlives_an_update() {
-    // In PostgreSQL the last statement finds no row. See `docs/decisions/0890-row-addresses.md`.
+fn an_address_ends_with_an_update() {
+    // As in PostgreSQL, the last statement finds no row. See `docs/decisions/0890-row-addresses.md`.
     let (mut world, client, _) = world("repeatable read");
     let sql = "update t set a = 0 where ctid = '(0,2)'; update t set a = 1 where ctid = '(0,3)'; \
                update t set c = 0 where ctid = '(0,2)' returning b";
-    assert_eq!(world.query(&client, sql), "UPDATE 1\nUPDATE 1\n20\nUPDATE 1\n");
+    assert_eq!(world.query(&client, sql), "UPDATE 1\nUPDATE 1\nUPDATE 0\n");
 }
 
 #[test]

@@ -137,9 +137,9 @@ fn a_statement_with_valid_syntax_gets_no_syntax_error() {
     );
     for (sql, expected) in [
         ("select jsonb_path_query('1', '$.datetime(\"HH24\")')", "ERROR 22031"),
-        ("select * from coalesce(row(1)) as (a int)", "ERROR 0A000"),
-        ("select * from unnest(array[row(1, 2)]) q (a int, b int)", "ERROR 0A000"),
-        ("select * from json_populate_recordset(row(0), '[]') q (a int)", "ERROR 0A000"),
+        ("select * from coalesce(row(1)) as (a int)", "1\nSELECT 1"),
+        ("select * from unnest(array[row(1, 2)]) q (a int, b int)", "1|2\nSELECT 1"),
+        ("select * from json_populate_recordset(row(0), '[]') q (a int)", "SELECT 0"),
         ("select row(1, 2)::p < row(1)::t", "ERROR 42804"),
         ("alter table t alter a drop identity, alter a drop not null", "ALTER TABLE"),
     ] {

@@ -149,7 +149,7 @@ def main():
     parser.add_argument("names", nargs="*")
     parser.add_argument("--show", action="store_true", help="print the differences; - is expected and + is actual")
     parser.add_argument("--update", action="store_true", help="record the counts of all files, and write the page of the docs")
-    parser.add_argument("--timeout", type=int, default=60, help="seconds for each statement")
+    parser.add_argument("--timeout", type=int, default=30, help="seconds for each statement")
     options = parser.parse_args()
     source = Path(subprocess.check_output([HERE / "source.sh"], text=True).strip())
     regress, counts, created = source / "src/test/regress", {}, set()

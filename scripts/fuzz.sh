@@ -13,7 +13,7 @@
 # other seed a run continues from the inputs that earlier runs with that seed have found.
 #
 # The fuzzer is guided by coverage, so all crates are compiled again with instrumentation. With --unguided it uses the
-# libraries of the tests, and only mutates the corpus.
+# libraries of the tests, and tries up to 10,000 mutations of each input of the corpus, for a second or two.
 
 set -euo pipefail
 source "$(dirname -- "${BASH_SOURCE[0]}")/env.sh"
@@ -64,7 +64,6 @@ run() {
     mkdir -p "$found" "$artifacts"
     [[ -d $corpus ]] && inputs=("$corpus")
     options=(-artifact_prefix="$artifacts/" -timeout=10 -rss_limit_mb=2048 -print_final_stats=1)
-    [[ $guided == yes ]] || options+=(-keep_seed=1)
     # One input of this target starts a node and runs many statements.
     [[ $target != sql_statements ]] || options+=(-timeout=60 -len_control=0 -max_len=2048)
     words=fuzz/dictionaries/$target.dict
@@ -72,6 +71,14 @@ run() {
     count=$(find ${inputs[@]:-/dev/null} -type f | wc -l)
     printf '\n-- %s: replaying %s inputs\n' "$target" "$count"
     "$binary" "${options[@]}" -runs=0 ${inputs[@]+"${inputs[@]}"} || return 1
+    if [[ $guided == no ]]; then
+        # libFuzzer chooses among several inputs by their coverage. So each input gets a run of its own.
+        for file in "$corpus"/*; do
+            [[ -s $file ]] || continue
+            "$binary" "${options[@]}" -seed="$seed" -keep_seed=1 -seed_inputs="$file" -runs=10000 -max_total_time=1 || return 1
+        done
+        return
+    fi
     printf '\n-- %s: fuzzing for %s s\n' "$target" "$seconds"
     # `exec` replaces this subshell, so that a signal to the subshell ends the target.
     exec "$binary" "${options[@]}" -seed="$seed" -max_total_time="$seconds" \

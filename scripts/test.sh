@@ -37,7 +37,7 @@ about() {
         symbols) echo "the server contains no simulated clock and no planted bug" ;;
         instructions) echo "typical operations need at most 2 % more instructions than is recorded" ;;
         e2e) echo "the server's tests: processes, psql, pgbench" ;;
-        fuzz) echo "replay the fuzz corpora, then mutate each for 20 s" ;;
+        fuzz) echo "replay the fuzz corpora, then mutate each of their inputs" ;;
         docs) echo "cargo doc, warnings are errors" ;;
     esac
 }

@@ -74,7 +74,7 @@ const LICENCES: &[&str] = &[
 
 /// Crates with another licence that was checked individually. The same list as in `deny.toml`.
 const LICENCE_EXCEPTIONS: &[(&str, &str)] =
-    &[("x509-certificate", "MPL-2.0"), ("libfuzzer-sys", "(MIT OR Apache-2.0) AND NCSA")];
+    &[("x509-certificate", "MPL-2.0"), ("libfuzzer-sys", "NCSA")];
 
 #[test]
 fn the_core_links_nothing_impure() {
@@ -106,7 +106,9 @@ fn every_licence_is_on_the_list() {
     assert!(100 < crates.len(), "the tree was not read: {} crates", crates.len());
 
     for (name, licence) in crates {
-        let excepted = LICENCE_EXCEPTIONS.contains(&(name, licence));
+        let excepted = LICENCE_EXCEPTIONS
+            .iter()
+            .any(|own| own.0 == name && is_allowed(&licence.replace(own.1, "MIT")));
         assert!(excepted || is_allowed(licence), "{name}: licence {licence:?} is not on the list");
     }
 }

@@ -93,7 +93,7 @@ fn parse_exponent(text: &str, whole: &str) -> Result<i32, SqlError> {
         return Err(invalid(whole));
     }
     // PostgreSQL refuses exponents of INT_MAX/2 and above as out of range.
-    text.parse::<i32>().ok().filter(|e| e.abs() < i32::MAX / 2).ok_or_else(overflow)
+    text.parse::<i32>().ok().filter(|e| e.unsigned_abs() < u32::MAX / 4).ok_or_else(overflow)
 }
 
 /// Combines decimal digits in groups of four, aligned to the decimal point.

@@ -243,8 +243,8 @@ fn add_extras(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut Fault
     let extras = run.extras.of(run.seed);
     cluster.real_times = true;
     if changes_topology(run) {
-        // An old version cannot create partitions or vector indexes.
-        let is_new = [Extra::Routines, Extra::Partitions, Extra::Vectors]
+        // An old version cannot create partitions, vector indexes or large objects.
+        let is_new = [Extra::Routines, Extra::Partitions, Extra::Vectors, Extra::Blobs]
             .iter()
             .any(|own| extras.contains(own));
         topology::plan(run.seed, cluster, plan, SAFETY_PHASE, !is_new);

@@ -48,8 +48,10 @@ impl ClusterVersion {
     pub const PROPERTIES: Self = Self(10);
     /// Further properties and kinds of objects, such as collations and large objects.
     pub const COLLATIONS: Self = Self(11);
+    /// Further properties, such as row types of tables in columns and the fields of intervals.
+    pub const ROW_TYPES: Self = Self(12);
     /// The newest version that this program supports.
-    pub const NEWEST: Self = Self::COLLATIONS;
+    pub const NEWEST: Self = Self::ROW_TYPES;
 }
 
 impl std::fmt::Display for ClusterVersion {

@@ -15,12 +15,18 @@ use shardforge_base::format::{ClusterVersion, PROPERTIES};
 /// The first byte of a row with properties. Any other row of a descriptor begins with its version.
 const MARKER: u8 = 0xff;
 
-/// The names that cluster version 10 has. All others need version 11.
+/// The names that each released cluster version has added. All others need the newest version.
 #[rustfmt::skip]
-const FIRST_NAMES: &[&str] = &[
-    "built-in trigger", "clauses", "closed", "column tuning", "connection limit", "defaults", "deferrable primary key", "form",
-    "index tuning", "inheritance", "locales", "of type", "options", "polymorphic", "reordered", "repeats default", "resolved",
-    "revised", "skips references", "trigger clauses", "triggers", "tuning", "types", "unlogged",
+const RELEASED_NAMES: [(ClusterVersion, &[&str]); 2] = [
+    (ClusterVersion::PROPERTIES, &[
+        "built-in trigger", "clauses", "closed", "column tuning", "connection limit", "defaults", "deferrable primary key", "form",
+        "index tuning", "inheritance", "locales", "of type", "options", "polymorphic", "reordered", "repeats default", "resolved",
+        "revised", "skips references", "trigger clauses", "triggers", "tuning", "types", "unlogged",
+    ]),
+    (ClusterVersion::COLLATIONS, &[
+        "collation", "collations", "compound partition key", "declared key", "field rules", "index collation", "linguistic",
+        "newest types", "omits weights", "range type", "referenced table", "revised again", "statistics expressions", "vector index",
+    ]),
 ];
 
 /// Writes or reads the properties of one descriptor.
@@ -82,7 +88,7 @@ impl PropertyVisitor {
 pub fn unsupported_property(row: &[u8], version: ClusterVersion) -> Option<String> {
     let (all, _) = PropertyVisitor::split(row).ok()??;
     all.values.into_keys().map(|(name, _)| name).find(|name| {
-        let is_first = FIRST_NAMES.contains(&name.as_str());
-        version < if is_first { ClusterVersion::PROPERTIES } else { ClusterVersion::COLLATIONS }
+        let released = RELEASED_NAMES.iter().find(|(_, names)| names.contains(&name.as_str()));
+        version < released.map_or(ClusterVersion::NEWEST, |(first, _)| *first)
     })
 }

@@ -173,6 +173,7 @@ scripts! {
     padding_in_tables: "padding_tables.slt",
     collations: "collations.slt",
     column_collations: "column_collations.slt",
+    collated_references: "collated_references.slt",
     nondeterministic_collations: "nondeterministic_collations.slt",
     search_objects: "search_objects.slt",
     a_routine_does_not_change_the_path_of_the_expression_that_calls_it: "passes.slt",

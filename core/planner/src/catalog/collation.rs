@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 
 use serde::{Deserialize, Serialize};
 
-use super::descriptor::TableDescriptor;
+use super::descriptor::{IndexDescriptor, TableDescriptor};
 use super::lookup::CatalogScope;
 use super::objects::TypeShape;
 use super::routine_form::RoutineForm;
@@ -13,7 +13,9 @@ use super::snapshot::{Catalog, PG_CATALOG};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::{ObjectName, RoutineKind};
-use shardforge_value::collation::{COLLATOR_VERSION, string_rule};
+use shardforge_value::collation::{COLLATOR_VERSION, sort_key, string_rule};
+use shardforge_value::datum::Datum;
+use shardforge_value::types::bounds::Allowance;
 
 /// The collation of a value. `None` stands for the default, and for a type without collations.
 pub type Collation = Option<Arc<Derivation>>;
@@ -138,7 +140,42 @@ impl IndexCollation {
     }
 }
 
+impl IndexDescriptor {
+    /// Converts the values of its first keys to those in its entries.
+    ///
+    /// # Errors
+    ///
+    /// 55000 if the index is stale, and those of [`sort_key`].
+    pub fn collate(&self, values: &mut [Datum]) -> Result<(), SqlError> {
+        self.check_collation()?;
+        for (at, rule) in self.options.collation.rules.range(..values.len()) {
+            values[*at] = sort_key(&values[*at], &Datum::text(rule), &Allowance::begin())?;
+        }
+        Ok(())
+    }
+
+    /// Checks that this program can compute its entries.
+    ///
+    /// # Errors
+    ///
+    /// 55000 if the index is stale.
+    #[inline]
+    pub fn check_collation(&self) -> Result<(), SqlError> {
+        if !self.options.collation.is_stale() {
+            return Ok(());
+        }
+        let message =
+            format!("index \"{}\" was built with another version of the collations", self.name);
+        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint("Use REINDEX."))
+    }
+}
+
 impl Catalog {
+    /// Returns [`CollationDefinition::equality_rule`] for a collation. `None` stands for the default.
+    pub fn equality_rule(&self, oid: Option<u32>) -> Option<String> {
+        self.collation(oid?)?.1.equality_rule()
+    }
+
     /// Returns the name and the definition of a collation.
     pub fn collation(&self, oid: u32) -> Option<(&str, &CollationDefinition)> {
         match self.routine(oid).map(|own| (&own.name, &own.form)) {

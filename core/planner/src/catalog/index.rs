@@ -158,11 +158,15 @@ impl IndexOptions {
 
     /// Whether each row has an entry that consists of its columns.
     pub fn is_plain(&self) -> bool {
+        self.has_all_rows() && self.collation.version.is_none()
+    }
+
+    /// Whether each row has an entry, whose keys are columns or their sort keys.
+    pub fn has_all_rows(&self) -> bool {
         self.expressions.is_empty()
             && self.predicate.is_none()
             && self.has_entries()
             && self.build.is_none()
-            && self.collation.version.is_none()
     }
 
     /// Returns the kind of terms for the key at a position, which has this type.

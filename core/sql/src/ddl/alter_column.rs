@@ -275,7 +275,7 @@ async fn set_type(
     }
     let keeps_precision = column.rules.precision.unwrap_or(6) <= rules.precision.unwrap_or(6);
     let stays_equal = is_plain && keeps_precision && keeps_values(&column.ty, &to);
-    check_references(change, column.id, &column.name, stays_equal).await?;
+    check_references(change, column, stays_equal).await?;
     change.context.open.catalog().await?;
     resolve_users(change, &before, ordinal)?;
     super::index::retype((&before, &mut change.new), ordinal, change.context)
@@ -321,10 +321,10 @@ fn resolve_users(
 /// Fails if a new type or new values of a column could violate foreign keys.
 async fn check_references(
     change: &TableChange<'_>,
-    id: u16,
-    name: &str,
+    old: &ColumnDescriptor,
     stays_equal: bool,
 ) -> Result<(), SqlError> {
+    let (id, name) = (old.id, &old.name);
     let (table, catalog) = (&change.new, change.context.open.catalog().await?);
     let own = table.foreign_keys.iter().filter(|key| key.columns.contains(&id));
     let mut count = 0;
@@ -340,7 +340,14 @@ async fn check_references(
         let other = if other.oid == table.oid { table } else { &*other };
         if let Some(key) = other.foreign_keys.get(at) {
             foreign_key::check_columns(other, table, key, change.context)?;
-            super::collation::check_reference(table, key, &catalog)?;
+            super::collation::check_reference(table, key, (&catalog, change.context))?;
+        }
+        let rule = |own: &ColumnDescriptor| catalog.equality_rule(own.tuning.collation);
+        if rule(old).is_some() && rule(old) != table.column_by_id(id).and_then(rule) {
+            return Err(SqlError::unsupported(
+                "a change of the nondeterministic collation of a referenced column",
+            )
+            .hint("Drop the foreign key first."));
         }
     }
     if 0 < count && !stays_equal {

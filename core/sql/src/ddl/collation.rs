@@ -8,6 +8,7 @@ use crate::context::execution::ExecContext;
 use crate::execute::planned::PlanFacts;
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::IndexId;
 use shardforge_parser::ast::{LinguisticOption, ObjectName, PartitionStrategy};
 use shardforge_planner::bind::{bind_index, column_collation, key_collation, named_collation};
@@ -169,22 +170,42 @@ pub(super) fn check_view(
     Ok(())
 }
 
-/// Fails with 0A000 if a foreign key refers to values whose equality is not that of their bytes.
+/// Whether each key of an index has the equality of its column.
+pub(super) fn compares_as_columns(
+    table: &TableDescriptor,
+    index: &IndexDescriptor,
+    catalog: &Catalog,
+) -> bool {
+    index.options.tuning.collations.iter().all(|(at, oid)| {
+        let column = table.columns.get(usize::from(index.columns[*at].column));
+        catalog.equality_rule(Some(*oid))
+            == catalog.equality_rule(column.and_then(|own| own.tuning.collation))
+    })
+}
+
+/// Fails with 0A000 if the index of a foreign key has another equality than its columns, or if a node would compare bytes instead.
 pub(super) fn check_reference(
     parent: &TableDescriptor,
     key: &ForeignKeyDescriptor,
-    catalog: &Catalog,
+    (catalog, context): (&Catalog, &ExecContext),
 ) -> Result<(), SqlError> {
-    let mut all = key
-        .referenced
-        .iter()
-        .filter_map(|id| catalog.collation(parent.column_by_id(*id)?.tuning.collation?));
-    let has_rules = parent
+    let is_folded = |id: &u16| {
+        parent
+            .column_by_id(*id)
+            .and_then(|own| catalog.equality_rule(own.tuning.collation))
+            .is_some()
+    };
+    if parent
         .indexes
         .iter()
-        .any(|own| own.oid == key.index && !own.options.collation.rules.is_empty());
-    if all.any(|own| !own.1.is_deterministic) || has_rules {
-        Err(nondeterministic("referenced columns"))
+        .any(|own| own.oid == key.index && !compares_as_columns(parent, own, catalog))
+    {
+        Err(nondeterministic("a referenced index whose column has another collation"))
+    } else if key.referenced.iter().any(is_folded)
+        && context.services.config.node_services.cluster_version() < ClusterVersion::ROW_TYPES
+    {
+        Err(nondeterministic("referenced columns during an upgrade")
+            .hint("Run `shardforge cluster finalize` first."))
     } else {
         Ok(())
     }

@@ -67,9 +67,9 @@ pub(super) async fn add(
     let oid = context.new_number().await?;
     let parent = locked.as_ref().map_or(&*table, |locked| &*locked.value);
     let name = chosen_name(&catalog, table, name.as_ref(), columns)?;
-    let key = describe(table, parent, (oid, name), columns, clause)?;
+    let key = describe(table, parent, (oid, name), columns, clause, &catalog)?;
     check_columns(table, parent, &key, context)?;
-    super::collation::check_reference(parent, &key, &catalog)?;
+    super::collation::check_reference(parent, &key, (&catalog, context))?;
     permit::authorize_reference(context, &*context.open.catalog().await?, table.oid, &key)?;
     if locked.is_some() {
         raise_versions(key.table, table.oid, context).await?;
@@ -151,9 +151,10 @@ fn describe(
     (oid, name): (u32, String),
     columns: &[Name],
     clause: &References,
+    catalog: &Catalog,
 ) -> Result<ForeignKeyDescriptor, SqlError> {
     let referring = columns_of(table, columns)?;
-    let (index, referenced) = referenced(parent, &clause.columns)?;
+    let (index, referenced) = referenced(parent, &clause.columns, catalog)?;
     if referring.len() != referenced.len() {
         let message = "number of referencing and referenced columns for foreign key disagree";
         return Err(SqlError::new(sqlstate::INVALID_FOREIGN_KEY, message));
@@ -228,6 +229,7 @@ fn columns_of<'a>(
 fn referenced<'a>(
     parent: &'a TableDescriptor,
     names: &[Name],
+    catalog: &Catalog,
 ) -> Result<(&'a IndexDescriptor, Vec<&'a ColumnDescriptor>), SqlError> {
     let key_of = |index: &'a IndexDescriptor| {
         index.columns.iter().map(|key| &parent.columns[usize::from(key.column)])
@@ -263,12 +265,9 @@ fn referenced<'a>(
             && index.columns.len() == columns.len()
             && key_of(index).all(|key| columns.iter().any(|column| column.id == key.id))
     };
-    match parent
-        .indexes
-        .iter()
-        .filter(fits)
-        .min_by_key(|index| (!index.unique, !index.options.is_plain()))
-    {
+    match parent.indexes.iter().filter(fits).min_by_key(|index| {
+        (!index.unique, !super::collation::compares_as_columns(parent, index, catalog))
+    }) {
         Some(index) if !index.unique => deferrable("unique constraint"),
         Some(index) => Ok((index, columns)),
         None => {

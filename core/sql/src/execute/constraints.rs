@@ -13,14 +13,12 @@ use shardforge_planner::bind::restricted_row;
 use shardforge_planner::bind::{StoredKind, bind_index, bind_stored, restricted};
 use shardforge_planner::catalog::descriptor::{CheckDescriptor, IndexColumn, IndexDescriptor};
 use shardforge_planner::catalog::index::FIRST_EXPRESSION;
-use shardforge_value::collation::sort_key;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 use shardforge_value::expr::is_identical;
 use shardforge_value::functions::FunctionId;
 use shardforge_value::revision;
 use shardforge_value::terms::Term;
-use shardforge_value::types::bounds::Allowance;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
 
@@ -215,14 +213,8 @@ pub(super) async fn keys(
     index: &IndexDescriptor,
     row: &[Datum],
 ) -> Result<Option<Row>, SqlError> {
-    let collation = &index.options.collation;
-    if collation.is_stale() {
-        let message =
-            format!("index \"{}\" was built with another version of the collations", index.name);
-        return Err(
-            SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint("Use REINDEX.")
-        );
-    } else if index.options.stored().next().is_none() && collation.rules.is_empty() {
+    index.check_collation()?;
+    if index.options.stored().next().is_none() && index.options.collation.rules.is_empty() {
         return Ok(Some(
             index.columns.iter().map(|key| row[usize::from(key.column)].clone()).collect(),
         ));
@@ -247,9 +239,7 @@ pub(super) async fn keys(
         None => row[usize::from(key.column)].clone(),
     };
     let mut values: Row = index.columns.iter().map(value).collect();
-    for (at, rule) in &collation.rules {
-        values[*at] = sort_key(&values[*at], &Datum::text(rule), &Allowance::begin())?;
-    }
+    index.collate(&mut values)?;
     Ok(Some(values))
 }
 

@@ -97,7 +97,7 @@ async fn lock_removed(
     keys: &[Row],
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    for own in link.parent_keys(keys, &*context.catalog()?) {
+    for own in link.parent_keys(keys, &*context.catalog()?)? {
         if !context.open.is_new(own.index_ref.table) {
             context.open.txn.lock_removed(own.index_ref, &own.keys, context.facts.wait).await?;
         }

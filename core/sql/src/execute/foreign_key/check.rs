@@ -43,7 +43,7 @@ pub(super) async fn exist(
     context: &ExecContext,
 ) -> Result<Vec<bool>, SqlError> {
     let (txn, wait, mut all) = (&context.open.txn, context.facts.wait, vec![false; rows.len()]);
-    for ReferencedKeys { index_ref, keys, rows } in link.parent_keys(rows, &*context.catalog()?) {
+    for ReferencedKeys { index_ref, keys, rows } in link.parent_keys(rows, &*context.catalog()?)? {
         let exist = match lock && locks_parent(index_ref.table, context)? {
             true => txn.lock_referenced(index_ref, &keys, wait).await?,
             false => txn

@@ -25,8 +25,10 @@ use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::foreign_key::ForeignKeyDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::plan::TableScan;
+use shardforge_value::collation::sort_key;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::types::DataType;
+use shardforge_value::types::bounds::Allowance;
 use shardforge_value::types::numeric::Numeric;
 
 /// A foreign key with both of its tables.
@@ -76,6 +78,14 @@ fn equal_value(value: &Datum, ty: &DataType) -> Option<Datum> {
     key_value(&Datum::Int8(whole?), ty)
 }
 
+/// Returns the sort key of a value if there is a rule, and otherwise the value.
+fn folded(value: Datum, rule: Option<&String>) -> Result<Datum, SqlError> {
+    match rule {
+        Some(rule) => sort_key(&value, &Datum::text(rule), &Allowance::begin()),
+        None => Ok(value),
+    }
+}
+
 impl ForeignLink {
     /// Joins a foreign key with its tables.
     pub(crate) fn new(
@@ -116,13 +126,20 @@ impl ForeignLink {
     }
 
     /// Returns the referenced keys for values of the foreign key, by table or partition. Values that no row can have are left out.
-    pub(super) fn parent_keys(&self, rows: &[Row], catalog: &Catalog) -> Vec<ReferencedKeys> {
+    pub(super) fn parent_keys(
+        &self,
+        rows: &[Row],
+        catalog: &Catalog,
+    ) -> Result<Vec<ReferencedKeys>, SqlError> {
         let mut all: Vec<ReferencedKeys> = Vec::new();
-        for (at, (index_ref, key)) in rows
-            .iter()
-            .enumerate()
-            .filter_map(|(at, row)| Some((at, self.parent_key(row, catalog)?)))
-        {
+        for (at, row) in rows.iter().enumerate() {
+            let Some((holder, index, mut values)) = self.parent_key(row, catalog) else { continue };
+            let index = &holder.descriptor.indexes[index];
+            if index.options.collation.version.is_some() {
+                index.collate(&mut values)?;
+            }
+            let Some(key) = holder.unique_key(index, &values) else { continue };
+            let index_ref = holder.index_ref(index.id);
             match all.binary_search_by_key(&index_ref.table, |own| own.index_ref.table) {
                 Ok(place) => {
                     all[place].keys.push(key);
@@ -133,10 +150,15 @@ impl ForeignLink {
                 }
             }
         }
-        all
+        Ok(all)
     }
 
-    fn parent_key(&self, values: &[Datum], catalog: &Catalog) -> Option<(IndexRef, RoutedKey)> {
+    /// Returns the table or partition that can have the referenced row, the position of its index, and the values for that index.
+    fn parent_key(
+        &self,
+        values: &[Datum],
+        catalog: &Catalog,
+    ) -> Option<(Rc<TableAccess>, usize, Row)> {
         let value = |table: &TableDescriptor, key: &IndexColumn| {
             let ordinal = table.ordinal_in(&self.parent.descriptor, key.column.into())?;
             equal_value(
@@ -154,11 +176,25 @@ impl ForeignLink {
             (at, holder) =
                 (part.index_copy(holder.descriptor.indexes[at].oid)?, access_in(catalog, part));
         }
-        let index = &holder.descriptor.indexes[at];
-        Some((
-            holder.index_ref(index.id),
-            holder.unique_key(index, &key(&holder.descriptor, index)?)?,
-        ))
+        let values = key(&holder.descriptor, &holder.descriptor.indexes[at])?;
+        Some((holder, at, values))
+    }
+
+    /// Returns the rule for the equality of the column at a position of the foreign key, unless bytes decide it.
+    fn rule(&self, place: usize) -> Option<&String> {
+        let index = &self.parent.descriptor.indexes[self.index];
+        let mut all = index.options.collation.rules.iter();
+        all.find(|(at, _)| usize::from(index.columns[**at].column) == self.parent_columns[place])
+            .map(|own| own.1)
+    }
+
+    /// Returns a text that the values of referring rows share if they refer to the same row.
+    fn compared(&self, values: &[Datum]) -> Result<Vec<u8>, SqlError> {
+        if self.parent.descriptor.indexes[self.index].options.collation.rules.is_empty() {
+            return Ok(encoded(values));
+        }
+        let keys = values.iter().enumerate().map(|(at, own)| folded(own.clone(), self.rule(at)));
+        Ok(encoded(&keys.collect::<Result<Row, _>>()?))
     }
 
     /// Returns the values of the referenced columns in a row.
@@ -259,15 +295,17 @@ impl ForeignLink {
         if values.is_empty() {
             return Ok(Vec::new());
         }
-        let wanted: BTreeMap<Vec<u8>, usize> =
-            values.iter().map(|(at, key)| (encoded(key), *at)).collect();
+        let wanted: BTreeMap<Vec<u8>, usize> = values
+            .iter()
+            .map(|(at, key)| Ok((self.compared(key)?, *at)))
+            .collect::<Result<_, SqlError>>()?;
         let values: Vec<Row> = values.into_iter().map(|(_, key)| key).collect();
         let run = PlanState::bare(context);
         let mut scanner = self.scanner(&values, &run).await?.whole_rows();
         let mut found = Vec::new();
         while let Some(rows) = scanner.next(&run).await? {
             for row in rows {
-                let Some(at) = wanted.get(&encoded(&self.child_values(&row.values))) else {
+                let Some(at) = wanted.get(&self.compared(&self.child_values(&row.values))?) else {
                     continue;
                 };
                 context.charge(row_bytes(&row.values))?;
@@ -288,23 +326,28 @@ impl ForeignLink {
         );
         let place =
             |column: u16| self.child_columns.iter().position(|known| *known == usize::from(column));
-        let indexes = self
-            .child
-            .descriptor
-            .indexes
-            .iter()
-            .enumerate()
-            .filter(|(_, index)| index.options.is_plain());
+        let indexes = self.child.descriptor.indexes.iter().enumerate().filter(|(_, index)| {
+            index.options.has_all_rows() && !index.options.collation.is_stale()
+        });
         let prefixes = indexes.map(|(at, index)| {
-            let places = index.columns.iter().map_while(|column| place(column.column));
+            // Values that the foreign key takes as equal must have the same entry.
+            let places = index.columns.iter().enumerate().map_while(|(at, key)| {
+                let own = index.options.collation.rules.get(&at);
+                place(key.column)
+                    .filter(|place| self.rule(*place).is_none_or(|rule| Some(rule) == own))
+            });
             (at, places.collect::<Vec<usize>>())
         });
         let best = prefixes.max_by_key(|(_, places)| places.len());
         let Some((index, places)) = best.filter(|(_, places)| !places.is_empty()) else {
             return Scanner::new(&scan, &self.child, run).await;
         };
-        let prefix = |key: &Row| places.iter().map(|at| key[*at].clone()).collect();
-        let wanted = values.iter().map(prefix).collect();
+        let mut wanted = Vec::with_capacity(values.len());
+        for key in values {
+            let mut prefix: Row = places.iter().map(|at| key[*at].clone()).collect();
+            self.child.descriptor.indexes[index].collate(&mut prefix)?;
+            wanted.push(prefix);
+        }
         Scanner::lookup(&scan, &self.child, run, index, wanted)
     }
 

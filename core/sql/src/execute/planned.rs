@@ -305,6 +305,22 @@ pub(crate) fn plan(
     plan_with(statement, hints, facts, (&|_| None, &[], None, None))
 }
 
+/// As [`plan`], for parameters that were declared with these domains. They have the collations of the domains.
+pub(crate) fn plan_declared(
+    statement: &Statement,
+    (hints, declared): ParameterHints<'_>,
+    facts: &PlanFacts,
+) -> Result<Planned, SqlError> {
+    let rules = Vec::from_iter(declared.iter().map(|own| TypeRules {
+        collation: facts.catalog.domain_collation(own.domain),
+        ..TypeRules::default()
+    }));
+    plan_with(statement, hints, facts, (&|_| None, &rules, None, None))
+}
+
+/// The types of parameters and their rules, as far as a client has declared them.
+pub(crate) type ParameterHints<'a> = (&'a [Option<DataType>], &'a [TypeRules]);
+
 /// Finds the variable of a routine; see [`Names::variable`].
 pub(super) type VariableLookup<'a> =
     &'a dyn Fn(&[ast::Name]) -> Option<(usize, usize, NamePrecedence)>;

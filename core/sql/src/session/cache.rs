@@ -179,7 +179,7 @@ impl Session {
             return (runner == Runner::Block).then(|| Rc::new(prepared));
         }
         let hints: Vec<_> = text.literals().iter().map(|literal| type_of(literal.kind)).collect();
-        let plan = self.plan(&statement, &hints, self.services.catalog.newest()?).ok()?;
+        let plan = self.plan(&statement, (&hints, &[]), self.services.catalog.newest()?).ok()?;
         if plan.parameters.len() != hints.len() || PLAN_BYTES_MAX < plan.bytes {
             return None;
         }

@@ -18,6 +18,7 @@ use crate::execute::cursor::Cursor;
 use crate::execute::planned::{self, PlanFacts, Planned};
 use shardforge_base::error::{RESULT_CHANGED, SqlError, sqlstate};
 use shardforge_base::limit;
+use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
@@ -128,7 +129,15 @@ impl Session {
         let statement = Rc::new(parsed.statement);
         self.check_runnable(&statement)?;
         let hints = self.parameter_hints(types).await?;
-        self.prepare_statement(text, statement, hints).await
+        let count = types.iter().rposition(|oid| USER_TYPES_START <= *oid).map_or(0, |at| at + 1);
+        // The type of a domain's values has another OID.
+        let domains = types[..count].iter().zip(&hints).map(|(oid, ty)| {
+            TypeRules::of_domain(Some(*oid).filter(|oid| {
+                USER_TYPES_START <= *oid && ty.as_ref().is_some_and(|ty| ty.oid() != *oid)
+            }))
+        });
+        let rules = Vec::from_iter(domains);
+        self.prepare_statement(text, statement, (&hints, &rules)).await
     }
 
     /// Plans a statement to determine its parameters and columns.
@@ -136,13 +145,14 @@ impl Session {
         &mut self,
         text: Rc<str>,
         statement: Rc<Statement>,
-        hints: Vec<Option<DataType>>,
+        hints: planned::ParameterHints<'_>,
     ) -> Result<Prepared, SqlError> {
         let mut prepared = Prepared::raw(text, Rc::clone(&statement));
+        prepared.rules = hints.1.to_vec();
         let open = self.transactions.open.clone().filter(|open| open.has_begun());
         let plan = async |statement: &Statement| match &open {
-            Some(open) => self.plan(statement, &hints, open.catalog().await?),
-            None => self.plan_outside(statement, &hints).await,
+            Some(open) => self.plan(statement, hints, open.catalog().await?),
+            None => self.plan_outside(statement, hints).await,
         };
         if let Work::Planned(slot) = &prepared.work {
             let plan = plan(&statement).await?;
@@ -204,7 +214,7 @@ impl Session {
     async fn plan_outside(
         &self,
         statement: &Statement,
-        hints: &[Option<DataType>],
+        hints: planned::ParameterHints<'_>,
     ) -> Result<Rc<Planned>, SqlError> {
         let services = &self.services;
         services.catalog.follow(&services.source).await;
@@ -228,10 +238,10 @@ impl Session {
     pub(super) fn plan(
         &self,
         statement: &Statement,
-        hints: &[Option<DataType>],
+        hints: planned::ParameterHints<'_>,
         catalog: Rc<Catalog>,
     ) -> Result<Rc<Planned>, SqlError> {
-        Ok(Rc::new(planned::plan(statement, hints, &self.plan_facts(catalog))?))
+        Ok(Rc::new(planned::plan_declared(statement, hints, &self.plan_facts(catalog))?))
     }
 
     /// Returns the environment in which statements are planned.
@@ -302,7 +312,7 @@ impl Session {
         let declared = || prepared.parameters.iter().cloned().map(Some).collect();
         let plan = self.plan(
             statement,
-            &prepared.literals.clone().unwrap_or_else(declared),
+            (&prepared.literals.clone().unwrap_or_else(declared), &prepared.rules),
             open.catalog().await?,
         )?;
         if !prepared.fits(&plan) {

@@ -42,7 +42,7 @@ pub(super) struct Prepared {
     pub(super) parameters: Vec<DataType>,
     /// Set if its parameters stand for literals: the type of each, unless that depends on the catalog.
     pub(super) literals: Option<Vec<Option<DataType>>>,
-    /// The domains and precisions of the parameters that PREPARE has declared.
+    /// The domains and precisions of the parameters that the client has declared.
     pub(super) rules: Vec<TypeRules>,
     /// The columns of its result, if it has one.
     pub(super) fields: Option<Rc<[Field]>>,

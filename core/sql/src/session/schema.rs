@@ -17,6 +17,7 @@ use shardforge_base::id::TableId;
 use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::Statement;
+use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
 
@@ -44,7 +45,7 @@ impl Session {
                     let Some(statement) = &prepared.statement else { return Ok(planned) };
                     return Box::pin(self.plan_once(
                         statement,
-                        (&prepared.parameters, values),
+                        (&prepared.parameters, &prepared.rules, values),
                         open,
                     ))
                     .await;
@@ -60,13 +61,13 @@ impl Session {
     pub(super) async fn plan_once(
         &self,
         statement: &Statement,
-        (types, values): (&[DataType], &[Datum]),
+        (types, rules, values): (&[DataType], &[TypeRules], &[Datum]),
         open: &Rc<OpenTransaction>,
     ) -> Result<Rc<Planned>, SqlError> {
         for _ in 0..PLANS_MAX {
             let hints: Vec<_> = types.iter().cloned().map(Some).collect();
             let facts = self.plan_facts(open.catalog().await?).with_values(values);
-            let planned = Rc::new(planned::plan(statement, &hints, &facts)?);
+            let planned = Rc::new(planned::plan_declared(statement, (&hints, rules), &facts)?);
             match self.use_tables(&planned, open)? {
                 None => return Ok(planned),
                 Some(table) => self.await_tables(table, &planned, open).await?,

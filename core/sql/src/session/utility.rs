@@ -399,8 +399,8 @@ impl Session {
             .collect();
         let statement = Rc::new(prepare.statement.clone());
         let text = Rc::clone(&request.prepared.text);
-        let mut prepared = self.prepare_statement(text, statement, hints?).await?;
-        prepared.rules = prepare.types.iter().map(|ty| rules_in(ty, &facts)).collect();
+        let rules = Vec::from_iter(prepare.types.iter().map(|ty| rules_in(ty, &facts)));
+        let prepared = self.prepare_statement(text, statement, (&hints?, &rules)).await?;
         self.add_prepared(prepare.name.text.clone(), prepared, true)?;
         Ok("PREPARE".to_owned())
     }
@@ -421,7 +421,11 @@ impl Session {
             .as_deref()
             .filter(|_| matches!(statement, Statement::Execute { .. }));
         let plan = self
-            .plan_once(named.unwrap_or(statement), (&prepared.parameters, &values), open)
+            .plan_once(
+                named.unwrap_or(statement),
+                (&prepared.parameters, &prepared.rules, &values),
+                open,
+            )
             .await?;
         Ok((plan, self.context(open, &values)))
     }

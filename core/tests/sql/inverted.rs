@@ -222,3 +222,16 @@ fn an_outdated_index_keeps_its_tokens_and_is_not_read() {
         }
     }
 }
+
+#[test]
+fn an_earlier_index_changes_the_case_of_all_letters() {
+    let version_max = ClusterVersion::COLLATIONS;
+    let mut world = World::with(CoreConfig { version_max, ..CoreConfig::default() });
+    let client = world.client();
+    let mut ask = |sql: &str| world.query(&client, sql);
+    ask(
+        "create table d (s text collate \"C\"); create unique index on d (lower(s)); insert into d values ('Ä')",
+    );
+    assert_eq!(ask("select s from d where lower(s) = 'Ä'"), "Ä\nSELECT 1\n");
+    assert!(ask("insert into d values ('ä')").contains("23505"));
+}

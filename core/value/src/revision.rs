@@ -7,12 +7,14 @@
 use std::cell::Cell;
 
 /// The behaviour of all functions in some versions.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum FunctionRevision {
     /// Before cluster version 10.
     First,
     /// Before cluster version 11. Values of `tsquery` with other weights or `:*` are not equal.
     Second,
+    /// Before cluster version 12. `lower`, `upper` and `initcap` change all letters, also with the collation `"C"`.
+    Third,
     /// That of queries.
     Present,
 }
@@ -50,7 +52,7 @@ pub(crate) fn is_first() -> bool {
     REVISION.get() == FunctionRevision::First
 }
 
-/// Whether functions have to return their present results.
-pub(crate) fn is_present() -> bool {
-    REVISION.get() == FunctionRevision::Present
+/// Whether functions have to return the results of a later revision than this one.
+pub(crate) fn is_after(revision: FunctionRevision) -> bool {
+    revision < REVISION.get()
 }

@@ -73,6 +73,14 @@ impl Binder<'_> {
         {
             return Err(nondeterministic(what));
         } else if (LOWER..=INITCAP).contains(&function.oid)
+            && self
+                .names
+                .scope()
+                .is_some_and(|scope| scope.catalog.has_ascii_case(oid_of(collation)))
+        {
+            args.push(Expr::constant(Datum::Oid(function.oid)));
+            return Ok(Expr::Call { function: FunctionId::ASCII_CASE, args, ty: DataType::Text });
+        } else if (LOWER..=INITCAP).contains(&function.oid)
             && let Some(locale) = self.locale(collation, &format!("{name}() function"))?
         {
             return Ok(change_case(args.swap_remove(0), function.oid, locale));

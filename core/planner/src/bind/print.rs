@@ -224,6 +224,12 @@ impl Printer<'_> {
             (FunctionId::SORT_KEY | FunctionId::CHANGE_CASE, _) => {
                 return Err(SqlError::unsupported("COLLATE in the catalog"));
             }
+            (FunctionId::ASCII_CASE, [_, Expr::Const(Datum::Oid(oid), _)]) => {
+                return self.listed(
+                    functions::by_id(FunctionId(*oid)).map_or("?", |def| def.name),
+                    &args[..1],
+                );
+            }
             (FunctionId::QUERY_ROWS, [text]) => return self.put(text),
             (FunctionId::CHECK_DOMAIN, [Expr::Const(Datum::Oid(oid), _), value]) => {
                 if *oid == DataType::Record.oid() {

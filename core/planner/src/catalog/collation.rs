@@ -171,6 +171,12 @@ impl IndexDescriptor {
 }
 
 impl Catalog {
+    /// Whether only the letters of ASCII have a case in a collation. `None` stands for the default.
+    pub fn has_ascii_case(&self, oid: Option<u32>) -> bool {
+        oid.and_then(|oid| self.collation(oid))
+            .is_some_and(|(_, own)| !own.is_icu && matches!(&*own.locales[1], "C" | "POSIX"))
+    }
+
     /// Returns [`CollationDefinition::equality_rule`] for a collation. `None` stands for the default.
     pub fn equality_rule(&self, oid: Option<u32>) -> Option<String> {
         self.collation(oid?)?.1.equality_rule()

@@ -41,9 +41,9 @@ pub struct IndexOptions {
     /// Whether the key of each entry ends with the values of [`IndexDescriptor::included`].
     #[serde(skip)]
     pub is_covering: bool,
-    /// Whether its expressions were first computed at cluster version 10 or later, and at version 11 or later.
+    /// Whether its expressions were first computed at cluster version 10 or later, at 11 or later, and at 12 or later.
     #[serde(skip)]
-    pub is_revised: [bool; 2],
+    pub is_revised: [bool; 3],
     /// Whether its keys contain each `tsquery` without weights and `:*`.
     #[serde(skip)]
     pub omits_weights: bool,

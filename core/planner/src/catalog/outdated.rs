@@ -15,7 +15,7 @@ impl Catalog {
         table: &TableDescriptor,
         index: &IndexDescriptor,
     ) -> FunctionRevision {
-        let [is_second, is_present] = index.options.is_revised;
+        let [is_second, is_third, is_present] = index.options.is_revised;
         if is_present || index.options.stored().next().is_none() {
             return FunctionRevision::Present;
         }
@@ -26,7 +26,7 @@ impl Catalog {
             index.options.stored().flat_map(|own| own.uses()).filter_map(|oid| self.routine(oid));
         let mut texts = Vec::from_iter(index.options.stored().map(|own| (&own.text, false)));
         texts.extend(called.map(|routine| (&routine.options.body, true)));
-        let mut seen = BTreeSet::new();
+        let (mut seen, mut changes_case, mut has_collate) = (BTreeSet::new(), false, false);
         let mut has_citext = index
             .ordinals(table)
             .any(|at| table.columns.get(at).is_some_and(|own| own.ty.oid() == CITEXT));
@@ -34,6 +34,8 @@ impl Catalog {
             let text = text.to_lowercase();
             let words = BTreeSet::from_iter(text.split(|c: char| !c.is_alphanumeric() && c != '_'));
             has_citext |= words.contains("citext");
+            has_collate |= words.contains("collate");
+            changes_case |= ["lower", "upper", "initcap"].iter().any(|name| words.contains(name));
             has_tsquery |= text.contains("tsquery");
             if !is_second && words.iter().any(|word| revision::has_changed(word, has_citext)) {
                 return FunctionRevision::First;
@@ -47,6 +49,16 @@ impl Catalog {
                 }
             }
         }
-        if has_tsquery { FunctionRevision::Second } else { FunctionRevision::Present }
+        let of_domains = self
+            .types(table.database)
+            .map(|own| self.domain_collation(Some(own.descriptor.definition.oid)));
+        let mut collations = table.columns.iter().map(|own| own.tuning.collation).chain(of_domains);
+        if has_tsquery && !is_third {
+            FunctionRevision::Second
+        } else if changes_case && (has_collate || collations.any(|oid| self.has_ascii_case(oid))) {
+            FunctionRevision::Third
+        } else {
+            FunctionRevision::Present
+        }
     }
 }

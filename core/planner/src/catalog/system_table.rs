@@ -265,6 +265,7 @@ impl Described for TableDescriptor {
             all.field("index tuning", at, &mut index.options.tuning);
             all.field("revised", at, &mut index.options.is_revised[0]);
             all.field("revised again", at, &mut index.options.is_revised[1]);
+            all.field("revised case", at, &mut index.options.is_revised[2]);
             all.field("omits weights", at, &mut index.options.omits_weights);
             all.field("index collation", at, &mut index.options.collation);
         }

@@ -118,9 +118,9 @@ pub(super) fn describe_keys(
 }
 
 /// Returns [`IndexOptions::is_revised`] for an index that is built now.
-pub(super) fn is_revised(options: &IndexOptions, context: &ExecContext) -> [bool; 2] {
+pub(super) fn is_revised(options: &IndexOptions, context: &ExecContext) -> [bool; 3] {
     let version = context.services.config.node_services.cluster_version();
-    [ClusterVersion::PROPERTIES, ClusterVersion::COLLATIONS]
+    [ClusterVersion::PROPERTIES, ClusterVersion::COLLATIONS, ClusterVersion::ROW_TYPES]
         .map(|first| options.stored().next().is_some() && first <= version)
 }
 

@@ -225,7 +225,7 @@ impl Instance {
             if ClusterVersion::PARTITIONS <= version {
                 self.upgrade_partitions(&catalog, &mut tried).await;
             }
-            if ClusterVersion::COLLATIONS <= version {
+            if ClusterVersion::ROW_TYPES <= version {
                 self.rebuild_outdated(&catalog, &mut tried);
             }
             let mut builds = unfinished(&catalog);

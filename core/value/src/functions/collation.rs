@@ -5,6 +5,7 @@ use super::registry::{Outcome, call_id, text};
 use crate::collation::{row_of, sort_key};
 use crate::datum::Datum;
 use crate::expr::EvalContext;
+use crate::revision::{self, FunctionRevision};
 use crate::types::bounds::Allowance;
 
 const LOWER: u32 = 870;
@@ -26,6 +27,28 @@ functions!(
     #[sql(3162 pg_collation_for(ANY) -> TEXT, Stable, lax, bind(BindHook::CollationName))]
     fn first(value: &Datum) -> Outcome {
         Ok(value.clone())
+    }
+
+    /// Only the letters of ASCII are letters in the locale C.
+    #[sql(9349 ascii_case(TEXT, OID) -> TEXT, Immutable, internal)]
+    fn ascii_case(value: &str, function: u32, context: &EvalContext<'_>) -> Outcome {
+        if !revision::is_after(FunctionRevision::Third) {
+            return call_id(function, &[Datum::text(value)], context);
+        } else if function == UPPER {
+            return text(value.to_ascii_uppercase());
+        }
+        let mut out = value.to_ascii_lowercase();
+        if function != LOWER {
+            Allowance::begin().spend(value.len() as u64 / 16)?;
+            let mut is_inside = false;
+            for (at, byte) in value.bytes().enumerate() {
+                if !is_inside && byte.is_ascii() {
+                    out[at..=at].make_ascii_uppercase();
+                }
+                is_inside = byte.is_ascii_alphanumeric();
+            }
+        }
+        text(out)
     }
 
     /// ICU can change the number of characters, and the C library cannot. Turkic languages have an i with and one without a dot.

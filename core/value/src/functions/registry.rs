@@ -54,6 +54,8 @@ impl FunctionId {
     pub const FIRST: Self = Self(9341);
     /// `lower`, `upper` or `initcap` in a locale.
     pub const CHANGE_CASE: Self = Self(9342);
+    /// One of these three for the letters of ASCII.
+    pub const ASCII_CASE: Self = Self(9349);
     /// Runs the text of a query, and returns an array of its rows.
     pub const QUERY_ROWS: Self = Self(9343);
     /// Replaces elements of an array or of a `jsonb` value.

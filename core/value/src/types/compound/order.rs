@@ -43,7 +43,8 @@ impl Compound {
                 work::charge_bytes(
                     self.parts.iter().chain(&other.parts).map(Datum::size_bytes).sum(),
                 );
-                let ignores_rest = self.oid == oid::TSQUERY && revision::is_present();
+                let ignores_rest = self.oid == oid::TSQUERY
+                    && revision::is_after(revision::FunctionRevision::Second);
                 order(self, other).then(if ignores_rest { Ordering::Equal } else { by_parts })
             }
             _ => by_parts,

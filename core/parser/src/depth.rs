@@ -9,8 +9,7 @@ use shardforge_base::{budget, limit};
 use crate::cursor::Cursor;
 use crate::error::too_complex;
 
-/// Maximum number of operators in one chain. AND and OR may be as many as
-/// [`limit::OPERATOR_CHAIN_MAX`], because the tree represents them as flat lists.
+/// Maximum number of operators in one chain. AND and OR do not count, because the tree represents them as flat lists.
 pub(crate) const OPERATOR_DEPTH_MAX: usize = limit::OPERATOR_CHAIN_MAX / 16;
 /// Maximum number of levels of a tree.
 const HEIGHT_MAX: usize = limit::NESTING_MAX * OPERATOR_DEPTH_MAX;
@@ -23,7 +22,6 @@ pub(crate) struct Depth {
     enclosing: usize,
     height: usize,
     operators: usize,
-    conditions: usize,
 }
 
 impl Cursor<'_, '_> {
@@ -53,17 +51,10 @@ impl Cursor<'_, '_> {
         self.set_depth(Depth { height: depth.height + 1, ..depth })
     }
 
-    /// Counts AND or OR.
-    pub(crate) fn count_condition(&self) -> Result<(), SqlError> {
-        let depth = self.dialect.depth.get();
-        self.set_depth(Depth { conditions: depth.conditions + 1, ..depth })
-    }
-
     fn set_depth(&self, depth: Depth) -> Result<(), SqlError> {
         if RECURSION_MAX < depth.enclosing
             || HEIGHT_MAX < depth.height
             || OPERATOR_DEPTH_MAX < depth.operators
-            || limit::OPERATOR_CHAIN_MAX < depth.conditions
         {
             return Err(too_complex(self.position()));
         }

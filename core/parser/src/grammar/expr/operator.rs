@@ -101,7 +101,6 @@ fn symbol(cursor: &mut Cursor) -> Result<String, SqlError> {
 
 /// Parses AND or OR. A chain of one of them becomes one list.
 fn condition(cursor: &mut Cursor, left: Expr, level: Precedence) -> Result<Expr, SqlError> {
-    cursor.count_condition()?;
     cursor.skip(1);
     let position = left.position;
     let mut items = match (left.kind, level) {

@@ -218,12 +218,10 @@ impl Buffer {
         self.writes.values().map(|write| write.index_ref.table)
     }
 
-    /// Raises the descriptor version of the writes to a table, because its shards refuse the old one.
-    pub(super) fn raise_version(&mut self, table: TableId, version: u32) {
+    /// Returns the index of each write, also of those that a rollback can restore.
+    pub(super) fn index_refs(&mut self) -> impl Iterator<Item = &mut IndexRef> {
         let all = self.writes.values_mut().chain(self.replaced.values_mut().flatten());
-        for write in all.filter(|write| write.index_ref.table == table) {
-            write.index_ref.version = write.index_ref.version.max(version);
-        }
+        all.map(|write| &mut write.index_ref)
     }
 }
 

@@ -9,6 +9,10 @@
 //! * A table lock can be lost: with the leader of the system shard, or at a node that restarts or does not answer. So the commit
 //!   checks what the holder has read in the table, at every isolation level. After a fence it need not.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::try_join_all;
+
 use super::error::TxnError;
 use super::reads::{DefinitionLock, LockedTables, Reads};
 use super::router::SLICE;
@@ -33,6 +37,9 @@ const TABLE_LOCKS: IndexRef = IndexRef { table: TableId(0), version: u32::MAX, i
 
 /// No object has this OID. All schema changes share its lock.
 const NO_OBJECT: u32 = 0;
+
+/// Number of fences that are requested together. They share the writes of the log.
+const FENCES_AT_ONCE: usize = 64;
 
 fn table_lock_key(table: TableId) -> Key {
     [&[0; 8][..], &table.0.to_be_bytes()].concat().into()
@@ -145,12 +152,30 @@ impl Transaction {
         from: TableUse,
         wait: LockWait,
     ) -> Result<(), TxnError> {
-        self.exclude_users(table, from, wait).await?;
+        self.lock_tables(&[table], from, wait).await
+    }
+
+    /// As [`Self::lock_table`], in the given order. It checks the earlier reads only once.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::lock_table`].
+    pub async fn lock_tables(
+        &self,
+        all: &[TableId],
+        from: TableUse,
+        wait: LockWait,
+    ) -> Result<(), TxnError> {
+        for table in all {
+            self.exclude_users(*table, from, wait).await?;
+        }
         self.advance(self.read_timestamp()).await?;
         let tables = &mut self.state.borrow_mut().locked_tables.tables;
-        if tables.iter().all(|(own, _)| *own != table) {
-            tables.push((table, false));
+        let mut new = BTreeSet::from_iter(all);
+        for (known, _) in &*tables {
+            new.remove(known);
         }
+        tables.extend(new.into_iter().map(|table| (*table, false)));
         Ok(())
     }
 
@@ -388,33 +413,52 @@ impl Transaction {
     ///
     /// [`TxnError`] if a shard does not answer, or if earlier reads are not valid at the new timestamp.
     pub async fn fence_table(&self, index_ref: IndexRef) -> Result<(), TxnError> {
+        self.fence_tables(&[index_ref]).await
+    }
+
+    /// As [`Self::fence_table`]. It checks the earlier reads only once.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::fence_table`].
+    pub async fn fence_tables(&self, all: &[IndexRef]) -> Result<(), TxnError> {
         let at = self.timestamp().await?;
-        let fence = FenceBody {
-            table: index_ref.table,
-            version: index_ref.version.saturating_add(1),
-            txn: self.id,
-        };
-        let shards = self.source.router.cache().map().route(index_ref, Route::All);
-        for shard in shards {
-            self.may_lock_in(shard);
-            self.source.ask(shard, RequestBody::PlaceFence(fence)).await?;
+        let (mut versions, mut requests) = (BTreeMap::new(), Vec::new());
+        for (number, index_ref) in all.iter().enumerate() {
+            let fence = FenceBody {
+                table: index_ref.table,
+                version: index_ref.version.saturating_add(1),
+                txn: self.id,
+            };
+            versions.insert(fence.table, fence.version);
+            let shards = self.source.router.cache().map().route(*index_ref, Route::All);
+            for shard in shards {
+                self.may_lock_in(shard);
+                requests.push(self.source.ask(shard, RequestBody::PlaceFence(fence)));
+            }
+            if FENCES_AT_ONCE <= requests.len() || number + 1 == all.len() {
+                try_join_all(std::mem::take(&mut requests)).await?;
+            }
         }
         // A node that the table's lock has not reached may have prepared a transaction since.
-        self.await_prepared(index_ref.table, self.lock_wait.get()).await?;
-        self.state.borrow_mut().pass_fence(&fence);
+        for index_ref in all {
+            self.await_prepared(index_ref.table, self.lock_wait.get()).await?;
+        }
+        self.state.borrow_mut().pass_fences(&versions);
         self.advance(at).await?;
         let tables = &mut self.state.borrow_mut().locked_tables.tables;
-        tables.iter_mut().filter(|(own, _)| *own == fence.table).for_each(|own| own.1 = true);
+        tables.iter_mut().for_each(|(own, is_fenced)| *is_fenced |= versions.contains_key(own));
         Ok(())
     }
 }
 
 impl State {
-    /// Lets the earlier writes and locks of the transaction pass its own fence. The commit sends both to their shards again.
-    fn pass_fence(&mut self, &FenceBody { table, version, .. }: &FenceBody) {
-        self.buffer.raise_version(table, version);
-        for lock in self.locked.values_mut().filter(|lock| lock.index_ref.table == table) {
-            lock.index_ref.version = lock.index_ref.version.max(version);
+    /// Lets the earlier writes and locks of the transaction pass its own fences. The commit sends both to their shards again.
+    fn pass_fences(&mut self, versions: &BTreeMap<TableId, u32>) {
+        for own in
+            self.buffer.index_refs().chain(self.locked.values_mut().map(|lock| &mut lock.index_ref))
+        {
+            own.version = own.version.max(versions.get(&own.table).copied().unwrap_or(0));
         }
     }
 }

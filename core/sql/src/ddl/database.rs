@@ -173,21 +173,17 @@ pub(super) async fn drop(
     check_no_prepared(context, &locked.value.name).await?;
     Box::pin(sweep(locked.value.oid, Sweep::DropDatabase, context)).await?;
     let catalog = context.open.catalog().await?;
+    // Indexes and inline partitions are removed with their table.
+    let tables = catalog.tables(locked.value.oid).filter(|own| !own.is_inline()).map(|own| own.oid);
+    for table in lock::fenced_tables(context, &Vec::from_iter(tables)).await? {
+        context.tick(lock::LOOKUP_ROWS).await;
+        drop::remove_table(context, &table).await?;
+    }
     for relation in catalog.relations(locked.value.oid) {
         match relation {
-            Relation::Table(table) if table.is_inline() => {} // removed with its table
-            Relation::Table(table) => {
-                let find = |catalog: &Catalog| match catalog.relation_by_oid(table.oid) {
-                    Some(Relation::Table(table)) => Ok(Some(Rc::clone(table))),
-                    Some(_) | None => Ok(None), // replaced meanwhile
-                };
-                if let Some(table) = lock::bind(context, find).await? {
-                    drop::remove_table(context, &table).await?;
-                }
-            }
             Relation::Sequence(sequence) => drop::remove_sequence(context, sequence.oid).await?,
             Relation::View(view) => drop::remove_view(context, view.oid).await?,
-            Relation::Index(..) => {} // removed with its table
+            Relation::Table(_) | Relation::Index(..) => {}
         }
     }
     let (txn, wait) = (&context.open.txn, context.facts.wait);

@@ -95,9 +95,7 @@ pub(super) async fn drop_objects(
             depend::report(context, &now, &targets, true)?;
         }
         comment::remove(context, &now, &targets).await?;
-        for held in &locked {
-            remove(context, held).await?;
-        }
+        remove_all(context, &locked).await?;
         if !locked.is_empty() {
             context.open.catalog_changed();
         }
@@ -135,9 +133,8 @@ pub(super) async fn remove_temporary(
 ) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
     let targets = depend::targets(&catalog, context.facts.database.oid, roots);
-    for held in lock_targets(context, &catalog, &targets).await?.iter().flatten() {
-        remove(context, held).await?;
-    }
+    remove_all(context, &lock_targets(context, &catalog, &targets).await?.unwrap_or_default())
+        .await?;
     context.open.catalog_changed();
     Ok(())
 }
@@ -378,6 +375,17 @@ async fn lock_partition(
     Ok(now.map(|_| Held::Partition(part.oid, kept)))
 }
 
+async fn remove_all(context: &ExecContext, all: &[Held]) -> Result<(), SqlError> {
+    let tables =
+        all.iter().filter_map(|own| if let Held::Table(it) = own { Some(it) } else { None });
+    lock::fence_all(context, tables.collect()).await?;
+    for held in all {
+        context.tick(LOOKUP_ROWS).await;
+        remove(context, held).await?;
+    }
+    Ok(())
+}
+
 async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
     let txn = &context.open.txn;
     match held {
@@ -386,7 +394,9 @@ async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
             if let Some(parent) = parent {
                 super::partition::remove(*parent, *oid, context).await?;
             }
-            remove_table(context, &super::partition::lock_again(*oid, context).await?).await
+            let table = super::partition::lock_again(*oid, context).await?;
+            lock::fence(context, &table).await?;
+            remove_table(context, &table).await
         }
         Held::Table(table) => remove_table(context, table).await,
         Held::Sequence(sequence) => remove_locked_sequence(context, sequence).await,
@@ -402,14 +412,13 @@ async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
     }
 }
 
-/// Removes a locked table from the catalog.
+/// Removes a locked and fenced table from the catalog.
 pub(super) async fn remove_table(
     context: &ExecContext,
     locked: &Locked<TableDescriptor>,
 ) -> Result<(), SqlError> {
     let table = &locked.value;
     super::table_as::remove_lineage(table.oid, context).await?;
-    lock::fence(context, locked).await?;
     rows::delete(&context.open.txn, locked).await?;
     names::release(context, table.database, &table.schema, &table.name).await?;
     for part in table.inline_partitions() {

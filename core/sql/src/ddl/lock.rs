@@ -40,6 +40,8 @@ use shardforge_planner::catalog::system_table::Described;
 pub(super) const BINDS_MAX: usize = 64;
 /// The work of locking an object and looking it up again, in rows. A statement may name very many objects.
 pub(super) const LOOKUP_ROWS: usize = 250;
+/// Number of tables that are locked or fenced before other sessions can run.
+const TABLES_AT_ONCE: usize = 128;
 
 /// An object that a schema change can lock.
 pub(super) trait Lockable: Described {
@@ -80,46 +82,92 @@ pub(super) async fn bind_against<D: Lockable>(
     from: impl Into<Option<TableUse>>,
     find: impl Fn(&Catalog) -> Result<Option<Rc<D>>, SqlError>,
 ) -> Result<Option<Locked<D>>, SqlError> {
-    let (open, wait, from) = (&context.open, context.facts.wait, from.into());
+    let find = |catalog: &Catalog| find(catalog).map(Vec::from_iter);
+    Ok(bind_all(context, from.into(), &find).await?.pop())
+}
+
+/// Finds objects in a catalog.
+type Finder<'a, D> = &'a dyn Fn(&Catalog) -> Result<Vec<Rc<D>>, SqlError>;
+
+/// As [`bind_against`], for any number of objects.
+async fn bind_all<D: Lockable>(
+    context: &ExecContext,
+    from: Option<TableUse>,
+    find: Finder<'_, D>,
+) -> Result<Vec<Locked<D>>, SqlError> {
+    let (open, wait) = (&context.open, context.facts.wait);
     for _ in 0..BINDS_MAX {
         context.tick(LOOKUP_ROWS).await;
-        let Some(found) = find(&*open.catalog().await?)? else { return Ok(None) };
-        found.table().map_or(Ok(()), TableDescriptor::check_stored)?;
+        let found = find(&*open.catalog().await?)?;
+        if found.is_empty() {
+            return Ok(Vec::new());
+        }
+        close(found.iter().filter_map(|own| own.table()).collect(), from, context).await?;
+        let mut locked = Vec::with_capacity(found.len());
+        for own in &found {
+            context.tick(if locked.is_empty() { 0 } else { LOOKUP_ROWS }).await;
+            locked.extend(rows::lock::<D>(&open.txn, own.key(), wait).await?);
+        }
+        // B62: changes by another transaction before the lock was granted are overwritten.
+        let now = bug!(context.services.config.faults, 62, found, {
+            open.renew_catalog(&context.services).await?;
+            find(&*open.catalog().await?)?
+        });
+        // Equal tables need no encoding. Others may differ only in the types that the catalog has completed.
+        let is_same = |(own, now): (&Locked<D>, &Rc<D>)| {
+            now.table().is_some() && own.value.table() == now.table()
+                || own.value.encode() == now.encode()
+        };
+        if now.is_empty()
+            || locked.len() == now.len()
+                && bug!(
+                    context.services.config.faults,
+                    62,
+                    true,
+                    locked.iter().zip(&now).all(is_same)
+                )
+        {
+            return Ok(locked
+                .into_iter()
+                .zip(now)
+                .map(|(own, value)| Locked { value, ..own })
+                .collect());
+        }
+    }
+    Err(TxnError::Serialization("other transactions changed the object too often").into())
+}
+
+/// Begins a schema change, and waits for the transactions whose use of these tables is `from` or stronger.
+async fn close(
+    mut tables: Vec<&TableDescriptor>,
+    from: Option<TableUse>,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let (open, wait) = (&context.open, context.facts.wait);
+    for table in &tables {
+        table.check_stored()?;
         let catalog = open.catalog().await?;
-        if found.table().is_some_and(|table| {
-            catalog.ancestors(table).any(|own| context.nesting.tables.borrow().contains(&own.id))
-        }) {
+        if catalog.ancestors(table).any(|own| context.nesting.tables.borrow().contains(&own.id)) {
             let message =
                 "cannot change a table that is being used by active queries in this session";
             return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
         }
-        drop(catalog);
-        found
-            .table()
-            .map_or(Ok(()), |table| crate::execute::trigger::check_no_events(table, context))?;
-        open.change_catalog()?;
-        if let Some((table, from)) = found.table().filter(|table| !open.is_new(table.id)).zip(from)
-        {
-            open.txn.lock_table(table.id, from, wait).await?;
-            if from == TableUse::Read {
+        crate::execute::trigger::check_no_events(table, context)?;
+    }
+    open.change_catalog()?;
+    tables.retain(|table| !open.is_new(table.id));
+    let Some(from) = from else { return Ok(()) };
+    for some in tables.chunks(TABLES_AT_ONCE) {
+        context.tick(LOOKUP_ROWS * (some.len() - 1)).await;
+        open.txn.lock_tables(&Vec::from_iter(some.iter().map(|own| own.id)), from, wait).await?;
+        if from == TableUse::Read {
+            for table in some {
                 open.txn.lock_object(table.oid, LockMode::NoKeyExclusive, wait).await?;
-                open.txn.follow_catalog().await?;
             }
-        }
-        let locked = rows::lock::<D>(&open.txn, found.key(), wait).await?;
-        // B62: changes by another transaction before the lock was granted are overwritten.
-        let now = bug!(context.services.config.faults, 62, Some(found), {
-            open.renew_catalog(&context.services).await?;
-            find(&*open.catalog().await?)?
-        });
-        let Some(now) = now else { return Ok(None) };
-        if let Some(locked) = locked
-            && bug!(context.services.config.faults, 62, true, locked.value.encode() == now.encode())
-        {
-            return Ok(Some(Locked { value: now, ..locked }));
+            open.txn.follow_catalog().await?;
         }
     }
-    Err(TxnError::Serialization("other transactions changed the object too often").into())
+    Ok(())
 }
 
 /// Moves the transaction to the newest catalog. Call it after the lock of an object whose dependents matter: their creators have
@@ -186,13 +234,35 @@ pub(super) async fn fence(
     context: &ExecContext,
     locked: &Locked<TableDescriptor>,
 ) -> Result<(), SqlError> {
-    let table = &locked.value;
-    if context.open.is_new(table.id) {
-        return Ok(()); // no other transaction can see it
+    fence_all(context, vec![locked]).await
+}
+
+/// As [`fence`], for any number of tables.
+pub(super) async fn fence_all(
+    context: &ExecContext,
+    mut all: Vec<&Locked<TableDescriptor>>,
+) -> Result<(), SqlError> {
+    // No other transaction can see a new table.
+    all.retain(|own| !context.open.is_new(own.value.id));
+    for some in all.chunks(TABLES_AT_ONCE) {
+        some.iter().for_each(|own| context.open.note_fence(own));
+        let rows = some.iter().map(|own| TableAccess::new(Rc::clone(&own.value)).rows());
+        context.open.txn.fence_tables(&Vec::from_iter(rows)).await?;
     }
-    context.open.note_fence(locked);
-    let index_ref = TableAccess::new(Rc::clone(table)).rows();
-    Ok(context.open.txn.fence_table(index_ref).await?)
+    Ok(())
+}
+
+/// Locks and fences those tables with these OIDs that exist.
+pub(super) async fn fenced_tables(
+    context: &ExecContext,
+    oids: &[u32],
+) -> Result<Vec<Locked<TableDescriptor>>, SqlError> {
+    let find = |catalog: &Catalog| {
+        Ok(Vec::from_iter(oids.iter().filter_map(|oid| catalog.table_by_oid(*oid).cloned())))
+    };
+    let all = bind_all(context, Some(TableUse::Read), &find).await?;
+    fence_all(context, all.iter().collect()).await?;
+    Ok(all)
 }
 
 /// Locks the table with an OID, if it exists.

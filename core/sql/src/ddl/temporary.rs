@@ -76,7 +76,7 @@ pub(crate) async fn end_transaction(
                         other.name, table.name
                     )));
                 }
-                truncate::empty(*oid, context).await?;
+                truncate::empty(&[*oid], context).await?;
             }
             OnCommit::Drop => drop::remove_temporary(context, &[Object::Relation(*oid)]).await?,
         }

@@ -50,8 +50,7 @@ pub(super) async fn truncate(
     }
     add_referring(&mut all, cascade, context).await?;
     fire(&all, TriggerKind::BEFORE, context).await?;
-    for oid in all.iter().copied() {
-        let Some(table) = empty(oid, context).await?.filter(|_| restart_identity) else { continue };
+    for table in empty(&all, context).await?.into_iter().filter(|_| restart_identity) {
         let catalog = context.open.catalog().await?;
         for sequence in catalog.sequences_of(table.oid) {
             restart(context, sequence.oid).await?;
@@ -61,20 +60,27 @@ pub(super) async fn truncate(
     fire(&all, 0, context).await
 }
 
-/// Removes all rows of a table, without triggers. Returns the old descriptor, or `None` if the table was dropped.
+/// Removes all rows of tables, without triggers. Returns the old descriptors of those that still exist.
 pub(super) async fn empty(
-    oid: u32,
+    oids: &[u32],
     context: &ExecContext,
-) -> Result<Option<Rc<TableDescriptor>>, SqlError> {
-    let Some(locked) = lock::table(context, oid).await? else { return Ok(None) };
-    lock::fence(context, &locked).await?;
-    let mut new = (*locked.value).clone();
-    new.id = TableId(context.new_number().await?);
-    new.version += 1;
-    context.open.made_table(new.id);
-    context.open.count_rows(oid, RowEvent::Truncated, context.services.statistics.live_rows(oid));
-    alter::replace(context, &locked, &new).await?;
-    Ok(Some(locked.value))
+) -> Result<Vec<Rc<TableDescriptor>>, SqlError> {
+    let all = lock::fenced_tables(context, oids).await?;
+    for locked in &all {
+        context.tick(lock::LOOKUP_ROWS).await;
+        let oid = locked.value.oid;
+        let mut new = (*locked.value).clone();
+        new.id = TableId(context.new_number().await?);
+        new.version += 1;
+        context.open.made_table(new.id);
+        context.open.count_rows(
+            oid,
+            RowEvent::Truncated,
+            context.services.statistics.live_rows(oid),
+        );
+        alter::replace(context, locked, &new).await?;
+    }
+    Ok(all.into_iter().map(|own| own.value).collect())
 }
 
 async fn fire(tables: &[u32], timing: u8, context: &ExecContext) -> Result<(), SqlError> {

@@ -167,7 +167,7 @@ fn extensions_have_their_documented_limits() {
         ("revoke execute on function gen_salt(text) from public", "ERROR 0A000"),
         ("grant execute on function pg_reload_conf() to public", "ERROR 0A000"),
         ("create view v as select t.to_json from t", "ERROR 0A000"),
-        ("drop extension vector cascade", "ERROR 2BP01"),
+        ("drop extension vector cascade", "DROP EXTENSION"),
     ] {
         let replies = world.query(&client, sql);
         assert!(replies.contains(expected), "{sql}: {replies}");

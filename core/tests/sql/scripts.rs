@@ -133,6 +133,7 @@ scripts! {
     roles: "roles.slt",
     search_tokens: "search_tokens.slt",
     extensions: "extensions.slt",
+    dropped_extensions: "dropped_extensions.slt",
     search_functions: "search_functions.slt",
     hash_functions: "hash_functions.slt",
     routines: "routines.slt",

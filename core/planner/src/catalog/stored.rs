@@ -93,12 +93,12 @@ impl<'de> Deserialize<'de> for StoredSql {
 }
 
 /// Returns the key of a type's name in [`Resolutions::types`].
-pub(crate) fn type_key(name: &ObjectName) -> Vec<String> {
+pub fn type_key(name: &ObjectName) -> Vec<String> {
     name.parts.iter().map(|part| part.text.clone()).collect()
 }
 
 /// Returns the key of a call in [`Resolutions::routines`].
-pub(crate) fn call_key(name: &ObjectName) -> (u32, String) {
+pub fn call_key(name: &ObjectName) -> (u32, String) {
     (name.position(), name.name().text.clone())
 }
 

@@ -210,6 +210,7 @@ pub(super) async fn remove(
 ) -> Result<(), SqlError> {
     for target in targets {
         let (Object::Schema(oid)
+        | Object::Extension(oid)
         | Object::Relation(oid)
         | Object::Routine(oid)
         | Object::Type(oid)) = target.object

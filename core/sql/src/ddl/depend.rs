@@ -23,6 +23,7 @@ const REPORTED_MAX: usize = 100;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Object {
     Schema(u32),
+    Extension(u32),
     /// A table, view or sequence.
     Relation(u32),
     Type(u32),
@@ -63,6 +64,7 @@ impl Object {
     fn order(self) -> (u32, u16) {
         match self {
             Self::Schema(oid)
+            | Self::Extension(oid)
             | Self::Relation(oid)
             | Self::Type(oid)
             | Self::ForeignKey(_, oid)
@@ -144,6 +146,12 @@ impl Search<'_> {
     fn dependent(&self, object: Object) -> Vec<(Object, bool)> {
         match object {
             Object::Schema(oid) => self.in_schema(oid),
+            Object::Extension(oid) => {
+                let own = self.catalog.extensions(self.database).filter(|own| own.oid == oid);
+                own.flat_map(|own| super::extension::dependents(self.catalog, own))
+                    .map(|user| (user, false))
+                    .collect()
+            }
             Object::Relation(oid) => {
                 let mut found = self.users_of(oid);
                 found
@@ -340,6 +348,10 @@ pub(super) fn describe(context: &ExecContext, catalog: &Catalog, object: Object)
     };
     match object {
         Object::Schema(oid) => format!("schema {}", name(&DataType::Regnamespace, oid)),
+        Object::Extension(oid) => {
+            let own = catalog.extensions(context.facts.database.oid).find(|own| own.oid == oid);
+            format!("extension {}", own.map_or("", |own| &own.name))
+        }
         Object::Type(oid) => format!("type {}", name(&DataType::Regtype, oid)),
         Object::ArrayOf(oid) => format!("type {}[]", name(&DataType::Regtype, oid)),
         Object::Column(table, at) => column(table, at),

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use super::change::TableChange;
 use super::depend::{self, Object, Target};
 use super::lock::{BINDS_MAX, LOOKUP_ROWS};
-use super::{comment, database, extension, foreign_key, lock, names, schema};
+use super::{comment, database, foreign_key, lock, names, schema};
 use crate::context::execution::ExecContext;
 use crate::pg_catalog;
 use crate::protocol::NoticeSeverity;
@@ -19,7 +19,7 @@ use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{Drop, Name, ObjectKind, ObjectName};
 use shardforge_planner::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use shardforge_planner::catalog::objects::{
-    SchemaDescriptor, TypeDescriptor, TypeShape, ViewDescriptor,
+    ExtensionDescriptor, SchemaDescriptor, TypeDescriptor, TypeShape, ViewDescriptor,
 };
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
@@ -27,7 +27,7 @@ use shardforge_planner::catalog::system_table::SystemTable;
 
 pub(super) async fn drop(dropped: &Drop, context: &ExecContext) -> Result<(), SqlError> {
     match dropped.kind {
-        ObjectKind::Database | ObjectKind::Role | ObjectKind::Extension | ObjectKind::Index => {
+        ObjectKind::Database | ObjectKind::Role | ObjectKind::Index => {
             for name in &dropped.names {
                 match dropped.kind {
                     ObjectKind::Database => {
@@ -35,9 +35,6 @@ pub(super) async fn drop(dropped: &Drop, context: &ExecContext) -> Result<(), Sq
                     }
                     ObjectKind::Role => {
                         database::drop_role(name, dropped.if_exists, context).await?;
-                    }
-                    ObjectKind::Extension => {
-                        extension::drop(name, dropped.if_exists, context).await?;
                     }
                     _ => drop_index(context, name, (dropped.if_exists, dropped.cascade)).await?, // `Index`
                 }
@@ -50,6 +47,7 @@ pub(super) async fn drop(dropped: &Drop, context: &ExecContext) -> Result<(), Sq
         | ObjectKind::Type
         | ObjectKind::Domain
         | ObjectKind::MaterializedView
+        | ObjectKind::Extension
         | ObjectKind::Schema => {
             drop_objects(&|catalog| locate(dropped, context, catalog), dropped.cascade, context)
                 .await
@@ -164,7 +162,9 @@ fn locate(dropped: &Drop, context: &ExecContext, catalog: &Catalog) -> Result<Lo
 
 fn no_such(kind: ObjectKind, name: &ObjectName) -> SqlError {
     let state = match kind {
-        ObjectKind::Index | ObjectKind::Type | ObjectKind::Domain => sqlstate::UNDEFINED_OBJECT,
+        ObjectKind::Extension | ObjectKind::Index | ObjectKind::Type | ObjectKind::Domain => {
+            sqlstate::UNDEFINED_OBJECT
+        }
         ObjectKind::Schema => sqlstate::INVALID_SCHEMA_NAME,
         _ => sqlstate::UNDEFINED_TABLE, // other relations
     };
@@ -186,6 +186,10 @@ fn find(
                 schema::check_removable(schema)?;
             }
             Ok(found.map(|schema| Object::Schema(schema.oid)))
+        }
+        ObjectKind::Extension => {
+            let found = catalog.extensions(database).find(|own| own.name == name.name().text);
+            Ok(found.map(|own| Object::Extension(own.oid)))
         }
         ObjectKind::Domain | ObjectKind::Type => {
             let found = names::find_type(context, catalog, name)?;
@@ -276,6 +280,7 @@ enum Held {
     Sequence(Locked<SequenceDescriptor>),
     Type(Locked<TypeDescriptor>),
     Schema(Rc<SchemaDescriptor>),
+    Extension(Locked<ExtensionDescriptor>),
     /// Tables that lose the default of a column.
     /// Or another part of a table, with the descriptor that its ordinal refers to.
     Part(Rc<TableDescriptor>, Object),
@@ -294,7 +299,7 @@ async fn lock_targets(
 ) -> Result<Option<Vec<Held>>, SqlError> {
     let is_target = |oid| targets.iter().any(|target| target.object == Object::Relation(oid));
     let is_view = |oid| catalog.view_by_oid(oid).is_some();
-    let mut held = Vec::with_capacity(targets.len());
+    let (database, mut held) = (context.facts.database.oid, Vec::with_capacity(targets.len()));
     for target in targets {
         let locked = match target.object {
             Object::ArrayOf(_) => continue,
@@ -315,17 +320,19 @@ async fn lock_targets(
                 let find = |catalog: &Catalog| Ok(catalog.routine(oid).cloned());
                 lock::bind(context, find).await?.map(Held::Routine)
             }
+            Object::Extension(oid) => {
+                let find = |now: &Catalog| {
+                    Ok(now.extensions(database).find(|own| own.oid == oid).cloned())
+                };
+                lock::bind(context, find).await?.map(Held::Extension)
+            }
             Object::ForeignKey(table, key) => {
-                let find = |catalog: &Catalog| Ok(catalog.table_by_oid(table).cloned());
-                lock::bind(context, find).await?.map(|_| Held::ForeignKey(table, key))
+                lock::table(context, table).await?.map(|_| Held::ForeignKey(table, key))
             }
-            Object::Schema(oid) => {
-                let schema = catalog.schemas(context.facts.database.oid).find(|s| s.oid == oid);
-                match schema {
-                    Some(schema) => schema::lock(context, &schema.name).await?.map(Held::Schema),
-                    None => None,
-                }
-            }
+            Object::Schema(oid) => match catalog.schemas(database).find(|own| own.oid == oid) {
+                Some(schema) => schema::lock(context, &schema.name).await?.map(Held::Schema),
+                None => None,
+            },
             Object::Type(oid) => {
                 let find = |catalog: &Catalog| {
                     Ok(catalog.type_by_oid(oid).map(|known| Rc::clone(&known.descriptor)))
@@ -402,6 +409,7 @@ async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
         Held::Sequence(sequence) => remove_locked_sequence(context, sequence).await,
         Held::View(view) => remove_locked_view(context, view).await,
         Held::Type(locked) => Ok(rows::delete(txn, locked).await?),
+        Held::Extension(locked) => Ok(rows::delete(txn, locked).await?),
         Held::Schema(schema) => schema::remove(context, schema).await,
         Held::ForeignKey(table, key) => foreign_key::remove(context, *table, *key).await,
         Held::Routine(locked) => Ok(rows::delete(txn, locked).await?),

@@ -1,21 +1,23 @@
-//! CREATE and DROP EXTENSION.
+//! CREATE EXTENSION, and the objects that depend on an extension.
 //!
 //! The functions and types of the supported extensions are built in. The row of an extension makes them visible.
 
+use super::depend::Object;
 use super::names;
 use crate::context::execution::ExecContext;
-use crate::pg_catalog::EXTENSIONS;
+use crate::pg_catalog::{EXTENSIONS, OPERATOR_CLASSES};
 use crate::protocol::NoticeSeverity;
 use crate::store::rows;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::error::TxnError;
-use shardforge_parser::ast::{CreateExtension, ObjectName};
+use shardforge_parser::ast::CreateExtension;
 use shardforge_parser::{TextPart, respelled};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::index::IndexOptions;
 use shardforge_planner::catalog::lookup::extension_of;
-use shardforge_planner::catalog::objects::ExtensionDescriptor;
+use shardforge_planner::catalog::objects::{ExtensionDescriptor, TypeShape};
 use shardforge_planner::catalog::snapshot::Catalog;
-use shardforge_planner::catalog::stored::{HasStoredSql, StoredSql};
-use shardforge_planner::catalog::system_table::Described;
+use shardforge_planner::catalog::stored::{StoredSql, call_key, type_key};
 use shardforge_value::functions::candidates;
 use shardforge_value::types::DataType;
 use std::collections::BTreeMap;
@@ -59,75 +61,105 @@ pub(super) async fn create(
     Ok(())
 }
 
-pub(super) async fn drop(
-    name: &ObjectName,
-    if_exists: bool,
-    context: &ExecContext,
-) -> Result<(), SqlError> {
-    let catalog = context.open.catalog().await?;
-    let mut extensions = catalog.extensions(context.facts.database.oid);
-    let Some(extension) = extensions.find(|known| known.name == name.name().text) else {
-        let message = format!("extension \"{name}\" does not exist");
-        if !if_exists {
-            return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
-        }
-        let notice = SqlError::new(sqlstate::SUCCESS, format!("{message}, skipping"));
-        context.notice(NoticeSeverity::Notice, notice);
-        return Ok(());
-    };
-    if let Some(object) = dependent(&catalog, extension) {
-        let message = format!("cannot drop extension {name} because other objects depend on it");
-        return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
-            .hint(format!("First remove its types and functions from {object}.")));
+/// Returns the objects whose definitions name a type, a function or a kind of index of an extension.
+pub(super) fn dependents(catalog: &Catalog, extension: &ExtensionDescriptor) -> Vec<Object> {
+    let (members, database, mut all) = (Members(&extension.name), extension.database, Vec::new());
+    for table in catalog.tables_and_views(database).filter(|own| !own.is_inline()) {
+        members.add_parts(table, catalog, &mut all);
     }
-    context.open.change_catalog()?;
-    let (txn, wait) = (&context.open.txn, context.facts.wait);
-    rows::remove(txn, ExtensionDescriptor::TABLE, extension.key(), wait).await?;
-    context.open.catalog_changed();
-    Ok(())
+    let views = catalog.queries(database).filter(|own| {
+        members.are_in(&own.query) || own.columns.iter().any(|it| members.has(it.ty.oid()))
+    });
+    all.extend(views.map(|own| Object::Relation(own.oid)));
+    let routines = catalog.routines(database).filter(|own| {
+        members.has(own.returns.oid())
+            || own.form.parts().any(|oid| members.has(oid))
+            || own.standard_body().is_some_and(|body| members.are_in(&body))
+            || own.parameters.iter().any(|it| {
+                members.has(it.ty.oid()) || it.default.iter().any(|text| members.are_in(text))
+            })
+    });
+    all.extend(routines.map(|own| Object::Routine(own.oid)));
+    let types = catalog.types(database).filter(|own| match &own.descriptor.shape {
+        TypeShape::Domain(domain) => members.has(domain.base.oid()),
+        TypeShape::Composite(fields) => fields.iter().any(|(_, ty)| members.has(ty.oid())),
+        TypeShape::Range(range) => members.has(range.bound.oid()),
+        TypeShape::Enum => false,
+    });
+    all.extend(types.map(|own| Object::Type(own.descriptor.definition.oid)));
+    all
 }
 
-/// Returns the name of a table, view or routine whose definition names a type or function of an extension.
-fn dependent<'a>(catalog: &'a Catalog, extension: &ExtensionDescriptor) -> Option<&'a String> {
-    let is_own = |oid: u32| extension_of(oid) == Some(extension.name.as_str());
-    let uses = |stored: &StoredSql| {
+/// The objects of the extension with a name.
+#[derive(Clone, Copy)]
+struct Members<'a>(&'a str);
+
+impl Members<'_> {
+    fn has(self, oid: u32) -> bool {
+        extension_of(oid) == Some(self.0)
+    }
+
+    /// Whether a text names one of the types, or a function whose name only the extension has.
+    fn are_in(self, stored: &StoredSql) -> bool {
         let (resolved, mut is_found) = (&stored.resolved, false);
         respelled(&stored.text, &BTreeMap::new(), |part| {
             is_found |= match part {
-                TextPart::Function(name)
-                    if !resolved
-                        .routines
-                        .contains_key(&(name.position(), name.name().text.clone())) =>
-                {
-                    candidates(&name.name().text).first().is_some_and(|def| is_own(def.oid))
+                TextPart::Function(name) if !resolved.routines.contains_key(&call_key(name)) => {
+                    let all = candidates(&name.name().text);
+                    !all.is_empty() && all.iter().all(|def| self.has(def.oid))
                 }
-                TextPart::Type(name) => {
-                    DataType::from_sql_name(&name.name().text, &[]).is_ok_and(|ty| is_own(ty.oid()))
+                TextPart::Type(name) if !resolved.types.contains_key(&type_key(name)) => {
+                    DataType::from_sql_name(&name.name().text, &[])
+                        .is_ok_and(|ty| self.has(ty.oid()))
                 }
                 _ => false, // names nothing that is built in
             };
             None
         });
         is_found
-    };
-    let table = catalog.tables(extension.database).find(|own| {
-        own.columns.iter().any(|column| is_own(column.ty.oid()))
-            || own
-                .indexes
-                .iter()
-                .filter_map(|index| index.options.vector_class())
-                .any(|class| is_own(class.oid))
-            || own
-                .indexes
-                .iter()
-                .any(|index| index.options.method.as_ref() == Some(&extension.name))
-            || (***own).clone().stored_mut().into_iter().any(|text| uses(text))
-    });
-    let view = catalog.views(extension.database).find(|own| uses(&own.query));
-    let routine = catalog.routines(extension.database).find(|own| {
-        is_own(own.returns.oid())
-            || own.form.parts().any(is_own)
-            || own.parameters.iter().any(|own| is_own(own.ty.oid()))
-    });
-    table.map(|own| &own.name).or(view.map(|own| &own.name)).or(routine.map(|own| &own.name))
+    }
+
+    fn are_in_index(self, options: &IndexOptions) -> bool {
+        let is_own = |name: &String| {
+            OPERATOR_CLASSES.iter().any(|class| class.1 == name && self.has(class.0))
+        };
+        options.stored().any(|text| self.are_in(text))
+            || options.classes.iter().flatten().any(is_own)
+            || options.vector_class().is_some_and(|class| self.has(class.oid))
+            || options.method.as_deref() == Some(self.0)
+    }
+
+    /// Adds the parts of a table or view that use them. A partition loses its columns and copies with those of its table.
+    fn add_parts(self, table: &TableDescriptor, catalog: &Catalog, all: &mut Vec<Object>) {
+        let has_type = |at: usize| table.columns.get(at).is_some_and(|own| self.has(own.ty.oid()));
+        if table
+            .partitioning
+            .iter()
+            .any(|own| self.are_in_index(&own.key.options) || own.key.ordinals(table).any(has_type))
+        {
+            all.push(Object::Relation(table.oid));
+        }
+        let has_own_columns = table.parent.is_none() && catalog.table_by_oid(table.oid).is_some();
+        for (column, at) in table.columns.iter().zip(0..) {
+            let has_default = column.default.iter().any(|text| self.are_in(text));
+            if self.has(column.ty.oid()) || has_default && column.is_computed() {
+                all.extend(has_own_columns.then_some(Object::Column(table.oid, at)));
+            } else if has_default {
+                all.push(Object::Default(table.oid, at));
+            }
+        }
+        let checks = table.checks.iter().filter(|own| self.are_in(&own.expr)).map(|own| own.oid);
+        let indexes = table
+            .indexes
+            .iter()
+            .filter(|own| self.are_in_index(&own.options) && !own.ordinals(table).any(has_type));
+        let triggers =
+            table.triggers.iter().filter(|own| own.condition.iter().any(|text| self.are_in(text)));
+        let parts = checks.chain(indexes.map(|own| own.oid)).chain(triggers.map(|own| own.oid));
+        all.extend(
+            parts
+                .filter(|oid| table.original_of(*oid).is_none())
+                .map(|oid| Object::Part(table.oid, oid)),
+        );
+    }
 }

@@ -31,7 +31,7 @@ use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::{
     DatabaseDescriptor, SequenceDescriptor, TableDescriptor,
 };
-use shardforge_planner::catalog::objects::{TypeDescriptor, ViewDescriptor};
+use shardforge_planner::catalog::objects::{ExtensionDescriptor, TypeDescriptor, ViewDescriptor};
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::system_table::Described;
@@ -62,6 +62,7 @@ impl Lockable for TypeDescriptor {}
 impl Lockable for ViewDescriptor {}
 impl Lockable for RoutineDescriptor {}
 impl Lockable for DatabaseDescriptor {}
+impl Lockable for ExtensionDescriptor {}
 impl Lockable for Principal {}
 
 /// Finds an object with `find` and locks it until the transaction ends. Waits until no other transaction uses the

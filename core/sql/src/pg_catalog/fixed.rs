@@ -139,7 +139,7 @@ const TYPE_FUNCTION_NAMES: &[(u32, &str)] = &[
 
 /// Operator classes of `btree`: OID, name, family, type, whether it is the default.
 #[rustfmt::skip]
-const OPERATOR_CLASSES: &[(u32, &str, u32, u32, bool)] = &[
+pub(crate) const OPERATOR_CLASSES: &[(u32, &str, u32, u32, bool)] = &[
     (1978, "int4_ops", 1976, 23, true), (1979, "int2_ops", 1976, 21, true),
     (1981, "oid_ops", 1989, 26, true), (3122, "date_ops", 434, 1082, true),
     (3123, "float8_ops", 1970, 701, true), (3124, "int8_ops", 1976, 20, true),

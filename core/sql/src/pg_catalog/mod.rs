@@ -45,6 +45,7 @@ mod views;
 pub(crate) use cluster::index_methods;
 pub(crate) use comments::EXTENSIONS;
 pub(crate) use definition::key as key_text;
+pub(crate) use fixed::OPERATOR_CLASSES;
 pub(crate) use fixed::default_class;
 #[cfg(test)]
 pub(crate) use functions::implementation;

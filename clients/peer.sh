@@ -9,6 +9,6 @@ trap '(cd /; "${as[@]}" "$bin/pg_ctl" stop -s -D "$peer" -m immediate); rm -rf "
 (
     cd /
     "${as[@]}" "$bin/initdb" -D "$peer" -U "$PGUSER" -A trust -E UTF8 --locale C --no-sync >/dev/null
-    "${as[@]}" "$bin/pg_ctl" start -s -w -D "$peer" -l "$peer/log" -o "-h '' -k $peer -F"
+    "${as[@]}" "$bin/pg_ctl" start -s -w -D "$peer" -l "$peer/log" -o "-h '' -k $peer -c fsync=${peer_fsync:-off}"
 )
 theirs() { PGHOST=$peer "$@"; }

@@ -30,6 +30,9 @@ if [[ ${WHOLE:-} != 1 ]]; then
     mapfile -t labels < <(failed server 2)
     [[ ${#labels[@]} != 0 ]] || exit 0
     set -- "${labels[@]}"
+else
+    # The times are compared, so both servers wait for the disk.
+    peer_fsync=on
 fi
 source "$here/../peer.sh"
 theirs run postgresql "$@"

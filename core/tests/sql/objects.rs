@@ -164,8 +164,7 @@ fn extensions_have_their_documented_limits() {
         ("drop extension pgcrypto", "ERROR 2BP01"),
         ("create extension bloom; create index on t using bloom (s)", "CREATE INDEX"),
         ("drop extension bloom", "ERROR 2BP01"),
-        ("revoke execute on function gen_salt(text) from public", "ERROR 0A000"),
-        ("grant execute on function pg_reload_conf() to public", "ERROR 0A000"),
+        ("revoke execute on function int4pl from public", "ERROR 0A000"),
         ("create view v as select t.to_json from t", "ERROR 0A000"),
         ("drop extension vector cascade", "DROP EXTENSION"),
     ] {

@@ -80,6 +80,7 @@ impl Binder<'_> {
             }
             Choice::Nothing => return Err(no_routine(call, &types, is_procedure).at(position)),
         };
+        self.require_function(chosen.function.oid)?;
         if args.iter().any(|arg| arg.collation.is_some()) {
             return self.collated_call(call, chosen, args, captures, is_procedure, position);
         }

@@ -111,7 +111,10 @@ impl<'a> Binder<'a> {
         match functions::by_id(FunctionId(oid))
             .and_then(|def| registry::spelled_out(def, args.len()))
         {
-            Some(candidate) => self.call_candidate(&candidate, args, position),
+            Some(candidate) => {
+                self.require_function(candidate.function.oid)?;
+                self.call_candidate(&candidate, args, position)
+            }
             None => Err(no_function(&oid.to_string(), &types_of(&args), position)),
         }
     }

@@ -114,6 +114,15 @@ pub trait Names {
         Ok(())
     }
 
+    /// Authorizes EXECUTE on a built-in function, in the same way.
+    ///
+    /// # Errors
+    ///
+    /// 42501 for a definition whose role lacks the privilege.
+    fn use_function(&self, _oid: u32) -> Result<(), SqlError> {
+        Ok(())
+    }
+
     /// The role whose policies apply. The plan is then only valid for it.
     fn current_role(&self) -> u32 {
         0

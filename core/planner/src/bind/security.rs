@@ -50,6 +50,18 @@ impl Binder<'_> {
         self.names.use_schema(schema).map_err(|error| error.at(name.position()))
     }
 
+    /// Requires EXECUTE on a built-in function whose privileges were changed. One that is restricted by default checks each call itself.
+    pub(super) fn require_function(&self, oid: u32) -> Result<(), SqlError> {
+        let is_protected = |own: CatalogScope<'_>| {
+            own.catalog.present().security.protections.get(&(own.database, oid, None)).is_some()
+        };
+        if self.names.scope().is_some_and(is_protected) {
+            self.names.use_function(oid)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Requires the privileges to read a relation. Returns the condition for its visible rows.
     pub(super) fn protect_scan(
         &mut self,

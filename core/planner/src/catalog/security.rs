@@ -6,6 +6,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::descriptor::FIRST_USER_OID;
+use super::lookup::CatalogScope;
 use super::objects::ViewDescriptor;
 use super::snapshot::{Catalog, DATABASE_OWNER, Relation, UserType};
 use super::stored::{decode_resolved, resolutions};
@@ -19,6 +20,7 @@ use shardforge_base::format;
 use shardforge_base::format::Format;
 use shardforge_base::key::Key;
 use shardforge_base::shared_map::SharedMap;
+use shardforge_value::functions::{self, FunctionId};
 
 pub const READ_ALL_STATS: u32 = 3375;
 pub const SIGNAL_BACKEND: u32 = 4200;
@@ -40,6 +42,18 @@ const PREDEFINED_ROLES: &[(u32, &str)] = &[
     (DATABASE_OWNER, "pg_database_owner"),
     (READ_ALL_DATA, "pg_read_all_data"),
     (WRITE_ALL_DATA, "pg_write_all_data"),
+];
+
+/// The built-in functions that PUBLIC may not call, each with the role that may.
+const RESTRICTED_FUNCTIONS: [(&str, u32); 8] = [
+    ("pg_ls_waldir", MONITOR),
+    ("pg_reload_conf", privilege::OWNER),
+    ("pg_stat_reset", privilege::OWNER),
+    ("pg_stat_statements_reset", privilege::OWNER),
+    ("shardforge_check_replicas", privilege::OWNER),
+    ("shardforge_check_table", privilege::OWNER),
+    ("shardforge_export", privilege::OWNER),
+    ("shardforge_import", privilege::OWNER),
 ];
 
 /// The database, the object, and for default privileges of a role their schema (zero for all) and kind.
@@ -116,6 +130,11 @@ impl Described for Protection {
 
     fn properties(&mut self, all: &mut super::property::PropertyVisitor) {
         super::stored::HasStoredSql::text_properties(self, all);
+        let (_, object, defaults) = self.of;
+        all.feature(
+            "built-in function",
+            defaults.is_none() && functions::by_id(FunctionId(object)).is_some(),
+        );
     }
 }
 
@@ -211,6 +230,10 @@ impl Catalog {
             )
         } else if let Some(own) = self.databases().find(|own| own.oid == oid) {
             found(oid, SecuredKind::Database, "database", &own.name, own.owner)
+        } else if let Some(own) = functions::by_id(FunctionId(oid)) {
+            found(database, SecuredKind::Routine, "function", own.name, SUPERUSER_OID).filter(
+                |_| CatalogScope { catalog: self, database, path: &[] }.has_built_in(oid, None),
+            )
         } else {
             self.schemas(database).find(|own| own.oid == oid).and_then(|own| {
                 found(database, SecuredKind::Schema, "schema", &own.name, own.owner)
@@ -265,8 +288,19 @@ impl Secured {
                 vec![AclItem::from_owner(privilege::EVERY_ROLE, privilege::USAGE)],
             ]
             .concat(),
+            None if let Some(role) = self.restricted_to() => privilege::merged(
+                [privilege::OWNER, role].map(|own| AclItem::from_owner(own, privilege::EXECUTE)),
+            ),
             None => self.kind.default_list(),
         }
+    }
+
+    /// Returns the role that may call a built-in function by default, unless every role may.
+    pub fn restricted_to(&self) -> Option<u32> {
+        if FIRST_USER_OID <= self.of.1 || self.kind != SecuredKind::Routine {
+            return None;
+        }
+        RESTRICTED_FUNCTIONS.iter().find(|(name, _)| *name == self.name).map(|(_, role)| *role)
     }
 
     pub(crate) fn is_built_in_schema(&self) -> bool {

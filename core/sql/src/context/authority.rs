@@ -15,6 +15,7 @@ use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
 use shardforge_planner::catalog::snapshot::{Catalog, DATABASE_OWNER, Relation};
 use shardforge_planner::plan::RowCheck;
 use shardforge_value::expr::SessionInfo;
+use shardforge_value::functions::candidates;
 
 /// Most roles for which a plan keeps its result.
 const ROLES_MAX: usize = 16;
@@ -87,6 +88,12 @@ impl ExecContext {
         self.authority(catalog).authorize(operation, oid)?;
         self.open.note_permitted(self.facts.user.oid, operation, oid);
         Ok(())
+    }
+
+    /// Fails with 42501 unless the current role may call the only built-in function with this name.
+    pub(crate) fn authorize_built_in(&self, name: &str) -> Result<(), SqlError> {
+        let oid = candidates(name).first().map_or(u32::MAX, |own| own.oid);
+        self.authority(&*self.catalog()?).authorize(Operation::Whole(privilege::EXECUTE), oid)
     }
 
     /// Returns whether a relation stores temporary data. Fails with 0A000 if that belongs to another session.

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{names, permit};
 use crate::context::execution::ExecContext;
-use crate::execute::waiting::{self, WaitingCall};
 use crate::protocol::NoticeSeverity;
 use crate::store::rows;
 use shardforge_base::auth::privilege;
 use shardforge_base::auth::privilege::{AclItem, Rights, SecuredKind};
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::{
     GrantTarget, Name, ObjectName, PrivilegeChange, RoutineKind, RoutineName,
 };
@@ -281,6 +281,13 @@ fn check_clauses(
         {
             invalid("cannot use IN SCHEMA clause when using GRANT/REVOKE ON SCHEMAS")
         }
+        GrantTarget::InSchemas(schemas, _)
+            if !change.is_grant
+                && grantees.contains(&privilege::EVERY_ROLE)
+                && schemas.iter().any(|own| own.text == PG_CATALOG) =>
+        {
+            Err(SqlError::unsupported("REVOKE FROM PUBLIC on all built-in objects"))
+        }
         GrantTarget::Named(types) if change.is_of_domains => types.iter().try_for_each(|name| {
             let found = names::find_type(context, catalog, name)?;
             if found.is_none_or(|own| matches!(own.shape, TypeShape::Domain(_))) {
@@ -455,7 +462,7 @@ fn relation(
     }
 }
 
-/// Returns the OID of a routine, or `None` for a built-in function whose privilege every role has for ever.
+/// Returns the OID of a routine, or `None` for a privilege that every role has, and that the cluster cannot store yet.
 fn routine(
     name: &RoutineName,
     change: &PrivilegeChange,
@@ -468,15 +475,18 @@ fn routine(
         }
         found => return found.map(|own| Some(own.oid)),
     };
-    let is_public = function.name != "pg_ls_waldir"
-        && !matches!(waiting::implementation(function.oid), Some(WaitingCall::Maintenance(_)));
-    let is_execute = change.rights.iter().all(|(own, columns)| {
-        own.is_none_or(|own| own == privilege::EXECUTE) && columns.is_empty()
-    });
-    if is_public && is_execute && change.is_grant && !change.option {
-        return Ok(None);
+    let is_of_all = change.grantees.iter().any(|own| own.text == "public");
+    if !change.is_grant && is_of_all && !function.operators.is_empty() {
+        return Err(SqlError::unsupported(
+            "REVOKE FROM PUBLIC on the function of a built-in operator",
+        ));
     }
-    Err(SqlError::unsupported("a change of the privileges on a built-in function"))
+    let is_public = catalog
+        .secured(context.facts.database.oid, function.oid)
+        .is_some_and(|own| own.restricted_to().is_none());
+    let is_old =
+        context.services.config.node_services.cluster_version() < ClusterVersion::ROW_TYPES;
+    Ok(Some(function.oid).filter(|_| !(is_old && is_public && change.is_grant && !change.option)))
 }
 
 /// Returns the only built-in function that has a name and its types.
@@ -495,8 +505,9 @@ fn built_in(
         .collect::<Option<_>>()?;
     let mut found = candidates(&name.name.name().text).iter().filter(|own| {
         scope.has_built_in(own.oid, None)
-            && schema
-                .is_none_or(|given| given == scope.extension_schema(own.oid).unwrap_or(PG_CATALOG))
+            && schema.is_none_or(|given| {
+                given == PG_CATALOG || Some(given) == scope.extension_schema(own.oid)
+            })
             && (name.parameters.is_none() || own.args == types)
     });
     let first: &'static FunctionDef = found.next()?;

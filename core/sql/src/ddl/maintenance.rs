@@ -1,5 +1,5 @@
 //! The functions that interrupt sessions, reset statistics or reload settings, and those behind `shardforge backup`,
-//! `restore` and `check`. Only superusers may call any but the first.
+//! `restore` and `check`. All but the first need EXECUTE, which PUBLIC lacks.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -41,9 +41,7 @@ pub(crate) async fn call(
         let is_chosen = |session: &SessionView| argument.as_i64() == Some(session.process.into());
         return context.interrupt(is_chosen, terminates).await.map(Datum::Bool);
     }
-    if !context.authority(&*context.catalog()?).is_superuser() {
-        return Err(context.denied(format!("permission denied for function {name}")));
-    }
+    context.authorize_built_in(name)?;
     let detail = |text: &str| AuditRecord { detail: text.to_owned(), ..AuditRecord::default() };
     match (function, &argument) {
         (Maintenance::Export, Datum::Bytea(_)) => context.audit("backup", detail("one block")),

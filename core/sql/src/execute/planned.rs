@@ -229,6 +229,11 @@ impl Names for PlanFacts {
         Some(self.lookup())
     }
 
+    fn use_function(&self, oid: u32) -> Result<(), SqlError> {
+        Authority { catalog: &self.catalog, database: self.database.oid, role: self.role }
+            .authorize(Operation::Whole(privilege::EXECUTE), oid)
+    }
+
     fn use_schema(&self, schema: &str) -> Result<(), SqlError> {
         let (catalog, database) = (&*self.catalog, self.database.oid);
         match catalog.schema(database, schema) {
@@ -499,6 +504,12 @@ impl Names for Recorder<'_> {
             let operation = Operation::Whole(privilege::USAGE);
             self.require(Requirement { role: None, object: found.oid, operation });
         }
+        Ok(())
+    }
+
+    fn use_function(&self, object: u32) -> Result<(), SqlError> {
+        let operation = Operation::Whole(privilege::EXECUTE);
+        self.require(Requirement { role: None, object, operation });
         Ok(())
     }
 

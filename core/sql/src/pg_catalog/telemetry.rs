@@ -83,9 +83,7 @@ pub(super) fn databases(source: &Source<'_>) -> Vec<Row> {
 
 /// Returns the rows of `pg_ls_waldir` as three values each. The names have the form of PostgreSQL's, which tools select.
 pub(super) fn log_segments(context: &ExecContext) -> Result<Datum, SqlError> {
-    if !context.authority(&*context.catalog()?).reaches(MONITOR, Reach::Privileges) {
-        return Err(context.denied("permission denied for function pg_ls_waldir"));
-    }
+    context.authorize_built_in("pg_ls_waldir")?;
     let values = context.services.config.node_services.log_segments().into_iter().flat_map(|own| {
         let name = Datum::text(&format!("{:024X}", own.number));
         [name, Datum::Int8(own.bytes.cast_signed()), super::counters::moment(Some(own.modified))]

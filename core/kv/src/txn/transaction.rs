@@ -177,7 +177,7 @@ impl Transaction {
     #[inline]
     pub(super) fn count_read(&self, shard: ShardId, is_request: bool) {
         if let Some(counts) = &mut *self.counted_reads.borrow_mut() {
-            *counts.entry(shard).or_default() += u64::from(is_request);
+            counts.entry(shard).or_default()[usize::from(is_request)] += 1;
         }
     }
 

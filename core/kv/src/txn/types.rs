@@ -206,4 +206,5 @@ pub struct BulkRow {
 }
 
 /// The shards that were read, each with the number of requests to it.
-pub type CountedReads = std::collections::BTreeMap<shardforge_base::id::ShardId, u64>;
+/// The first number counts the reads from the cache, and the second the requests.
+pub type CountedReads = std::collections::BTreeMap<shardforge_base::id::ShardId, [u64; 2]>;

@@ -416,11 +416,19 @@ pub struct Explain {
     pub costs: bool,
     /// `TIMING`: prints the time of each operator.
     pub timing: bool,
+    /// `BUFFERS`: prints the reads of each operator.
+    pub buffers: bool,
+    /// `SETTINGS`: prints the changed parameters of the optimizer.
+    pub settings: bool,
+    /// `WAL`: asks for the records that the statement adds to the log.
+    pub wal: bool,
+    /// False for REFRESH, which is neither planned nor run. `statement` is then an empty query.
+    pub has_plan: bool,
     /// `SUMMARY`: prints the total time.
     pub summary: Option<bool>,
     /// `FORMAT`
     pub format: ExplainFormat,
-    /// The CREATE TABLE AS whose query is explained.
+    /// The CREATE TABLE AS or CREATE MATERIALIZED VIEW whose query is explained.
     pub create: Option<Statement>,
     /// The statement to explain.
     pub statement: Statement,

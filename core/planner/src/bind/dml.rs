@@ -105,7 +105,8 @@ impl Binder<'_> {
         // The scan applies a condition without subqueries, so all its rows need the values.
         let late = filter.as_mut().filter(|filter| has_subquery(filter));
         let subqueries = self.subqueries_over(table.columns.len(), late, values);
-        Ok(BoundChange::Scan(BoundModify { table, subqueries, filter }))
+        let alias = self.level().scope.alias_of(&table.name);
+        Ok(BoundChange::Scan(BoundModify { table, alias, subqueries, filter }))
     }
 
     pub(super) fn where_clause(
@@ -180,9 +181,11 @@ impl Binder<'_> {
                 self.level().scope = scope;
                 return Ok(None);
             }
-            None => {
-                LogicalPlan::Scan { source: ScanSource::Table(Rc::clone(table)), row_ids: true }
-            }
+            None => LogicalPlan::Scan {
+                source: ScanSource::Table(Rc::clone(table)),
+                row_ids: true,
+                alias: scope.alias_of(&table.name),
+            },
         };
         let target = filtered(target, both(self.target.guard.take(), self.target.filter.take()));
         let [other] = others else {

@@ -47,6 +47,7 @@ impl Binder<'_> {
         let right = Box::new(LogicalPlan::Scan {
             source: ScanSource::Table(Rc::clone(&table)),
             row_ids: true,
+            alias: merge.alias.as_ref().map(|own| own.text.as_str().into()),
         });
         let right = Box::new(filtered(
             filtered(*right, super::target::only(&table, merge.only)),

@@ -115,6 +115,8 @@ pub struct BoundJoin {
 pub struct BoundModify {
     /// The table.
     pub table: Rc<TableDescriptor>,
+    /// Its name in the statement, if that is not its own.
+    pub alias: Option<Rc<str>>,
     /// Subqueries whose values follow the row's columns.
     pub subqueries: Vec<Subquery<LogicalPlan>>,
     /// The rows for which this is true are changed.

@@ -125,7 +125,7 @@ impl Binder<'_> {
     pub(super) fn address_scan(&mut self, plan: &mut LogicalPlan) {
         match plan {
             LogicalPlan::Filter { input, .. } => self.address_scan(input),
-            LogicalPlan::Scan { source: ScanSource::Table(table), row_ids } => {
+            LogicalPlan::Scan { source: ScanSource::Table(table), row_ids, .. } => {
                 *row_ids |= self.levels.last().is_some_and(|level| self.is_addressed(&level.scope));
                 self.level()
                     .scope

@@ -94,6 +94,10 @@ impl Binder<'_> {
             }
         }
         let mut filter = self.protect_scan(&relation, lock.is_some())?;
+        let alias = match &relation {
+            Relation::Table(table) => scope.alias_of(&table.name),
+            _ => None, // EXPLAIN shows no name of it
+        };
         let source = match relation {
             Relation::Sequence(oid) => {
                 self.level().scope = scope;
@@ -147,7 +151,7 @@ impl Binder<'_> {
         };
         let row_ids = !scope.locked.is_empty();
         self.level().scope = scope;
-        Ok(filtered(LogicalPlan::Scan { source, row_ids }, filter))
+        Ok(filtered(LogicalPlan::Scan { source, alias, row_ids }, filter))
     }
 
     /// Resolves the name of a relation.
@@ -190,6 +194,13 @@ impl Binder<'_> {
             let message = format!("relation \"{}\" does not exist", schema_and_name(name));
             SqlError::new(sqlstate::UNDEFINED_TABLE, message).at(name.position())
         })
+    }
+}
+
+impl Scope {
+    /// Returns the name that qualifies the columns of one table, unless it is the table's own.
+    pub(super) fn alias_of(&self, table: &str) -> Option<Rc<str>> {
+        self.columns.first()?.table.as_deref().filter(|own| *own != table).map(Rc::from)
     }
 }
 

@@ -20,6 +20,7 @@ impl Lowering<'_> {
     pub(super) fn scan_with_ids(
         self,
         table: Rc<TableDescriptor>,
+        alias: Option<Rc<str>>,
         conditions: Vec<Expr>,
         needed: Vec<bool>,
     ) -> PhysicalPlan {
@@ -28,6 +29,7 @@ impl Lowering<'_> {
             .partition(|own| conjuncts::reads_only(own, 0..table.columns.len()));
         let lowering = if above.is_empty() { self } else { self.wanting(None) };
         let mut scan = scan::scan(table, below, conjuncts::marked(&above, needed), lowering);
+        scan.alias = alias;
         if let Some((_, value)) =
             above.iter().filter_map(compared).find(|(_, value)| is_row_independent(value))
         {

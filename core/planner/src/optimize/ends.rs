@@ -50,7 +50,7 @@ pub(super) fn rows(
 /// Returns the table if a plan is a scan of one table with conditions that may be checked on some rows only.
 fn table_of(plan: &LogicalPlan) -> Option<&TableDescriptor> {
     match plan {
-        LogicalPlan::Scan { source: ScanSource::Table(table), row_ids: false } => Some(table),
+        LogicalPlan::Scan { source: ScanSource::Table(table), row_ids: false, .. } => Some(table),
         LogicalPlan::Filter { input, predicate } if !predicate.is_volatile() => table_of(input),
         _ => None, // not a plain scan
     }

@@ -42,12 +42,19 @@ pub(super) fn table_of(
         conjuncts::mark(predicate, &mut needed); // The inner condition may be a policy, so it comes first.
         return table_of(input, &[&[fold(predicate.clone())], conjuncts].concat(), &needed);
     }
-    let LogicalPlan::Scan { source: ScanSource::Table(table), row_ids } = plan else { return None };
+    let LogicalPlan::Scan { source: ScanSource::Table(table), alias, row_ids } = plan else {
+        return None;
+    };
     let all = TableScan::full(
         Rc::clone(table),
         needed.iter().take(table.columns.len()).copied().collect(),
     );
-    Some(TableScan { filter: conjuncts::join(conjuncts.to_vec()), row_ids: *row_ids, ..all })
+    Some(TableScan {
+        filter: conjuncts::join(conjuncts.to_vec()),
+        row_ids: *row_ids,
+        alias: alias.clone(),
+        ..all
+    })
 }
 
 /// Joins two inputs on the conditions `on`. `ordered` means that the left rows are sorted and only the first

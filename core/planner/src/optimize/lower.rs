@@ -127,7 +127,7 @@ impl<'a> Lowering<'a> {
                 add_filter(fold(predicate), &input, &mut conjuncts);
                 self.lower(*input, conjuncts, needed)
             }
-            LogicalPlan::Scan { source, .. } => self.scan(source, conjuncts, needed),
+            LogicalPlan::Scan { source, alias, .. } => self.scan(source, alias, conjuncts, needed),
             LogicalPlan::Project { input, exprs } => {
                 self.project(*input, exprs, conjuncts, &needed)
             }
@@ -189,13 +189,21 @@ impl<'a> Lowering<'a> {
         }
     }
 
-    fn scan(self, source: ScanSource, conjuncts: Vec<Expr>, needed: Vec<bool>) -> PhysicalPlan {
+    fn scan(
+        self,
+        source: ScanSource,
+        alias: Option<Rc<str>>,
+        conjuncts: Vec<Expr>,
+        needed: Vec<bool>,
+    ) -> PhysicalPlan {
         match source {
             ScanSource::Table(table) if table.columns.len() < needed.len() => {
-                self.scan_with_ids(table, conjuncts, needed)
+                self.scan_with_ids(table, alias, conjuncts, needed)
             }
             ScanSource::Table(table) => {
-                PhysicalPlan::Scan(Rc::new(super::scan::scan(table, conjuncts, needed, self)))
+                let mut scan = super::scan::scan(table, conjuncts, needed, self);
+                scan.alias = alias;
+                PhysicalPlan::Scan(Rc::new(scan))
             }
             ScanSource::View { schema, name, width } => {
                 let filter = conjuncts::join(conjuncts);

@@ -47,6 +47,6 @@ mod address;
 mod tests;
 
 pub use estimate::read_cost;
-pub use explain::{Explanation, explain};
+pub use explain::{ExplainedParts, Explanation, explain, explain_with, without_plan};
 pub use planning::{DisabledMethods, Planning};
 pub use statement::{optimize, plan};

@@ -199,13 +199,14 @@ fn read_columns(
 
 /// Selects the access to the rows that a statement changes.
 fn modify(lowering: Lowering<'_>, source: bind::BoundModify) -> ModifySource {
-    let bind::BoundModify { table, mut subqueries, filter } = source;
+    let bind::BoundModify { table, alias, mut subqueries, filter } = source;
     let width = table.columns.len();
     let mut all = Vec::new();
     if let Some(filter) = filter {
         conjuncts::split(fold(filter), &mut all);
     }
-    let rows = LogicalPlan::Scan { source: ScanSource::Table(table.clone()), row_ids: false };
+    let rows =
+        LogicalPlan::Scan { source: ScanSource::Table(table.clone()), row_ids: false, alias: None };
     initial::hoist_values(lowering, &rows, &mut subqueries, &mut all);
     let (below, above): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|conjunct| conjuncts::reads_only(conjunct, 0..width));
@@ -215,7 +216,7 @@ fn modify(lowering: Lowering<'_>, source: bind::BoundModify) -> ModifySource {
 
     let plain = super::scan::scan(table, below.clone(), needed, lowering);
     let keyed = initial::scan_by_subquery(lowering, &plain, &mut subqueries, [&below, &above]);
-    let scan = TableScan { row_ids: false, ..keyed.unwrap_or(plain) };
+    let scan = TableScan { alias, row_ids: false, ..keyed.unwrap_or(plain) };
     let subqueries = subqueries.into_iter().map(|subquery| lowering.subquery(subquery)).collect();
     ModifySource { scan, condition, subqueries, filter: conjuncts::join(above) }
 }

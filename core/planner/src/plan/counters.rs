@@ -36,6 +36,8 @@ pub struct ActualCosts {
     pub shards: BTreeSet<ShardId>,
     /// The requests to them. A read from this node's cache is none.
     pub round_trips: u64,
+    /// The reads from that cache.
+    pub cache_reads: u64,
 }
 
 /// What a scan has done.

@@ -39,6 +39,8 @@ pub enum LogicalPlan {
     Scan {
         /// The relation.
         source: ScanSource,
+        /// Its name in the statement, if that is not its own.
+        alias: Option<Rc<str>>,
         /// Whether a column that identifies the row follows the table's columns.
         row_ids: bool,
     },
@@ -206,7 +208,7 @@ impl LogicalPlan {
             Self::Values { width, .. } | Self::Cte { width, .. } | Self::Work { width, .. } => {
                 *width
             }
-            Self::Scan { source, row_ids } => match source {
+            Self::Scan { source, row_ids, .. } => match source {
                 ScanSource::Table(table) => table.columns.len() + usize::from(*row_ids),
                 ScanSource::View { width, .. } => *width,
             },

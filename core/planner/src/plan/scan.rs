@@ -165,6 +165,8 @@ impl Access {
 pub struct TableScan {
     /// The table. Its columns are in the order of their ordinals.
     pub table: Rc<TableDescriptor>,
+    /// Its name in the statement, if that is not its own.
+    pub alias: Option<Rc<str>>,
     /// How its rows are found.
     pub access: Access,
     /// Only rows for which this is true are returned. Omits conditions that `access` fully checks.
@@ -202,6 +204,7 @@ impl TableScan {
     pub fn full(table: Rc<TableDescriptor>, needed: Vec<bool>) -> Self {
         Self {
             table,
+            alias: None,
             access: Access::Full,
             filter: None,
             needed,

@@ -41,7 +41,7 @@ pub(crate) async fn run(
         .await
 }
 
-/// Runs CREATE TABLE AS with the plan of its query, which can have parameters. Returns the command tag.
+/// Runs CREATE TABLE AS or CREATE MATERIALIZED VIEW with the plan of its query, which can have parameters. Returns the command tag.
 pub(crate) fn run_planned<'a>(
     statement: &'a Statement,
     plan: &'a Rc<planned::Planned>,
@@ -49,15 +49,25 @@ pub(crate) fn run_planned<'a>(
 ) -> Pending<'a, String> {
     let tag = statement.properties().tag;
     let work = async move {
-        let (Statement::CreateTableAs(create), None) = (statement, plan.plan.root.target()) else {
-            return Err(SqlError::new(
-                sqlstate::WRONG_OBJECT_TYPE,
-                "prepared statement is not a SELECT",
-            ));
-        };
         context.open.check_writable(tag)?;
         context.open.txn.begin_definitions(SystemTable::definitions).await?;
-        let count = table_as::create_from(create, plan, context).await?;
+        let count = match statement {
+            Statement::CreateTableAs(create) if plan.plan.root.target().is_none() => {
+                table_as::create_from(create, plan, context).await?
+            }
+            Statement::Object(own)
+                if let ObjectStatement::CreateMaterialized { view, if_not_exists, with_data } =
+                    &**own =>
+            {
+                materialized::create(view, *if_not_exists, *with_data, Some(plan), context).await?
+            }
+            _ => {
+                return Err(SqlError::new(
+                    sqlstate::WRONG_OBJECT_TYPE,
+                    "prepared statement is not a SELECT",
+                ));
+            }
+        };
         Ok(count.map_or_else(|| tag.to_owned(), |count| format!("SELECT {count}")))
     };
     Box::pin(context.audited(tag, Box::pin(authorized(statement, context, Box::pin(work)))))
@@ -242,7 +252,7 @@ async fn object(
         }
         ObjectStatement::CreateMaterialized { view, if_not_exists, with_data } => {
             if let Some(count) =
-                materialized::create(view, *if_not_exists, *with_data, context).await?
+                materialized::create(view, *if_not_exists, *with_data, None, context).await?
             {
                 return Ok(format!("SELECT {count}"));
             }

@@ -3,6 +3,7 @@
 use super::create_table::Draft;
 use super::{alter, lock, names, table_as, view};
 use crate::context::execution::ExecContext;
+use crate::execute::planned::Planned;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::TableId;
 use shardforge_base::limit;
@@ -14,11 +15,12 @@ use shardforge_planner::catalog::objects::{MaterializedView, ViewDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
 use std::rc::Rc;
 
-/// Creates a materialized view. Returns the number of its rows if it was filled.
+/// Creates a materialized view. Returns the number of its rows if it was filled. EXPLAIN passes the plan of its query.
 pub(super) async fn create(
     create: &CreateView,
     if_not_exists: bool,
     with_data: bool,
+    plan: Option<&Rc<Planned>>,
     context: &Rc<ExecContext>,
 ) -> Result<Option<u64>, SqlError> {
     let catalog = context.open.catalog().await?;
@@ -56,7 +58,7 @@ pub(super) async fn create(
     });
     let table = Rc::new(draft.table.clone());
     draft.write().await?;
-    if with_data { fill(&table, context).await.map(Some) } else { Ok(None) }
+    if with_data { fill(&table, plan, context).await.map(Some) } else { Ok(None) }
 }
 
 /// Gives a materialized view new storage, as TRUNCATE does, and fills it. With CONCURRENTLY, readers wait only after that.
@@ -91,7 +93,7 @@ pub(super) async fn refresh(
     context.open.made_table(new.id);
     alter::replace(context, &locked, &new).await?;
     if with_data {
-        fill(&Rc::new(new), context).await?;
+        fill(&Rc::new(new), None, context).await?;
     }
     if concurrently {
         context.open.txn.exclude_users(locked.value.id, TableUse::Read, context.facts.wait).await?;
@@ -99,10 +101,19 @@ pub(super) async fn refresh(
     Ok(())
 }
 
-async fn fill(table: &Rc<TableDescriptor>, context: &Rc<ExecContext>) -> Result<u64, SqlError> {
+async fn fill(
+    table: &Rc<TableDescriptor>,
+    plan: Option<&Rc<Planned>>,
+    context: &Rc<ExecContext>,
+) -> Result<u64, SqlError> {
     let owners = &Rc::new(context.as_owner(&*context.open.catalog().await?, table.owner));
-    let query = Query::of_stored(table.oid);
-    let count = table_as::fill(table, &table_as::plan(&query, owners).await?, owners).await;
+    let types = table.columns.iter().map(|own| own.ty.oid());
+    let plan = match plan {
+        Some(own) if own.plan.fields.iter().map(|field| field.ty.oid()).eq(types) => Rc::clone(own),
+        Some(_) => return Err(SqlError::serialization("The columns of the query have changed.")),
+        None => table_as::plan(&Query::of_stored(table.oid), owners).await?,
+    };
+    let count = table_as::fill(table, &plan, owners).await;
     context.absorb_notices(owners);
     count
 }

@@ -79,7 +79,10 @@ impl Drop for Stopwatch<'_> {
     fn drop(&mut self) {
         let reads = &self.context.open.txn.counted_reads;
         if let (Some(own), Some(outer)) = (reads.take(), &mut self.outer) {
-            own.into_iter().for_each(|(shard, count)| *outer.entry(shard).or_default() += count);
+            for (shard, [cached, asked]) in own {
+                let sum = outer.entry(shard).or_default();
+                *sum = [sum[0] + cached, sum[1] + asked];
+            }
         }
         reads.replace(self.outer.take());
     }
@@ -97,7 +100,8 @@ impl RunMeter {
             costs.total += *time;
             costs.startup += *time * u32::from(!self.has_rows);
             costs.shards.extend(reads.keys());
-            costs.round_trips += reads.values().sum::<u64>();
+            costs.cache_reads += reads.values().map(|own| own[0]).sum::<u64>();
+            costs.round_trips += reads.values().map(|own| own[1]).sum::<u64>();
         }
         self.has_rows |= 0 < rows;
         self.actual.rows.fetch_add(rows as u64, Ordering::Relaxed);

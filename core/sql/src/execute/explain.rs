@@ -7,11 +7,11 @@ use super::cursor::{Cursor, Fetched};
 use super::planned::Planned;
 use crate::context::execution::ExecContext;
 use shardforge_base::budget;
-use shardforge_base::error::SqlError;
+use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::time::Mono;
 use shardforge_parser::ast::Explain;
 use shardforge_parser::ast::ExplainFormat;
-use shardforge_planner::optimize;
+use shardforge_planner::optimize::{self, ExplainedParts};
 
 use super::run::Pending;
 use shardforge_parser::ast::Statement;
@@ -20,7 +20,7 @@ use shardforge_value::types::DataType;
 use shardforge_value::types::compound::Compound;
 use shardforge_value::types::type_table::oid;
 
-/// Runs CREATE TABLE AS with the plan of its query.
+/// Runs CREATE TABLE AS or CREATE MATERIALIZED VIEW with the plan of its query.
 type PlanConsumer =
     for<'a> fn(&'a Statement, &'a Rc<Planned>, &'a Rc<ExecContext>) -> Pending<'a, String>;
 
@@ -33,13 +33,19 @@ pub(crate) async fn explain(
     context: &Rc<ExecContext>,
 ) -> Result<Vec<Datum>, SqlError> {
     context.authorize_plan(&planned.needs, planned.catalog_version)?;
+    if wanted.wal {
+        check_log(wanted, &planned)?;
+    }
+    if !wanted.has_plan {
+        return Ok(vec![value(wanted.format, optimize::without_plan(wanted.format))]);
+    }
     let has_summary = wanted.summary.unwrap_or(wanted.analyze && wanted.timing);
     let planned_at = if has_summary { fresh_time(context).await } else { began };
     let mut times = vec![("Planning Time", planned_at.since(began))];
     if wanted.analyze {
         if let Some(plan) = Rc::get_mut(&mut planned).and_then(|own| Rc::get_mut(&mut own.plan)) {
             budget::bounded(|| {
-                plan.add_counters(wanted.timing);
+                plan.add_counters(wanted.timing || wanted.buffers);
                 Ok(())
             })?;
         }
@@ -60,20 +66,69 @@ pub(crate) async fn explain(
         .then(|| ("Temporary Files", written.to_string(), "kB"))
         .into_iter()
         .chain(times);
+    let settings = wanted.settings.then(|| changed_settings(context));
+    let Explain { costs, verbose, timing, buffers, .. } = *wanted;
     budget::bounded(|| {
-        let plan = optimize::explain(&planned.plan, wanted.costs);
+        let plan = optimize::explain_with(
+            &planned.plan,
+            ExplainedParts { costs, verbose, timing, buffers },
+        );
         if wanted.format != ExplainFormat::Text {
             let totals = totals.map(|(name, value, _)| (name.to_owned(), value)).collect();
-            let text = plan.document(wanted.format, totals);
-            return Ok(vec![match wanted.format {
-                ExplainFormat::Json => Datum::Json(text.into()),
-                ExplainFormat::Xml => Compound::datum(oid::XML, vec![Datum::text(&text)]),
-                ExplainFormat::Text | ExplainFormat::Yaml => Datum::text(&text),
-            }]);
+            let text = plan.document(wanted.format, settings.as_deref(), totals);
+            return Ok(vec![value(wanted.format, text)]);
         }
         let totals = totals.map(|(name, value, unit)| format!("{name}: {value} {unit}"));
-        Ok(plan.text().into_iter().chain(totals).map(|line| Datum::text(&line)).collect())
+        let listed = Vec::from_iter(
+            settings.iter().flatten().map(|(name, own)| format!("{name} = '{own}'")),
+        );
+        let settings = (!listed.is_empty()).then(|| format!("Settings: {}", listed.join(", ")));
+        Ok(plan
+            .text()
+            .into_iter()
+            .chain(settings)
+            .chain(totals)
+            .map(|line| Datum::text(&line))
+            .collect())
     })
+}
+
+fn value(format: ExplainFormat, text: String) -> Datum {
+    match format {
+        ExplainFormat::Json => Datum::Json(text.into()),
+        ExplainFormat::Xml => Compound::datum(oid::XML, vec![Datum::text(&text)]),
+        ExplainFormat::Text | ExplainFormat::Yaml => Datum::text(&text),
+    }
+}
+
+/// Checks the option WAL. A query has no records to show, and those of a change belong to its commit.
+fn check_log(wanted: &Explain, planned: &Planned) -> Result<(), SqlError> {
+    if !wanted.analyze {
+        return Err(SqlError::new(
+            sqlstate::INVALID_PARAMETER_VALUE,
+            "EXPLAIN option WAL requires ANALYZE",
+        ));
+    }
+    if wanted.create.is_some()
+        || planned.plan.root.target().is_some()
+        || !planned.plan.changes.is_empty()
+    {
+        return Err(SqlError::unsupported("the option WAL for a change")
+            .hint("The commit writes the log. Omit the option."));
+    }
+    Ok(())
+}
+
+/// Returns the parameters that affect plans and differ from their defaults.
+fn changed_settings(context: &ExecContext) -> Vec<(&'static str, String)> {
+    let changed = context.settings().all().into_iter().filter(|own| own.value != own.default);
+    changed
+        .filter(|own| {
+            own.category.starts_with("Query Tuning")
+                || matches!(own.name, "search_path" | "work_mem")
+        })
+        .map(|own| (own.name, own.shown))
+        .collect()
 }
 
 /// Returns the type of the values of EXPLAIN.

@@ -13,6 +13,10 @@ pub(super) fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         verbose: false,
         costs: true,
         timing: true,
+        buffers: false,
+        settings: false,
+        wal: false,
+        has_plan: true,
         summary: None,
         create: None,
         format: ExplainFormat::Text,
@@ -32,8 +36,7 @@ pub(super) fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             | "execute" | "declare",
         ) => {}
         None if cursor.peek_is_open() => {}
-        Some("create") => {}
-        Some("refresh") => return Err(cursor.unsupported("EXPLAIN REFRESH")),
+        Some("create" | "refresh") => {}
         _ => return Err(cursor.unexpected()),
     }
     let misplaced = cursor.unexpected();
@@ -44,12 +47,15 @@ pub(super) fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             explain.create = Some(Statement::CreateTableAs(create));
             source
         }
-        Statement::Object(own) => match *own {
-            ObjectStatement::CreateMaterialized { view, .. } if !explain.analyze => {
-                Statement::Query(crate::parse_query(&view.query)?.into())
+        Statement::Object(own) => match &*own {
+            ObjectStatement::CreateMaterialized { view, .. } => {
+                let query = crate::parse_query(&view.query)?;
+                explain.create = Some(Statement::Object(own));
+                Statement::Query(query.into())
             }
-            ObjectStatement::CreateMaterialized { .. } | ObjectStatement::SetEstimates(_) => {
-                return Err(SqlError::unsupported(format!("this EXPLAIN of {}", own.tag())));
+            ObjectStatement::Refresh { .. } => {
+                explain.has_plan = false;
+                Statement::Query(crate::parse_query("SELECT")?.into())
             }
             _ => return Err(misplaced),
         },
@@ -101,9 +107,9 @@ fn option(cursor: &mut Cursor, explain: &mut Explain) -> Result<(), SqlError> {
         "costs" => explain.costs = on,
         "timing" => explain.timing = on,
         "summary" => explain.summary = Some(on),
-        // These options are off by default in PostgreSQL. Turning them on is not supported.
-        "buffers" | "settings" | "wal" => {} // there are no such counters
-
+        "buffers" => explain.buffers = on,
+        "settings" => explain.settings = on,
+        "wal" => explain.wal = on,
         _ => {
             let message = format!("unrecognized EXPLAIN option \"{name}\"");
             return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));

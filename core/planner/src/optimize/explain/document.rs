@@ -4,6 +4,8 @@ use shardforge_base::budget;
 use shardforge_parser::ast::ExplainFormat;
 use shardforge_value::types::json::quote;
 
+const XML_START: &str = "<explain xmlns=\"http://www.postgresql.org/2009/explain\">";
+
 /// The members of an object, with their names.
 pub(super) type Members = Vec<(String, PlanMember)>;
 
@@ -13,8 +15,8 @@ pub(super) enum PlanMember {
     /// A number or a truth value.
     Plain(String),
     Text(String),
-    /// A list with one text.
-    Keys(String),
+    /// A list of texts.
+    Keys(Vec<String>),
     Object(Members),
     Plans(Vec<PlanMember>),
 }
@@ -23,12 +25,20 @@ pub(super) enum PlanMember {
 pub(super) fn document(members: Members, format: ExplainFormat) -> String {
     let query = PlanMember::Object(members);
     match format {
-        ExplainFormat::Xml => format!(
-            "<explain xmlns=\"http://www.postgresql.org/2009/explain\">\n{}</explain>",
-            query.xml("Query", "  ")
-        ),
+        ExplainFormat::Xml => format!("{XML_START}\n{}</explain>", query.xml("Query", "  ")),
         ExplainFormat::Yaml => PlanMember::Plans(vec![query]).yaml("").trim_start().to_owned(),
         ExplainFormat::Json | ExplainFormat::Text => PlanMember::Plans(vec![query]).json(""),
+    }
+}
+
+/// Returns the output for a statement that has no plan.
+pub fn without_plan(format: ExplainFormat) -> String {
+    let list = PlanMember::Plans(vec![PlanMember::Text("Utility Statement".to_owned())]);
+    match format {
+        ExplainFormat::Text => "Utility statements have no plan structure".to_owned(),
+        ExplainFormat::Xml => format!("{XML_START}\n  <Utility-Statement />\n</explain>"),
+        ExplainFormat::Yaml => list.yaml("").trim_start().to_owned(),
+        ExplainFormat::Json => list.json(""),
     }
 }
 
@@ -41,7 +51,9 @@ impl PlanMember {
         charged(match self {
             Self::Plain(text) => text.clone(),
             Self::Text(text) => quoted(text),
-            Self::Keys(text) => format!("[{}]", quoted(text)),
+            Self::Keys(all) => {
+                format!("[{}]", Vec::from_iter(all.iter().map(|own| quoted(own))).join(", "))
+            }
             Self::Object(all) => {
                 let all = all.iter().map(|(name, own)| format!("\"{name}\": {}", own.json(&inner)));
                 format!("{{{}}}", lines(all.collect()))
@@ -56,7 +68,7 @@ impl PlanMember {
         let inner = deeper(pad);
         charged(match self {
             Self::Plain(_) | Self::Text(_) => self.json(pad),
-            Self::Keys(text) => format!("\n{pad}- {}", quoted(text)),
+            Self::Keys(all) => all.iter().map(|own| format!("\n{pad}- {}", quoted(own))).collect(),
             Self::Object(all) => all
                 .iter()
                 .map(|(name, own)| format!("\n{pad}{name}: {}", own.yaml(&inner)))
@@ -69,8 +81,10 @@ impl PlanMember {
     }
 
     fn xml(&self, name: &str, pad: &str) -> String {
-        let (tag, inner) =
-            (name.replace(|own: char| !own.is_ascii_alphanumeric(), "-"), deeper(pad));
+        let (tag, inner) = (
+            name.replace(|own: char| !own.is_ascii_alphanumeric() && own != '_', "-"),
+            deeper(pad),
+        );
         let lines = |all: String| format!("\n{all}{pad}");
         let content = match self {
             Self::Plain(text) | Self::Text(text) => text
@@ -78,7 +92,9 @@ impl PlanMember {
                 .replace('<', "&lt;")
                 .replace('>', "&gt;")
                 .replace('\0', ""),
-            Self::Keys(text) => lines(Self::Text(text.clone()).xml("Item", &inner)),
+            Self::Keys(all) => {
+                lines(all.iter().map(|own| Self::Text(own.clone()).xml("Item", &inner)).collect())
+            }
             Self::Object(all) => {
                 lines(all.iter().map(|(name, own)| own.xml(name, &inner)).collect())
             }

@@ -7,5 +7,6 @@ mod output;
 mod scans;
 mod show;
 
-pub use operators::explain;
-pub use output::Explanation;
+pub use document::without_plan;
+pub use operators::{explain, explain_with};
+pub use output::{ExplainedParts, Explanation};

@@ -13,6 +13,27 @@ pub(super) fn scan_names(scan: &TableScan) -> Vec<String> {
     scan.table.columns.iter().map(|column| column.name.clone()).collect()
 }
 
+/// Returns for each column of a plan whether it has values. A scan reads only the needed ones.
+pub(super) fn filled(plan: &PhysicalPlan) -> Vec<bool> {
+    budget::steps(1 + plan.width());
+    let mut all = match plan {
+        PhysicalPlan::Scan(scan) => scan.needed.clone(),
+        PhysicalPlan::NestedLoop { left, right, .. }
+        | PhysicalPlan::HashJoin { left, right, .. } => [filled(left), filled(right)].concat(),
+        PhysicalPlan::Filter { input, .. }
+        | PhysicalPlan::Sort { input, .. }
+        | PhysicalPlan::TopK { input, .. }
+        | PhysicalPlan::Limit { input, .. }
+        | PhysicalPlan::Lock { input, .. }
+        | PhysicalPlan::Counted { input, .. }
+        | PhysicalPlan::Window { input, .. }
+        | PhysicalPlan::Apply { input, .. } => filled(input),
+        _ => Vec::new(), // computes all its columns
+    };
+    all.resize(plan.width(), true);
+    all
+}
+
 /// A computed column with a longer text appears as its number.
 const NAME_BYTES_MAX: usize = 1_024;
 
@@ -31,7 +52,7 @@ pub(super) fn plan_names(plan: &PhysicalPlan) -> Vec<String> {
 fn full_names(plan: &PhysicalPlan) -> Vec<String> {
     match plan {
         PhysicalPlan::Scan(scan) => {
-            let table = &scan.table.name;
+            let table = scan.alias.as_deref().unwrap_or(&scan.table.name);
             let mut names = scan_names(scan);
             names.extend(scan.row_ids.then(|| "ctid".to_owned()));
             names.into_iter().map(|column| format!("{table}.{column}")).collect()

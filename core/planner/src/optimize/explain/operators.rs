@@ -1,40 +1,46 @@
 //! Describes the operators of a plan.
 
-use super::names::{function_name, plan_names, scan_names};
-use super::output::{ExplainLine, Explanation};
+use super::names::{filled, function_name, plan_names, scan_names};
+use super::output::{ExplainLine, ExplainedParts, Explanation};
 use super::show::show;
-use crate::catalog::descriptor::IndexDescriptor;
+use crate::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use crate::optimize::estimate::estimate;
 use crate::plan::{
     ActualRows, ChangeSource, ConflictPlan, Estimate, JoinMethod, JoinType, MergePlan,
     PhysicalPlan, Plan, PlanRoot, SetCall, SortKey, Subquery, SubqueryKind,
 };
+use shardforge_base::budget;
 use shardforge_value::expr::Expr;
 
 /// Describes a plan. With `costs`, each operator has its estimates.
 pub fn explain(plan: &Plan, costs: bool) -> Explanation {
-    let mut out = Explanation { lines: Vec::new(), costs };
+    explain_with(plan, ExplainedParts { costs, ..ExplainedParts::default() })
+}
+
+/// Describes a plan with the chosen parts.
+pub fn explain_with(plan: &Plan, parts: ExplainedParts) -> Explanation {
+    let mut out = Explanation { lines: Vec::new(), parts };
     for root in plan.changes.iter().map(|(_, root)| root).chain([&plan.root]) {
         let actual = plan.actual_of(root);
         match root {
             PlanRoot::Merge(MergePlan { source, .. }) => {
-                out.change("Merge", &source.table.name, actual);
+                out.change("Merge", &source.table, None, actual);
                 out.plan(&source.plan, 1, &plan_names(&source.plan));
             }
             PlanRoot::Query(query) => out.plan(query, 0, &plan_names(query)),
             PlanRoot::Insert(insert) => {
-                out.change("Insert", &insert.table.name, actual);
+                out.change("Insert", &insert.table, None, actual);
                 if let Some(conflict) = &insert.conflict {
                     out.conflict(conflict, &insert.table.indexes);
                 }
                 out.plan(&insert.source, 1, &plan_names(&insert.source));
             }
             PlanRoot::Update(update) => {
-                out.change("Update", &update.source.table().name, actual);
+                out.change("Update", update.source.table(), alias_of(&update.source), actual);
                 out.modify(&update.source);
             }
             PlanRoot::Delete(delete) => {
-                out.change("Delete", &delete.source.table().name, actual);
+                out.change("Delete", delete.source.table(), alias_of(&delete.source), actual);
                 out.modify(&delete.source);
             }
         }
@@ -47,11 +53,18 @@ pub fn explain(plan: &Plan, costs: bool) -> Explanation {
 }
 
 impl Explanation {
-    fn change(&mut self, operation: &str, table: &str, actual: Option<&ActualRows>) {
-        self.node(0, &format!("{operation} on {table}"))
+    fn change(
+        &mut self,
+        operation: &str,
+        table: &TableDescriptor,
+        alias: Option<&str>,
+        actual: Option<&ActualRows>,
+    ) {
+        let name = self.relation_text(table, alias);
+        self.node(0, &format!("{operation} on {name}"))
             .is("ModifyTable")
             .with("Operation", operation)
-            .with("Relation Name", table)
+            .on(table, alias)
             .actual = actual.cloned();
     }
 
@@ -317,6 +330,11 @@ impl Explanation {
         let line = self.lines.len();
         self.operator(plan, depth, names);
         let Some((_, ExplainLine::Node(node))) = self.lines.get_mut(line) else { return };
+        if self.parts.verbose {
+            let all = plan_names(plan).into_iter().zip(filled(plan));
+            node.output = all.filter_map(|(name, is_filled)| is_filled.then_some(name)).collect();
+            budget::build(node.output.iter().map(String::len).sum());
+        }
         if let PhysicalPlan::Counted { input, actual } = plan {
             node.actual = Some(actual.clone());
             // These operators have a second line, below that of their limit.
@@ -326,7 +344,7 @@ impl Explanation {
             {
                 self.count(line + 1, Some(actual));
             }
-        } else if self.costs {
+        } else if self.parts.costs {
             let Estimate { rows, cost, columns } = estimate(plan);
             let width = |at: usize| {
                 columns
@@ -337,6 +355,13 @@ impl Explanation {
             node.estimate =
                 Some([cost / 100.0, rows, (0..plan.width()).fold(0.0, |sum, at| sum + width(at))]);
         }
+    }
+}
+
+fn alias_of(source: &ChangeSource) -> Option<&str> {
+    match source {
+        ChangeSource::Scan(own) => own.scan.alias.as_deref(),
+        ChangeSource::Join(_) => None,
     }
 }
 

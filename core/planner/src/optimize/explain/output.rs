@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::document::{Members, PlanMember, document};
+use crate::catalog::descriptor::TableDescriptor;
 use crate::plan::ActualRows;
 use shardforge_base::budget;
 use shardforge_parser::ast::ExplainFormat;
@@ -12,8 +13,20 @@ use shardforge_parser::ast::ExplainFormat;
 pub struct Explanation {
     /// Each line with the depth of its operator.
     pub(super) lines: Vec<(usize, ExplainLine)>,
-    /// Whether estimates are shown.
-    pub(super) costs: bool,
+    pub(super) parts: ExplainedParts,
+}
+
+/// The optional parts of a description.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ExplainedParts {
+    /// The estimates.
+    pub costs: bool,
+    /// The schemas of tables and the columns of operators.
+    pub verbose: bool,
+    /// The measured times, shards and round trips.
+    pub timing: bool,
+    /// The measured reads from this node's cache and from shards.
+    pub buffers: bool,
 }
 
 #[derive(Debug)]
@@ -30,6 +43,9 @@ pub(super) struct ExplainNode {
     title: String,
     /// The parts of the title, for JSON. The first is the type of the node.
     properties: Vec<(&'static str, String)>,
+    /// The columns that it returns.
+    pub(super) output: Vec<String>,
+    parts: ExplainedParts,
     /// Cost, rows and width.
     pub(super) estimate: Option<[f64; 3]>,
     pub(super) actual: Option<ActualRows>,
@@ -51,6 +67,21 @@ impl ExplainNode {
         self
     }
 
+    /// Adds the names of its table.
+    pub(super) fn on(&mut self, table: &TableDescriptor, alias: Option<&str>) -> &mut Self {
+        self.with("Relation Name", &table.name);
+        if self.parts.verbose {
+            self.with("Schema", &table.schema);
+        }
+        self.with("Alias", alias.unwrap_or(&table.name))
+    }
+
+    /// Returns the number of its reads from this node's cache and from shards, if they are wanted.
+    fn buffers(&self) -> Option<[u64; 2]> {
+        let costs = self.actual.as_ref()?.costs.as_ref()?.borrow();
+        self.parts.buffers.then_some([costs.cache_reads, costs.round_trips])
+    }
+
     /// Returns its numbers in groups. Each has its name in JSON, the text before it in a line, and its value.
     fn numbers(&self) -> Vec<Vec<(&'static str, &'static str, String)>> {
         let mut groups = Vec::from_iter(self.estimate.map(|[cost, rows, width]| {
@@ -62,8 +93,11 @@ impl ExplainNode {
             ]
         }));
         let Some(ActualRows { rows, loops, costs }) = &self.actual else { return groups };
-        let (runs, costs, mut actual) =
-            (loops.get().max(1), costs.as_ref().map(|own| own.borrow()), Vec::new());
+        let (runs, costs, mut actual) = (
+            loops.get().max(1),
+            costs.as_ref().filter(|_| self.parts.timing).map(|own| own.borrow()),
+            Vec::new(),
+        );
         if let Some(costs) = &costs {
             let [startup, total] = [costs.startup, costs.total]
                 .map(|time| format!("{:.3}", time.as_secs_f64() * 1e3 / runs as f64));
@@ -85,7 +119,8 @@ impl ExplainNode {
     /// Returns the number of shards and of round trips, if it has read any.
     fn requests(&self) -> Option<(usize, u64)> {
         let costs = self.actual.as_ref()?.costs.as_ref()?.borrow();
-        (!costs.shards.is_empty()).then(|| (costs.shards.len(), costs.round_trips))
+        (self.parts.timing && !costs.shards.is_empty())
+            .then(|| (costs.shards.len(), costs.round_trips))
     }
 
     fn text(&self) -> String {
@@ -117,6 +152,12 @@ impl ExplainNode {
                 ("Round Trips", PlanMember::Plain(trips.to_string())),
             ]
         }));
+        all.extend(
+            (!self.output.is_empty()).then(|| ("Output", PlanMember::Keys(self.output.clone()))),
+        );
+        let counts =
+            self.buffers().into_iter().flatten().map(|own| PlanMember::Plain(own.to_string()));
+        all.extend(["Shared Hit Blocks", "Shared Read Blocks"].into_iter().zip(counts));
         all.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
 }
@@ -128,6 +169,7 @@ impl Explanation {
         let node = ExplainNode {
             title: title.to_owned(),
             properties: vec![("Node Type", title[..end].to_owned())],
+            parts: self.parts,
             ..ExplainNode::default()
         };
         self.lines.push((depth, ExplainLine::Node(node)));
@@ -135,6 +177,12 @@ impl Explanation {
             unreachable!("it was just added")
         };
         node
+    }
+
+    /// Returns a table as the title of a node names it.
+    pub(super) fn relation_text(&self, table: &TableDescriptor, alias: Option<&str>) -> String {
+        let schema = if self.parts.verbose { format!("{}.", table.schema) } else { String::new() };
+        format!("{schema}{}{}", table.name, alias.map(|own| format!(" {own}")).unwrap_or_default())
     }
 
     /// Sets the counters of the node in a line.
@@ -165,6 +213,12 @@ impl Explanation {
                     } else {
                         format!("{}->  {}", &pad[6..], node.text())
                     });
+                    if !node.output.is_empty() {
+                        out.push(format!("{pad}Output: {}", node.output.join(", ")));
+                    }
+                    if let Some([hit, read]) = node.buffers().filter(|own| *own != [0, 0]) {
+                        out.push(format!("{pad}Buffers: shared hit={hit} read={read}"));
+                    }
                     out.extend(node.requests().map(|(shards, trips)| {
                         format!("{pad}Shards: {shards}  Round Trips: {trips}")
                     }));
@@ -176,14 +230,26 @@ impl Explanation {
     }
 
     /// Returns the document of a format other than text. `totals` are further numbers beside the plan.
-    pub fn document(&self, format: ExplainFormat, totals: Vec<(String, String)>) -> String {
+    pub fn document(
+        &self,
+        format: ExplainFormat,
+        settings: Option<&[(&str, String)]>,
+        totals: Vec<(String, String)>,
+    ) -> String {
         // The changes in WITH come first, and belong below the statement.
         let last = self.lines.iter().rposition(|line| matches!(line, (0, ExplainLine::Node(_))));
         let (mut changes, mut statement) = self.lines.split_at(last.unwrap_or(0));
         let changes = std::iter::from_fn(|| node_members(&mut changes, Vec::new())).collect();
         let plan = PlanMember::Object(node_members(&mut statement, changes).unwrap_or_default());
         let totals = totals.into_iter().map(|(name, value)| (name, PlanMember::Plain(value)));
-        document([("Plan".to_owned(), plan)].into_iter().chain(totals).collect(), format)
+        let settings = settings.map(|all| {
+            let all = all.iter().map(|(name, value)| ((*name).to_owned(), string(value)));
+            ("Settings".to_owned(), PlanMember::Object(all.collect()))
+        });
+        document(
+            [("Plan".to_owned(), plan)].into_iter().chain(settings).chain(totals).collect(),
+            format,
+        )
     }
 }
 
@@ -223,7 +289,7 @@ fn node_members(lines: &mut &[(usize, ExplainLine)], mut plans: Vec<Members>) ->
                     (
                         name.to_owned(),
                         if name.ends_with(" Key") {
-                            PlanMember::Keys(value.to_owned())
+                            PlanMember::Keys(vec![value.to_owned()])
                         } else {
                             string(value)
                         },

@@ -65,7 +65,7 @@ impl Explanation {
     }
 
     fn scan_node(&mut self, scan: &TableScan, index: Option<usize>, depth: usize) {
-        let table = &scan.table.name;
+        let table = self.relation_text(&scan.table, scan.alias.as_deref());
         let node = match (index.map(|at| &scan.table.indexes[at].name), scan.method) {
             (Some(index), method) => {
                 let kind =
@@ -85,7 +85,7 @@ impl Explanation {
             }
             (None, _) => self.node(depth, &format!("Bitmap Heap Scan on {table}")),
         };
-        node.with("Relation Name", table).with("Alias", table);
+        node.on(&scan.table, scan.alias.as_deref());
         node.actual = scan.actual.as_ref().map(|own| own.rows.clone());
     }
 

@@ -68,6 +68,8 @@ pub enum ObjectStatement {
         kind: super::ObjectKind,
         /// `VERBOSE`
         verbose: bool,
+        /// `SYSTEM`: only the catalog of the database.
+        is_system: bool,
         /// Its name.
         name: ObjectName,
         /// `CONCURRENTLY`

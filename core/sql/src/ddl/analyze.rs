@@ -2,7 +2,7 @@
 //!
 //! Each node analyzes the tables that its own sessions have changed, and reads what other nodes have stored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -117,7 +117,7 @@ pub(super) async fn permitted(
     context: &ExecContext,
 ) -> Result<Vec<u32>, SqlError> {
     let (catalog, database) = (context.open.catalog().await?, &context.facts.database);
-    let mut tables = Vec::new();
+    let (mut tables, mut named) = (Vec::new(), BTreeSet::new());
     for (name, columns) in statement.tables.iter().filter(|(name, _)| !is_system_view(name)) {
         let table = super::table(context, &catalog, name).map_err(SqlError::without_position)?;
         // Statistics of single columns are part of the table's.
@@ -134,6 +134,7 @@ pub(super) async fn permitted(
                 format!("column \"{column}\" of relation \"{}\" {problem}", table.name),
             ));
         }
+        named.insert(table.oid);
         tables.extend(catalog.partition_tree(&table).cloned());
     }
     if statement.tables.is_empty() && statement.analyze {
@@ -151,7 +152,10 @@ pub(super) async fn permitted(
                 table.name
             );
             context.notice(NoticeSeverity::Warning, SqlError::new(sqlstate::WARNING, message));
-        } else if statement.skips_locked && is_locked(table.oid, context).await? {
+        } else if statement.skips_locked && is_locked(&table, context).await? {
+            if !named.contains(&table.oid) {
+                continue;
+            }
             let message = format!("skipping {verb} of \"{}\" --- lock not available", table.name);
             context.notice(
                 NoticeSeverity::Warning,
@@ -162,6 +166,15 @@ pub(super) async fn permitted(
             && context.check_session(&catalog, table.oid).is_ok()
         {
             oids.push(table.oid);
+            if statement.verbose {
+                let message = format!(
+                    "{}ing \"{}.{}\"",
+                    verb.trim_end_matches('e'),
+                    table.schema,
+                    table.name
+                );
+                context.notice(NoticeSeverity::Info, SqlError::new(sqlstate::SUCCESS, message));
+            }
         }
     }
     Ok(oids)
@@ -234,15 +247,16 @@ fn is_system_view(name: &ObjectName) -> bool {
     pg_catalog::view(schema, &name.name().text).is_some()
 }
 
-/// Returns whether another transaction keeps readers from a table. Otherwise this one becomes a reader.
-async fn is_locked(oid: u32, context: &ExecContext) -> Result<bool, SqlError> {
-    match super::lock::used(context, (TableUse::Read, LockWait::No), |now| {
-        Ok(now.table_by_oid(oid).cloned())
-    })
-    .await
-    {
+/// Returns whether another transaction keeps writers from a table. The locks of its partitions do not count.
+async fn is_locked(table: &TableDescriptor, context: &ExecContext) -> Result<bool, SqlError> {
+    let open = &context.open;
+    if open.txn.is_stale() || open.txn.use_table(table.id, TableUse::Write) {
+        return Ok(false);
+    }
+    match open.txn.await_table(table.id, LockWait::No).await.map_err(SqlError::from) {
+        Ok(()) => open.renew_catalog(&context.services).await.map(|_| false),
         Err(error) if error.state == sqlstate::LOCK_NOT_AVAILABLE => Ok(true),
-        other => other.map(|_| false),
+        Err(error) => Err(error),
     }
 }
 

@@ -260,8 +260,9 @@ async fn object(
         ObjectStatement::Refresh { name, with_data, concurrently } => {
             materialized::refresh(name, (*with_data, *concurrently), context).await?
         }
-        ObjectStatement::Reindex { kind, name, concurrently, verbose } => {
-            super::reindex::reindex(*kind, name, (*concurrently, *verbose), context).await?
+        ObjectStatement::Reindex { kind, name, concurrently, verbose, is_system } => {
+            super::reindex::reindex(*kind, name, (*concurrently, *verbose, *is_system), context)
+                .await?
         }
         ObjectStatement::SetDefault { database, role, setting } => {
             database::set_default(database.as_ref(), role.as_ref(), setting.as_ref(), context)

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 pub(super) async fn reindex(
     kind: ObjectKind,
     name: &ObjectName,
-    (concurrently, verbose): (bool, bool),
+    (concurrently, verbose, is_system): (bool, bool, bool),
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let (catalog, database, last) =
@@ -43,10 +43,15 @@ pub(super) async fn reindex(
         ObjectKind::Schema => {
             (all().filter(|own| own.schema == *last).map(|own| own.oid).collect(), None)
         }
-        ObjectKind::Database if *last == database.name => {
-            (all().map(|own| own.oid).collect(), None)
+        ObjectKind::Database if is_system && concurrently => {
+            return refuse("cannot reindex system catalogs concurrently");
         }
-        ObjectKind::Database => return Err(SqlError::unsupported("REINDEX of another database")),
+        ObjectKind::Database if *last != database.name => {
+            return refuse("can only reindex the currently open database");
+        }
+        // The tables of the catalog have only primary keys.
+        ObjectKind::Database if is_system => return Ok(()),
+        ObjectKind::Database => (all().map(|own| own.oid).collect(), None),
         _ => (vec![names::table(context, &catalog, name)?.oid], None),
     };
     let named = tables.iter().filter_map(|oid| catalog.table_by_oid(*oid));
@@ -76,6 +81,10 @@ pub(super) async fn reindex(
         .await?;
     }
     Ok(())
+}
+
+fn refuse(message: &str) -> Result<(), SqlError> {
+    Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message))
 }
 
 /// Rebuilds one index of a table, or all of them.

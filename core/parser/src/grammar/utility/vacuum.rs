@@ -41,7 +41,7 @@ pub(super) fn analyze(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     Ok(Statement::Analyze(vacuum))
 }
 
-/// Parses `REINDEX [(options)] {INDEX | TABLE | SCHEMA | DATABASE} [CONCURRENTLY] name`.
+/// Parses `REINDEX [(options)] {INDEX | TABLE | SCHEMA | DATABASE | SYSTEM} [CONCURRENTLY] name`.
 pub(super) fn reindex(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     let (mut concurrently, mut verbose) = (false, false);
@@ -66,17 +66,24 @@ pub(super) fn reindex(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             _ => return Err(wrong(format!("unrecognized REINDEX option \"{text}\"")).at(position)),
         }
     }
-    cursor.refuse(&["SYSTEM"])?;
+    let is_system = cursor.at_word("system");
     let kind = cursor.choose(&[
         ("index", ObjectKind::Index),
         ("table", ObjectKind::Table),
         ("schema", ObjectKind::Schema),
         ("database", ObjectKind::Database),
+        ("system", ObjectKind::Database),
     ])?;
     concurrently |= cursor.eat("concurrently");
     Ok(Statement::Object(
-        ObjectStatement::Reindex { kind, name: cursor.object_name()?, concurrently, verbose }
-            .into(),
+        ObjectStatement::Reindex {
+            kind,
+            name: cursor.object_name()?,
+            concurrently,
+            verbose,
+            is_system,
+        }
+        .into(),
     ))
 }
 

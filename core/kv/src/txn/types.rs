@@ -205,6 +205,5 @@ pub struct BulkRow {
     pub row: Bytes,
 }
 
-/// The shards that were read, each with the number of requests to it.
-/// The first number counts the reads from the cache, and the second the requests.
+/// The shards that were read, each with the number of reads from the cache and of requests.
 pub type CountedReads = std::collections::BTreeMap<shardforge_base::id::ShardId, [u64; 2]>;

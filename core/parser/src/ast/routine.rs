@@ -12,8 +12,6 @@ pub enum ObjectStatement {
     Statistics(super::StatisticsStatement),
     /// `CLUSTER [table [USING index]]`
     Cluster(Option<ObjectName>, Option<Name>),
-    /// An UPDATE of `reltuples` and `relpages` in `pg_class`, as a query for the OID and both new values.
-    SetEstimates(Box<super::Query>),
     /// `CREATE TYPE name AS RANGE`
     CreateRange(ObjectName, super::RangeAttributes),
     /// `CREATE FUNCTION` and `CREATE PROCEDURE`
@@ -126,7 +124,6 @@ impl ObjectStatement {
             Self::Reindex { concurrently: true, .. } => "REINDEX CONCURRENTLY",
             Self::Reindex { .. } => "REINDEX",
             Self::Cluster(..) => "CLUSTER",
-            Self::SetEstimates(_) => "UPDATE",
             Self::Statistics(own) => match own.action {
                 super::StatisticsAction::Create(..) => "CREATE STATISTICS",
                 super::StatisticsAction::Drop => "DROP STATISTICS",

@@ -6,9 +6,8 @@ use sqlparser::tokenizer::Token;
 use super::assignment::{self, assignments};
 use super::{ddl, query};
 use crate::ast::{
-    ConflictTarget, ConflictUpdate, Delete, Expr, ExprKind, Insert, InsertSource, Name,
-    ObjectStatement, OnConflict, Overriding, Query, SelectItem, SetBody, Statement, TableAlias,
-    TableRef, Update,
+    ConflictTarget, ConflictUpdate, Delete, Expr, Insert, InsertSource, Name, OnConflict,
+    Overriding, Statement, TableAlias, Update,
 };
 use crate::cursor::Cursor;
 
@@ -121,39 +120,4 @@ fn filter(cursor: &mut Cursor) -> Result<(Option<Expr>, Option<Name>), SqlError>
         return Ok((None, Some(cursor.name()?)));
     }
     Ok((cursor.expr_after("where")?, None))
-}
-
-/// Converts an UPDATE that only sets the estimated sizes in `pg_class`. No other change of a system view is possible.
-pub(super) fn recognize_estimates(statement: Statement) -> Statement {
-    const COLUMNS: [&str; 2] = ["reltuples", "relpages"];
-    let own = match statement {
-        Statement::Update(own)
-            if own.table.name().text == "pg_class"
-                && own.table.schema().is_none_or(|schema| schema.text == "pg_catalog")
-                && own.from.is_empty()
-                && own.returning.is_empty()
-                && own.current_of.is_none()
-                && own
-                    .assignments
-                    .iter()
-                    .all(|it| it.subscripts.is_empty() && COLUMNS.contains(&&*it.column.text)) =>
-        {
-            *own
-        }
-        other => return other,
-    };
-    let item = |name: &str| {
-        let old = Expr { kind: ExprKind::Column(vec![Name::new(name, false, 0)]), position: 0 };
-        let new = own.assignments.iter().find(|it| it.column.text == name);
-        SelectItem::Expr { expr: new.map_or(old, |it| it.value.clone()), alias: None }
-    };
-    let mut query = Query::selecting(
-        item("oid"),
-        vec![TableRef::Table { only: false, name: own.table, alias: own.alias }],
-    );
-    if let SetBody::Select(select) = &mut query.body {
-        select.items.extend(COLUMNS.map(item));
-        select.filter = own.filter;
-    }
-    Statement::Object(Box::new(ObjectStatement::SetEstimates(Box::new(query))))
 }

@@ -12,7 +12,7 @@ pub(crate) fn statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     budget::step();
     match cursor.keyword() {
         "select" | "with" | "values" | "table" | "" => query::statement(cursor),
-        "insert" | "update" | "delete" => dml::statement(cursor).map(dml::recognize_estimates),
+        "insert" | "update" | "delete" => dml::statement(cursor),
         "merge" => merge::merge(cursor),
         "create" | "drop" | "alter" | "truncate" | "comment" | "call" | "do" | "refresh"
         | "grant" | "revoke" | "reassign" => ddl::statement(cursor),

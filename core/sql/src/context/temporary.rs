@@ -21,6 +21,12 @@ pub(crate) fn is_temporary(schema: &str) -> bool {
     schema.starts_with(PREFIX)
 }
 
+/// Returns how many schemas of a path precede `pg_catalog`, if the path does not name that. Only temporary objects do, unless it names `pg_temp`.
+pub(crate) fn implicit_schemas(path: &[String]) -> usize {
+    let is_named = path.last().is_some_and(|own| own == NO_TEMPORARY);
+    usize::from(!is_named && path.first().is_some_and(|own| is_temporary(own)))
+}
+
 /// A search path of the settings, and the same with the schema of temporary objects.
 type Extended = (Rc<[String]>, Rc<[String]>);
 
@@ -63,6 +69,7 @@ impl TemporaryObjects {
     }
 
     /// Returns the search path with the schema of temporary objects. It comes first, unless `path` contains `pg_temp`.
+    /// In that case [`NO_TEMPORARY`] marks the end.
     pub(crate) fn extend(&self, path: &Rc<[String]>) -> Rc<[String]> {
         if !self.in_use.get() {
             return Rc::clone(path);
@@ -77,7 +84,8 @@ impl TemporaryObjects {
         let is_named = path.iter().any(|schema| schema == PG_TEMP);
         let first = (!is_named).then(|| own.clone());
         let named = path.iter().map(|schema| if schema == PG_TEMP { &own } else { schema });
-        let extended: Rc<[String]> = first.into_iter().chain(named.cloned()).collect();
+        let last = is_named.then(|| NO_TEMPORARY.to_owned());
+        let extended: Rc<[String]> = first.into_iter().chain(named.cloned()).chain(last).collect();
         *cached = Some((Rc::clone(path), Rc::clone(&extended)));
         extended
     }

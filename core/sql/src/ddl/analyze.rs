@@ -12,7 +12,6 @@ use super::sample::RowSample;
 use crate::context::execution::ExecContext;
 use crate::context::services::Services;
 use crate::execute::columnar::portable::is_portable;
-use crate::execute::{cursor, planned};
 use crate::pg_catalog;
 use crate::protocol::NoticeSeverity;
 use crate::store::rows;
@@ -23,8 +22,8 @@ use shardforge_base::id::IndexId;
 use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{CommandNumber, LockWait, TxnOptions};
+use shardforge_parser::ast::ObjectName;
 use shardforge_parser::ast::Vacuum;
-use shardforge_parser::ast::{ObjectName, Query};
 use shardforge_planner::bind::bind_index;
 use shardforge_planner::catalog::authorize::Reach;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
@@ -118,6 +117,10 @@ pub(super) async fn permitted(
 ) -> Result<Vec<u32>, SqlError> {
     let (catalog, database) = (context.open.catalog().await?, &context.facts.database);
     let (mut tables, mut named) = (Vec::new(), BTreeSet::new());
+    // A system view has no stored rows to maintain.
+    let is_system_view = |name: &ObjectName| {
+        pg_catalog::named_view(pg_catalog::scope(context, &catalog), name).is_some()
+    };
     for (name, columns) in statement.tables.iter().filter(|(name, _)| !is_system_view(name)) {
         let table = super::table(context, &catalog, name).map_err(SqlError::without_position)?;
         // Statistics of single columns are part of the table's.
@@ -203,48 +206,6 @@ pub(super) async fn analyze(tables: Vec<u32>, context: &ExecContext) -> Result<(
         known.count_analysis(table.oid, false, context.services.clock.now().wall);
     }
     Ok(())
-}
-
-/// Replaces the estimated sizes of tables until their next analysis. The query returns OIDs, rows and pages. Returns the command tag.
-pub(super) async fn set_estimates(
-    query: &Query,
-    context: &Rc<ExecContext>,
-) -> Result<String, SqlError> {
-    let (plan, cache) =
-        (super::table_as::plan(query, context).await?, &context.services.statistics);
-    let all = cursor::all_rows(&plan, context).await?;
-    for row in &all {
-        let number = |at: usize| {
-            let value =
-                planned::assign(&row[at], &plan.plan.fields[at].ty, &DataType::Float4, context)?;
-            Ok::<_, SqlError>(value.get::<f64>().ok().filter(|own| (0.0..1e15).contains(own)))
-        };
-        let table = context.catalog()?.table_by_oid(row[0].get()?).map(|own| own.oid);
-        let (Some(table), Some(rows), Some(pages)) = (table, number(1)?, number(2)?) else {
-            return Err(SqlError::unsupported("this estimate in pg_class"));
-        };
-        let columns = cache
-            .analyzed(table)
-            .filter(|_| 1.0 <= rows)
-            .map(|own| own.columns.clone())
-            .unwrap_or_default();
-        let statistics = TableStatistics {
-            table,
-            rows,
-            bytes: pg_catalog::bytes_of_pages(rows, pages),
-            columns,
-        };
-        save_statistics(&statistics, &context.open.txn).await?;
-        cache.put(statistics);
-        context.tick(10).await;
-    }
-    Ok(format!("UPDATE {}", all.len()))
-}
-
-/// Whether a name is that of a system view. It has no stored rows to maintain.
-fn is_system_view(name: &ObjectName) -> bool {
-    let schema = name.schema().map_or("pg_catalog", |own| &own.text);
-    pg_catalog::view(schema, &name.name().text).is_some()
 }
 
 /// Returns whether another transaction keeps writers from a table. The locks of its partitions do not count.

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::analyze::{analyze, set_estimates};
+use super::analyze::analyze;
 use super::hold;
 use super::large_object;
 use super::{
@@ -276,7 +276,6 @@ async fn object(
             partition::attach([parent, child], bound, context).await?
         }
         ObjectStatement::CreateRange(name, own) => super::range::create(name, own, context).await?,
-        ObjectStatement::SetEstimates(query) => return set_estimates(query, context).await,
         ObjectStatement::Statistics(own) => super::statistics::run(own, context).await?,
         ObjectStatement::Cluster(on, index) => {
             super::tuning::cluster(on.as_ref(), index.as_ref(), context).await?

@@ -189,7 +189,6 @@ impl Permit<'_> {
             }
             ObjectStatement::AlterSystem(_) => self.attribute(|_| false, "run ALTER SYSTEM"),
             ObjectStatement::Do(_) | ObjectStatement::DropAbsent(_) => Ok(()),
-            ObjectStatement::SetEstimates(_) => self.superuser("update pg_class"),
             ObjectStatement::Statistics(_) => Ok(()), // authorized when its table is found
             ObjectStatement::Cluster(table, _) => table.iter().try_for_each(|name| self.own(name)),
             ObjectStatement::Reindex {

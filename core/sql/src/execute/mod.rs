@@ -19,6 +19,7 @@ mod cte;
 mod cte_rows;
 pub(crate) mod cursor;
 mod dml;
+mod estimates;
 pub(crate) mod evaluator;
 pub(crate) mod exclusion;
 mod expand;

@@ -32,7 +32,7 @@ use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, TableDescripto
 use shardforge_planner::catalog::lookup::CatalogScope;
 use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
-use shardforge_planner::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::catalog::statistics::{ColumnStatistics, TableStatistics};
 use shardforge_planner::catalog::stored::Resolutions;
 use shardforge_planner::optimize;
@@ -134,10 +134,6 @@ impl PlanFacts {
         }
     }
 
-    fn view(schema: &str, name: &str) -> Option<bind::Relation> {
-        pg_catalog::view(schema, name).map(pg_catalog::View::for_binder)
-    }
-
     fn optimize(&self, bound: bind::BoundStatement, has_policies: bool) -> Plan {
         // Estimates must not reveal the values of hidden rows.
         let without_values = |known: Rc<TableStatistics>| {
@@ -196,16 +192,11 @@ impl Names for PlanFacts {
 
     fn relation(&self, schema: Option<&str>, name: &str) -> Option<bind::Relation> {
         let schema = self.schema(schema);
-        // `pg_catalog` is searched first, unless the statement names a schema.
-        if let Some(view) = Self::view(schema.unwrap_or(PG_CATALOG), name) {
-            return Some(view);
+        if let Some(view) = pg_catalog::find_view(self.lookup(), schema, name) {
+            return Some(view.for_binder());
         }
-        let path = &self.search_path;
-        match self.catalog.relation(self.database.oid, path, schema, name) {
-            Some(found) => Some(self.for_binder(found)),
-            None if schema.is_none() => path.iter().find_map(|schema| Self::view(schema, name)),
-            None => None,
-        }
+        let found = self.catalog.relation(self.database.oid, &self.search_path, schema, name);
+        found.map(|own| self.for_binder(own))
     }
 
     fn relation_by_oid(&self, oid: u32) -> Option<bind::Relation> {
@@ -275,6 +266,8 @@ pub(crate) struct Planned {
     /// The statement calls routines that may change rows.
     pub(crate) calls_writers: bool,
 
+    /// The statement is an UPDATE of `pg_class`, and the plan is a query for its new values.
+    pub(crate) sets_estimates: bool,
     pub(crate) is_call: bool,
     /// For each output parameter of CALL, the name that was passed for it. Empty for other arguments.
     pub(crate) outputs: Vec<Vec<ast::Name>>,
@@ -340,6 +333,18 @@ pub(crate) fn plan_with(
     facts: &PlanFacts,
     variables: RoutineNames<'_>,
 ) -> Result<Planned, SqlError> {
+    if let Statement::Update(update) = statement
+        && let Some(query) = super::estimates::query(update, facts.lookup())
+    {
+        let own = plan_with(&query, hints, facts, variables)?;
+        return Ok(Planned {
+            fields: None,
+            sets_estimates: true,
+            calls_writers: true,
+            is_brief: false,
+            ..own
+        });
+    }
     budget::bounded(|| bind_and_optimize(statement, hints, facts, variables))
 }
 
@@ -405,6 +410,7 @@ fn bind_and_optimize(
         calls_volatile: names.volatility.get() == Some('v'),
         may_read_target,
         outputs: names.outputs.take(),
+        sets_estimates: false,
         is_call,
         is_brief: is_simple && is_brief(statement, &plan.root, tables.len()),
         tables: tables.into_iter().collect(),

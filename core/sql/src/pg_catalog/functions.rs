@@ -19,7 +19,7 @@ use shardforge_planner::catalog::counters::RowEvent::{Deleted, Inserted, Updated
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::objects::ViewDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
-use shardforge_planner::catalog::snapshot::{PG_CATALOG, Relation};
+use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_value::codec::text::OidNames;
 use shardforge_value::datum::Datum;
 use shardforge_value::functions::{Arguments, FunctionDef};
@@ -314,7 +314,11 @@ fn is_visible(context: &ExecContext, oid: u32) -> Outcome {
         None if catalog.type_by_oid(oid).is_some() => names::type_is_visible(context, oid),
         None => {
             let view = views::by_oid(oid);
-            Ok(view.map_or(Datum::Null, |view| Datum::Bool(view.schema == PG_CATALOG)))
+            Ok(view.map_or(Datum::Null, |view| {
+                Datum::Bool(
+                    views::find_view(names::scope(context, &catalog), None, view.name).is_some(),
+                )
+            }))
         }
     }
 }

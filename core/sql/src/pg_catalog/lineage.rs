@@ -130,7 +130,7 @@ pub(super) struct WithSystemViews<'a>(pub(super) CatalogScope<'a>);
 
 impl Names for WithSystemViews<'_> {
     fn relation(&self, schema: Option<&str>, name: &str) -> Option<bind::Relation> {
-        let system = views::view(schema.unwrap_or("pg_catalog"), name).map(views::View::for_binder);
+        let system = views::find_view(self.0, schema, name).map(views::View::for_binder);
         system.or_else(|| {
             self.relation_by_oid(
                 self.0.catalog.relation(self.0.database, self.0.path, schema, name)?.oid(),

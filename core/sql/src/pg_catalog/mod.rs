@@ -56,4 +56,4 @@ pub(crate) use routines::routine_signature;
 pub(crate) use rows::rows;
 pub(crate) use statistics::bytes_of_pages;
 pub(crate) use types::layout;
-pub(crate) use views::{View, by_oid as view_by_oid, view};
+pub(crate) use views::{View, by_oid as view_by_oid, find_view, named_view, view};

@@ -13,7 +13,7 @@ use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::lookup::{CatalogScope, extension_of};
 use shardforge_planner::catalog::routine::TRIGGER_FUNCTIONS;
 use shardforge_planner::catalog::routine_form::ESTIMATORS;
-use shardforge_planner::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_value::codec::text::RenderOptions;
 use shardforge_value::datum::Datum;
@@ -148,7 +148,7 @@ pub(crate) fn name_of(context: &ExecContext, ty: &DataType, oid: u32) -> Option<
 pub(super) fn is_visible(context: &ExecContext, catalog: &Catalog, relation: &Relation) -> bool {
     let path = context.path(catalog);
     let found = catalog.relation(relation.database(), path, None, relation.name());
-    views::view(PG_CATALOG, relation.name()).is_none()
+    views::find_view(scope(context, catalog), None, relation.name()).is_none()
         && found.is_some_and(|found| found.oid() == relation.oid())
 }
 
@@ -247,15 +247,17 @@ pub(super) fn resolve_class(context: &ExecContext, text: &str) -> Result<Option<
     if let Some(own) = named.and_then(|name| catalog.schema(context.facts.database.oid, name)) {
         context.authorize(&catalog, Operation::Whole(privilege::USAGE), own.oid)?;
     }
-    if let Some(found) = catalog.relation(context.facts.database.oid, path, schema, name) {
-        return Ok(Some(found.oid()));
+    if let Some(view) = views::find_view(scope(context, &catalog), schema, name) {
+        return Ok(Some(view.oid));
     }
-    Ok(views::view(schema.unwrap_or(PG_CATALOG), name).map(|view| view.oid).or_else(|| {
-        let ty = catalog.user_type(context.facts.database.oid, path, schema, name)?;
-        // A domain has the type of its base.
-        let is_named = matches!(&ty, DataType::Row(row) if row.name == *name);
-        Some(ty.oid()).filter(|_| is_named)
-    }))
+    Ok(catalog.relation(context.facts.database.oid, path, schema, name).map(Relation::oid).or_else(
+        || {
+            let ty = catalog.user_type(context.facts.database.oid, path, schema, name)?;
+            // A domain has the type of its base.
+            let is_named = matches!(&ty, DataType::Row(row) if row.name == *name);
+            Some(ty.oid()).filter(|_| is_named)
+        },
+    ))
 }
 
 /// Whether an OID is that of a composite type, and so of a row in `pg_class`.

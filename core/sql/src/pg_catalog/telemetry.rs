@@ -5,7 +5,7 @@ use crate::context::execution::ExecContext;
 use crate::context::telemetry::{DatabaseCounters, Executions};
 use shardforge_base::error::SqlError;
 use shardforge_planner::catalog::authorize::Reach;
-use shardforge_planner::catalog::security::{MONITOR, READ_ALL_STATS};
+use shardforge_planner::catalog::security::READ_ALL_STATS;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::types::DataType;
 

@@ -2,7 +2,11 @@
 
 use std::sync::LazyLock;
 
+use crate::context::temporary::implicit_schemas;
+use shardforge_parser::ast::ObjectName;
 use shardforge_planner::bind::{self, ViewColumn};
+use shardforge_planner::catalog::lookup::CatalogScope;
+use shardforge_planner::catalog::snapshot::{INFORMATION_SCHEMA, PG_CATALOG};
 use shardforge_value::types::DataType;
 
 /// A system view.
@@ -64,6 +68,32 @@ pub(crate) fn by_oid(oid: u32) -> Option<&'static View> {
 /// Returns all views.
 pub(super) fn all() -> &'static [View] {
     &VIEWS
+}
+
+/// Returns the system view that a name refers to, unless a relation in an earlier schema hides it.
+pub(crate) fn find_view(
+    scope: CatalogScope<'_>,
+    schema: Option<&str>,
+    name: &str,
+) -> Option<&'static View> {
+    if let Some(schema) = schema {
+        return view(schema, name);
+    }
+    let place = |schema: &str| scope.path.iter().position(|own| own == schema);
+    let (earlier, found) = match view(PG_CATALOG, name) {
+        Some(own) => (place(PG_CATALOG).unwrap_or_else(|| implicit_schemas(scope.path)), own),
+        None => (place(INFORMATION_SCHEMA)?, view(INFORMATION_SCHEMA, name)?),
+    };
+    scope
+        .catalog
+        .relation(scope.database, &scope.path[..earlier], None, name)
+        .is_none()
+        .then_some(found)
+}
+
+/// As [`find_view`], for a name in a statement.
+pub(crate) fn named_view(scope: CatalogScope<'_>, name: &ObjectName) -> Option<&'static View> {
+    find_view(scope, name.schema().map(|own| own.text.as_str()), &name.name().text)
 }
 
 #[cfg(test)]

@@ -88,6 +88,10 @@ impl Completions {
 pub trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send + 'static {
     /// The address of the other end, for the log.
     fn peer_name(&self) -> String;
+    /// The address of this end, if the stream has one.
+    fn local_name(&self) -> Option<String> {
+        None
+    }
     /// Whether the other end has reset the connection, checked without reading from it. A stream that cannot check
     /// returns false.
     fn is_reset(&self) -> bool {

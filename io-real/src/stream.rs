@@ -36,6 +36,10 @@ impl ByteStream for Examined {
         self.stream.peer_name()
     }
 
+    fn local_name(&self) -> Option<String> {
+        self.stream.local_name()
+    }
+
     fn is_reset(&self) -> bool {
         self.stream.is_reset()
     }

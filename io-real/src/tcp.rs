@@ -53,6 +53,10 @@ impl ByteStream for TcpStream {
         self.peer_addr().map_or_else(|_| "unknown".into(), |address| address.to_string())
     }
 
+    fn local_name(&self) -> Option<String> {
+        self.local_addr().ok().map(|address| address.to_string())
+    }
+
     fn is_reset(&self) -> bool {
         self.take_error().map_or(true, |error| error.is_some())
     }

@@ -108,6 +108,7 @@ struct Client {
     node_handle: Rc<dyn NodeHandle>,
     connection: Rc<Connection>,
     name: String,
+    local_name: String,
     user: String,
     decoder: Decoder,
     buffer: BytesMut,
@@ -154,6 +155,7 @@ impl Client {
         let name = stream.peer_name();
         Self {
             node_handle,
+            local_name: stream.local_name().unwrap_or_default(),
             connection: Rc::new(Connection::new(stream)),
             name,
             user: String::new(),
@@ -394,6 +396,7 @@ impl Client {
     fn open_session(&mut self) {
         let origin = ClientOrigin {
             address: self.name.clone(),
+            server: self.local_name.clone(),
             is_local: is_loopback(&self.name),
             has_tls: self.handshake.is_some(),
             identity: self.handshake.as_ref().and_then(|handshake| handshake.identity.clone()),

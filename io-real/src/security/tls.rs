@@ -470,6 +470,10 @@ impl ByteStream for TlsStream<AnyStream> {
         self.get_ref().0.peer_name()
     }
 
+    fn local_name(&self) -> Option<String> {
+        self.get_ref().0.local_name()
+    }
+
     fn is_reset(&self) -> bool {
         self.get_ref().0.is_reset()
     }

@@ -18,6 +18,8 @@ const COUNTERS_MAX: usize = 100_000;
 pub struct ClientOrigin {
     /// `host:port`.
     pub address: String,
+    /// The `host:port` to which the client has connected, if it is known.
+    pub server: String,
     /// Whether the address is a loopback address.
     pub is_local: bool,
     /// Whether the connection uses TLS.

@@ -25,6 +25,8 @@ pub struct Activity {
     pub(crate) connected: Wall,
     /// The client's `host:port`.
     pub(crate) client: RefCell<String>,
+    /// The `host:port` to which it has connected. Empty for a call of the API.
+    pub(crate) server: RefCell<String>,
     /// The status after the last statement. `None` while one runs.
     idle: Cell<Option<TransactionStatus>>,
     pub(crate) changed: Cell<Wall>,
@@ -41,6 +43,7 @@ impl Activity {
             advisory,
             connected: now,
             client: RefCell::default(),
+            server: RefCell::default(),
             idle: Cell::new(Some(TransactionStatus::Idle)),
             changed: Cell::new(now),
             query: RefCell::default(),

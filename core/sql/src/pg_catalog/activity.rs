@@ -37,11 +37,12 @@ fn address(host: &str) -> Datum {
         .unwrap_or(Datum::Null)
 }
 
-/// Returns the address (0) or the port (1) of the session's client, or null if it has none.
-pub(super) fn own_client(context: &ExecContext, part: usize) -> Outcome {
+/// Returns the host (part 0) or the port of one end of the session's connection.
+pub(super) fn own_address(context: &ExecContext, of_server: bool, part: usize) -> Outcome {
     let clients = context.services.clients.borrow();
     let own = clients.get(&context.facts.info.backend_pid.cast_unsigned());
-    let text = own.map(|own| own.activity.client.borrow().clone()).unwrap_or_default();
+    let end = own.map(|own| if of_server { &own.activity.server } else { &own.activity.client });
+    let text = end.map(|own| own.borrow().clone()).unwrap_or_default();
     let (host, port) = text.rsplit_once(':').unwrap_or_default();
     Ok(if part == 0 { address(host) } else { port.parse().map_or(Datum::Null, Datum::Int4) })
 }

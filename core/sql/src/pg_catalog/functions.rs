@@ -57,8 +57,10 @@ implementations! {
     pg_jit_available(315) => server::never();
     pg_encoding_to_char(1597) => server::encoding_name(_);
     pg_char_to_encoding(1264) => server::encoding_number(_);
-    inet_client_addr(2196) => activity::own_client(0);
-    inet_client_port(2197) => activity::own_client(1);
+    inet_client_addr(2196) => activity::own_address(false, 0);
+    inet_client_port(2197) => activity::own_address(false, 1);
+    inet_server_addr(2198) => activity::own_address(true, 0);
+    inet_server_port(2199) => activity::own_address(true, 1);
     pg_trigger_depth(3163) => server::trigger_depth();
     txid_current(2943) => server::transaction_number(true, _);
     txid_current_if_assigned(3348) => server::transaction_number(false, _);
@@ -102,6 +104,7 @@ implementations! {
     pg_get_expr(1716 | 2509) => shown_expression(_, _, _);
     pg_get_indexdef(1643 | 2507) => index_definition(_, _, _);
     pg_get_viewdef(1640 | 1641 | 2505 | 2506 | 3159) => view_definition(_, _);
+    pg_get_ruledef(1573 | 2504) => rule_definition(_, _);
     pg_get_constraintdef(1387 | 2508) => constraint_definition(_, _);
     pg_get_serial_sequence(1665) => serial_sequence(_, _);
     pg_get_triggerdef(1662 | 2730) => routines::trigger_text(_, _);
@@ -167,7 +170,7 @@ implementations! {
     has_server_privilege(3006..=3011) => privileges::has(Server, _);
     has_foreign_data_wrapper_privilege(3000..=3005) => privileges::has(ForeignDataWrapper, _);
 
-    // Conversions, extended statistics and BEGIN ATOMIC do not exist, so no OID has a result.
+    // Conversions do not exist, so no OID has a result.
     pg_conversion_is_visible(2093) => null();
     pg_statistics_obj_is_visible(3403) => statistics_are_visible(_);
     pg_get_statisticsobjdef(3415) => statistics_text(_, true);
@@ -178,11 +181,8 @@ implementations! {
     pg_stat_get_dead_tuples(2879) => null();
 
     // The queries of tools contain these functions, mostly over tables without rows.
-    inet_server_addr(2198) => unsupported(_);
-    inet_server_port(2199) => unsupported(_);
     pg_conf_load_time(2034) => unsupported(_);
     pg_filenode_relation(3454) => unsupported(_);
-    pg_get_ruledef(1573 | 2504) => unsupported(_);
     pg_relation_filepath(3034) => unsupported(_);
 }
 
@@ -253,6 +253,19 @@ fn view_definition(context: &ExecContext, view: &Datum, form: &[Datum]) -> Outco
     let text =
         |view: &ViewDescriptor| Datum::text(&definition::view(context, &catalog, view, pretty));
     Ok(view.map_or(Datum::Null, text))
+}
+
+/// `pg_get_ruledef`. Only views have rules.
+fn rule_definition(context: &ExecContext, oid: u32, pretty: Option<bool>) -> Outcome {
+    let (catalog, pretty) = (context.catalog()?, pretty == Some(true));
+    let view = catalog.queries(context.facts.database.oid).find(|view| view.oid == oid);
+    let Some((view, own)) = view.zip(catalog.relation_by_oid(oid)) else { return Ok(Datum::Null) };
+    let is_short = pretty && names::is_visible(context, &catalog, own);
+    let schema = if is_short { String::new() } else { identifier(own.schema()) + "." };
+    let (name, query) = (identifier(own.name()), definition::view(context, &catalog, view, pretty));
+    Ok(Datum::text(&format!(
+        "CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {schema}{name} DO INSTEAD {query}"
+    )))
 }
 
 /// Returns a stored expression with the names of relations and types. The third argument requests the form without

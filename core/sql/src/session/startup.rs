@@ -73,6 +73,7 @@ impl Session {
         self.observed.is_hidden = matches!(entrance, Entrance::Call(caller) if caller.is_node);
         let (principal, address) = match entrance {
             Entrance::Connection(origin) => {
+                self.activity.server.replace(origin.server.clone());
                 (self.authenticate(catalog, origin, &user).await?, &origin.address)
             }
             Entrance::Call(caller) => (Rc::clone(&caller.principal), &caller.address),

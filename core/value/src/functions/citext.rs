@@ -69,6 +69,19 @@ functions!(
         }
     }
 
+    #[sql(14032 texticlike(CITEXT, CITEXT) -> BOOL, Immutable)]
+    #[sql(14033 texticlike(CITEXT, TEXT) -> BOOL, Immutable)]
+    #[sql(14034 texticnlike(CITEXT, CITEXT) -> BOOL, Immutable)]
+    #[sql(14035 texticnlike(CITEXT, TEXT) -> BOOL, Immutable)]
+    #[sql(14036 texticregexeq(CITEXT, CITEXT) -> BOOL, Immutable)]
+    #[sql(14037 texticregexeq(CITEXT, TEXT) -> BOOL, Immutable)]
+    #[sql(14038 texticregexne(CITEXT, CITEXT) -> BOOL, Immutable)]
+    #[sql(14039 texticregexne(CITEXT, TEXT) -> BOOL, Immutable)]
+    fn matches(function: &FunctionDef, given: &[Datum], context: &EvalContext<'_>) -> Outcome {
+        let args = as_texts(given);
+        call(for_text(function, &args), &args, context)
+    }
+
     #[sql(14024 citext_cmp(CITEXT, CITEXT) -> INT4, Immutable)]
     #[sql(14025 citext_pattern_cmp(CITEXT, CITEXT) -> INT4, Immutable)]
     fn compare(left: &Datum, right: &Datum) -> Outcome {

@@ -12,7 +12,7 @@ use crate::codec::{scalar_hash, seeded_hash};
 use crate::datum::Datum;
 use crate::types::DataType;
 use crate::types::compound::range::{RangeValue, member_oid, subtype};
-use crate::types::compound::{Compound, position, simple};
+use crate::types::compound::{Compound, hstore, position, simple};
 use crate::types::json::{self, Json};
 use crate::types::numeric::Numeric;
 use crate::types::type_table::oid;
@@ -72,6 +72,10 @@ functions!(
     #[sql(4279 hash_multirange_extended(ANYMULTIRANGE, INT8) -> INT8, Immutable)]
     #[sql(454 hashchar(INTERNAL_CHAR) -> INT4, Immutable)]
     #[sql(446 hashcharextended(INTERNAL_CHAR, INT8) -> INT8, Immutable)]
+    #[sql(14046 citext_hash(CITEXT) -> INT4, Immutable)]
+    #[sql(14047 citext_hash_extended(CITEXT, INT8) -> INT8, Immutable)]
+    #[sql(14257 hstore_hash(HSTORE) -> INT4, Immutable)]
+    #[sql(14258 hstore_hash_extended(HSTORE, INT8) -> INT8, Immutable)]
     fn hash(function: &FunctionDef, value: &Datum, seed: Option<i64>) -> Outcome {
         let own =
             TypeHasher { seed: seed.unwrap_or(0).cast_unsigned(), is_extended: seed.is_some() };
@@ -162,6 +166,8 @@ impl TypeHasher {
                 seeded_hash(&[&[*family, *bits][..], address].concat(), self.seed)
             }
             (oid::PG_LSN | oid::XID8, _) => self.integer(position::of(value).cast_signed()),
+            (oid::CITEXT, _) => seeded_hash(value.text().to_lowercase().as_bytes(), self.seed),
+            (oid::HSTORE, _) => seeded_hash(&hstore::image(value), self.seed),
             (oid::TIMETZ, _) => {
                 self.integer(simple::local_time(value)) ^ self.integer(value.number(1))
             }

@@ -30,6 +30,7 @@ mod digest;
 mod distance;
 mod embedding;
 mod enumeration;
+mod extension_types;
 mod form;
 mod geometry;
 mod geometry_predicates;

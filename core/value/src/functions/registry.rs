@@ -195,6 +195,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::distance::FUNCTIONS,
     super::embedding::FUNCTIONS,
     super::enumeration::FUNCTIONS,
+    super::extension_types::FUNCTIONS,
     super::geometry::FUNCTIONS,
     super::geometry_predicates::FUNCTIONS,
     super::hash::FUNCTIONS,

@@ -65,6 +65,8 @@ functions!(
     #[sql(1769 numeric_cmp(NUMERIC, NUMERIC) -> INT4, Immutable)]
     #[sql(2045 timestamp_cmp(TIMESTAMP, TIMESTAMP) -> INT4, Immutable)]
     #[sql(4044 jsonb_cmp(JSONB, JSONB) -> INT4, Immutable)]
+    #[sql(14256 hstore_cmp(HSTORE, HSTORE) -> INT4, Immutable)]
+    #[sql(15266 ltree_cmp(LTREE, LTREE) -> INT4, Immutable)]
     fn order(left: &Datum, right: &Datum) -> Outcome {
         Ok(Datum::Int4(left.compare(right) as i32))
     }
@@ -85,6 +87,11 @@ functions!(
     #[sql(2477 timestamptz_send(TIMESTAMPTZ) -> BYTEA, Immutable)]
     #[sql(2479 interval_send(INTERVAL) -> BYTEA, Immutable)]
     #[sql(2962 uuid_send(UUID) -> BYTEA, Immutable)]
+    #[sql(14052 citextsend(CITEXT) -> BYTEA, Immutable)]
+    #[sql(14262 hstore_send(HSTORE) -> BYTEA, Immutable)]
+    #[sql(15272 ltree_send(LTREE) -> BYTEA, Immutable)]
+    #[sql(15275 lquery_send(LQUERY) -> BYTEA, Immutable)]
+    #[sql(15278 ltxtq_send(LTXTQUERY) -> BYTEA, Immutable)]
     fn send(value: &Datum) -> Outcome {
         let mut out = Vec::new();
         value.write_binary(&value.natural_type(), &mut out);

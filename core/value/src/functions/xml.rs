@@ -3,6 +3,7 @@
 use shardforge_base::error::{SqlError, SqlState};
 
 use super::binary_string::{base64_lines, hex};
+use super::hook::BindHook;
 use super::json_creation::to_json;
 use super::json_path_run::caught;
 use super::registry::{FunctionDef, Outcome, SetOutcome, int, text};
@@ -63,6 +64,38 @@ functions!(
             write_element(&mut out, pair[0].get()?, &pair[1], context)?;
         }
         if out.is_empty() { Ok(Datum::Null) } else { datum(&out) }
+    }
+
+    #[sql(2924 query_to_xml(TEXT, BOOL, BOOL, TEXT) -> XML, Volatile, bind(BindHook::QueryRows), names(&["query", "nulls", "tableforest", "targetns"]))]
+    fn of_rows(
+        rows: &Array,
+        has_nulls: bool,
+        is_forest: bool,
+        namespace: &str,
+        context: &EvalContext<'_>,
+    ) -> Outcome {
+        let mut attributes = String::new();
+        write_attribute(&mut attributes, "xmlns:xsi", "http://www.w3.org/2001/XMLSchema-instance")?;
+        if !namespace.is_empty() {
+            write_attribute(&mut attributes, "xmlns", namespace)?;
+        }
+        let mut out = String::new();
+        for row in rows.items.iter() {
+            let Datum::Record(row) = row else { continue };
+            out.extend(["<row", if is_forest { attributes.as_str() } else { "" }, ">\n"]);
+            for ((name, _), value) in row.ty.fields.iter().zip(row.values.iter()) {
+                if !value.is_null() {
+                    out.push_str("  ");
+                    write_element(&mut out, &escaped_name(name, true), value, context)?;
+                    out.push('\n');
+                } else if has_nulls {
+                    out.extend(["  <", &escaped_name(name, true), " xsi:nil=\"true\"/>\n"]);
+                }
+            }
+            out.push_str("</row>\n\n");
+            check_size(out.len())?;
+        }
+        datum(&if is_forest { out } else { format!("<table{attributes}>\n\n{out}</table>\n") })
     }
 
     #[sql(9675 xmlpi(TEXT, TEXT) -> XML, Immutable, lax, internal)]

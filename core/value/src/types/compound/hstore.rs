@@ -34,6 +34,17 @@ pub(crate) fn pairs(map: &Compound) -> impl Iterator<Item = (Datum, Datum)> {
     map.items(0).iter().cloned().zip(map.items(1).iter().cloned())
 }
 
+/// Returns the bytes that PostgreSQL hashes: the number of pairs, the end of each key and value, and their texts.
+pub(crate) fn image(map: &Compound) -> Vec<u8> {
+    let (mut words, mut texts) = (vec![map.items(0).len() as u32], Vec::new());
+    for part in pairs(map).flat_map(<[Datum; 2]>::from) {
+        texts.extend(part.as_str().unwrap_or_default().bytes());
+        words.push(texts.len() as u32 | u32::from(part.is_null()) << 30);
+    }
+    words.iter_mut().take(2).for_each(|word| *word |= 1 << 31);
+    words.into_iter().flat_map(u32::to_le_bytes).chain(texts).collect()
+}
+
 pub(super) fn parse(text: &str) -> Result<Datum, SqlError> {
     let wrong = || SqlError::new(sqlstate::SYNTAX_ERROR, "syntax error in hstore");
     let (mut rest, mut pairs) = (text.trim_start(), Vec::new());

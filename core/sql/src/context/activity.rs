@@ -34,6 +34,8 @@ pub struct Activity {
     pub(crate) query_start: Cell<Option<Wall>>,
     /// The OID of the index that it builds, and the number of rows that have their entries.
     pub(crate) progress: Cell<(u32, i64)>,
+    /// Since when its build of an index has waited for older transactions.
+    pub(crate) build_waits_since: Cell<Option<Wall>>,
     open: RefCell<Weak<OpenTransaction>>,
 }
 
@@ -49,6 +51,7 @@ impl Activity {
             query: RefCell::default(),
             query_start: Cell::default(),
             progress: Cell::default(),
+            build_waits_since: Cell::default(),
             open: RefCell::default(),
         })
     }
@@ -93,6 +96,7 @@ impl Activity {
     /// Whether the session waits for a lock.
     pub(crate) fn awaits_lock(&self) -> bool {
         self.advisory.is_waiting()
+            || self.build_waits_since.get().is_some()
             || self.transaction().is_some_and(|open| open.txn.awaited_lock().is_some())
     }
 }
@@ -147,7 +151,11 @@ impl SessionView {
             number: open.txn.id().number,
             began: open.began,
             tables: open.txn.used_tables().into_iter().chain(descriptors(&open)).collect(),
-            waits_since: open.txn.awaited_lock().map(|(since, _)| since),
+            waits_since: open
+                .txn
+                .awaited_lock()
+                .map(|(since, _)| since)
+                .or(activity.build_waits_since.get()),
             waiter: Some((
                 open.txn.id(),
                 open.txn.awaited_lock().map_or(SYSTEM_SHARD, |(_, shard)| shard),

@@ -7,8 +7,38 @@ use super::execution::ExecContext;
 use shardforge_base::error::SqlError;
 use shardforge_base::id::TableId;
 use shardforge_kv::replica::request::{RequestBody, ShardResponse, TableUse};
+use shardforge_planner::catalog::index::BuildPhase;
+use shardforge_planner::catalog::system_table::SystemTable;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
+
+impl OpenView {
+    /// Whether a phase of an index build has to wait for this transaction, if the transaction is older.
+    pub(crate) fn delays_build(&self, table: TableId, phase: BuildPhase) -> bool {
+        let descriptors = SystemTable::Tables.index_ref().table;
+        self.tables.iter().any(|(own, what, _)| {
+            *own == descriptors
+                || *own == table && (*what == TableUse::Write || phase == BuildPhase::Replaced)
+        })
+    }
+}
+
+/// Returns the tables and phases of the index builds of a session.
+async fn builds_of(
+    session: &SessionView,
+    context: &ExecContext,
+) -> Option<Vec<(TableId, BuildPhase)>> {
+    let (catalog, mut all) = (context.services.catalog.newest()?, Vec::new());
+    for table in catalog.tables(catalog.database(&session.database)?.oid) {
+        let builds = table.indexes.iter().filter_map(|index| index.options.build);
+        let running = builds.filter(|own| {
+            own.session == (session.process, session.connected) && own.phase != BuildPhase::Failed
+        });
+        all.extend(running.map(|own| (table.id, own.phase)));
+        context.tick(1).await;
+    }
+    Some(all)
+}
 
 impl SessionView {
     fn tables(&self) -> &[(TableId, TableUse, bool)] {
@@ -48,9 +78,21 @@ pub(crate) async fn blockers<'a>(
     {
         holders = users;
     }
+    let since = session.open.as_ref().and_then(|open| open.waits_since);
+    let builds = match since.is_some() && holders.is_empty() {
+        true => builds_of(session, context).await.unwrap_or_default(),
+        false => Vec::new(),
+    };
     for other in all.iter().filter(|other| other.process != session.process) {
+        let older = other
+            .open
+            .as_ref()
+            .filter(|open| Some(open.began) <= since && other.database == session.database);
+        let delays = older.is_some_and(|open| {
+            builds.iter().any(|(table, phase)| open.delays_build(*table, *phase))
+        });
         let id = other.open.as_ref().and_then(|open| open.waiter);
-        if id.is_some_and(|(id, _)| holders.contains(&id)) || session.awaits(other) {
+        if id.is_some_and(|(id, _)| holders.contains(&id)) || session.awaits(other) || delays {
             found.push(other);
         }
         context

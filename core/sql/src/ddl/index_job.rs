@@ -39,7 +39,6 @@ use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::index::{BuildPhase, IndexBuild};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::snapshot::Relation;
-use shardforge_planner::catalog::system_table::SystemTable;
 
 /// The first and the longest pause before the job looks again at what it waits for.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
@@ -155,6 +154,11 @@ fn stopped(why: &str) -> SqlError {
 impl IndexJob {
     pub(crate) fn new(index: u32) -> Self {
         Self { index, ..Self::default() }
+    }
+
+    /// Whether it waits for older transactions.
+    pub(crate) fn is_waiting(&self) -> bool {
+        matches!(self.next, Step::Wait(..))
     }
 
     /// Takes one step in a new transaction at READ COMMITTED. Returns `None` if the job is complete.
@@ -299,13 +303,8 @@ async fn older_transactions(
         Step::Wait(older, since) => (older, since),
         _ => (open().map(|(process, own)| (process, own.number)).collect(), now),
     };
-    let mut uses = open()
-        .filter(|(process, own)| older.binary_search(&(*process, own.number)).is_ok())
-        .flat_map(|(_, own)| &own.tables);
-    let descriptors = SystemTable::Tables.index_ref().table;
-    if !uses.any(|(own, what, _)| {
-        *own == descriptors
-            || *own == table && (*what == TableUse::Write || phase == BuildPhase::Replaced)
+    if !open().any(|(process, own)| {
+        older.binary_search(&(process, own.number)).is_ok() && own.delays_build(table, phase)
     }) {
         return Ok(Step::Fence);
     }

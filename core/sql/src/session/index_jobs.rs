@@ -112,9 +112,12 @@ impl Session {
             self.activity.progress.set((job.index, job.rows));
             let (began, begun) =
                 (self.services.clock.now().mono + job.pause, self.services.source.begun());
-            let Some(next) =
-                self.job_step(job.pause, async |context| job.clone().step(context).await).await?
-            else {
+            let step =
+                self.job_step(job.pause, async |context| job.clone().step(context).await).await;
+            let waits = matches!(&step, Ok(Some(next)) if next.is_waiting());
+            let now = self.services.clock.now().wall;
+            self.activity.build_waits_since.update(|since| waits.then(|| since.unwrap_or(now)));
+            let Some(next) = step? else {
                 return Ok(());
             };
             let is_shared = job.rows < next.rows && begun + 1 < self.services.source.begun();

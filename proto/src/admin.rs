@@ -40,6 +40,7 @@ pub fn request_to_wire(request: &OperatorRequest) -> Result<Call, SqlError> {
     Ok(match request {
         OperatorRequest::Init(init) => Call::Init(v1::InitRequest {
             timeout_ms: init.timeout.as_millis().try_into().unwrap_or(u64::MAX),
+            cluster_id: init.cluster_id.to_string(),
         }),
         OperatorRequest::GetStatus(GetStatus) => {
             Call::Status(v1::ClusterStatusRequest { include_settings: true })
@@ -83,7 +84,12 @@ pub fn request_from_wire(call: Call) -> Result<OperatorRequest, SqlError> {
     let command = match call {
         Call::Init(it) => {
             let timeout = Duration::from_millis(it.timeout_ms);
-            return Ok(Init { timeout, ..Init::default() }.into());
+            let cluster_id = if it.cluster_id.is_empty() {
+                Default::default()
+            } else {
+                cluster_id(&it.cluster_id)?
+            };
+            return Ok(Init { timeout, cluster_id, superuser: None }.into());
         }
         Call::Status(_) => return Ok(GetStatus.into()),
         Call::ReserveNumber(_) => return Ok(ReserveNumber.into()),

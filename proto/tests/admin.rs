@@ -142,11 +142,11 @@ fn a_node_cannot_be_drained_over_the_network() {
 }
 
 #[test]
-fn only_the_timeout_of_init_is_sent() {
+fn the_timeout_and_the_id_of_init_are_sent() {
     let timeout = Duration::from_secs(30);
     let init = Init { timeout, cluster_id: ClusterId(7), superuser: None };
-    let decoded = request_to_wire(&init.into()).and_then(request_from_wire);
-    assert_eq!(decoded, Ok(Init { timeout, ..Init::default() }.into()));
+    let decoded = request_to_wire(&init.clone().into()).and_then(request_from_wire);
+assert_eq!(decoded, Ok(init.into()));
 }
 
 #[test]

@@ -231,6 +231,11 @@ impl Membership {
         members
     }
 
+    /// Whether this node belongs to the cluster with this id, or is storing its record.
+    pub(super) fn has_cluster(&self, id: ClusterId) -> bool {
+        self.cluster.as_ref().map(|own| own.id).or(self.accepting) == Some(id)
+    }
+
     /// Creates the record of a new cluster.
     ///
     /// # Errors

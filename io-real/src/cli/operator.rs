@@ -9,6 +9,8 @@ use shardforge_core::raft::TransferStatus;
 use super::data::perform;
 use super::exit::{Exit, fail};
 use super::reach::Target;
+use crate::front::scram;
+use crate::peer::admin::draw_cluster_id;
 use crate::security::psql_line;
 
 /// The next step after a call whose outcome is unknown.
@@ -32,10 +34,16 @@ pub(super) fn init(target: &Target, timeout: Duration) -> Exit {
         let (client, callee) = target.open_peer()?.ok_or(
             "init needs the peer port of a node that was started with --join: use --peer-addr ADDR and --certs DIR",
         )?;
-        // A second attempt is refused if the first one has created the cluster.
+        // By this id a second attempt recognises the cluster that the first one has created.
+        let cluster_id = draw_cluster_id(scram::random);
         let created = client.call_with_retry(
             timeout,
-            |left, _| (Init { timeout: left, ..Init::default() }, left.saturating_add(ANSWER_TIME)),
+            |left, _| {
+                (
+                    Init { timeout: left, cluster_id, superuser: None },
+                    left.saturating_add(ANSWER_TIME),
+                )
+            },
             |progress| eprintln!("shardforge: {progress}"),
         );
         let Initialised { cluster_id, password_file, sql_addr } = match created.await {

@@ -89,6 +89,8 @@ pub async fn answer(
     mut calls: mpsc::Receiver<AdminCall>,
     security: Rc<Security>,
 ) {
+    // The calls of `init` share one file for the new password, so they run one after the other.
+    let password_file = Rc::new(tokio::sync::Mutex::new(()));
     while let Some(AdminCall { call, request, events, remote }) = calls.recv().await {
         let is_permitted = remote.identity.as_ref().is_none_or(|identity| identity == OPERATOR);
         // Only the name of the call: its arguments may be secret.
@@ -105,7 +107,11 @@ pub async fn answer(
             continue;
         }
         let (node_handle, security) = (Rc::clone(&node_handle), Rc::clone(&security));
+        let has_password =
+            matches!(request, OperatorRequest::Init(_)) && security.directory.is_some();
+        let password_file = Rc::clone(&password_file);
         tokio::task::spawn_local(async move {
+            let _turn = if has_password { Some(password_file.lock().await) } else { None };
             let report = async |event| -> Result<(), SqlError> {
                 let event = Some(event_to_wire(&call, event)?);
                 // Sending fails if the client has disconnected. The call continues, because `init` may still need its
@@ -163,11 +169,18 @@ async fn perform(
     }
 }
 
-/// Draws the cluster id and, unless the node is insecure, the superuser's password.
-fn prepare_init(init: &mut Init, security: &Security) -> Result<Option<NewPassword>, SqlError> {
+/// Returns a random id for a new cluster.
+pub(crate) fn draw_cluster_id(entropy: fn(&mut [u8])) -> ClusterId {
     let mut id = [0; 16];
-    (security.entropy)(&mut id);
-    init.cluster_id = ClusterId(u128::from_be_bytes(id));
+    entropy(&mut id);
+    ClusterId(u128::from_be_bytes(id))
+}
+
+/// Draws a missing cluster id and, unless the node is insecure, the superuser's password.
+fn prepare_init(init: &mut Init, security: &Security) -> Result<Option<NewPassword>, SqlError> {
+    if init.cluster_id == ClusterId::default() {
+        init.cluster_id = draw_cluster_id(security.entropy);
+    }
     init.timeout = init.timeout.min(INIT_TIMEOUT_MAX);
     let Some(directory) = &security.directory else { return Ok(None) };
     let password = NewPassword::prepare(directory)

@@ -14,12 +14,12 @@ use shardforge_sql::protocol::ScramVerifier;
 /// Interval at which the conditions that `init` waits for are checked.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 
-/// Creates a cluster. The shell of the called node adds everything except the timeout.
+/// Creates a cluster. The shell of the called node adds the verifier, and the id if that is zero.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Init {
     /// How long to wait for the other nodes, and for the cluster to accept SQL.
     pub timeout: Duration,
-    /// The new cluster's id: random bits.
+    /// The new cluster's id: random bits. If the node has this cluster already, the call only waits for it.
     pub cluster_id: ClusterId,
     /// The verifier of the superuser's password. `None` with `--insecure`.
     pub superuser: Option<ScramVerifier>,
@@ -69,10 +69,13 @@ async fn create(
     let until = shared.step.now().mono + timeout;
     let mut reported = Vec::new();
     let record = loop {
+        if shared.membership.borrow().has_cluster(cluster_id) {
+            break None;
+        }
         let decided =
             shared.membership.borrow().decide_found(cluster_id, superuser.clone(), &shared.config);
         match decided {
-            Ok(record) => break record,
+            Ok(record) => break Some(record),
             Err(Some(error)) => return Err(error),
             Err(None) => {} // some nodes have not answered yet
         }
@@ -87,11 +90,13 @@ async fn create(
         }
         shared.step.sleep(CHECK_EVERY).await;
     };
-    bootstrap::persist(shared, record).await;
-    reply.progress(InitProgress::Created);
-    // A task of its own, because the cluster must become complete after a timeout, too.
-    let starting = Rc::clone(shared);
-    shared.step.spawn_detached(async move { bootstrap::start_cluster(&starting).await });
+    if let Some(record) = record {
+        bootstrap::persist(shared, record).await;
+        reply.progress(InitProgress::Created);
+        // A task of its own, because the cluster must become complete after a timeout, too.
+        let starting = Rc::clone(shared);
+        shared.step.spawn_detached(async move { bootstrap::start_cluster(&starting).await });
+    }
     while !shared.serving.get() {
         if until <= shared.step.now().mono {
             return Err(refused(
@@ -125,6 +130,25 @@ mod tests {
             _ => None, // the test does not need other effects
         });
         events.collect()
+    }
+
+    #[test]
+    fn only_a_call_with_another_id_is_refused() {
+        let address = "n1:7432".to_owned();
+        let config =
+            CoreConfig { peer_addr: address.clone(), join: vec![address], ..CoreConfig::default() };
+        let now = Now::default();
+        let mut node = Node::new(NodeId::machine(1), config, Seed(1), now);
+        handle(&mut node, now, Input::Booted(DiskImage::default()));
+        for (token, id, refusals) in [(1, 7, 0), (2, 7, 0), (3, 8, 1)] {
+            let init = Init {
+                timeout: Duration::from_secs(2),
+                cluster_id: ClusterId(id),
+                superuser: None,
+            };
+            let request = Input::OperatorRequested { token: Token(token), request: init.into() };
+            assert_eq!(handle(&mut node, now, request).len(), refusals);
+        }
     }
 
     #[test]

@@ -1,169 +1,274 @@
-//! The rows of `pg_depend` by which pg_dump sorts the objects of a database.
+//! The rows of `pg_depend`. pg_dump sorts the objects of a database by them.
 
 use super::relations::default_oid;
+use super::routines::PLPGSQL;
 use super::rows::Source;
-use shardforge_planner::catalog::descriptor::{ColumnDescriptor, FIRST_USER_OID, TableDescriptor};
+use shardforge_planner::catalog::descriptor::{
+    FIRST_USER_OID, IndexDescriptor, SequenceDescriptor, TableDescriptor,
+};
 use shardforge_planner::catalog::lookup::extension_of;
-use shardforge_planner::catalog::objects::ViewDescriptor;
+use shardforge_planner::catalog::objects::{TypeDescriptor, TypeShape, ViewDescriptor};
 use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_value::datum::Row;
 use shardforge_value::search::dictionary::TextDictionary;
 use shardforge_value::types::type_table::TYPES;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-/// OIDs of `pg_type`,  `pg_class`, `pg_constraint` and `pg_attrdef`.
+/// The classes of objects: the OIDs of their system tables.
 const TYPE: u32 = 1247;
-
 const RELATION: u32 = 1259;
-const CONSTRAINT: u32 = 2606;
 const DEFAULT: u32 = 2604;
-/// OIDs of `pg_ts_dict` and `pg_ts_template`.
+const CONSTRAINT: u32 = 2606;
+const LANGUAGE: u32 = 2612;
+const SCHEMA: u32 = 2615;
+const RULE: u32 = 2618;
+const TRIGGER: u32 = 2620;
+const EXTENSION: u32 = 3079;
+const POLICY: u32 = 3256;
+const STATISTICS: u32 = 3381;
 const DICTIONARY: u32 = 3600;
 const TEMPLATE: u32 = 3764;
-/// OID of `pg_extension`.
-const EXTENSION: u32 = 3079;
-/// OID of `pg_rewrite`.
-const RULE: u32 = 2618;
-/// OID of `pg_policy`.
-const POLICY: u32 = 3256;
+
+/// A class, an OID, and the number of a column or 0.
+type Address = (u32, u32, i32);
+
+fn column(table: u32, id: u16) -> Address {
+    (RELATION, table, i32::from(id) + 1)
+}
+
+/// The dependencies that the query may need: each has a user, what it uses, and the letter of its kind.
+struct Edges<'a> {
+    source: &'a Source<'a>,
+    all: BTreeSet<(Address, Address, &'static str)>,
+}
 
 pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
-    let (catalog, database, mut rows) = (&source.catalog, source.database, Vec::new());
-    // An array type has no row that leads to its element type.
-    let definitions = catalog.types(database).map(|own| &own.descriptor.definition);
-    let elements = BTreeMap::from_iter(definitions.map(|own| (own.array_oid, own.oid)));
-    let mut add = |(class, oid): (u32, u32), used: BTreeSet<u32>| {
-        let whole = catalog
-            .range_of_part(oid)
-            .map(|range| catalog.routine(oid).map_or(range, |own| own.returns.oid()));
-        let kind =
-            |used| if (class, oid) == (RELATION, used) || whole == Some(used) { "i" } else { "n" };
-        let used = used.into_iter().map(|oid| elements.get(&oid).copied().unwrap_or(oid));
-        let wanted = used.filter(|used| is_wanted(source, oid, *used));
-        rows.extend(wanted.map(|used| edge(source, (class, oid), (used, 0), kind(used))));
-    };
-    catalog.types(database).for_each(|own| {
-        add((TYPE, own.descriptor.definition.oid), own.descriptor.uses().into_iter().collect())
-    });
+    let (catalog, database) = (&source.catalog, source.database);
+    let mut edges = Edges { source, all: BTreeSet::new() };
+    catalog.types(database).for_each(|own| edges.of_type(&own.descriptor));
     for routine in catalog.routines(database) {
-        add((routine.form.class(), routine.oid), routine.uses().into_iter().collect());
+        let own = (routine.form.class(), routine.oid, 0);
+        edges.uses(own, routine.uses());
+        if routine.kind() != "cast" {
+            edges.in_schema(own, &routine.schema);
+        }
+        if routine.options.is_plpgsql {
+            edges.add(own, (LANGUAGE, PLPGSQL, 0), "n");
+        }
+        if catalog.range_of_part(routine.oid).is_some() {
+            edges.add(own, (TYPE, routine.returns.oid(), 0), "i");
+        }
     }
-    for table in catalog.tables(database) {
-        of_table(table, &mut add);
-        of_partition(table, &mut add);
+    catalog.relations(database).for_each(|own| edges.of_relation(own));
+    catalog.queries(database).for_each(|own| edges.of_rule(own));
+    for own in catalog.security.protections.values().filter(|own| own.of.0 == database) {
+        for policy in &own.policies {
+            edges.add((POLICY, policy.oid, 0), (RELATION, own.of.1, 0), "a");
+            policy.views().for_each(|view| edges.of_query((POLICY, policy.oid, 0), view));
+        }
     }
-    for view in catalog.queries(database) {
-        rows.extend(of_rule(source, view));
-    }
-    rows.extend(of_policies(source));
-    rows.extend(catalog.tables(database).flat_map(|table| of_foreign_keys(source, table)));
     for extension in catalog.extensions(database) {
+        edges.in_schema((EXTENSION, extension.oid, 0), &extension.schema);
         let all = TYPES.iter().map(|ty| (TYPE, ty.oid)).chain(super::vectors::members()).chain(
             TextDictionary::built_in()
                 .flat_map(|own| [(DICTIONARY, own.oid), (TEMPLATE, own.template)]),
         );
         for (class, oid) in all.filter(|own| extension_of(own.1) == Some(&extension.name)) {
-            rows.push(
-                source
-                    .line()
-                    .oid("classid", class)
-                    .oid("objid", oid)
-                    .oid("refclassid", EXTENSION)
-                    .oid("refobjid", extension.oid)
-                    .text("deptype", "e")
-                    .done(),
-            );
+            edges.add((class, oid, 0), (EXTENSION, extension.oid, 0), "e");
         }
     }
-    rows
-}
-
-fn is_wanted(source: &Source<'_>, user: u32, used: u32) -> bool {
-    source.wants("objid", user) && source.wants("refobjid", used)
-}
-
-/// Returns the row for an object that uses another one, or the column with a number above 0.
-fn edge(
-    source: &Source<'_>,
-    (class, oid): (u32, u32),
-    (used, column): (u32, i16),
-    kind: &str,
-) -> Row {
-    let catalog = &source.catalog;
-    let index = catalog.relation_by_oid(used).and_then(Relation::index);
-    let other = match (catalog.routine(used), catalog.type_by_oid(used)) {
-        (Some(own), _) => own.form.class(),
-        (_, Some(_)) => TYPE,
-        (None, None) if index.is_some_and(|index| index.constraint) => CONSTRAINT,
-        (None, None) => RELATION,
+    let line = |(user, used, kind): (Address, Address, &str)| {
+        let line =
+            source.line().oid("classid", user.0).oid("objid", user.1).int4("objsubid", user.2);
+        let line =
+            line.oid("refclassid", used.0).oid("refobjid", used.1).int4("refobjsubid", used.2);
+        line.text("deptype", kind).done()
     };
-    let line = source.line().oid("classid", class).oid("objid", oid).text("deptype", kind);
-    line.oid("refclassid", other).oid("refobjid", used).int4("refobjsubid", column.into()).done()
+    edges.all.into_iter().map(line).collect()
 }
 
-/// Returns the rows for what a query uses. A relation has a row of its own only if none of its columns has one.
-fn of_query(source: &Source<'_>, user: (u32, u32), view: &ViewDescriptor) -> Vec<Row> {
-    let all = super::lineage::of_query(source, view);
-    let has_columns = |oid: u32| all.range((oid, 1)..=(oid, i16::MAX)).next().is_some();
-    let listed = all.iter().filter(|(oid, column)| *column != 0 || !has_columns(*oid));
-    listed.map(|used| edge(source, user, *used, "n")).collect()
-}
-
-fn of_rule(source: &Source<'_>, view: &ViewDescriptor) -> Vec<Row> {
-    let rule = (RULE, view.oid);
-    let mut rows = of_query(source, rule, view);
-    // GROUP BY may rely on primary keys, which pg_dump creates after the data.
-    if view.query.text.to_lowercase().contains("group") {
-        let keys = view
-            .tables
-            .iter()
-            .filter_map(|own| Some(source.catalog.table_by_oid(own.oid)?.declared_key()?.oid));
-        let unlisted = keys.filter(|key| view.uses.iter().all(|used| used.oid != *key));
-        rows.extend(unlisted.map(|key| edge(source, rule, (key, 0), "n")));
-    }
-    rows.extend(["i", "n"].map(|kind| edge(source, rule, (view.oid, 0), kind)));
-    rows
-}
-
-/// A foreign key uses the columns of both tables, and the index of the referenced ones.
-fn of_foreign_keys(source: &Source<'_>, table: &TableDescriptor) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for key in &table.foreign_keys {
-        let own = key.columns.iter().map(|id| (table.oid, i32::from(*id) + 1, "a"));
-        let referenced = key.referenced.iter().map(|id| (key.table, i32::from(*id) + 1, "n"));
-        rows.extend(
-            own.chain(referenced)
-                .chain([(key.index, 0, "n")])
-                .filter(|used| is_wanted(source, key.oid, used.0))
-                .map(|(used, column, kind)| {
-                    let line = source
-                        .line()
-                        .oid("classid", CONSTRAINT)
-                        .oid("objid", key.oid)
-                        .text("deptype", kind);
-                    line.oid("refclassid", RELATION)
-                        .oid("refobjid", used)
-                        .int4("refobjsubid", column)
-                        .done()
-                }),
-        );
-    }
-    rows
-}
-
-fn of_policies(source: &Source<'_>) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for own in
-        source.catalog.security.protections.values().filter(|own| own.of.0 == source.database)
-    {
-        for policy in &own.policies {
-            rows.push(edge(source, (POLICY, policy.oid), (own.of.1, 0), "a"));
-            rows.extend(
-                policy.views().flat_map(|view| of_query(source, (POLICY, policy.oid), view)),
-            );
+impl Edges<'_> {
+    fn add(&mut self, user: Address, used: Address, kind: &'static str) {
+        if self.source.wants("objid", user.1) && self.source.wants("refobjid", used.1) {
+            self.all.insert((user, used, kind));
         }
     }
-    rows
+
+    fn in_schema(&mut self, user: Address, schema: &str) {
+        self.add(user, (SCHEMA, self.source.namespace(schema), 0), "n");
+    }
+
+    fn on_columns(&mut self, user: Address, table: u32, ids: &[u16], kind: &'static str) {
+        ids.iter().for_each(|id| self.add(user, column(table, *id), kind));
+    }
+
+    /// Adds the user-defined objects among some OIDs.
+    fn uses(&mut self, user: Address, oids: impl IntoIterator<Item = u32>) {
+        for oid in oids.into_iter().filter(|oid| FIRST_USER_OID <= *oid) {
+            self.add(user, (self.class_of(oid), oid, 0), "n");
+        }
+    }
+
+    fn class_of(&self, oid: u32) -> u32 {
+        let catalog = &self.source.catalog;
+        let index = catalog.relation_by_oid(oid).and_then(Relation::index);
+        match (catalog.routine(oid), catalog.type_by_oid(oid)) {
+            (Some(own), _) => own.form.class(),
+            (_, Some(_)) => TYPE,
+            (None, None) if index.is_some_and(|index| index.constraint) => CONSTRAINT,
+            (None, None) => RELATION,
+        }
+    }
+
+    fn of_type(&mut self, ty: &TypeDescriptor) {
+        let own = (TYPE, ty.definition.oid, 0);
+        self.in_schema(own, &ty.definition.schema);
+        self.add((TYPE, ty.definition.array_oid, 0), own, "i");
+        match self.source.catalog.range_of_part(own.1) {
+            Some(range) => self.add(own, (TYPE, range, 0), "i"),
+            None => self.uses(own, ty.uses()),
+        }
+        if let TypeShape::Domain(domain) = &ty.shape {
+            domain.checks.iter().for_each(|check| self.add((CONSTRAINT, check.oid, 0), own, "a"));
+        } else if let TypeShape::Composite(_) = ty.shape {
+            self.add((RELATION, own.1, 0), own, "i");
+        }
+    }
+
+    fn of_relation(&mut self, relation: &Relation) {
+        let own = (RELATION, relation.oid(), 0);
+        match relation {
+            Relation::Index(table, at) => return self.of_index(table, &table.indexes[*at]),
+            Relation::Sequence(sequence) => self.of_sequence(sequence),
+            Relation::Table(table) => self.of_table(table),
+            Relation::View(view) => {
+                self.add((TYPE, view.oid, 0), own, "i");
+                if let Some(table) = self.source.catalog.table_or_view(view.oid) {
+                    self.of_defaults_and_triggers(table);
+                }
+            }
+        }
+        self.in_schema(own, relation.schema());
+    }
+
+    fn of_sequence(&mut self, sequence: &SequenceDescriptor) {
+        let Some((table, id)) = sequence.owned_by else { return };
+        let generated =
+            self.source.catalog.table_by_oid(table).and_then(|own| own.column_by_id(id)?.generated);
+        self.add((RELATION, sequence.oid, 0), column(table, id), generated.map_or("a", |_| "i"));
+    }
+
+    fn of_table(&mut self, table: &TableDescriptor) {
+        let (oid, own) = (table.oid, (RELATION, table.oid, 0));
+        self.add((TYPE, oid, 0), own, "i");
+        self.uses(own, table.inheritance.parents.iter().copied().chain(table.of_type));
+        if let Some(parent) = self.source.catalog.parent_of(table) {
+            self.add(own, (RELATION, parent.oid, 0), "a");
+        }
+        for it in &table.columns {
+            self.uses(column(oid, it.id), it.user_type().into_iter().chain(it.tuning.collation));
+        }
+        for check in &table.checks {
+            let user = (CONSTRAINT, check.oid, 0);
+            self.on_columns(user, oid, &check.columns, "a");
+            self.on_columns(user, oid, &check.columns, "n");
+            self.uses(user, check.expr.uses());
+        }
+        for key in &table.foreign_keys {
+            let user = (CONSTRAINT, key.oid, 0);
+            self.on_columns(user, oid, &key.columns, "a");
+            self.on_columns(user, key.table, &key.referenced, "n");
+            self.add(user, (RELATION, key.index, 0), "n");
+        }
+        for it in &table.tuning.statistics {
+            self.on_columns((STATISTICS, it.oid, 0), oid, &it.columns, "a");
+            self.in_schema((STATISTICS, it.oid, 0), &table.schema);
+        }
+        self.of_defaults_and_triggers(table);
+    }
+
+    fn of_defaults_and_triggers(&mut self, table: &TableDescriptor) {
+        for own in table.columns.iter().filter(|own| own.generated.is_none() || own.is_computed()) {
+            let Some(default) =
+                own.default.as_ref().filter(|_| !own.follows_domain(&self.source.catalog))
+            else {
+                continue;
+            };
+            let user = (DEFAULT, default_oid(table, own.id), 0);
+            self.add(user, column(table.oid, own.id), if own.is_computed() { "i" } else { "a" });
+            default
+                .resolved
+                .columns
+                .values()
+                .flatten()
+                .for_each(|id| self.add(user, column(table.oid, *id), "n"));
+            self.uses(user, default.uses());
+        }
+        for own in &table.triggers {
+            let user = (TRIGGER, own.oid, 0);
+            self.add(user, (RELATION, table.oid, 0), "a");
+            self.on_columns(user, table.oid, &own.columns, "n");
+            self.uses(
+                user,
+                own.condition.iter().flat_map(|text| text.uses()).chain([own.function]),
+            );
+            if own.clauses.is_constraint {
+                self.add((CONSTRAINT, own.oid, 0), user, "i");
+            }
+        }
+    }
+
+    fn of_index(&mut self, table: &TableDescriptor, index: &IndexDescriptor) {
+        let (own, whole) = ((RELATION, index.oid, 0), (RELATION, table.oid, 0));
+        let user = if index.constraint { (CONSTRAINT, index.oid, 0) } else { own };
+        if index.constraint {
+            self.add(own, user, "i");
+        }
+        let keys =
+            || index.columns.iter().filter_map(|key| table.columns.get(usize::from(key.column)));
+        keys().for_each(|key| self.add(user, column(table.oid, key.id), "a"));
+        if keys().next().is_none() {
+            self.add(user, whole, "a");
+        }
+        self.on_columns(user, table.oid, &index.options.uses, "a");
+        self.uses(
+            own,
+            keys()
+                .filter_map(|key| key.tuning.collation)
+                .chain(index.options.tuning.collations.values().copied()),
+        );
+        self.uses(own, index.options.stored().flat_map(|text| text.uses()));
+        let Some(original) = table.original_of(index.oid) else { return };
+        for part in [own, user] {
+            self.add(part, (part.0, original, 0), "P");
+            self.add(part, whole, "S");
+        }
+    }
+
+    /// A relation has a row of its own only if none of its columns has one.
+    fn of_query(&mut self, user: Address, view: &ViewDescriptor) {
+        let all = super::lineage::of_query(self.source, view);
+        let has_columns = |oid: u32| all.range((oid, 1)..=(oid, i16::MAX)).next().is_some();
+        for (oid, number) in all.iter().filter(|(oid, number)| *number != 0 || !has_columns(*oid)) {
+            self.add(user, (self.class_of(*oid), *oid, (*number).into()), "n");
+        }
+    }
+
+    fn of_rule(&mut self, view: &ViewDescriptor) {
+        let (rule, catalog) = ((RULE, view.oid, 0), &self.source.catalog);
+        self.of_query(rule, view);
+        // GROUP BY may rely on primary keys, which pg_dump creates after the data.
+        if view.query.text.to_lowercase().contains("group") {
+            self.uses(
+                rule,
+                view.tables
+                    .iter()
+                    .filter_map(|own| Some(catalog.table_by_oid(own.oid)?.declared_key()?.oid)),
+            );
+        }
+        self.add(rule, (RELATION, view.oid, 0), "i");
+        self.add(rule, (RELATION, view.oid, 0), "n");
+    }
 }
 
 /// `pg_rewrite`: the rule of each view, which has the view's OID.
@@ -174,46 +279,11 @@ pub(super) fn rules(source: &Source<'_>) -> Vec<Row> {
             .oid("oid", view.oid)
             .text("rulename", "_RETURN")
             .oid("ev_class", view.oid)
+            .text("ev_qual", "<>")
             .text("ev_type", "1")
             .text("ev_enabled", "O")
             .bool("is_instead", true)
             .done()
     };
     source.catalog.queries(source.database).map(line).collect()
-}
-
-/// Reports that a partition gets its keys from its table, so that pg_dump writes those of the table first.
-fn of_partition(table: &TableDescriptor, add: &mut impl FnMut((u32, u32), BTreeSet<u32>)) {
-    for own in table.indexes.iter().filter(|index| index.constraint) {
-        add((CONSTRAINT, own.oid), table.original_of(own.oid).into_iter().collect());
-    }
-}
-
-/// Reports what a table and its parts use.
-fn of_table(table: &TableDescriptor, add: &mut impl FnMut((u32, u32), BTreeSet<u32>)) {
-    add(
-        (RELATION, table.oid),
-        table
-            .columns
-            .iter()
-            .filter_map(ColumnDescriptor::user_type)
-            .chain(table.inheritance.parents.iter().copied())
-            .chain(table.of_type)
-            .chain(table.collations().filter(|oid| FIRST_USER_OID <= *oid))
-            .collect(),
-    );
-    for index in &table.indexes {
-        if index.constraint {
-            add((RELATION, index.oid), [index.oid].into());
-        }
-        add((if index.constraint { CONSTRAINT } else { RELATION }, index.oid), [table.oid].into());
-    }
-    table.checks.iter().for_each(|check| add((CONSTRAINT, check.oid), check.expr.uses().collect()));
-
-    for column in
-        table.columns.iter().filter(|column| column.generated.is_none() || column.is_computed())
-    {
-        let Some(default) = &column.default else { continue };
-        add((DEFAULT, default_oid(table, column.id)), default.uses().collect());
-    }
 }

@@ -2,6 +2,8 @@
 
 use super::functions::Outcome;
 use super::relations::default_oid;
+use super::rows::fixed_rows;
+use super::types::domain_checks;
 use super::{names, views};
 use crate::context::execution::ExecContext;
 use shardforge_base::error::SqlError;
@@ -43,12 +45,37 @@ pub(super) fn describe(context: &ExecContext, class: u32, oid: u32, column: i64)
             let own = table.columns.iter().find(|own| default_oid(table, own.id) == oid)?;
             Some(format!("default value for column {} of {}", own.name, whole(table.oid)?))
         }),
-        "pg_constraint" | "pg_trigger" | "pg_policy" => {
-            catalog.tables(database).find_map(|table| {
-                let (word, name) = part(&catalog, table, oid)?;
-                Some(format!("{word} {name} on {}", whole(table.oid)?))
-            })
+        "pg_cast" => catalog.routine(oid).and_then(|own| {
+            let name = |ty: &DataType| names::name_of(context, &DataType::Regtype, ty.oid());
+            Some(format!("cast from {} to {}", name(own.signature().next()?)?, name(&own.returns)?))
+        }),
+        "pg_language" => fixed_rows("pg_language", context)?
+            .iter()
+            .find(|row| row[0] == Datum::Oid(oid))
+            .and_then(|row| Some(format!("language {}", row[1].as_str()?))),
+        "pg_statistic_ext" => catalog
+            .tables(database)
+            .flat_map(|table| &table.tuning.statistics)
+            .find(|own| own.oid == oid)
+            .map(|own| format!("statistics object {}", own.name)),
+        "pg_constraint"
+            if let Some((_, own)) =
+                domain_checks(&catalog, database).find(|(_, own)| own.oid == oid) =>
+        {
+            Some(format!("constraint {}", own.name))
         }
+        class @ ("pg_constraint" | "pg_trigger" | "pg_policy") => catalog
+            .table_of_part(database, oid)
+            .into_iter()
+            .chain(catalog.tables(database))
+            .find_map(|table| {
+                Some(format!(
+                    "{} {} on {}",
+                    &class[3..],
+                    part(&catalog, table, oid)?,
+                    whole(table.oid)?
+                ))
+            }),
         _ => return Err(SqlError::unsupported(format!("a description for the class {class}"))),
     };
     Ok(text.as_deref().map_or(Datum::Null, Datum::text))
@@ -56,7 +83,12 @@ pub(super) fn describe(context: &ExecContext, class: u32, oid: u32, column: i64)
 
 fn relation(context: &ExecContext, catalog: &Catalog, oid: u32, column: i64) -> Option<String> {
     let system = |view| if super::system::is_table(view) { "table" } else { "view" };
-    let word = catalog.relation_by_oid(oid).map(kind_of).or(views::by_oid(oid).map(system))?;
+    let composite = catalog.type_by_oid(oid).map(|_| "composite type");
+    let word = catalog
+        .relation_by_oid(oid)
+        .map(kind_of)
+        .or(views::by_oid(oid).map(system))
+        .or(composite)?;
     let whole = format!("{word} {}", names::name_of(context, &DataType::Regclass, oid)?);
     if column == 0 {
         return Some(whole);
@@ -66,19 +98,15 @@ fn relation(context: &ExecContext, catalog: &Catalog, oid: u32, column: i64) -> 
     Some(format!("column {name} of {whole}"))
 }
 
-/// Returns the kind and the name of a constraint, a trigger or a policy of a table.
-fn part<'a>(
-    catalog: &'a Catalog,
-    table: &'a TableDescriptor,
-    oid: u32,
-) -> Option<(&'static str, &'a String)> {
+/// Returns the name of a constraint, a trigger or a policy of a table.
+fn part<'a>(catalog: &'a Catalog, table: &'a TableDescriptor, oid: u32) -> Option<&'a String> {
     let protection = catalog.security.protections.get(&(table.database, table.oid, None));
     let policies = protection.into_iter().flat_map(|own| &own.policies);
     policies
-        .map(|own| (own.oid, "policy", &own.name))
-        .chain(table.triggers.iter().map(|own| (own.oid, "trigger", &own.name)))
-        .chain(table.indexes.iter().map(|own| (own.oid, "constraint", &own.name)))
-        .chain(table.checks.iter().map(|own| (own.oid, "constraint", &own.name)))
-        .chain(table.foreign_keys.iter().map(|own| (own.oid, "constraint", &own.name)))
-        .find_map(|(own, word, name)| (own == oid).then_some((word, name)))
+        .map(|own| (own.oid, &own.name))
+        .chain(table.triggers.iter().map(|own| (own.oid, &own.name)))
+        .chain(table.indexes.iter().map(|own| (own.oid, &own.name)))
+        .chain(table.checks.iter().map(|own| (own.oid, &own.name)))
+        .chain(table.foreign_keys.iter().map(|own| (own.oid, &own.name)))
+        .find_map(|(own, name)| (own == oid).then_some(name))
 }

@@ -15,11 +15,15 @@ use shardforge_value::types::{CastContext, DataType};
 /// The access method `btree`.
 pub(super) const BTREE: u32 = 403;
 const INTERNAL: u32 = 12;
+/// The lines of all enums and of all domains in [`TYPE_FUNCTIONS`].
+pub(super) const ENUMS: u32 = 1;
+pub(super) const DOMAINS: u32 = 2;
 
 /// The functions for input, output, binary input and binary output of a type, by OID. The first line is that of arrays.
 #[rustfmt::skip]
 const TYPE_FUNCTIONS: &[(u32, [u32; 4])] = &[
-    (0, [750, 751, 2400, 2401]), (16, [1242, 1243, 2436, 2437]), (17, [1244, 31, 2412, 2413]),
+    (0, [750, 751, 2400, 2401]), (ENUMS, [3506, 3507, 3532, 3533]), (DOMAINS, [2597, 0, 2598, 0]),
+    (16, [1242, 1243, 2436, 2437]), (17, [1244, 31, 2412, 2413]),
     (18, [1245, 33, 2434, 2435]), (19, [34, 35, 2422, 2423]), (20, [460, 461, 2408, 2409]),
     (21, [38, 39, 2404, 2405]), (22, [40, 41, 2410, 2411]), (23, [42, 43, 2406, 2407]),
     (24, [44, 45, 2444, 2445]), (25, [46, 47, 2414, 2415]), (26, [1798, 1799, 2418, 2419]),
@@ -110,11 +114,13 @@ const TYPE_FUNCTION_NAMES: &[(u32, &str)] = &[
     (2491, "circle_send"), (2492, "cash_recv"), (2493, "cash_send"),
     (2494, "macaddr_recv"), (2495, "macaddr_send"), (2496, "inet_recv"), (2497, "inet_send"),
     (2498, "cidr_recv"), (2499, "cidr_send"), (2502, "anyarray_recv"), (2503, "anyarray_send"),
+    (2597, "domain_in"), (2598, "domain_recv"),
     (2777, "anynonarray_in"), (2778, "anynonarray_out"), (2893, "xml_in"), (2894, "xml_out"),
     (2898, "xml_recv"), (2899, "xml_send"), (2952, "uuid_in"), (2953, "uuid_out"),
     (2961, "uuid_recv"), (2962, "uuid_send"), (3120, "void_recv"), (3121, "void_send"),
     (3229, "pg_lsn_in"), (3230, "pg_lsn_out"), (3238, "pg_lsn_recv"), (3239, "pg_lsn_send"),
     (3446, "macaddr8_recv"), (3447, "macaddr8_send"), (3504, "anyenum_in"), (3505, "anyenum_out"),
+    (3506, "enum_in"), (3507, "enum_out"), (3532, "enum_recv"), (3533, "enum_send"),
     (3610, "tsvectorin"), (3611, "tsvectorout"),
     (3612, "tsqueryin"), (3613, "tsqueryout"), (3638, "tsvectorsend"), (3639, "tsvectorrecv"),
     (3640, "tsquerysend"), (3641, "tsqueryrecv"), (3736, "regconfigin"), (3737, "regconfigout"),
@@ -205,6 +211,8 @@ pub(super) fn type_function_types(function: u32) -> Option<(Vec<u32>, u32)> {
         TYPE_FUNCTIONS.iter().find(|(_, all)| function != 0 && all.contains(&function))?;
     let ty = match *ty {
         0 => oid::ANYARRAY,
+        ENUMS => oid::ANYENUM,
+        DOMAINS => oid::ANY,
         oid::INT4RANGE => oid::ANYRANGE,
         oid::INT4MULTIRANGE => oid::ANYMULTIRANGE,
         own => own,

@@ -6,12 +6,14 @@ use super::relations::{each_sequence, owner};
 use super::rows::Source;
 use super::{definition, references};
 use crate::context::temporary::is_temporary;
+use shardforge_base::auth::privilege;
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::bind::updatable_columns;
+use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::{
     ColumnDescriptor, Generated, SequenceDescriptor, TableDescriptor,
 };
-use shardforge_planner::catalog::objects::{SchemaDescriptor, ViewDescriptor};
+use shardforge_planner::catalog::objects::{SchemaDescriptor, TypeShape, ViewDescriptor};
 use shardforge_value::datum::Datum;
 use shardforge_value::datum::Row;
 use shardforge_value::types::DataType;
@@ -22,7 +24,6 @@ pub(super) async fn rows(source: &Source<'_>) -> Vec<Row> {
         "tables" => tables(source).await,
         "columns" => columns(source).await,
         "schemata" => schemata(source),
-        "routines" => super::routines::standard_routines(source),
         "triggers" => super::routines::standard_triggers(source),
         "views" => views(source).await,
         "sequences" => sequences(source),
@@ -31,7 +32,6 @@ pub(super) async fn rows(source: &Source<'_>) -> Vec<Row> {
         }
         "key_column_usage" => [key_columns(source), references::key_columns(source)].concat(),
         "referential_constraints" => references::referential(source),
-        "check_constraints" => checks(source),
         "constraint_column_usage" => {
             [used_columns(source), references::column_usage(source)].concat()
         }
@@ -48,14 +48,20 @@ async fn tables(source: &Source<'_>) -> Vec<Row> {
         if is_temporary(schema) { "LOCAL TEMPORARY" } else { permanent }
     };
     let line = |table: &std::rc::Rc<TableDescriptor>| {
-        source
-            .line()
-            .text("table_catalog", database(source))
+        let mut line = source.line();
+        if let Some(known) = table.of_type.and_then(|oid| source.catalog.type_by_oid(oid)) {
+            let own = &known.descriptor.definition;
+            line = line
+                .text("user_defined_type_catalog", database(source))
+                .text("user_defined_type_schema", &own.schema)
+                .text("user_defined_type_name", &own.name);
+        }
+        line.text("table_catalog", database(source))
             .text("table_schema", &table.schema)
             .text("table_name", &table.name)
             .text("table_type", kind(&table.schema, "BASE TABLE"))
             .text("is_insertable_into", "YES")
-            .text("is_typed", "NO")
+            .text("is_typed", answer(table.of_type.is_some()))
             .done()
     };
     let view = |view: &std::rc::Rc<ViewDescriptor>| {
@@ -89,9 +95,14 @@ async fn views(source: &Source<'_>) -> Vec<Row> {
             .text("table_catalog", database(source))
             .text("table_schema", &view.schema)
             .text("table_name", &view.name)
-            .text(
+            .set(
                 "view_definition",
-                &definition::view(source.context, &source.catalog, view, false),
+                match source.permits(Operation::Own, view.oid) {
+                    true => {
+                        Datum::text(&definition::view(source.context, &source.catalog, view, false))
+                    }
+                    false => Datum::Null,
+                },
             )
             .text(
                 "check_option",
@@ -113,7 +124,8 @@ async fn columns(source: &Source<'_>) -> Vec<Row> {
         for column in &table.columns {
             let text = definition::default(source.context, table, column, false);
             let at = usize::from(column.id);
-            rows.push(column_row(source, (&table.schema, &table.name), (at, text), column).done());
+            let line = column_row(source, (&table.schema, &table.name), (at, text), column);
+            rows.push(identity(source, table, column).into_iter().fold(line, with_identity).done());
         }
     }
     for view in source.views() {
@@ -132,6 +144,28 @@ async fn columns(source: &Source<'_>) -> Vec<Row> {
         }
     }
     rows
+}
+
+/// Returns the sequence of an identity column.
+fn identity<'a>(
+    source: &'a Source<'_>,
+    table: &TableDescriptor,
+    column: &ColumnDescriptor,
+) -> Option<&'a SequenceDescriptor> {
+    column.generated?;
+    let own = source
+        .catalog
+        .sequences_of(table.oid)
+        .find(|own| own.owned_by == Some((table.oid, column.id)))?;
+    Some(own)
+}
+
+fn with_identity(line: Line, own: &SequenceDescriptor) -> Line {
+    line.text("identity_start", &own.start.to_string())
+        .text("identity_increment", &own.increment.to_string())
+        .text("identity_minimum", &own.min.to_string())
+        .text("identity_maximum", &own.max.to_string())
+        .text("identity_cycle", answer(own.cycle))
 }
 
 /// Returns the precision of a type, its radix, and the scale.
@@ -172,6 +206,13 @@ fn column_row(
         _ => None, // without a length
     };
     let (precision, radix, scale) = number_limits(&column.ty);
+    let is_string = matches!(column.ty, DataType::Text | DataType::Varchar(_) | DataType::Char(_));
+    let octets = is_string.then(|| length.map_or(1 << 30, |n| n.saturating_mul(4)));
+    let domain = column.rules.domain.and_then(|oid| {
+        source.catalog.type_by_oid(oid).filter(|own| own.descriptor.definition.oid == oid)
+    });
+    let is_required = domain
+        .is_some_and(|own| matches!(&own.descriptor.shape, TypeShape::Domain(it) if it.not_null));
 
     let generation = match column.generated {
         Some(Generated::Always) => Datum::text("ALWAYS"),
@@ -185,11 +226,13 @@ fn column_row(
         .text("column_name", &column.name)
         .int4("ordinal_position", i32::try_from(at + 1).unwrap_or(i32::MAX))
         .set("column_default", default)
-        .text("is_nullable", if column.nullable { "YES" } else { "NO" })
+        .text("is_nullable", answer(column.nullable && !is_required))
+        .text("is_self_referencing", "NO")
+        .text("identity_cycle", "NO")
         .text("udt_catalog", database(source))
         .text("udt_name", &column.ty.typname())
         .set("character_maximum_length", number(length))
-        .set("character_octet_length", number(length.map(|n| n.saturating_mul(4))))
+        .set("character_octet_length", number(octets))
         .set("numeric_precision", number(precision))
         .set("numeric_precision_radix", number(radix))
         .set("numeric_scale", number(scale))
@@ -212,7 +255,13 @@ fn schemata(source: &Source<'_>) -> Vec<Row> {
             .text("schema_owner", &owner(source, schema.owner))
             .done()
     };
-    source.catalog.schemas(source.database).map(line).collect()
+    let usable = Operation::Whole(privilege::USAGE | privilege::CREATE);
+    source
+        .catalog
+        .schemas(source.database)
+        .filter(|own| source.permits(usable, own.oid))
+        .map(line)
+        .collect()
 }
 
 fn sequences(source: &Source<'_>) -> Vec<Row> {
@@ -238,7 +287,12 @@ fn sequences(source: &Source<'_>) -> Vec<Row> {
             .text("cycle_option", if sequence.cycle { "YES" } else { "NO" })
             .done()
     };
-    each_sequence(source).map(line).collect()
+    let generated =
+        |(table, column)| source.catalog.table_by_oid(table)?.column_by_id(column)?.generated;
+    each_sequence(source)
+        .filter(|own| own.owned_by.and_then(generated).is_none())
+        .map(line)
+        .collect()
 }
 
 fn constraints(source: &Source<'_>) -> Vec<Row> {
@@ -255,18 +309,30 @@ fn constraints(source: &Source<'_>) -> Vec<Row> {
             .text("is_deferrable", "NO")
             .text("initially_deferred", "NO")
             .text("enforced", "YES")
-            .done()
     };
     let mut rows = Vec::new();
     for table in source.tables() {
         for index in table.indexes.iter().filter(|index| index.constraint && index.is_key()) {
             let kind = if index.is_declared_key() { "PRIMARY KEY" } else { "UNIQUE" };
-            rows.push(line(table, &index.name, kind));
+            let own = &index.options;
+            let distinct = if index.is_declared_key() {
+                Datum::Null
+            } else {
+                Datum::text(answer(!own.nulls_equal))
+            };
+            rows.push(
+                line(table, &index.name, kind)
+                    .text("is_deferrable", answer(own.deferred.is_some()))
+                    .text("initially_deferred", answer(own.deferred == Some(true)))
+                    .set("nulls_distinct", distinct)
+                    .done(),
+            );
         }
-        rows.extend(table.checks.iter().map(|check| line(table, &check.name, "CHECK")));
+        rows.extend(table.checks.iter().map(|check| line(table, &check.name, "CHECK").done()));
         let not_null = table.columns.iter().filter(|column| !column.nullable);
         rows.extend(
-            not_null.map(|column| line(table, &not_null_name(source, table, column), "CHECK")),
+            not_null
+                .map(|column| line(table, &not_null_name(source, table, column), "CHECK").done()),
         );
     }
     rows
@@ -280,31 +346,6 @@ fn not_null_name(
 ) -> String {
     let schema = source.namespace(&table.schema);
     format!("{schema}_{}_{}_not_null", table.oid, column.id + 1)
-}
-
-fn checks(source: &Source<'_>) -> Vec<Row> {
-    let line = |table: &TableDescriptor, name: &str, clause: &str| {
-        source
-            .line()
-            .text("constraint_catalog", database(source))
-            .text("constraint_schema", &table.schema)
-            .text("constraint_name", name)
-            .text("check_clause", clause)
-            .done()
-    };
-    let mut rows = Vec::new();
-    for table in source.tables() {
-        for check in &table.checks {
-            let text = definition::check(source.context, table, check, false);
-            let clause = text.strip_prefix("CHECK ").unwrap_or(&text);
-            rows.push(line(table, &check.name, clause));
-        }
-        for column in table.columns.iter().filter(|column| !column.nullable) {
-            let clause = format!("{} IS NOT NULL", column.name);
-            rows.push(line(table, &not_null_name(source, table, column), &clause));
-        }
-    }
-    rows
 }
 
 /// Returns the columns of all constraints, except for NOT NULL.

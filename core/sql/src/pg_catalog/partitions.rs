@@ -49,11 +49,32 @@ pub(super) fn partitioned(source: &Source<'_>) -> Vec<Row> {
         .tables()
         .filter_map(|table| {
             let own = table.partitioning.as_ref()?;
+            let of_keys = |oid: &dyn Fn(usize) -> u32| {
+                Datum::array(
+                    DataType::Oid,
+                    (0..own.key.columns.len()).map(oid).map(Datum::Oid).collect(),
+                )
+            };
             Some(
                 source
                     .line()
                     .oid("partrelid", table.oid)
                     .text("partstrat", &own.strategy.word()[..1])
+                    .set(
+                        "partclass",
+                        of_keys(&|at| {
+                            super::fixed::operator_class(
+                                own.key.key_type(table, own.key.columns[at].column),
+                                None,
+                            )
+                        }),
+                    )
+                    .set(
+                        "partcollation",
+                        of_keys(&|at| {
+                            super::tuning::of_key(table, &own.key, at).collation.unwrap_or(0)
+                        }),
+                    )
                     .int2("partnatts", own.key.columns.len())
                     .oid("partdefid", own.default_part().unwrap_or(0))
                     .set(

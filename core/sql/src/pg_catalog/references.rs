@@ -157,7 +157,7 @@ pub(super) fn referential(source: &Source<'_>) -> Vec<Row> {
             .done();
         Some(row)
     };
-    each_key(source).filter_map(line).collect()
+    each_key(source).filter(|(table, _)| source.shows(table.oid, None)).filter_map(line).collect()
 }
 
 /// Returns the rows of `information_schema.constraint_column_usage`: the columns of primary and unique keys, and those to

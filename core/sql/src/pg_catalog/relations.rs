@@ -21,7 +21,6 @@ use shardforge_value::datum::Datum;
 use shardforge_value::datum::Row;
 use shardforge_value::types::DataType;
 
-const CLASS: u32 = 1259;
 const HEAP: u32 = 2;
 
 pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
@@ -32,7 +31,7 @@ pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
             .oid("oid", relation.oid())
             .text("relname", relation.name())
             .oid("relnamespace", source.namespace(relation.schema()))
-            .oid("relfilenode", relation.oid())
+            .oid("relfilenode", if has_storage(relation) { relation.oid() } else { 0 })
             .text("relpersistence", if is_temporary(relation.schema()) { "t" } else { "p" })
             .text("relreplident", "d")
             .set("reltuples", Datum::Float4(rows as f32))
@@ -55,7 +54,10 @@ pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
                         })
                         .map_or(BTREE, |(oid, _)| oid),
                 )
-                .int2("relnatts", table.indexes[*at].columns.len()),
+                .int2(
+                    "relnatts",
+                    table.indexes[*at].columns.len() + table.indexes[*at].options.include.len(),
+                ),
             Relation::Sequence(sequence) => line
                 .text("relkind", "S")
                 .text("relreplident", "n")
@@ -341,7 +343,7 @@ pub(super) fn constraints(source: &Source<'_>) -> Vec<Row> {
             .oid("conrelid", table.oid)
             .oid("conindid", index.oid)
             .inherited(table, index.oid)
-            .bool("connoinherit", true)
+            .bool("connoinherit", table.original_of(index.oid).is_none())
             .set("conkey", vector(DataType::Int2, keys))
             .done()
     };
@@ -451,7 +453,7 @@ pub(super) fn tables(source: &Source<'_>) -> Vec<Row> {
             .text("tablename", &table.name)
             .text("tableowner", &owner(source, table.owner))
             .bool("hasindexes", !table.indexes.is_empty())
-            .bool("hastriggers", !table.triggers.is_empty())
+            .bool("hastriggers", has_triggers(source, table))
             .done()
     };
     source.tables().filter(|table| table.materialized.is_none()).map(line).collect()
@@ -481,30 +483,6 @@ pub(super) async fn views(source: &Source<'_>) -> Vec<Row> {
             .done()
     };
     source.collect(&mut source.views().map(line)).await
-}
-
-/// Returns the dependencies of sequences on the columns that own them.
-pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
-    let line = |sequence: &SequenceDescriptor| {
-        let (table, column) = sequence
-            .owned_by
-            .filter(|own| source.wants("refobjid", own.0) && source.wants("objid", sequence.oid))?;
-        let owner = source.catalog.table_by_oid(table);
-        let column_is_generated = owner
-            .and_then(|owner| owner.column_by_id(column))
-            .is_some_and(|column| column.generated.is_some());
-        let row = source
-            .line()
-            .oid("classid", CLASS)
-            .oid("objid", sequence.oid)
-            .oid("refclassid", CLASS)
-            .oid("refobjid", table)
-            .int4("refobjsubid", i32::from(column) + 1)
-            .text("deptype", if column_is_generated { "i" } else { "a" })
-            .done();
-        Some(row)
-    };
-    each_sequence(source).filter_map(line).collect()
 }
 
 /// The row of `pg_attribute` for a dropped column. pg_dump requires one for each number.
@@ -560,15 +538,23 @@ fn table_class(source: &Source<'_>, line: Line, table: &TableDescriptor) -> Line
     .set("relpartbound", bound_text(&source.catalog, table).unwrap_or(Datum::Null))
     .bool("relispopulated", table.materialized.as_ref().is_none_or(|view| view.is_populated))
     .oid("reltype", table.oid)
-    .bool(
-        "relhastriggers",
-        !(table.triggers.is_empty()
-            && table.foreign_keys.is_empty()
-            && source.catalog.references_to(table.oid).is_empty()),
-    )
+    .bool("relhastriggers", has_triggers(source, table))
+    .bool("relhasrules", table.materialized.is_some())
     .oid("relowner", table.owner)
     .oid("relam", if table.partitioning.is_some() { 0 } else { HEAP })
     .int2("relnatts", usize::from(table.next_column()))
     .int2("relchecks", table.checks.len())
     .bool("relhasindex", !table.indexes.is_empty())
+}
+
+/// In PostgreSQL, foreign keys have triggers too.
+fn has_triggers(source: &Source<'_>, table: &TableDescriptor) -> bool {
+    !(table.triggers.is_empty()
+        && table.foreign_keys.is_empty()
+        && source.catalog.references_to(table.oid).is_empty())
+}
+
+fn has_storage(relation: &Relation) -> bool {
+    !matches!(relation, Relation::View(_))
+        && relation.base_table().is_none_or(|own| own.partitioning.is_none())
 }

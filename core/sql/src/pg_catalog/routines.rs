@@ -9,6 +9,7 @@ use crate::context::settings::{Settings, search_path_of};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::ParameterMode;
 use shardforge_planner::bind::deparse::{identifier, quoted};
+use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::lookup::CatalogScope;
 use shardforge_planner::catalog::routine::{
@@ -26,7 +27,7 @@ pub(super) const PLPGSQL: u32 = 13_546;
 /// Returns the OID and the name of a routine's language.
 fn language(routine: &RoutineDescriptor) -> (u32, &'static str) {
     match routine.form {
-        RoutineForm::Constructor => (12, "internal"),
+        RoutineForm::Constructor | RoutineForm::Aggregate(..) => (12, "internal"),
         _ if routine.options.is_plpgsql => (PLPGSQL, "plpgsql"),
         _ => (SQL, "sql"),
     }
@@ -146,7 +147,10 @@ fn with_code(source: &Source<'_>, own: &RoutineDescriptor) -> Line {
         .collect();
     source
         .line()
-        .set("procost", number(&options.clauses.cost, 100.0))
+        .set(
+            "procost",
+            number(&options.clauses.cost, if language(own).1 == "internal" { 1.0 } else { 100.0 }),
+        )
         .set("prorows", number(&options.clauses.rows, if options.returns_set { 1e3 } else { 0.0 }))
         .bool("proleakproof", options.clauses.leakproof)
         .oid(
@@ -159,31 +163,6 @@ fn with_code(source: &Source<'_>, own: &RoutineDescriptor) -> Line {
         )
         .text("prosrc", "")
         .text(if own.resolved.is_some() { "prosqlbody" } else { "prosrc" }, &options.body)
-}
-
-/// `information_schema.routines`
-pub(super) fn standard_routines(source: &Source<'_>) -> Vec<Row> {
-    let database = &source.context.facts.database.name;
-    let line = |own: &Rc<RoutineDescriptor>| {
-        Line::nulls(source.view)
-            .text("specific_catalog", database)
-            .text("specific_schema", &own.schema)
-            .text("specific_name", &format!("{}_{}", own.name, own.oid))
-            .text("routine_catalog", database)
-            .text("routine_schema", &own.schema)
-            .text("routine_name", &own.name)
-            .text("routine_type", &own.kind().to_uppercase())
-            .text("data_type", &own.returns.base_name())
-            .text("routine_definition", &own.options.body)
-            .text("external_language", &language(own).1.to_uppercase())
-            .done()
-    };
-    source
-        .catalog
-        .routines(source.database)
-        .filter(|own| own.form.is_callable())
-        .map(line)
-        .collect()
 }
 
 fn each_trigger<'a>(
@@ -212,12 +191,21 @@ pub(super) fn triggers(source: &Source<'_>) -> Vec<Row> {
             .bool("tginitdeferred", own.clauses.deferred == Some(true))
             .set("tgoldtable", transition(own, 0))
             .set("tgnewtable", transition(own, 1))
+            .set("tgqual", condition(source, table, own))
             .int2("tgnargs", own.arguments.len())
             .set("tgattr", super::references::numbers(&own.columns))
             .set("tgargs", Datum::Bytea(arguments.into()))
             .done()
     };
     each_trigger(source).map(line).collect()
+}
+
+fn condition(source: &Source<'_>, table: &TableDescriptor, trigger: &TriggerDescriptor) -> Datum {
+    let text = trigger
+        .condition
+        .as_ref()
+        .map(|own| super::definition::trigger_condition(source.context, table, own));
+    text.map_or(Datum::Null, |own| Datum::text(&format!("({own})")))
 }
 
 fn transition(trigger: &TriggerDescriptor, side: usize) -> Datum {
@@ -249,6 +237,13 @@ pub(super) fn standard_triggers(source: &Source<'_>) -> Vec<Row> {
     let (database, mut rows) = (&source.context.facts.database.name, Vec::new());
     for (table, own) in each_trigger(source) {
         for event in own.kind.events().filter(|event| *event != "TRUNCATE") {
+            let earlier = table.triggers.iter().filter(|other| {
+                other.name <= own.name
+                    && (other.kind.level(), other.kind.timing())
+                        == (own.kind.level(), own.kind.timing())
+                    && other.kind.events().any(|it| it == event)
+            });
+            let is_owner = source.permits(Operation::Own, table.oid);
             rows.push(
                 source
                     .line()
@@ -259,6 +254,11 @@ pub(super) fn standard_triggers(source: &Source<'_>) -> Vec<Row> {
                     .text("event_object_catalog", database)
                     .text("event_object_schema", &table.schema)
                     .text("event_object_table", &table.name)
+                    .int4("action_order", earlier.count() as i32)
+                    .set(
+                        "action_condition",
+                        if is_owner { condition(source, table, own) } else { Datum::Null },
+                    )
                     .text("action_statement", &action(source.context, own))
                     .text("action_orientation", own.kind.level())
                     .text("action_timing", own.kind.timing())

@@ -13,7 +13,7 @@ use super::{
 use crate::context::execution::ExecContext;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::catalog::snapshot::Catalog;
-use shardforge_value::datum::Row;
+use shardforge_value::datum::{Datum, Row};
 
 /// The data from which a view's rows are computed.
 pub(super) struct Source<'a> {
@@ -76,20 +76,12 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "pg_attribute") => relations::attributes(source).await,
         (_, "pg_attrdef") => relations::defaults(source),
         (_, "pg_index") => relations::indexes(source),
-        (_, "pg_constraint") => [
-            relations::constraints(source),
-            references::constraints(source),
-            super::routines::trigger_constraints(source),
-            types::constraints(source),
-        ]
-        .concat(),
+        (_, "pg_constraint") => constraints(source),
         (_, "pg_sequence" | "pg_sequences") => relations::sequences(source).await?,
         (_, "pg_tables") => relations::tables(source),
         (_, "pg_stat_user_tables" | "pg_stat_all_tables") => counters::tables(source),
         (_, "pg_indexes") => relations::index_texts(source),
-        (_, "pg_depend") => {
-            [relations::dependencies(source), super::depend::dependencies(source)].concat()
-        }
+        (_, "pg_depend") => super::depend::dependencies(source),
         (_, "pg_namespace") => cluster::namespaces(source),
         (_, "pg_database") => cluster::databases(source),
         (_, "pg_roles" | "pg_authid" | "pg_user" | "pg_shadow") => security::roles(source),
@@ -135,6 +127,24 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "pg_timezone_names") => session::time_zones(source),
         _ => of_fixed_table(source),
     })
+}
+
+fn constraints(source: &Source<'_>) -> Vec<Row> {
+    let kinds = [
+        relations::constraints,
+        references::constraints,
+        super::routines::trigger_constraints,
+        types::constraints,
+    ];
+    let mut rows = Vec::from_iter(kinds.into_iter().flat_map(|kind| kind(source)));
+    // The actions and the match type of other constraints than foreign keys are spaces.
+    for (at, _) in source.view.columns.iter().enumerate().filter(|(_, own)| own.0.ends_with("type"))
+    {
+        rows.iter_mut()
+            .filter(|row| row[at].as_str() == Some(""))
+            .for_each(|row| row[at] = Datum::text(" "));
+    }
+    rows
 }
 
 /// Returns the rows of a table of `pg_catalog` whose objects no statement creates.

@@ -11,7 +11,7 @@ use shardforge_base::auth::privilege::{Rights, SecuredKind};
 use shardforge_base::auth::scram;
 use shardforge_planner::catalog::authorize::{Operation, Reach};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
-use shardforge_planner::catalog::security::{PolicyCondition, RowPolicy};
+use shardforge_planner::catalog::security::{PolicyCondition, RowPolicy, Secured};
 use shardforge_planner::catalog::snapshot::{INFORMATION_SCHEMA, PUBLIC, Relation};
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::types::DataType;
@@ -24,6 +24,30 @@ impl Line {
             .filter(|(name, _)| position(source, name).is_some())
             .fold(self, |line, (name, value)| line.set(name, value))
             .done()
+    }
+}
+
+impl Source<'_> {
+    /// Whether the role owns an object, or may perform an operation on it.
+    pub(super) fn permits(&self, operation: Operation, oid: u32) -> bool {
+        let authority = self.context.authority(&self.catalog);
+        [Operation::Own, operation].into_iter().any(|own| authority.authorize(own, oid).is_ok())
+    }
+
+    /// Whether this view of `information_schema` shows a relation or its column to the role.
+    pub(super) fn shows(&self, oid: u32, column: Option<&str>) -> bool {
+        let operation = match (self.view.name, column) {
+            ("columns" | "key_column_usage", Some(name)) => Operation::Column(
+                privilege::OF_COLUMNS,
+                self.catalog.column_number(oid, name).unwrap_or(0),
+            ),
+            ("table_constraints" | "referential_constraints" | "triggers", _) => {
+                Operation::AnyColumn(!privilege::SELECT)
+            }
+            ("constraint_column_usage", _) => Operation::Own,
+            _ => Operation::AnyColumn(Rights::MAX),
+        };
+        self.permits(operation, oid)
     }
 }
 
@@ -189,7 +213,12 @@ fn policy_row(source: &Source<'_>, table: &TableDescriptor, policy: &RowPolicy) 
 
 fn grants(source: &Source<'_>, kind: SecuredKind, listed: Rights) -> Vec<Row> {
     let (catalog, mut rows) = (&source.catalog, Vec::new());
-    for object in catalog.all_secured(source.database).filter(|object| object.kind == kind) {
+    let is_listed = |object: &Secured| {
+        object.kind == kind
+            && object.word != "materialized view"
+            && catalog.routine(object.of.1).is_none_or(|own| own.form.is_callable())
+    };
+    for object in catalog.all_secured(source.database).filter(is_listed) {
         let role = |stored| {
             Datum::text(
                 catalog
@@ -222,7 +251,6 @@ fn grants(source: &Source<'_>, kind: SecuredKind, listed: Rights) -> Vec<Row> {
                             "grantee" => role(item.grantee),
                             "privilege_type" => Datum::text(word),
                             "column_name" => Datum::text(column),
-                            "object_type" => Datum::text("SEQUENCE"),
                             "is_grantable" => {
                                 yes(item.options & bit != 0 || item.grantee == privilege::OWNER)
                             }
@@ -246,12 +274,13 @@ fn grants(source: &Source<'_>, kind: SecuredKind, listed: Rights) -> Vec<Row> {
     rows
 }
 
-/// Fills the columns for privileges and row-level security. Removes the rows of `information_schema` for tables
-/// that the role cannot use.
+/// Fills the columns for privileges and row-level security. Removes the rows of `information_schema` for relations
+/// and columns that the role cannot use.
 pub(super) fn complete(source: &Source<'_>, mut rows: Vec<Row>) -> Vec<Row> {
     let (catalog, authority) = (&source.catalog, source.context.authority(&source.catalog));
     let at = |names: &[&str]| names.iter().find_map(|name| position(source, name));
-    let names = at(&["table_schema", "schemaname"]).zip(at(&["table_name", "tablename"]));
+    let names = at(&["table_schema", "schemaname", "event_object_schema", "sequence_schema"])
+        .zip(at(&["table_name", "tablename", "event_object_table", "sequence_name"]));
     let relation = |row: &Row| {
         names
             .and_then(|(schema, name)| {
@@ -260,12 +289,10 @@ pub(super) fn complete(source: &Source<'_>, mut rows: Vec<Row>) -> Vec<Row> {
             .map(Relation::oid)
     };
     if source.view.schema == INFORMATION_SCHEMA && !authority.is_superuser() {
+        let column = at(&["column_name"]);
         rows.retain(|row| {
-            relation(row).is_none_or(|oid| {
-                [Operation::Own, Operation::AnyColumn(Rights::MAX)]
-                    .iter()
-                    .any(|operation| authority.authorize(*operation, oid).is_ok())
-            })
+            relation(row)
+                .is_none_or(|oid| source.shows(oid, column.and_then(|at| row[at].as_str())))
         });
     }
     let (list, enabled, forced) = (
@@ -307,16 +334,9 @@ pub(super) fn complete(source: &Source<'_>, mut rows: Vec<Row>) -> Vec<Row> {
 
 fn privilege_rows(source: &Source<'_>) -> Vec<Row> {
     match source.view.name {
-        "table_privileges" | "role_table_grants" => grants(source, SecuredKind::Table, Rights::MAX),
-        "column_privileges" | "role_column_grants" => {
-            grants(source, SecuredKind::Table, privilege::OF_COLUMNS)
-        }
-        "routine_privileges" | "role_routine_grants" => {
-            grants(source, SecuredKind::Routine, Rights::MAX)
-        }
-        "usage_privileges" | "role_usage_grants" => {
-            grants(source, SecuredKind::Sequence, privilege::USAGE)
-        }
+        "table_privileges" => grants(source, SecuredKind::Table, Rights::MAX),
+        "column_privileges" => grants(source, SecuredKind::Table, privilege::OF_COLUMNS),
+        "routine_privileges" => grants(source, SecuredKind::Routine, Rights::MAX),
         _ => Vec::new(),
     }
 }

@@ -1,6 +1,6 @@
 //! System views of types: `pg_type` and `pg_enum`.
 
-use super::fixed::{default_class, type_functions};
+use super::fixed::{DOMAINS, ENUMS, default_class, type_functions};
 use super::line::Line;
 use super::lineage::WithSystemViews;
 use super::relations::{Attribute, attribute};
@@ -30,6 +30,14 @@ pub(crate) fn layout(ty: &DataType) -> (&'static str, &'static str, u32) {
         1 => "c",
         2 => "s",
         8 => "d",
+        _ if matches!(ty, DataType::Row(_) | DataType::Interval) => "d",
+        -1 if ty
+            .element()
+            .or_else(|| Some(ty.range_family()?.bound))
+            .is_some_and(|own| layout(&own).0 == "d") =>
+        {
+            "d"
+        }
         _ => "i",
     };
     let storage = match ty {
@@ -83,9 +91,9 @@ pub(super) fn view_attributes(source: &Source<'_>, view: &Rc<ViewDescriptor>) ->
 
 /// Begins the row of a type whose values are those of `ty`.
 fn line(source: &Source<'_>, ty: &DataType, schema: &str, owner: u32) -> Line {
-    // Enums and composite types show the functions of `anyenum` and `record`.
+    // Composite types show the functions of `record`.
     let [input, output, receive, send] = type_functions(match ty {
-        DataType::Enum(_) => oid::ANYENUM,
+        DataType::Enum(_) => ENUMS,
         DataType::Range(own) if own.is_multirange => oid::INT4MULTIRANGE,
         DataType::Range(_) => oid::INT4RANGE,
         DataType::Row(_) => oid::RECORD,
@@ -186,6 +194,8 @@ fn user_type(source: &Source<'_>, known: &UserType) -> [Row; 2] {
             .oid("oid", definition.oid)
             .text("typname", &definition.name)
             .text("typtype", "d")
+            .oid("typinput", type_functions(DOMAINS)[0])
+            .oid("typreceive", type_functions(DOMAINS)[2])
             .oid("typrelid", 0)
             .oid("typelem", 0)
             .oid("typarray", definition.array_oid)
@@ -227,6 +237,7 @@ pub(super) fn classes(source: &Source<'_>) -> impl Iterator<Item = Row> {
             .oid("reltype", ty.oid)
             .oid("relowner", owner)
             .text("relkind", "c")
+            .bool("relispopulated", true)
             .text("relpersistence", "p")
             .text("relreplident", "n")
             .int2("relnatts", ty.fields.len())
@@ -259,7 +270,7 @@ pub(super) fn attributes(source: &Source<'_>) -> impl Iterator<Item = Row> {
     })
 }
 
-fn domain_checks(
+pub(super) fn domain_checks(
     catalog: &Catalog,
     database: u32,
 ) -> impl Iterator<Item = (&UserType, &CheckDescriptor)> {

@@ -146,7 +146,7 @@ fn the_timeout_and_the_id_of_init_are_sent() {
     let timeout = Duration::from_secs(30);
     let init = Init { timeout, cluster_id: ClusterId(7), superuser: None };
     let decoded = request_to_wire(&init.clone().into()).and_then(request_from_wire);
-assert_eq!(decoded, Ok(init.into()));
+    assert_eq!(decoded, Ok(init.into()));
 }
 
 #[test]

@@ -246,7 +246,9 @@ fn add_extras(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut Fault
         // An old version cannot create partitions, vector indexes or large objects.
         let is_new = [Extra::Routines, Extra::Partitions, Extra::Vectors, Extra::Blobs]
             .iter()
-            .any(|own| extras.contains(own));
+            .any(|own| extras.contains(own))
+            || extras.contains(&Extra::Dependents)
+                && crate::workload::dependents::has_new_kind(run.seed);
         topology::plan(run.seed, cluster, plan, SAFETY_PHASE, !is_new);
     }
     if extras.contains(&Extra::Shards) {

@@ -63,6 +63,92 @@ const KINDS: [Kind; 5] = [
     },
 ];
 
+/// The kinds that an old cluster version cannot create.
+const NEW_KINDS: [Kind; 11] = [
+    Kind {
+        create: "CREATE TYPE needed AS RANGE (subtype = int)",
+        remove: "DROP TYPE needed",
+        refer: "CREATE TABLE dependent (a needed PRIMARY KEY); INSERT INTO dependent VALUES ('[1,3)')",
+        release: "DROP TABLE dependent",
+        find: "pg_type WHERE typname = 'needed'",
+    },
+    Kind {
+        create: "CREATE COLLATION needed (provider = icu, locale = 'und-u-ks-level2', deterministic = false)",
+        remove: "DROP COLLATION needed",
+        refer: "CREATE TABLE dependent (a text COLLATE needed UNIQUE); INSERT INTO dependent VALUES ('a')",
+        release: "DROP TABLE dependent",
+        find: "pg_collation WHERE collname = 'needed'",
+    },
+    Kind {
+        create: "CREATE TEXT SEARCH CONFIGURATION needed (COPY = english)",
+        remove: "DROP TEXT SEARCH CONFIGURATION needed",
+        refer: "CREATE VIEW dependent AS SELECT to_tsvector('needed', 'cats')",
+        release: "DROP VIEW dependent",
+        find: "pg_ts_config WHERE cfgname = 'needed'",
+    },
+    Kind {
+        create: "CREATE TEXT SEARCH DICTIONARY needed (TEMPLATE = simple)",
+        remove: "DROP TEXT SEARCH DICTIONARY needed",
+        refer: "CREATE VIEW dependent AS SELECT ts_lexize('needed', 'cats')",
+        release: "DROP VIEW dependent",
+        find: "pg_ts_dict WHERE dictname = 'needed'",
+    },
+    Kind {
+        create: "CREATE AGGREGATE needed(int) (sfunc = int4pl, stype = int)",
+        remove: "DROP AGGREGATE needed(int)",
+        refer: "CREATE VIEW dependent AS SELECT needed(1)",
+        release: "DROP VIEW dependent",
+        find: "pg_proc WHERE proname = 'needed'",
+    },
+    Kind {
+        create: "CREATE OPERATOR ### (leftarg = int, rightarg = int, function = int4pl)",
+        remove: "DROP OPERATOR ### (int, int)",
+        refer: "CREATE VIEW dependent AS SELECT 1 ### 2",
+        release: "DROP VIEW dependent",
+        find: "pg_operator WHERE oprname = '###'",
+    },
+    Kind {
+        create: "CREATE CAST (int AS date) WITH INOUT",
+        remove: "DROP CAST (int AS date)",
+        refer: "CREATE VIEW dependent AS SELECT 20000101::date",
+        release: "DROP VIEW dependent",
+        find: "pg_cast WHERE (castsource, casttarget) = (23, 1082)",
+    },
+    Kind {
+        create: "CREATE TABLE needed (a int)",
+        remove: "DROP TABLE needed",
+        refer: "CREATE TABLE dependent () INHERITS (needed); INSERT INTO dependent VALUES (1); UPDATE needed SET a = 2",
+        release: "DROP TABLE dependent",
+        find: "pg_class WHERE relname = 'needed'",
+    },
+    Kind {
+        create: "CREATE TYPE needed AS (a int)",
+        remove: "DROP TYPE needed",
+        refer: "CREATE TABLE dependent OF needed",
+        release: "DROP TABLE dependent",
+        find: "pg_type WHERE typname = 'needed'",
+    },
+    Kind {
+        create: "CREATE FUNCTION needed() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN new; END'",
+        remove: "DROP FUNCTION needed()",
+        refer: "CREATE VIEW dependent AS SELECT 1; CREATE TRIGGER own INSTEAD OF INSERT ON dependent FOR EACH ROW EXECUTE FUNCTION needed()",
+        release: "DROP VIEW dependent",
+        find: "pg_proc WHERE proname = 'needed'",
+    },
+    Kind {
+        create: "CREATE FUNCTION needed(int) RETURNS int IMMUTABLE RETURN $1",
+        remove: "DROP FUNCTION needed(int)",
+        refer: "CREATE TABLE dependent (a int); CREATE STATISTICS own ON (needed(a)) FROM dependent",
+        release: "DROP TABLE dependent",
+        find: "pg_proc WHERE proname = 'needed'",
+    },
+];
+
+/// Whether the clients of a seed need a new cluster version.
+pub fn has_new_kind(seed: u64) -> bool {
+    Rng::stream(seed, "new dependents").chance(0.5)
+}
+
 /// A client that creates and drops either the object or its dependent.
 #[derive(Debug)]
 pub struct DependentsClient {
@@ -75,7 +161,8 @@ pub struct DependentsClient {
 impl DependentsClient {
     /// Returns the two clients of a seed.
     pub fn pair(seed: u64) -> [Self; 2] {
-        let kind = &KINDS[Rng::stream(seed, "dependents").below(KINDS.len() as u64) as usize];
+        let kinds: &[Kind] = if has_new_kind(seed) { &NEW_KINDS } else { &KINDS };
+        let kind = &kinds[Rng::stream(seed, "dependents").below(kinds.len() as u64) as usize];
         [false, true].map(|refers| Self { kind, refers, hold_ms: 0, wrong: None })
     }
 }
@@ -117,7 +204,7 @@ impl Work for DependentsClient {
     fn allows(&self, error: &SqlError) -> bool {
         matches!(
             &error.state.0,
-            b"2BP01" | b"42704" | b"42883" | b"42P01" | b"42710" | b"42723" | b"42P07"
+            b"2BP01" | b"42704" | b"42883" | b"42P01" | b"42710" | b"42723" | b"42P07" | b"42846"
         )
     }
 

@@ -46,7 +46,8 @@ use shardforge_core::storage::log::{
 };
 use shardforge_core::storage::port::Family;
 use shardforge_core::value::codec::{
-    KeyReader, RowDecoder, RowEncoder, decode_key_column, encode_key_column, encode_key_prefix,
+    KeyReader, RowDecoder, RowEncoder, RowStamp, decode_key_column, encode_key_column,
+    encode_key_prefix,
 };
 use shardforge_core::value::datum::Datum;
 use shardforge_core::value::expr::are_identical;
@@ -333,7 +334,8 @@ fn stored_row() -> Case {
             .unzip()
     };
     let (types, row) = of_version(format::ROW.version);
-    let encode = move || RowEncoder::new(types.clone(), 300).encode(0xabcd, &row).unwrap();
+    let encode =
+        move || RowEncoder::new(types.clone()).encode(RowStamp(300 << 16 | 0xabcd), &row).unwrap();
     let check = move |version, bytes: &[u8]| {
         let ((types, expected), mut row) = (of_version(version), Vec::new());
         match RowDecoder::new(types, Vec::new()).decode_lazily(bytes, &mut row) {

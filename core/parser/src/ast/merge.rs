@@ -1,6 +1,6 @@
 //! Syntax tree of MERGE.
 
-use super::{Assignment, Expr, Insert, Name, ObjectName, SelectItem, TableRef};
+use super::{Assignment, Expr, Insert, Name, ObjectName, Returning, TableRef};
 
 /// `MERGE`
 #[derive(Clone, Debug, PartialEq)]
@@ -18,14 +18,16 @@ pub struct MergeStatement {
     /// The `WHEN` clauses.
     pub clauses: Vec<MergeClause>,
     /// `RETURNING`, or empty.
-    pub returning: Vec<SelectItem>,
+    pub returning: Returning,
 }
 
 /// `WHEN [NOT] MATCHED`
 #[derive(Clone, Debug, PartialEq)]
 pub struct MergeClause {
-    /// Without `NOT`.
-    pub matched: bool,
+    /// False for `NOT MATCHED [BY TARGET]`.
+    pub has_target: bool,
+    /// False for `NOT MATCHED BY SOURCE`.
+    pub has_source: bool,
     /// The condition after `AND`.
     pub condition: Option<Expr>,
     /// What follows `THEN`.

@@ -67,7 +67,8 @@ pub use sql_cursor::{DeclareCursor, Fetch, FetchDirection, Scroll};
 pub use statement::{
     Assignment, ColumnPart, Copy, CopyForce, CopyFormat, CopyOptions, CopySource, Delete,
     DiscardTarget, EarlierState, Explain, ExplainFormat, Insert, InsertSource, IsolationLevel,
-    Overriding, Prepare, Setting, SettingScope, Statement, TransactionModes, Update, Vacuum,
+    Overriding, Prepare, ReturnedVersion, Returning, Setting, SettingScope, Statement,
+    TransactionModes, Update, Vacuum,
 };
 pub use tuning::{ColumnSetting, StatisticsAction, StatisticsStatement, TableSetting};
 pub use window::{FrameBound, FrameExclusion, FrameUnit, Window, WindowFrame};

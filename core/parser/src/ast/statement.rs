@@ -184,7 +184,7 @@ pub struct Insert {
     /// `ON CONFLICT`
     pub conflict: Option<OnConflict>,
     /// `RETURNING`
-    pub returning: Vec<SelectItem>,
+    pub returning: Returning,
 }
 
 /// `OVERRIDING … VALUE`: which values an identity column gets.
@@ -223,7 +223,7 @@ pub struct Update {
     /// `WHERE`
     pub filter: Option<Expr>,
     /// `RETURNING`
-    pub returning: Vec<SelectItem>,
+    pub returning: Returning,
 }
 
 /// `column = value`; the value may be `DEFAULT`.
@@ -264,7 +264,7 @@ pub struct Delete {
     /// `WHERE`
     pub filter: Option<Expr>,
     /// `RETURNING`
-    pub returning: Vec<SelectItem>,
+    pub returning: Returning,
 }
 
 /// `COPY … FROM STDIN`, `COPY … TO STDOUT`
@@ -484,4 +484,31 @@ pub enum DiscardTarget {
     Sequences,
     /// `TEMP`
     Temporary,
+}
+
+/// `RETURNING [WITH (OLD AS name, NEW AS name)] items`
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Returning {
+    /// The items. There are none without the clause.
+    pub items: Vec<SelectItem>,
+    /// The names for the old and the new row. Those that WITH does not give are present only if the items contain the word.
+    pub versions: Vec<ReturnedVersion>,
+}
+
+impl Returning {
+    /// Whether the statement has no such clause.
+    pub fn is_empty(&self) -> bool {
+        self.items.is_empty()
+    }
+}
+
+/// The name of a row before or after its change.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ReturnedVersion {
+    /// The name.
+    pub name: Name,
+    /// Whether it is the row after the change.
+    pub is_new: bool,
+    /// Whether WITH gives the name.
+    pub is_given: bool,
 }

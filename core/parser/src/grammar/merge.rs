@@ -3,8 +3,8 @@
 use super::assignment::{self, assignments};
 use super::{dml, query};
 use crate::ast::{
-    Insert, InsertSource, MergeClause, MergeStatement, MergeVerb, ObjectName, Query, SetBody,
-    Statement,
+    Insert, InsertSource, MergeClause, MergeStatement, MergeVerb, ObjectName, Query, Returning,
+    SetBody, Statement,
 };
 use crate::cursor::Cursor;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -21,10 +21,10 @@ pub(super) fn merge(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let mut clauses: Vec<MergeClause> = Vec::new();
     while clauses.is_empty() || cursor.at_word("when") {
         let next = clause(cursor, &table)?;
-        if clauses
-            .iter()
-            .any(|earlier| earlier.matched == next.matched && earlier.condition.is_none())
-        {
+        if clauses.iter().any(|earlier| {
+            (earlier.has_target, earlier.has_source) == (next.has_target, next.has_source)
+                && earlier.condition.is_none()
+        }) {
             let message = "unreachable WHEN clause specified after unconditional WHEN clause";
             return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
         }
@@ -46,14 +46,12 @@ fn clause(cursor: &mut Cursor, table: &ObjectName) -> Result<MergeClause, SqlErr
     cursor.expect("when")?;
     let matched = !cursor.eat("not");
     cursor.expect("matched")?;
-    if !matched && !cursor.eat_all(&["by", "target"]) && cursor.at_word("by") {
-        return Err(cursor
-            .unsupported("WHEN NOT MATCHED BY SOURCE")
-            .hint("Use a separate UPDATE or DELETE."));
-    }
+    let has_source =
+        matched || cursor.eat_all(&["by", "target"]) || !cursor.eat_all(&["by", "source"]);
+    let has_target = matched || !has_source;
     let condition = cursor.eat("and").then(|| cursor.expr()).transpose()?;
     cursor.expect("then")?;
-    let verb = match matched {
+    let verb = match has_target {
         _ if cursor.eat_all(&["do", "nothing"]) => MergeVerb::Nothing,
         true if cursor.eat("delete") => MergeVerb::Delete,
         true if cursor.eat("update") => MergeVerb::Update(assignments(cursor)?),
@@ -62,7 +60,7 @@ fn clause(cursor: &mut Cursor, table: &ObjectName) -> Result<MergeClause, SqlErr
         }
         _ => return Err(cursor.unexpected()),
     };
-    Ok(MergeClause { matched, condition, verb })
+    Ok(MergeClause { has_target, has_source, condition, verb })
 }
 
 fn insert(cursor: &mut Cursor, table: ObjectName) -> Result<Insert, SqlError> {
@@ -84,6 +82,6 @@ fn insert(cursor: &mut Cursor, table: ObjectName) -> Result<Insert, SqlError> {
         overriding,
         source,
         conflict: None,
-        returning: Vec::new(),
+        returning: Returning::default(),
     })
 }

@@ -107,6 +107,8 @@ pub(super) struct Level {
     /// In a resolved body, the names that the target of the statement has in the scope.
     pub(super) targets: Vec<String>,
     pub(super) clause: Clause,
+    /// In RETURNING: the positions of the first column of the target and of its stamp.
+    pub(super) returned: Option<(usize, usize)>,
     /// Values of outer rows that this level reads: (slot, value over the row of the next outer level).
     pub(super) captures: Vec<(usize, Expr)>,
     /// Subqueries in the expressions of this level, which refer to them by their position here.
@@ -142,6 +144,7 @@ impl Level {
             computed: Vec::new(),
             targets: Vec::new(),
             clause: Clause::Select,
+            returned: None,
             captures: Vec::new(),
             subqueries: Vec::new(),
             subquery_sources: Vec::new(),
@@ -248,7 +251,7 @@ pub(super) struct Binder<'a> {
     /// The names of tables whose rows get a marker column on the optional side of an outer join. Only a later clause
     /// shows the need, so a statement that adds a name is bound again.
     pub(super) marked: BTreeSet<String>,
-    /// The names of tables whose `ctid` is read. They are found in the same way.
+    /// The names of tables whose `ctid` or `xmin` is read. They are found in the same way.
     pub(super) addressed: BTreeSet<String>,
 }
 

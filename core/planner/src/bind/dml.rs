@@ -3,10 +3,11 @@
 use std::rc::Rc;
 
 use super::apply::has_subquery;
-use super::binder::{Binder, Clause};
+use super::binder::{Binder, COMPUTED_BASE, Clause};
 use super::from::check_duplicates;
 use super::names::Relation;
-use super::scope::{ColumnOrigin, Scope, ScopeColumn};
+use super::row::only_if;
+use super::scope::{ColumnOrigin, Presence, Scope, ScopeColumn};
 use super::statement::{BoundChange, BoundJoin, BoundModify, BoundRoot};
 use super::target::only;
 use super::target::{TargetPart, both, filtered};
@@ -15,8 +16,8 @@ use crate::plan::{Field, JoinType, LogicalPlan, RowOutput, ScanSource};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{
-    self, Assignment, Delete, ExprKind, ObjectName, SelectItem, TableAlias, TableRef, TriggerKind,
-    Update,
+    self, Assignment, Delete, ExprKind, ObjectName, ReturnedVersion, Returning, TableAlias,
+    TableRef, TriggerKind, Update,
 };
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
@@ -62,7 +63,8 @@ impl Binder<'_> {
         }
         self.target.updated =
             Some((self.levels.len() - 1, self.target.first + table.columns.len()));
-        let (returning, fields) = self.returning_items(&table, &update.returning)?;
+        let (returning, fields) =
+            self.returning_items(&table, &update.returning, source.width())?;
         self.target.updated = None;
         Ok((BoundRoot::Update { source, assignments, returning }, fields))
     }
@@ -79,7 +81,8 @@ impl Binder<'_> {
         let joined = self.modify_scope(&table, delete.alias.as_ref(), &delete.using)?;
         let joined = self.current_of(delete.current_of.as_ref(), &table, joined)?;
         let source = self.change(&table, joined, delete.filter.as_ref(), &mut [])?;
-        let (returning, fields) = self.returning_items(&table, &delete.returning)?;
+        let (returning, fields) =
+            self.returning_items(&table, &delete.returning, source.width())?;
         Ok((BoundRoot::Delete { source, returning }, fields))
     }
 
@@ -218,15 +221,56 @@ impl Binder<'_> {
         Ok(Some((LogicalPlan::Join { kind, left, right, on, lateral }, first)))
     }
 
-    /// Binds RETURNING over the columns in scope.
+    /// Adds `old` or `new` to the scope, for rows in which its columns begin at `first`. A table or a variable with that name hides it.
+    fn add_version(
+        &mut self,
+        table: &Rc<TableDescriptor>,
+        version: &ReturnedVersion,
+        first: usize,
+    ) -> Result<(), SqlError> {
+        let name = &version.name;
+        let is_taken = self.level().scope.has_table(None, &name.text);
+        if !version.is_given && (is_taken || self.is_variable(std::slice::from_ref(name))) {
+            return Ok(());
+        } else if is_taken {
+            let message = format!("table name \"{name}\" specified more than once");
+            return Err(SqlError::new(sqlstate::DUPLICATE_ALIAS, message).at(name.position));
+        }
+        let (mut scope, marker) =
+            (self.target_scope(table, Some(name), first), first + table.columns.len());
+        scope.set_origin(ColumnOrigin::Version(marker + 1));
+        let level = self.level();
+        for column in scope.columns {
+            if let Some(at) = column.index.checked_sub(COMPUTED_BASE) {
+                level.computed[at] = only_if(Expr::Column(marker), level.computed[at].clone());
+            }
+            level.scope.columns.push(ScopeColumn {
+                merged: true,
+                presence: Presence::Marked(marker),
+                ..column
+            });
+        }
+        Ok(())
+    }
+
+    /// Binds RETURNING over the columns in scope, which are among the first `width`.
     pub(super) fn returning_items(
         &mut self,
         table: &Rc<TableDescriptor>,
-        items: &[SelectItem],
+        Returning { items, versions }: &Returning,
+        width: usize,
     ) -> Result<(Option<Box<RowOutput>>, Vec<Field>), SqlError> {
         if items.is_empty() && self.target.checks.is_empty() {
             return Ok((None, Vec::new()));
         }
+        for own in versions {
+            self.add_version(
+                table,
+                own,
+                width + 1 + usize::from(own.is_new) * (table.columns.len() + 2),
+            )?;
+        }
+        self.level().returned = Some((self.target.first, width));
         let (has_values, items) = (!items.is_empty(), self.items(items, Clause::Returning)?);
         let (mut exprs, mut fields) = (Vec::new(), items.fields);
         for (value, field) in items.values.into_iter().zip(&mut fields) {
@@ -237,7 +281,10 @@ impl Binder<'_> {
         self.detach(&mut exprs)?;
         debug_assert!(fields.iter().all(|field| field.ty != DataType::Unknown));
         let (checks, first) = (std::mem::take(&mut self.target.checks), self.target.first);
+        let reads_versions =
+            self.level().named.iter().any(|own| own.0 == width) || !versions.is_empty();
         let output = RowOutput {
+            versions: reads_versions.then_some(width),
             values: has_values.then_some(exprs),
             checks,
             table: Rc::clone(table),

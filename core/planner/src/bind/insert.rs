@@ -55,7 +55,8 @@ impl Binder<'_> {
         let existed = conflict.as_ref().map(|_| table.columns.len());
         self.level().scope = self.target_scope(&table, alias, 0);
         self.level().scope.set_origin(ColumnOrigin::Inserted(existed));
-        let (returning, fields) = self.returning_items(&table, &insert.returning)?;
+        let (returning, fields) =
+            self.returning_items(&table, &insert.returning, table.columns.len() + 1)?;
         Ok((BoundRoot::Insert { table, source, conflict, returning }, fields))
     }
 

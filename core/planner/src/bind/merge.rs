@@ -1,11 +1,15 @@
-//! Binds MERGE as a left join of the source with the target.
+//! Binds MERGE as an outer join of the source with the target.
 
 use super::apply::apply_with;
 use super::binder::{Binder, Clause};
 use super::from::check_duplicates;
 use super::insert::target_columns;
 use super::names::Relation;
+use super::row::only_if;
+use super::scope::{ColumnOrigin, Presence};
 use super::statement::{BoundJoin, BoundRoot};
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::Expr;
 
 use super::target::filtered;
 use crate::catalog::descriptor::TableDescriptor;
@@ -22,24 +26,28 @@ impl Binder<'_> {
         &mut self,
         merge: &MergeStatement,
     ) -> Result<(BoundRoot, Vec<Field>), SqlError> {
-        let kind = match self.relation(&merge.table)? {
-            Relation::UserView(_) => Some("views"),
-            Relation::Table(table) => table.materialized.as_ref().map(|_| "materialized views"),
-            _ => None, // refused below
-        };
-        if let Some(kind) = kind {
-            let message = format!("cannot execute MERGE on relation \"{}\"", merge.table.name());
-            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
-                .detail(format!("This operation is not supported for {kind}.")));
-        }
+        self.check_merge_target(merge)?;
         let named = self.target_table(&merge.table, TriggerKind::UPDATE, true)?;
         let table = self.changed_rows(Rc::clone(&named), merge.only)?;
-        let left = self.bind_from_items(std::slice::from_ref(&merge.source), &|_| None)?;
+        let mut left = self.bind_from_items(std::slice::from_ref(&merge.source), &|_| None)?;
+        // The column at this position is null for a row without a source.
+        let marker = merge.clauses.iter().any(|own| !own.has_source).then(|| left.width());
+        if let Some(width) = marker {
+            let exprs = (0..width).map(Expr::Column).chain([Expr::constant(Datum::Bool(true))]);
+            left = LogicalPlan::Project { input: Box::new(left), exprs: exprs.collect() };
+            self.level()
+                .scope
+                .columns
+                .iter_mut()
+                .filter(|own| own.presence == Presence::Always)
+                .for_each(|own| own.presence = Presence::Marked(width));
+        }
         let (first, source) = (left.width(), self.level().scope.clone());
         let mut target = self.target_scope(&table, merge.alias.as_ref(), first);
         check_duplicates(&target, &source, &merge.source)?;
         self.target.first = first;
-        self.level().scope.columns.append(&mut target.columns);
+        target.set_origin(ColumnOrigin::Merged(first + table.columns.len()));
+        self.level().scope.columns.extend_from_slice(&target.columns);
         let both = self.level().scope.clone();
         let mut on =
             Some(self.within(Clause::JoinOn, |binder| binder.condition(&merge.on, "JOIN/ON"))?);
@@ -54,7 +62,7 @@ impl Binder<'_> {
             self.protect_scan(&Relation::Table(Rc::clone(&table)), false)?,
         ));
         let plan = LogicalPlan::Join {
-            kind: JoinType::Left,
+            kind: if marker.is_some() { JoinType::Full } else { JoinType::Left },
             left: Box::new(left),
             right,
             on,
@@ -62,8 +70,18 @@ impl Binder<'_> {
         };
         let mut actions = Vec::new();
         for clause in &merge.clauses {
-            self.level().scope = if clause.matched { both.clone() } else { source.clone() };
-            actions.push(self.merge_action(&named, clause, !merge.returning.is_empty())?);
+            self.level().scope = match (clause.has_source, clause.has_target) {
+                (true, true) => both.clone(),
+                (true, false) => source.clone(),
+                (false, _) => target.clone(),
+            };
+            let mut action = self.merge_action(&named, clause, !merge.returning.is_empty())?;
+            if let Some(at) = marker {
+                let applies =
+                    Expr::IsNull { expr: Box::new(Expr::Column(at)), negated: clause.has_source };
+                action.condition = [applies].into_iter().chain(action.condition).reduce(only_if);
+            }
+            actions.push(action);
         }
         let plan = apply_with(plan, &mut self.level().subqueries, |applied| {
             for MergeAction { condition, values, .. } in &mut actions {
@@ -72,8 +90,22 @@ impl Binder<'_> {
             }
         });
         self.level().scope = both;
-        let (returning, fields) = self.returning_items(&table, &merge.returning)?;
+        let (returning, fields) = self.returning_items(&table, &merge.returning, plan.width())?;
         Ok((BoundRoot::Merge(BoundJoin { table, plan, first }, actions, returning), fields))
+    }
+
+    fn check_merge_target(&mut self, merge: &MergeStatement) -> Result<(), SqlError> {
+        let kind = match self.relation(&merge.table)? {
+            Relation::UserView(_) => Some("views"),
+            Relation::Table(table) => table.materialized.as_ref().map(|_| "materialized views"),
+            _ => None, // refused below
+        };
+        if let Some(kind) = kind {
+            let message = format!("cannot execute MERGE on relation \"{}\"", merge.table.name());
+            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+                .detail(format!("This operation is not supported for {kind}.")));
+        }
+        Ok(())
     }
 
     fn merge_action(
@@ -105,6 +137,6 @@ impl Binder<'_> {
                 (Some(TriggerKind::INSERT), row.into_iter().enumerate().collect())
             }
         };
-        Ok(MergeAction { matched: clause.matched, condition, event, values })
+        Ok(MergeAction { matched: clause.has_target, condition, event, values })
     }
 }

@@ -235,7 +235,8 @@ impl<'a> Binder<'a> {
             return None;
         };
         let Some(&id) = resolved.columns.get(&names.first()?.position) else {
-            return self.system_column(0, &names[names.len() - 1..], position).ok().flatten();
+            let name = names.last().filter(|own| own.text == "tableoid")?;
+            return self.system_column(0, std::slice::from_ref(name), position).ok().flatten();
         };
         // The condition of a trigger has two rows, `old` and `new`.
         let scope = &self.levels.first()?.scope;

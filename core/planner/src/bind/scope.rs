@@ -95,6 +95,10 @@ pub(super) enum ColumnOrigin {
     Scan(Option<usize>),
     /// The row that an INSERT returns. With DO UPDATE, the column at this position is true if the row existed.
     Inserted(Option<usize>),
+    /// `old` or `new` in RETURNING, with the position of its stamp.
+    Version(usize),
+    /// The target of MERGE, with the position of the column that identifies its rows.
+    Merged(usize),
 }
 
 /// Whether each row of FROM contains a row of a table.

@@ -99,6 +99,16 @@ pub enum BoundChange {
     Join(BoundJoin),
 }
 
+impl BoundChange {
+    /// Returns the number of columns that RETURNING can read.
+    pub(super) fn width(&self) -> usize {
+        match self {
+            Self::Scan(own) => own.table.columns.len(),
+            Self::Join(own) => own.plan.width(),
+        }
+    }
+}
+
 /// Selects the rows of a table that a statement changes, by a join with other tables.
 #[derive(Debug)]
 pub struct BoundJoin {

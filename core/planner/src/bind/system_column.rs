@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::binder::{Binder, Typed};
+use super::binder::{Binder, Clause, Typed};
 use super::coerce::cast_to;
-use super::scope::{ColumnOrigin, Scope, ScopeColumn};
+use super::scope::{ColumnOrigin, Lookup, Scope, ScopeColumn};
 use crate::catalog::authorize::Operation;
 use crate::plan::{LogicalPlan, ScanSource};
 use shardforge_base::auth::privilege;
@@ -20,7 +20,9 @@ use shardforge_value::types::{CastContext, DataType};
 /// The `attnum` of each system column.
 const CTID: i16 = -1;
 const XMIN: i16 = -2;
+const CMIN: i16 = -3;
 const XMAX: i16 = -4;
+const CMAX: i16 = -5;
 const TABLE_OID: i16 = -6;
 
 impl Binder<'_> {
@@ -32,12 +34,8 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Option<Typed>, SqlError> {
         let Some((name, qualifiers)) = names.split_last() else { return Ok(None) };
-        let number = match name.text.as_str() {
-            "tableoid" => TABLE_OID,
-            "ctid" => CTID,
-            "xmax" => XMAX,
-            "xmin" if !self.resolver.is_stored() && self.names.variable(names).is_none() => XMIN,
-            _ => return Ok(None),
+        let Some(number) = self.system_number(depth, name, qualifiers.is_empty())? else {
+            return Ok(None);
         };
         let columns = &self.levels[depth].scope.columns;
         budget::search(columns.len());
@@ -45,6 +43,7 @@ impl Binder<'_> {
             own.table_oid != 0
                 && own.table.is_some()
                 && !matches!(own.origin, ColumnOrigin::Derived | ColumnOrigin::View)
+                && !(qualifiers.is_empty() && matches!(own.origin, ColumnOrigin::Version(_)))
                 && qualifiers
                     .iter()
                     .rev()
@@ -58,6 +57,11 @@ impl Binder<'_> {
         }
         self.require(first.table_oid, Operation::Column(privilege::SELECT, number));
         let tid = DataType::compound(oid::TID);
+        if number == XMIN
+            && let Some(expr) = self.stamp(depth, &first, position)
+        {
+            return Ok(Some(Typed::new(expr, DataType::Xid, position)));
+        }
         let (expr, ty) = match (number, first.origin) {
             (TABLE_OID, _) => {
                 let Some(value) = self.table_oid(depth, &first, position) else { return Ok(None) };
@@ -80,6 +84,10 @@ impl Binder<'_> {
                 self.addressed.extend(first.table);
                 (Expr::Const(Datum::Null, tid.clone()), tid)
             }
+            (CMIN | CMAX, _) => {
+                let error = SqlError::unsupported(format!("system column \"{name}\""));
+                return Err(error.hint("Use xmin, which changes with each update.").at(position));
+            }
             (XMAX, ColumnOrigin::Inserted(existed)) => {
                 (self.locker(depth, existed)?, DataType::Xid)
             }
@@ -91,6 +99,77 @@ impl Binder<'_> {
             }
         };
         Ok(Some(Typed::new(expr, ty, position)))
+    }
+
+    /// Returns the `attnum` of the system column with a name. `is_bare` means that no table precedes the name.
+    fn system_number(
+        &self,
+        depth: usize,
+        name: &Name,
+        is_bare: bool,
+    ) -> Result<Option<i16>, SqlError> {
+        Ok(Some(match name.text.as_str() {
+            "tableoid" => TABLE_OID,
+            "ctid" => CTID,
+            "xmax" => XMAX,
+            "xmin" | "cmin" | "cmax" if is_bare && self.is_variable(std::slice::from_ref(name)) => {
+                return Ok(None);
+            }
+            // In a definition of an earlier program, the name refers to an outer column or to an item of the select list.
+            "xmin"
+                if is_bare
+                    && self.resolver.resolved().is_some()
+                    && (self.levels[depth].clause == Clause::GroupBy
+                        || self.levels[..depth]
+                            .iter()
+                            .any(|own| !matches!(own.scope.by_name("xmin"), Lookup::Nothing))) =>
+            {
+                let error = SqlError::unsupported("xmin without its table in this place");
+                return if self.resolver.is_stored() {
+                    Ok(None)
+                } else {
+                    Err(error.at(name.position))
+                };
+            }
+            "xmin" => XMIN,
+            "cmin" if !self.resolver.is_stored() => CMIN,
+            "cmax" if !self.resolver.is_stored() => CMAX,
+            _ => return Ok(None),
+        }))
+    }
+
+    /// Whether the text belongs to a routine that has a variable with this name.
+    pub(super) fn is_variable(&self, names: &[Name]) -> bool {
+        self.views.within.is_none()
+            && self
+                .inlined
+                .as_ref()
+                .map_or_else(|| self.names.variable(names), |call| call.variable(names))
+                .is_some()
+    }
+
+    /// Returns `xmin` of the row with the column `first`, or `None` if the row has no stamp.
+    fn stamp(&mut self, depth: usize, first: &ScopeColumn, position: u32) -> Option<Expr> {
+        let at = match (self.levels[depth].returned, first.origin) {
+            (Some((target, at)), _) if target == first.index => at,
+            (
+                _,
+                ColumnOrigin::Scan(Some(at)) | ColumnOrigin::Version(at) | ColumnOrigin::Merged(at),
+            ) => at,
+            // The next two cases are as for `ctid`.
+            (_, ColumnOrigin::Scan(None)) => {
+                self.addressed.extend(first.table.clone());
+                return Some(Expr::Const(Datum::Null, DataType::Xid));
+            }
+            (_, ColumnOrigin::Row) if self.views.within.is_some() => {
+                return Some(Expr::Error(SqlError::unsupported(
+                    "system column \"xmin\" in this place",
+                )));
+            }
+            _ => return None,
+        };
+        let args = vec![self.found(depth, at, DataType::Bytea, position).expr];
+        Some(Expr::Call { function: FunctionId::ROW_STAMP, args, ty: DataType::Xid })
     }
 
     /// Returns `xmax` of the row that an INSERT returns: 0 for a new row, and the own transaction after DO UPDATE.

@@ -163,7 +163,7 @@ fn read_columns(
         .flat_map(|key| key.ordinals(table))
         .any(|at| assignments.iter().any(|(own, _)| *own == at));
     let reads_any = !table.triggers.is_empty()
-        || returning.is_some_and(|own| !own.checks.is_empty())
+        || returning.is_some_and(|own| !own.checks.is_empty() || own.versions.is_some())
         || table.partitioning.is_some()
         || table.parent.is_some()
         || table.is_family()

@@ -193,7 +193,7 @@ pub struct DeletePlan {
 /// MERGE
 #[derive(Clone, Debug)]
 pub struct MergePlan {
-    /// The left join of the source with the target.
+    /// The outer join of the source with the target.
     pub source: JoinSource,
     /// The WHEN clauses.
     pub actions: Vec<MergeAction>,
@@ -275,6 +275,9 @@ pub struct RowOutput {
     pub values: Option<Vec<Expr>>,
     /// The name and the condition of each view whose CHECK OPTION applies. The conditions read the table's columns.
     pub checks: Vec<(String, Expr)>,
+    /// If `values` read more than the changed row, the position of these further columns: the stamp of the row, then its old
+    /// version and its new one. A version has the table's columns, TRUE and its stamp. A missing one has only nulls.
+    pub versions: Option<usize>,
     /// The changed table.
     pub table: Rc<TableDescriptor>,
     /// The position of its first column.

@@ -10,6 +10,7 @@ use std::ops::Range;
 use super::execution::ExecContext;
 use crate::store::table_access::{PREFIX_BYTES, TableAccess, VERSION_BYTES};
 use shardforge_base::error::SqlError;
+use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::IndexId;
 use shardforge_base::key::Key;
 use shardforge_base::{budget, work};
@@ -50,10 +51,21 @@ pub(crate) fn of_row(
         context.open.routines.borrow_mut().replacements.get_or_insert_default().watch(key);
     }
     let command = if is_updated { CommandNumber::NEWEST } else { context.nesting.command.get() };
-    match is_updated || version == [0; 8] || version == OWN_VERSION.0.to_be_bytes() {
+    match is_updated
+        || version.ends_with(&[0; 8])
+        || version.ends_with(&OWN_VERSION.0.to_be_bytes())
+    {
         true => of_written(context, table, key.to_vec().into(), command),
         false => of_key(context, table, key),
     }
+}
+
+/// Returns `xmin` for the id of a row. Fails with 0A000 while a node may update rows without counting.
+pub(crate) fn stamp(context: &ExecContext, id: &[u8]) -> Result<Datum, SqlError> {
+    if context.services.config.node_services.cluster_version() < ClusterVersion::ROW_TYPES {
+        return Err(SqlError::unsupported("system column \"xmin\" before cluster version 12"));
+    }
+    Ok(id.first_chunk().map_or(Datum::Null, |stamp| Datum::Oid(u32::from_be_bytes(*stamp))))
 }
 
 /// Returns the `ctid` of a row that the transaction may have written. Each recorded change of its key gives a new one.

@@ -11,6 +11,7 @@ use super::execution::ExecContext;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::{CommandNumber, RowWrite};
+use shardforge_value::codec::RowStamp;
 
 /// While this value exists, a statement and its STABLE routines do not find later writes of their transaction.
 pub(crate) struct RunningCommand {
@@ -41,6 +42,14 @@ pub(crate) struct UnsentWrites {
 }
 
 impl ExecContext {
+    /// Returns the stamp of the rows that the transaction inserts.
+    pub(crate) fn first_stamp(&self) -> RowStamp {
+        let known = &self.open.volatile.stamp;
+        let stamp = known.get().unwrap_or_else(|| RowStamp::first(self.open.txn.id()));
+        known.set(Some(stamp));
+        stamp
+    }
+
     /// Keeps the collected writes of a statement that has failed from all other statements.
     pub(crate) fn discard_writes(&self) {
         self.open.unsent.failure.take();

@@ -3,6 +3,8 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 
+use shardforge_value::codec::RowStamp;
+
 /// Numbers that a transaction can draw and still be repeated.
 const DRAWS_MAX: usize = 4_096;
 
@@ -32,6 +34,8 @@ pub(crate) struct VolatileEffects {
     is_unrepeatable: Cell<bool>,
     /// The result of `txid_current`, after its first call.
     pub(crate) number: Cell<Option<i64>>,
+    /// The stamp of new rows, after the first write. A repeated transaction keeps it, so that it returns the same `xmin`.
+    pub(super) stamp: Cell<Option<RowStamp>>,
 }
 
 impl VolatileEffects {
@@ -67,7 +71,7 @@ impl VolatileEffects {
     pub(crate) fn for_repeat(&self) -> Self {
         let draws = self.draws.borrow();
         let again = draws.iter().map(|draw| (draw.sequence, draw.value)).chain(self.again.take());
-        Self { again: RefCell::new(again.collect()), ..Self::default() }
+        Self { again: RefCell::new(again.collect()), stamp: self.stamp.clone(), ..Self::default() }
     }
 
     /// Restores `currval` and `lastval` as they were before the transaction.

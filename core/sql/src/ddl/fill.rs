@@ -272,7 +272,7 @@ async fn fill_by_workers(
                 .ok()
                 .filter(|row| !not_null.iter().any(|at| row[*at].is_null()))?;
             if rewrites {
-                encoder.add_row(&row, Some(stored), (0, 0))
+                encoder.add_row(&row, stored, (0, 0))
             } else {
                 encoder.add_entries(&row, &key.to_vec().into())
             }?;

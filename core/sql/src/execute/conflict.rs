@@ -192,20 +192,21 @@ impl<'a> Upsert<'a> {
         }
         let existing = self.existing(&wanted).await?;
         for row in rows {
-            if let Some((mut row, existed)) = self.add_row(row, &existing).await? {
-                row.extend(returning.map(|_| Datum::Bool(existed)));
-                changed.add(returning, &row, self.run).await?;
+            if let Some((mut row, old)) = self.add_row(row, &existing).await? {
+                row.extend(returning.map(|_| Datum::Bool(old.is_some())));
+                let old = old.as_ref().map(|own| (&own.values[..], own.stamp));
+                changed.add(returning, &row, (old, Some(self.writer.last_stamp)), self.run).await?;
             }
         }
         Ok(())
     }
 
-    /// Inserts a row or updates the existing one. Returns the written row, if there is one, and whether it existed.
+    /// Inserts a row or updates the existing one. Returns the written row, if there is one, and the one that it replaces.
     async fn add_row(
         &mut self,
         row: Row,
         existing: &BTreeMap<Key, Option<Existing>>,
-    ) -> Result<Option<(Row, bool)>, SqlError> {
+    ) -> Result<Option<(Row, Option<Existing>)>, SqlError> {
         for at in &self.indexes {
             let Some((key, _)) = self.key(*at, &row).await? else { continue };
             let found = match (self.own.get(&key), existing.get(&key)) {
@@ -216,7 +217,7 @@ impl<'a> Upsert<'a> {
             return match (&self.plan.update, found) {
                 (None, _) => Ok(None),
                 (Some(update), Some(old)) if self.is_older(old).await? => {
-                    Ok(self.update(update, old, &row).await?.map(|new| (new, true)))
+                    Ok(self.update(update, old, &row).await?.map(|new| (new, Some(Rc::clone(old)))))
                 }
                 (Some(_), _) => {
                     let message = "ON CONFLICT DO UPDATE command cannot affect row a second time";
@@ -232,7 +233,7 @@ impl<'a> Upsert<'a> {
         }
         self.writer.insert(&row).await?;
         self.note(&row, true).await?;
-        Ok(Some((row, false)))
+        Ok(Some((row, None)))
     }
 
     /// Whether a row would violate one of the exclusion constraints.

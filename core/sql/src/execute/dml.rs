@@ -26,6 +26,7 @@ use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::{
     ChangeSource, DeletePlan, InsertPlan, PhysicalPlan, PlanRoot, RowOutput, UpdatePlan,
 };
+use shardforge_value::codec::RowStamp;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 
@@ -37,12 +38,38 @@ pub(super) struct Changed {
     pub(super) rows: Vec<Row>,
 }
 
+/// The values and the stamp of a row unless it was inserted, and its new stamp unless it was deleted.
+type RowVersions<'a> = (Option<(&'a [Datum], RowStamp)>, Option<RowStamp>);
+
+/// Returns a row with the columns of [`RowOutput::versions`] from `start` on.
+fn with_versions(
+    output: &RowOutput,
+    row: &[Datum],
+    start: usize,
+    (old, new): RowVersions<'_>,
+) -> Row {
+    let (width, mut out) = (output.table.columns.len(), row.to_vec());
+    let bytes = |stamp: RowStamp| Datum::Bytea(stamp.0.to_be_bytes().to_vec().into());
+    out.resize(start, Datum::Null);
+    out.push(new.or(old.map(|own| own.1)).map_or(Datum::Null, bytes));
+    for version in [old, new.map(|stamp| (&row[output.first..], stamp))] {
+        match version {
+            Some((values, stamp)) => {
+                out.extend(values[..width].iter().cloned().chain([Datum::Bool(true), bytes(stamp)]))
+            }
+            None => out.resize(out.len() + width + 2, Datum::Null),
+        }
+    }
+    out
+}
+
 impl Changed {
     /// Counts a row and computes its RETURNING. `row` contains what the expressions read.
     pub(super) async fn add(
         &mut self,
         returning: Option<&RowOutput>,
         row: &[Datum],
+        versions: RowVersions<'_>,
         run: &PlanState,
     ) -> Result<(), SqlError> {
         self.count += 1;
@@ -51,7 +78,8 @@ impl Changed {
             Box::pin(check_views(output, row, run)).await?;
         }
         if let Some(exprs) = &output.values {
-            let values = run.values(exprs, row).await?;
+            let wide = output.versions.map(|start| with_versions(output, row, start, versions));
+            let values = run.values(exprs, wide.as_deref().unwrap_or(row)).await?;
             run.context.charge(row_bytes(&values))?;
             self.rows.push(values);
         }
@@ -90,7 +118,7 @@ pub(super) async fn insert(
                 continue;
             }
             writer.insert(&row).await?;
-            changed.add(returning, &row, run).await?;
+            changed.add(returning, &row, (None, Some(writer.last_stamp)), run).await?;
         }
         writer.finish().await?;
         return Ok(changed);
@@ -100,7 +128,7 @@ pub(super) async fn insert(
         for row in &mut rows {
             if writer.complete(row).await? {
                 writer.insert(row).await?;
-                changed.add(returning, row, run).await?;
+                changed.add(returning, row, (None, Some(writer.last_stamp)), run).await?;
             }
         }
     }
@@ -164,11 +192,12 @@ async fn update_rows(
         }
         for (old, new, mut wide) in batch {
             writer.update(&old, &new).await?;
+            let versions = (Some((&old.values[..], old.stamp)), Some(writer.last_stamp));
             if let ChangeSource::Join(source) = &plan.source {
                 wide.splice(source.first..source.first + new.len(), new);
-                changed.add(plan.returning.as_deref(), &wide, run).await?;
+                changed.add(plan.returning.as_deref(), &wide, versions, run).await?;
             } else {
-                changed.add(plan.returning.as_deref(), &new, run).await?;
+                changed.add(plan.returning.as_deref(), &new, versions, run).await?;
             }
         }
     }
@@ -230,7 +259,14 @@ pub(super) async fn delete(
             if !writer.delete(&old).await? {
                 continue;
             }
-            changed.add(plan.returning.as_deref(), &wide, run).await?;
+            changed
+                .add(
+                    plan.returning.as_deref(),
+                    &wide,
+                    (Some((&old.values[..], old.stamp)), None),
+                    run,
+                )
+                .await?;
         }
         writer.finish().await?;
     }
@@ -332,8 +368,12 @@ async fn instead(root: &PlanRoot, run: &PlanState) -> Result<(&'static str, Chan
             (event != TriggerKind::DELETE).then_some(&mut new[..]),
         );
         if trigger::fire(view, (event | TriggerKind::ROW, &[]), old, given, &run.context).await? {
-            wide.splice(columns.clone(), new);
-            changed.add(returning.as_deref(), &wide, run).await?;
+            // A view has no `xmin`.
+            let (old, stamp) =
+                (Vec::from_iter(wide.splice(columns.clone(), new)), RowStamp::default());
+            let old = (event != TriggerKind::INSERT).then_some((&old[..], stamp));
+            let new = (event != TriggerKind::DELETE).then_some(stamp);
+            changed.add(returning.as_deref(), &wide, (old, new), run).await?;
         }
     }
     Ok((verb, changed))

@@ -336,13 +336,13 @@ fn distinct(source: &JoinSource, rows: Vec<Row>) -> Result<Vec<WideRow>, SqlErro
     let end = source.first + source.table.columns.len();
     let (mut seen, mut out) = (BTreeSet::new(), Vec::new());
     for wide in rows {
-        let Some((version, key)) = wide.get(end).and_then(named_row) else {
+        let Some(row) = wide.get(end).and_then(named_row) else {
             let message = "a row to change without its key";
             return Err(SqlError::new(sqlstate::INTERNAL_ERROR, message));
         };
-        if seen.insert(key.clone()) {
+        if seen.insert(row.key.clone()) {
             let values = wide[source.first..end].to_vec();
-            out.push((OldRow { key, version, values }, wide));
+            out.push((OldRow { values, ..row }, wide));
         }
     }
     Ok(out)

@@ -14,7 +14,7 @@ use std::rc::Rc;
 use super::build::{build, build_lazy};
 use super::limit::limits;
 use super::operator::{BoxOperator, Operator};
-use super::row_id::{lock_mode, named_row};
+use super::row_id::{OldRow, lock_mode, named_row};
 use super::run::{Pending, PlanState, bytes_of};
 use super::stored_row::lock_rows;
 use crate::store::table_access::TableAccess;
@@ -107,7 +107,7 @@ impl LockOp {
             let ids = rows
                 .iter()
                 .flat_map(|row| self.tables.iter().filter_map(move |table| row.get(table.column)));
-            let keys = ids.filter_map(named_row).map(|(_, key)| key);
+            let keys = ids.filter_map(named_row).map(|row| row.key);
             run.context.open.txn.narrow_reads(since, &tables, keys);
         }
         Ok(())
@@ -185,7 +185,7 @@ impl Table {
             (&run.context.open.txn, lock_mode(self.lock, &self.access.descriptor, run)?);
         let mut kept = Vec::with_capacity(rows.len());
         for row in rows {
-            if let Some((_, key)) = row.get(self.column).and_then(named_row)
+            if let Some(OldRow { key, .. }) = row.get(self.column).and_then(named_row)
                 && txn.may_have_written_since(run.command, &key)
             {
                 let read = async |command| {
@@ -212,7 +212,7 @@ impl Table {
         run: &PlanState,
     ) -> Result<Result<(), Changed>, SqlError> {
         let named = rows.iter().filter_map(|row| row.get(self.column).and_then(named_row));
-        let (versions, keys): (Vec<_>, Vec<_>) = named.unzip();
+        let (versions, keys): (Vec<_>, Vec<_>) = named.map(|row| (row.version, row.key)).unzip();
         if keys.is_empty() {
             return Ok(Ok(()));
         }

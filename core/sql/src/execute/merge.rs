@@ -115,16 +115,16 @@ async fn choose<'a>(
             }
         }
         let Some(action) = found.filter(|action| action.event.is_some()) else { continue };
-        let Some((version, key)) = target else {
+        let Some(row) = target else {
             chosen.new.push((action, wide));
             continue;
         };
-        if !seen.insert(key.clone()) {
+        if !seen.insert(row.key.clone()) {
             let message = "MERGE command cannot affect row a second time";
             return Err(SqlError::new(sqlstate::CARDINALITY_VIOLATION, message)
                 .hint("Ensure that not more than one source row matches any one target row."));
         }
-        chosen.matched.push((OldRow { key, version, values: wide[first..end].to_vec() }, wide));
+        chosen.matched.push((OldRow { values: wide[first..end].to_vec(), ..row }, wide));
         chosen.actions.push(action);
     }
     Ok(chosen)
@@ -173,7 +173,9 @@ async fn perform(
             _ => continue, // skipped by a trigger
         }
         wide.splice(target.clone(), new);
-        changed.add(plan.returning.as_deref(), &wide, run).await?;
+        let old = old.as_ref().map(|own| (&own.values[..], own.stamp));
+        let new = (action.event != Some(TriggerKind::DELETE)).then_some(writer.last_stamp);
+        changed.add(plan.returning.as_deref(), &wide, (old, new), run).await?;
     }
     Ok(())
 }

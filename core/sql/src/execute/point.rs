@@ -246,5 +246,5 @@ async fn fetch(
     if !run.passes(scan.filter.as_ref(), &values).await? {
         return Ok(Vec::new());
     }
-    Ok(vec![OldRow { key: found.key, version: found.version, values }])
+    Ok(vec![OldRow::of(found, values)])
 }

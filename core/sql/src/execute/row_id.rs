@@ -1,16 +1,16 @@
 //! Identifies rows that were read, so that they can be locked and changed.
 
 use super::run::PlanState;
-use crate::store::table_access::VERSION_BYTES;
 use shardforge_base::error::SqlError;
 use shardforge_base::key::Key;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::types::LockWait;
+use shardforge_kv::txn::types::{Found, LockWait};
 use shardforge_parser::ast::{LockStrength, LockWait as WaitClause};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::RowLock;
+use shardforge_value::codec::RowStamp;
 use shardforge_value::datum::Datum;
 
 /// Maximum number of attempts to read and lock the rows while other transactions change them.
@@ -21,22 +21,36 @@ pub(super) const LOOKS_MAX: usize = 32;
 pub(crate) struct OldRow {
     pub(crate) key: Key,
     pub(crate) version: Option<Timestamp>,
+    pub(crate) stamp: RowStamp,
     pub(crate) values: Vec<Datum>,
 }
 
-/// Returns the id of a row that was read: its version, then its key. The version is zero if the transaction has
+impl OldRow {
+    /// Returns a stored row with its decoded values.
+    #[inline]
+    pub(super) fn of(found: Found, values: Vec<Datum>) -> Self {
+        Self { stamp: RowStamp::of_row(&found.row), key: found.key, version: found.version, values }
+    }
+}
+
+/// Returns the id of a row that was read: its stamp, its version, then its key. The version is zero if the transaction has
 /// written the row itself.
 pub(super) fn row_id(row: &OldRow) -> Datum {
     let version = row.version.unwrap_or(Timestamp::ZERO);
-    Datum::Bytea([&version.0.to_be_bytes()[..], &row.key.0].concat().into())
+    Datum::Bytea(
+        [&row.stamp.0.to_be_bytes()[..], &version.0.to_be_bytes(), &row.key.0].concat().into(),
+    )
 }
 
-/// Splits a row id into version and key. Returns `None` for a row that an outer join has left out.
-pub(super) fn named_row(id: &Datum) -> Option<(Option<Timestamp>, Key)> {
+/// Returns the row with an id, without its values. Returns `None` for a row that an outer join has left out.
+pub(super) fn named_row(id: &Datum) -> Option<OldRow> {
     let Datum::Bytea(id) = id else { return None };
-    let (version, key) = id.split_at_checked(VERSION_BYTES)?;
-    let version = Timestamp(u64::from_be_bytes(version.try_into().ok()?));
-    Some((Some(version).filter(|version| *version != Timestamp::ZERO), key.to_vec().into()))
+    let (stamp, rest) = id.split_first_chunk()?;
+    let (version, key) = rest.split_first_chunk()?;
+    let version =
+        Some(Timestamp(u64::from_be_bytes(*version))).filter(|own| *own != Timestamp::ZERO);
+    let stamp = RowStamp(u32::from_be_bytes(*stamp));
+    Some(OldRow { key: key.to_vec().into(), version, stamp, values: Vec::new() })
 }
 
 /// Returns the lock mode and the wait of a locking clause.

@@ -268,7 +268,7 @@ impl Scanner {
                     values = self.decode(&found.row)?;
                     bytes += if self.has_arrays { row_bytes(&values) } else { 0 };
                 }
-                rows.push(OldRow { key: found.key, version: found.version, values });
+                rows.push(OldRow::of(found, values));
                 self.left = self.left.map(|left| left - 1);
                 self.missed = self.missed.saturating_sub(1);
             }

@@ -49,5 +49,5 @@ pub(super) async fn decoded(
     if named.has_parts() {
         values = named.row_from(&access.descriptor, &values);
     }
-    Ok(OldRow { key: found.key, version: found.version, values })
+    Ok(OldRow::of(found, values))
 }

@@ -40,7 +40,7 @@ use shardforge_kv::txn::types::{CommandNumber, RowWrite, WriteKind};
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::catalog::counters::RowEvent;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
-use shardforge_value::codec::has_references;
+use shardforge_value::codec::{RowStamp, has_references};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::is_identical;
 
@@ -57,6 +57,10 @@ pub(crate) struct TableWriter<'a> {
     /// Set if the statement names a partitioned table.
     routing: Option<Box<Routing>>,
     is_bulk: bool,
+    /// The stamp of new rows.
+    first_stamp: RowStamp,
+    /// The stamp of the row that was written last.
+    pub(super) last_stamp: RowStamp,
     /// Whether the table has foreign keys.
     refers: bool,
     /// Positions of the unique indexes in which the statement has locked the keys of new rows.
@@ -104,6 +108,8 @@ impl<'a> TableWriter<'a> {
             assigned: Vec::new(),
             given: Vec::new(),
             refusals: None,
+            first_stamp: context.first_stamp(),
+            last_stamp: RowStamp::default(),
         }
     }
 
@@ -142,6 +148,8 @@ impl<'a> TableWriter<'a> {
             assigned: Vec::new(),
             given: Vec::new(),
             refusals: None,
+            first_stamp: context.first_stamp(),
+            last_stamp: RowStamp::default(),
         }
     }
 
@@ -321,7 +329,7 @@ impl<'a> TableWriter<'a> {
     /// Inserts a row that may violate constraints, because they are not valid for all rows.
     pub(crate) async fn insert_unchecked(&mut self, row: &[Datum]) -> Result<(), SqlError> {
         let (key, hash) = self.new_key(row)?;
-        let bytes = self.encode(hash, row)?;
+        let bytes = self.encode(self.first_stamp, row)?;
         self.context.open.count_rows(self.access.descriptor.oid, RowEvent::Inserted, 1);
         self.put_new(row, (key, hash), bytes).await
     }
@@ -330,7 +338,7 @@ impl<'a> TableWriter<'a> {
     /// columns of keys ([`TableAccess::key_columns`]).
     pub(crate) async fn insert_again(&mut self, row: &[Datum], old: &[u8]) -> Result<(), SqlError> {
         let (key, hash) = self.new_key(row)?;
-        let bytes = self.access.restamp(hash, old)?;
+        let bytes = Bytes::copy_from_slice(old);
         self.put_new(row, (key, hash), bytes).await
     }
 
@@ -387,7 +395,7 @@ impl<'a> TableWriter<'a> {
         } else {
             self.access.row_key(new, || context.services.next_rowid())?
         };
-        let bytes = self.encode(hash, new)?;
+        let bytes = self.encode(old.stamp.updated(self.first_stamp), new)?;
         assert!(
             key == old.key || !has_references(&bytes),
             "a row got a new key without its large values"

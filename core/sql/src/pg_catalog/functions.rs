@@ -117,6 +117,7 @@ implementations! {
     pg_get_partition_constraintdef(3408) => of_table(_, constraint_text);
     pg_partition_tree(3423) => tree(_);
     ctid(9289) => address::of_row(_, _, _);
+    xmin(9524) => address::stamp(_);
     current_of(9521) => current_row::address(_, _);
     tableoid(9226) => partition_of(_, _, _);
     pg_partition_root(3424) => root(_);

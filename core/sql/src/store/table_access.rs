@@ -34,16 +34,16 @@ use shardforge_planner::catalog::counters::ScanCounters;
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::statistics::StatisticsCache;
 use shardforge_value::codec::{
-    KeyReader, RowDecoder, RowEncoder, decode_field, decode_key_column, encode_key_column,
-    encode_key_prefix, hash16,
+    KeyReader, RowDecoder, RowEncoder, RowStamp, decode_field, decode_key_column,
+    encode_key_column, encode_key_prefix, hash16,
 };
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
 use shardforge_value::types::enums::UNKNOWN_LABEL;
 
-/// Length of the version that precedes the key in the id of a row that was read, in bytes.
-pub(crate) const VERSION_BYTES: usize = 8;
+/// Length of the stamp and the version that precede the key in the id of a row that was read, in bytes.
+pub(crate) const VERSION_BYTES: usize = 12;
 
 /// Length of table id and index id in bytes.
 pub(crate) const PREFIX_BYTES: usize = 8;
@@ -97,12 +97,12 @@ impl TableAccess {
             types.iter().any(|ty| matches!(ty, DataType::Array(_) | DataType::Row(_)));
         let stores_padding = types.iter().any(DataType::stores_padding);
         let (encoder, decoder) = if descriptor.dropped.is_empty() {
-            let encoder = RowEncoder::new(types.clone(), descriptor.version);
+            let encoder = RowEncoder::new(types.clone());
             (encoder, RowDecoder::new(types, defaults))
         } else {
             let slots = descriptor.columns.iter().map(|column| usize::from(column.id)).collect();
             let stored = usize::from(descriptor.next_column());
-            let encoder = RowEncoder::new(types, descriptor.version).with_slots(slots, stored);
+            let encoder = RowEncoder::new(types).with_slots(slots, stored);
             (encoder, RowDecoder::with_dropped(stored_types(&descriptor), defaults))
         };
         let (rules, scratch, scans) = Default::default();
@@ -367,23 +367,11 @@ impl TableAccess {
     }
 
     /// Encodes a row.
-    pub(crate) fn encode(&self, hash: u16, row: &[Datum]) -> Result<Bytes, SqlError> {
-        self.written(|out| self.encoder.encode_into(hash, row, out))
-    }
-
-    /// Converts an encoded row of another table with the same columns.
-    pub(crate) fn restamp(&self, hash: u16, bytes: &[u8]) -> Result<Bytes, SqlError> {
-        self.written(|out| self.encoder.restamp(hash, bytes, out).map_err(corrupted))
-    }
-
-    fn written(
-        &self,
-        write: impl FnOnce(&mut Vec<u8>) -> Result<(), SqlError>,
-    ) -> Result<Bytes, SqlError> {
+    pub(crate) fn encode(&self, stamp: RowStamp, row: &[Datum]) -> Result<Bytes, SqlError> {
         let mut scratch = self.scratch.borrow_mut();
         scratch.clear();
         scratch.shrink_to(SCRATCH_BYTES_MAX);
-        write(&mut scratch)?;
+        self.encoder.encode_into(stamp, row, &mut scratch)?;
         Ok(Bytes::copy_from_slice(&scratch))
     }
 

@@ -176,9 +176,10 @@ proptest! {
 
     #[test]
     fn rows_round_trip((types, row) in any_row(), hash in any::<u16>()) {
-        let bytes = RowEncoder::new(types.clone(), 7).encode(hash, &row).unwrap();
+        let bytes = RowEncoder::new(types.clone()).encode(RowStamp(u32::from(hash) * 999), &row).unwrap();
         let (header, _) = ValueHeader::decode(&bytes).unwrap();
-        prop_assert_eq!(header, ValueHeader { flags: 0, hash16: hash, schema_version: 7 });
+        prop_assert_eq!(header, ValueHeader { flags: 0, stamp: RowStamp(u32::from(hash) * 999) });
+        prop_assert_eq!(RowStamp::of_row(&bytes), header.stamp);
         let mut back = Vec::new();
         RowDecoder::new(types, Vec::new()).decode(&bytes, &mut back).unwrap();
         prop_assert_eq!(back.len(), row.len());
@@ -190,7 +191,7 @@ proptest! {
     /// Sparse decoding returns the same values for the requested columns, and nulls for the others.
     #[test]
     fn sparse_rows_agree_with_full_ones((types, row) in any_row(), mask in any::<u16>()) {
-        let bytes = RowEncoder::new(types.clone(), 1).encode(0, &row).unwrap();
+        let bytes = RowEncoder::new(types.clone()).encode(RowStamp(0), &row).unwrap();
         let wanted: Vec<usize> = (0..row.len()).filter(|at| mask >> at & 1 == 1).collect();
         let mut back = vec![Datum::Bool(true)];
         RowDecoder::new(types, Vec::new()).decode_sparse(&bytes, &wanted, &mut back).unwrap();
@@ -214,7 +215,7 @@ proptest! {
     /// Decoding a row with a changed bit returns a value or an error, without a panic.
     #[test]
     fn decoding_a_damaged_row_does_not_panic((types, row) in any_row(), at in any::<usize>(), bit in 0u8..8) {
-        let mut bytes = RowEncoder::new(types.clone(), 1).encode(0, &row).unwrap();
+        let mut bytes = RowEncoder::new(types.clone()).encode(RowStamp(0), &row).unwrap();
         let at = at % bytes.len();
         bytes[at] ^= 1u8 << bit;
         let _ = RowDecoder::new(types, Vec::new()).decode(&bytes, &mut Vec::new());
@@ -230,7 +231,7 @@ proptest! {
 
 #[test]
 fn missing_columns_get_their_defaults() {
-    let old = RowEncoder::new(vec![DataType::Int4], 1).encode(3, &[Datum::Int4(5)]).unwrap();
+    let old = RowEncoder::new(vec![DataType::Int4]).encode(RowStamp(3), &[Datum::Int4(5)]).unwrap();
     let types = vec![DataType::Int4, DataType::Text, DataType::Bool];
     let decoder = RowDecoder::new(types, vec![Datum::Null, Datum::text("new")]);
     let mut row = Vec::new();
@@ -242,12 +243,12 @@ fn missing_columns_get_their_defaults() {
 fn values_of_dropped_columns_are_skipped() {
     let types = [DataType::Int4, DataType::Text, DataType::Bool];
     let row = [Datum::Int4(5), Datum::text("old"), Datum::Bool(true)];
-    let old = RowEncoder::new(types.to_vec(), 1).encode(3, &row).unwrap();
+    let old = RowEncoder::new(types.to_vec()).encode(RowStamp(3), &row).unwrap();
     let stored = types.iter().cloned().zip([true, false, true]);
     let decoder = RowDecoder::with_dropped(stored, Vec::new());
     let live = vec![DataType::Int4, DataType::Bool];
-    let encoder = RowEncoder::new(live, 2).with_slots(vec![0, 2], 3);
-    let new = encoder.encode(3, &[Datum::Int4(5), Datum::Bool(true)]).unwrap();
+    let encoder = RowEncoder::new(live).with_slots(vec![0, 2], 3);
+    let new = encoder.encode(RowStamp(3), &[Datum::Int4(5), Datum::Bool(true)]).unwrap();
     for bytes in [&old, &new] {
         let mut back = Vec::new();
         decoder.decode(bytes, &mut back).unwrap();
@@ -272,9 +273,9 @@ fn integers_of_all_widths_have_one_hash() {
 
 #[test]
 fn a_value_of_another_type_is_refused() {
-    let encoder = RowEncoder::new(vec![DataType::Int4], 1);
-    assert!(encoder.encode(0, &[Datum::text("x")]).is_err());
-    assert!(encoder.encode(0, &[]).is_err());
+    let encoder = RowEncoder::new(vec![DataType::Int4]);
+    assert!(encoder.encode(RowStamp(0), &[Datum::text("x")]).is_err());
+    assert!(encoder.encode(RowStamp(0), &[]).is_err());
 }
 
 /// A change of the format on disk must be intentional.
@@ -294,6 +295,6 @@ fn formats_do_not_change() {
         Datum::Null,
         Datum::Numeric(Numeric::parse("1.50").unwrap()),
     ];
-    let bytes = RowEncoder::new(types, 300).encode(0xabcd, &row).unwrap();
+    let bytes = RowEncoder::new(types).encode(RowStamp(300 << 16 | 0xabcd), &row).unwrap();
     assert_eq!(hex(&bytes), "00abcdac0204040700000002686909000000020001008813");
 }

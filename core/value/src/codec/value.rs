@@ -1,13 +1,14 @@
 //! Format of stored rows.
 //!
 //! ```text
-//! flags u8 · hash16 u16be · schema version varint · column count varint
+//! flags u8 · stamp (lower half u16be · upper half varint) · column count varint
 //! null bitmap (a bit a column, lowest bit first; 1 is null) · the columns that are not null
 //! ```
 //!
 //! The bytes do not contain types. The caller passes those of the table. A row that was written before a
 //! column was added has fewer columns, and the missing ones get the default that the caller passes.
 
+use super::RowStamp;
 use crate::datum::Datum;
 use crate::types::DataType;
 use crate::vector::column::Vector;
@@ -36,18 +37,15 @@ pub mod flag {
 pub struct ValueHeader {
     /// Bits of [`flag`].
     pub flags: u8,
-    /// The hash of the row's sharding columns.
-    pub hash16: u16,
-    /// The schema version of the table when the row was written.
-    pub schema_version: u32,
+    /// The value of `xmin`.
+    pub stamp: RowStamp,
 }
 
 impl ValueHeader {
     /// Appends the header.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.push(self.flags);
-        out.extend_from_slice(&self.hash16.to_be_bytes());
-        put_varint(out, u64::from(self.schema_version));
+        self.stamp.encode(out);
     }
 
     /// Splits a stored row into its header and the rest.
@@ -61,10 +59,7 @@ impl ValueHeader {
         if flags & !flag::ALL != 0 {
             return Err(CodecError::Malformed("unknown flags of a value"));
         }
-        let hash16 = reader.u16()?;
-        let schema_version = u32::try_from(reader.varint()?)
-            .map_err(|_| CodecError::Malformed("schema version over 32 bits"))?;
-        Ok((Self { flags, hash16, schema_version }, reader.rest()))
+        Ok((Self { flags, stamp: RowStamp::decode(&mut reader)? }, reader.rest()))
     }
 }
 
@@ -74,14 +69,13 @@ pub struct RowEncoder {
     types: Vec<DataType>,
     slots: Vec<usize>,
     stored: usize,
-    schema_version: u32,
 }
 
 impl RowEncoder {
     /// Creates an encoder for rows with these columns.
-    pub fn new(types: Vec<DataType>, schema_version: u32) -> Self {
+    pub fn new(types: Vec<DataType>) -> Self {
         let stored = types.len();
-        Self { slots: (0..stored).collect(), types, stored, schema_version }
+        Self { slots: (0..stored).collect(), types, stored }
     }
 
     /// Creates an encoder for a table with dropped columns, for which null is stored. `slots` are the ascending positions
@@ -95,9 +89,9 @@ impl RowEncoder {
     /// # Errors
     ///
     /// 54000 if the row is too large, XX000 if a value does not have its column's type.
-    pub fn encode(&self, hash16: u16, row: &[Datum]) -> Result<Vec<u8>, SqlError> {
+    pub fn encode(&self, stamp: RowStamp, row: &[Datum]) -> Result<Vec<u8>, SqlError> {
         let mut out = Vec::with_capacity(16 + row.len() * 9);
-        self.encode_into(hash16, row, &mut out)?;
+        self.encode_into(stamp, row, &mut out)?;
         Ok(out)
     }
 
@@ -109,7 +103,7 @@ impl RowEncoder {
     /// Those of [`Self::encode`].
     pub fn encode_into(
         &self,
-        hash16: u16,
+        stamp: RowStamp,
         row: &[Datum],
         out: &mut Vec<u8>,
     ) -> Result<(), SqlError> {
@@ -117,7 +111,7 @@ impl RowEncoder {
             let message = format!("row has {} values for {} columns", row.len(), self.types.len());
             return Err(SqlError::new(sqlstate::INTERNAL_ERROR, message));
         }
-        let header = ValueHeader { flags: 0, hash16, schema_version: self.schema_version };
+        let header = ValueHeader { flags: 0, stamp };
         header.encode(out);
         put_varint(out, self.stored as u64);
         let (bitmap, mut large_bytes) = (out.len(), 0);
@@ -145,18 +139,6 @@ impl RowEncoder {
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
                 .detail(format!("The maximum is {} bytes.", limit::ROW_BYTES_MAX)));
         }
-        Ok(())
-    }
-
-    /// Copies an encoded row of another table with the same columns, and replaces its header.
-    ///
-    /// # Errors
-    ///
-    /// [`CodecError`] if the row has no valid header.
-    pub fn restamp(&self, hash16: u16, row: &[u8], out: &mut Vec<u8>) -> Result<(), CodecError> {
-        let (header, body) = ValueHeader::decode(row)?;
-        ValueHeader { hash16, schema_version: self.schema_version, ..header }.encode(out);
-        out.extend_from_slice(body);
         Ok(())
     }
 }

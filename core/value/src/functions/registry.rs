@@ -34,6 +34,8 @@ impl FunctionId {
     pub const PARTITION_OF: Self = Self(9226);
     /// Returns `ctid`. The arguments are the OID of a table, the column that identifies its row, and whether the statement has updated it.
     pub const ROW_ADDRESS: Self = Self(9289);
+    /// Returns `xmin` for bytes that begin with the stamp of a row, as its id does.
+    pub const ROW_STAMP: Self = Self(9524);
     /// Returns `ctid` of the current row of a cursor. The arguments are its name and the OID of a table.
     pub const CURRENT_OF: Self = Self(9521);
     /// The conditions of TABLESAMPLE without and with REPEATABLE.

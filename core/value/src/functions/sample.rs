@@ -13,7 +13,7 @@ functions!(
         is_chosen(percent, context.random_bits()?)
     }
 
-    /// The id of a row begins with its version and its table. Only the rest counts, so an update keeps the row in its samples.
+    /// The id of a row begins with its stamp, its version and its table. Only the rest counts, so an update keeps the row in its samples.
     #[sql(9523 tablesample(FLOAT8, FLOAT8, BYTEA) -> BOOL, Stable, lax, internal)]
     fn repeatable(percent: Option<f64>, seed: Option<f64>, id: &[u8]) -> Outcome {
         let Some(seed) = seed else {
@@ -24,7 +24,7 @@ functions!(
         };
         is_chosen(
             percent,
-            stable_hash(&[&seed.to_be_bytes(), id.get(12..).unwrap_or_default()].concat()),
+            stable_hash(&[&seed.to_be_bytes(), id.get(16..).unwrap_or_default()].concat()),
         )
     }
 );

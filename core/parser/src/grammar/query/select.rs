@@ -1,5 +1,6 @@
 //! Parses SELECT, from its list to WINDOW.
 
+use crate::error::syntax_error;
 use shardforge_base::error::SqlError;
 use shardforge_base::keyword::SqlKeyword;
 use sqlparser::tokenizer::Token;
@@ -7,8 +8,8 @@ use sqlparser::tokenizer::Token;
 use super::compound::continues;
 use super::from::{relation, table};
 use crate::ast::{
-    Distinct, Expr, ExprKind, GroupingKind, ObjectName, OnCommit, Query, Select, SelectItem,
-    SetBody, TableRef,
+    Distinct, Expr, ExprKind, GroupingKind, Name, ObjectName, OnCommit, Query, ReturnedVersion,
+    Returning, Select, SelectItem, SetBody, TableRef,
 };
 use crate::cursor::Cursor;
 use crate::grammar::ddl::temporary;
@@ -69,8 +70,38 @@ pub(super) fn whole_table(cursor: &mut Cursor) -> Result<SetBody, SqlError> {
 }
 
 /// Parses `RETURNING …`, if it is next.
-pub(crate) fn returning(cursor: &mut Cursor) -> Result<Vec<SelectItem>, SqlError> {
-    cursor.list_after(&["returning"], item)
+pub(crate) fn returning(cursor: &mut Cursor) -> Result<Returning, SqlError> {
+    const WORDS: [(&str, bool); 2] = [("old", false), ("new", true)];
+    if !cursor.eat("returning") {
+        return Ok(Returning::default());
+    }
+    let (mut versions, mut is_named) = (Vec::new(), [false; 2]);
+    if cursor.eat("with") {
+        versions = cursor.parens(|cursor| {
+            let (position, is_new) = (cursor.position(), cursor.choose(&WORDS)?);
+            if std::mem::replace(&mut is_named[usize::from(is_new)], true) {
+                let word = if is_new { "NEW" } else { "OLD" };
+                return Err(syntax_error(
+                    format!("{word} cannot be specified multiple times"),
+                    position,
+                ));
+            }
+            cursor.expect("as")?;
+            Ok(ReturnedVersion { name: cursor.name()?, is_new, is_given: true })
+        })?;
+    }
+    let (first, items) = (cursor.index(), cursor.list(item)?);
+    for (word, is_new) in WORDS.into_iter().filter(|own| !is_named[usize::from(own.1)]) {
+        let is_word = |at| matches!(&cursor.parser.token_at(at).token, Token::Word(own) if own.value.eq_ignore_ascii_case(word));
+        if (first..cursor.index()).any(is_word) {
+            versions.push(ReturnedVersion {
+                name: Name::new(word, true, 0),
+                is_new,
+                is_given: false,
+            });
+        }
+    }
+    Ok(Returning { items, versions })
 }
 
 fn at_end_of_list(cursor: &Cursor) -> bool {

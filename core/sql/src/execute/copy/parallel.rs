@@ -14,6 +14,7 @@ use shardforge_base::error::SqlError;
 use shardforge_base::work;
 use shardforge_parser::ast::{CopyFormat, CopyOptions};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_value::codec::RowStamp;
 use shardforge_value::codec::style::TextStyle;
 use shardforge_value::codec::text::parse_text;
 use shardforge_value::datum::Datum;
@@ -60,6 +61,7 @@ struct RecordConverter {
     zone: Zone,
     style: TextStyle,
     now: i64,
+    stamp: RowStamp,
 }
 
 impl RecordConverter {
@@ -86,7 +88,8 @@ impl RecordConverter {
             {
                 return None;
             }
-            encoder.add_row(&row, None, (high, low))?;
+            let bytes = encoder.access.encode(self.stamp, &row).ok()?;
+            encoder.add_row(&row, &bytes, (high, low))?;
         }
         Some(encoder.finish())
     }
@@ -147,6 +150,7 @@ impl ParallelRecords {
             zone: Zone::clone(&context.facts.zone),
             style: context.facts.style,
             now: moment_micros(context.open.began),
+            stamp: context.first_stamp(),
         };
         Self {
             converter: Arc::new(converter),

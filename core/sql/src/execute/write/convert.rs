@@ -52,7 +52,7 @@ impl TableWriter<'_> {
             } else {
                 self.stored(&old.values).into_owned()
             };
-        Ok(OldRow { key: old.key.clone(), version: old.version, values })
+        Ok(OldRow { key: old.key.clone(), values, ..*old })
     }
 
     async fn lock_again(&self, old: &OldRow, lock: LockMode) -> Result<Found, SqlError> {

@@ -19,6 +19,7 @@ use shardforge_kv::txn::types::WriteKind;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_value::codec::LARGE_BYTES;
+use shardforge_value::codec::RowStamp;
 use shardforge_value::codec::has_references;
 use shardforge_value::datum::Datum;
 
@@ -84,19 +85,13 @@ impl BatchEncoder {
         }
     }
 
-    /// Adds a row and its entries, unless it may have large values. If its `stored` form is given, `row` needs only the columns of keys.
-    pub(crate) fn add_row(
-        &mut self,
-        row: &[Datum],
-        stored: Option<&[u8]>,
-        rowid: (i64, i64),
-    ) -> Option<()> {
+    /// Adds a row and its entries, unless it may have large values. `bytes` is its stored form, so `row` needs only the columns of keys.
+    pub(crate) fn add_row(&mut self, row: &[Datum], bytes: &[u8], rowid: (i64, i64)) -> Option<()> {
         let (key, hash) = self.access.row_key(row, || rowid).ok()?;
-        let bytes = stored
-            .map_or_else(|| self.access.encode(hash, row), |old| self.access.restamp(hash, old))
-            .ok()
-            .filter(|row| row.len() <= LARGE_BYTES && !has_references(row))?;
-        self.rows.push(&key, hash, &bytes);
+        if LARGE_BYTES < bytes.len() || has_references(bytes) {
+            return None;
+        }
+        self.rows.push(&key, hash, bytes);
         self.add_entries(row, &key)
     }
 
@@ -121,7 +116,8 @@ impl BatchEncoder {
 
 impl TableWriter<'_> {
     /// Encodes a row in a format that all nodes of the cluster can read.
-    pub(super) fn encode(&self, hash: u16, row: &[Datum]) -> Result<Bytes, SqlError> {
+    pub(super) fn encode(&mut self, stamp: RowStamp, row: &[Datum]) -> Result<Bytes, SqlError> {
+        self.last_stamp = stamp;
         if self.refuses_bounds() && row.iter().any(Datum::has_bounds) {
             return Err(SqlError::unsupported(
                 "storing an array that does not begin at 1 before cluster version 10",
@@ -129,9 +125,9 @@ impl TableWriter<'_> {
         }
         if self.drops_padding() {
             let row: Vec<Datum> = row.iter().map(Datum::without_padding).collect();
-            return self.access.encode(hash, &row);
+            return self.access.encode(stamp, &row);
         }
-        self.access.encode(hash, row)
+        self.access.encode(stamp, row)
     }
 
     fn refuses_bounds(&self) -> bool {

@@ -213,7 +213,11 @@ impl TableWriter<'_> {
         self.note_replaced(old, Some((&destination.descriptor, new)))?;
         self.enter(destination);
         self.capture_moved(1, new)?;
-        self.insert_checked(new).await
+        let first = self.first_stamp;
+        self.first_stamp = old.stamp.updated(first);
+        let inserted = self.insert_checked(new).await;
+        self.first_stamp = first;
+        inserted
     }
 }
 

@@ -14,7 +14,7 @@ fn run_of(bytes: &[u8], belongs: impl Fn(u8) -> bool) -> usize {
 }
 
 /// Returns the length of a string or name with its quotes.
-fn quoted_len(bytes: &[u8], has_escapes: bool) -> usize {
+pub(crate) fn quoted_len(bytes: &[u8], has_escapes: bool) -> usize {
     let mut at = 1;
     while let Some(found) = bytes.get(at..).and_then(|rest| memchr::memchr2(bytes[0], b'\\', rest))
     {
@@ -52,7 +52,7 @@ fn dollar_len(bytes: &[u8]) -> usize {
 }
 
 #[derive(Clone, Copy, Eq, PartialEq)]
-enum Piece {
+pub(crate) enum Piece {
     Space,
     Value,
     /// A string with escapes. A string on the next line continues it.
@@ -61,7 +61,7 @@ enum Piece {
 }
 
 /// Returns the kind and the length of the first token.
-fn piece(bytes: &[u8], last: Piece) -> (Piece, usize) {
+pub(crate) fn piece(bytes: &[u8], last: Piece) -> (Piece, usize) {
     match bytes {
         [b'-', b'-', ..] => (Piece::Space, run_of(bytes, |byte| !matches!(byte, b'\n' | b'\r'))),
         [b'/', b'*', ..] => (Piece::Space, comment_len(bytes)),

@@ -59,8 +59,9 @@ pub(crate) fn tokenize(text: &str, origin: Origin) -> Result<(Scan, Vec<TokenWit
     let mut lexer = Lexer { text, origin, position: 1, ..Lexer::default() };
     let (dialect, mut raw) =
         (Postgres::default(), Vec::with_capacity(text.len().min(limit::STATEMENT_TOKENS_MAX) / 2));
+    let masked = crate::backslash::masked(text);
     loop {
-        let mut tokenizer = Tokenizer::new(&dialect, &text[lexer.byte..]);
+        let mut tokenizer = Tokenizer::new(&dialect, &masked[lexer.byte..]);
         let mut count = lexer.tokens.len();
         let outcome = tokenizer.tokenize_with_location_into_buf_with_mapper(&mut raw, |token| {
             count += 1;
@@ -318,7 +319,7 @@ impl Lexer<'_> {
                 value.push_str(&part)
             }
             // The tokenizer has found another end of the string.
-            _ => return Err(unsupported("\\' in the continuation of a string", place.position)),
+            _ => return Err(error_near(&self.text[place.bytes.clone()], place.position)),
         }
         Ok(())
     }

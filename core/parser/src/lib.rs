@@ -63,6 +63,7 @@
 #![forbid(unsafe_code)]
 
 pub mod ast;
+mod backslash;
 mod cursor;
 mod depth;
 mod dialect;
@@ -80,6 +81,7 @@ mod script;
 #[cfg(test)]
 mod tests;
 
+pub use backslash::{ConformingText, conforming, nonconforming};
 pub use fingerprint::fingerprint;
 pub use normalize::{NormalizedText, TextLiteral, TextLiteralKind, normalize};
 pub use plpgsql::program::NamePrecedence;

@@ -115,7 +115,7 @@ impl ApiStatement {
 
     /// Creates a statement that ends with a string literal.
     pub fn with_literal(start: &str, text: &str) -> Self {
-        Self::plain(format!("{start} '{}'", text.replace('\'', "''")))
+        Self::plain(format!("{start} E'{}'", text.replace('\\', r"\\").replace('\'', "''")))
     }
 }
 

@@ -11,6 +11,7 @@ pub(crate) mod column_cache;
 pub(crate) mod command;
 pub(crate) mod current_row;
 pub(crate) mod detail;
+pub(crate) mod escapes;
 pub(crate) mod execution;
 pub(crate) mod file_space;
 pub(crate) mod held;

@@ -96,6 +96,8 @@ pub(crate) struct Hot {
     pub(crate) slow_from: Duration,
     /// `transaction_retry`: whether a transaction block is repeated after a conflict.
     pub(crate) retries: bool,
+    /// Whether `standard_conforming_strings` is off.
+    pub(crate) has_escapes: bool,
     /// Whether `restrict_nonsystem_relation_kind` contains views.
     pub(crate) refuses_views: bool,
     /// The modes of new transactions.
@@ -499,6 +501,7 @@ impl Hot {
             slow_from: text("log_min_duration_statement")
                 .parse()
                 .map_or(Duration::MAX, Duration::from_millis),
+            has_escapes: text("standard_conforming_strings") == "off",
             retries: text("transaction_retry") == "on",
             refuses_views: text("restrict_nonsystem_relation_kind").contains("view"),
             disabled: DisabledMethods {

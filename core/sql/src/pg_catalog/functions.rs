@@ -43,6 +43,7 @@ macro_rules! implementations {
             match oid {
                 $($oids => Some((stringify!($name), |context, _arguments| {
                     $($path)::+(context, $(implementations!(@value _arguments $value)),*)
+                        .map(|result| context.shown_by(stringify!($name), result))
                 })),)*
                 _ => None, // can wait, or needs no session
             }

@@ -268,6 +268,7 @@ async fn policy_holds(
 
 /// Runs a query that may not write, and returns an array of its rows.
 pub(super) async fn query_rows(text: &str, context: &ExecContext) -> Result<Datum, SqlError> {
+    let text = &context.conforming(text.to_owned())?;
     let parsed = context
         .services
         .parsed(text, shardforge_parser::parse)
@@ -300,6 +301,7 @@ pub(super) async fn query_rows(text: &str, context: &ExecContext) -> Result<Datu
 
 /// Runs a DO block.
 pub(super) async fn anonymous(text: &str, context: &ExecContext) -> Result<(), SqlError> {
+    let text = &context.conforming(text.to_owned())?;
     let code =
         context.services.parsed(text, |text| parse_plpgsql(text, "inline_code_block", &[])).await;
     let code = CompiledCode::new(

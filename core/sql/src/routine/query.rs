@@ -122,6 +122,7 @@ impl CallFrame {
             let message = "query string argument of EXECUTE is null";
             return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message));
         };
+        let text = self.context.conforming(text)?;
         let (mut values, mut types, mut result) = (Vec::new(), Vec::new(), ResultRows::default());
         let mut bytes = text.len();
         for site in using {

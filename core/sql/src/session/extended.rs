@@ -96,7 +96,7 @@ impl Session {
             let message = format!("prepared statement \"{name}\" already exists");
             return Err(SqlError::new(sqlstate::DUPLICATE_PREPARED_STATEMENT, message));
         }
-        self.begin_running(&sql);
+        let sql = self.begin_text(&sql)?.unwrap_or(sql);
         if self.is_of_call {
             let prepared = Box::pin(self.prepare_for_call(&sql)).await?;
             self.statements.insert(name, prepared);

@@ -9,7 +9,7 @@ use super::run::{Completion, Request};
 use super::session::{End, Flow, Session};
 use super::transaction::Block;
 use crate::context::activity::describe_deadlock;
-use crate::protocol::ClientReply;
+use crate::protocol::{ClientReply, NoticeSeverity};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::Parsed;
 use shardforge_parser::ast::Runner;
@@ -18,8 +18,10 @@ impl Session {
     /// Handles a Query message, including ReadyForQuery.
     pub(super) async fn simple_query(&mut self, sql: &str) -> Flow {
         self.portals.remove("");
-        self.begin_running(sql);
-        let result = self.run_script(sql).await;
+        let result = match self.begin_text(sql) {
+            Ok(converted) => self.run_script(converted.as_deref().unwrap_or(sql)).await,
+            Err(error) => Err(error),
+        };
         self.services.pause_if_spent().await;
         self.end_running();
         if let Err(error) = result {
@@ -27,6 +29,20 @@ impl Session {
         }
         self.ready();
         Ok(())
+    }
+
+    /// Begins the work for a text of the client. With `standard_conforming_strings = off`, returns the text to parse in its place.
+    #[inline]
+    pub(super) fn begin_text(&mut self, sql: &str) -> Result<Option<String>, SqlError> {
+        if self.settings.hot().has_escapes
+            && let Some(own) = self.settings_view().conforming(sql)
+        {
+            self.begin_running(&own.text);
+            own.warnings.into_iter().for_each(|it| self.tell(NoticeSeverity::Warning, it));
+            return own.refusal.map_or(Ok(Some(own.text)), Err);
+        }
+        self.begin_running(sql);
+        Ok(None)
     }
 
     /// Sends an error to the client. The transaction is rolled back, as far as its newest savepoint if it has one. An

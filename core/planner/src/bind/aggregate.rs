@@ -194,11 +194,8 @@ impl Binder<'_> {
             *lines = value.ty.element().is_some()
                 || matches!(value.ty, DataType::Row(_) | DataType::Record);
         }
-        if let (true, [direct, _]) = (kind.is_ordered_set(), &args[..])
-            && !direct.expr.columns().is_empty()
-        {
-            let what = "a column as the direct argument of an ordered-set aggregate";
-            return Err(SqlError::unsupported(what).at(direct.position));
+        if let (true, [direct, _]) = (kind.is_ordered_set(), &args[..]) {
+            self.note_direct_argument(direct);
         }
         chosen.settle(&types_of(&args))?;
         self.apply_hook(&mut chosen, &mut args)?;
@@ -208,6 +205,21 @@ impl Binder<'_> {
             chosen.args.rotate_right(1);
         }
         Ok((AggregateCall { kind, args: chosen.args, returns: chosen.returns }, exprs))
+    }
+
+    /// Records an argument before WITHIN GROUP, and the values that its subqueries read.
+    pub(super) fn note_direct_argument(&mut self, argument: &Typed) {
+        let (level, mut open) = (self.level(), vec![argument.expr.clone()]);
+        while let Some(expr) = open.pop() {
+            expr.walk(&mut |part| {
+                if let Expr::Subquery(at) = part
+                    && let Some(Some(own)) = level.subqueries.get_mut(*at)
+                {
+                    open.extend(own.operands().map(|operand| operand.clone()));
+                }
+            });
+            level.direct_arguments.push((expr, argument.position));
+        }
     }
 
     /// Binds FILTER and ORDER BY.
@@ -255,6 +267,7 @@ impl Binder<'_> {
         let (scope, named) = (std::mem::take(&mut level.scope), std::mem::take(&mut level.named));
         let mut used: Vec<usize> = exprs.iter().flat_map(|expr| expr.columns()).collect();
         used.extend(level.exprs().into_iter().flat_map(|expr| expr.columns()));
+        used.extend(level.direct_arguments.iter().flat_map(|own| own.0.columns()));
         let keyed_tables = match grouping.sets.is_empty() {
             true => add_dependent_columns(&scope, &mut grouping.keys, &used),
             false => Vec::new(),
@@ -272,6 +285,7 @@ impl Binder<'_> {
             named: &named,
             is_outer: false,
         };
+        regroup.check_direct(std::mem::take(&mut level.direct_arguments), &grouping.sets)?;
         for expr in exprs {
             regroup.convert(expr)?;
         }
@@ -363,6 +377,28 @@ impl Regroup<'_> {
         }
         for child in expr.children_mut() {
             self.convert(child)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that arguments before WITHIN GROUP read only keys of all grouping sets. Any row of a group then has their values.
+    fn check_direct(
+        &self,
+        arguments: Vec<(Expr, u32)>,
+        sets: &[Vec<usize>],
+    ) -> Result<(), SqlError> {
+        for (mut expr, position) in arguments {
+            let detail =
+                "Direct arguments of an ordered-set aggregate must use only grouped columns.";
+            self.convert(&mut expr).map_err(|error| error.detail(detail).at(position))?;
+            if expr
+                .columns()
+                .iter()
+                .any(|at| *at < self.keys.len() && sets.iter().any(|set| !set.contains(at)))
+            {
+                let what = "a direct argument that a grouping set lacks";
+                return Err(SqlError::unsupported(what).at(position));
+            }
         }
         Ok(())
     }

@@ -117,6 +117,8 @@ pub(super) struct Level {
     pub(super) subquery_sources: Vec<(usize, *const Query)>,
     /// Aggregates in the expressions of this level, which refer to them by their position here.
     pub(super) aggregates: Vec<Aggregate>,
+    /// Their arguments before WITHIN GROUP, with their positions. Each must have one value in a group.
+    pub(super) direct_arguments: Vec<(Expr, u32)>,
     /// Calls of GROUPING in the expressions of this level: the arguments and the position.
     pub(super) groupings: Vec<(Vec<Expr>, u32)>,
     /// Window functions in the expressions of this level.
@@ -149,6 +151,7 @@ impl Level {
             subqueries: Vec::new(),
             subquery_sources: Vec::new(),
             aggregates: Vec::new(),
+            direct_arguments: Vec::new(),
             groupings: Vec::new(),
             windows: Vec::new(),
             named_windows: Vec::new(),

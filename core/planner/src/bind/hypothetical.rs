@@ -80,7 +80,7 @@ impl Binder<'_> {
         self.binary_typed("/", part, whole, position)
     }
 
-    /// Checks that each key has a value that is the same for all rows. Both are evaluated several times.
+    /// Checks that each key has a value that is the same for all rows of a group. Both are evaluated several times.
     fn check_hypothetical(
         &mut self,
         call: &FunctionCall,
@@ -96,10 +96,11 @@ impl Binder<'_> {
         for (value, key) in all.iter().zip(&all[keys.len()..]) {
             let varies =
                 |own: &Typed| own.expr.is_volatile() || super::apply::has_subquery(&own.expr);
-            if !value.expr.columns().is_empty() || varies(value) || varies(key) {
+            if varies(value) || varies(key) {
                 return Err(SqlError::unsupported("this argument of a hypothetical-set aggregate")
                     .at(value.position));
             }
+            self.note_direct_argument(value);
             self.unify("WITHIN GROUP", vec![key.clone(), value.clone()])?;
         }
         Ok(())

@@ -18,6 +18,7 @@ mod pattern;
 mod regex;
 mod regex_backtrack;
 mod regex_pattern;
+mod regex_posix;
 mod run;
 mod same;
 mod stepwise;

@@ -10,7 +10,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 
 const DEPTH_MAX: usize = 64;
 const LOOKAROUNDS_MAX: usize = 32;
-const BAD_ESCAPE: &str = r"invalid escape \ sequence";
+pub(super) const BAD_ESCAPE: &str = r"invalid escape \ sequence";
 const CLASS_NAMES: &str =
     "alnum alpha ascii blank cntrl digit graph lower print punct space upper word xdigit";
 
@@ -82,9 +82,15 @@ fn literal(c: char) -> String {
 pub(super) fn translate(pattern: &str, is_folded: bool) -> Result<Translation, SqlError> {
     let mut own = Translator { rest: pattern, ..Translator::default() };
     own.out.is_folded = is_folded;
-    if own.options()? {
+    let converted;
+    let syntax = own.options()?;
+    if syntax == Some('q') {
         own.out.main.text = own.rest.chars().map(literal).collect();
     } else {
+        if let Some(letter) = syntax {
+            converted = super::regex_posix::advanced(own.rest, letter == 'b', own.is_expanded)?;
+            own.rest = &converted;
+        }
         own.out.is_shortest = own.branches(0)? == Some(true);
     }
     Ok(own.out)
@@ -113,13 +119,15 @@ impl Translator<'_> {
         self.out.main.text.push_str(text);
     }
 
-    /// Reads the options at the start. Returns whether the rest is plain text.
-    fn options(&mut self) -> Result<bool, SqlError> {
-        let mut is_plain = false;
-        while !is_plain && !self.eat("***=") {
-            self.eat("***:");
-            if !matches!(self.rest.as_bytes(), [b'(', b'?', b'a'..=b'z', ..]) {
-                return Ok(false);
+    /// Reads the options at the start. Returns the letter for the syntax of the rest, unless that is the advanced one.
+    fn options(&mut self) -> Result<Option<char>, SqlError> {
+        let mut syntax = None;
+        while syntax != Some('q') && !self.eat("***=") {
+            if self.eat("***:") {
+                syntax = None;
+            }
+            if syntax.is_some() || !matches!(self.rest.as_bytes(), [b'(', b'?', b'a'..=b'z', ..]) {
+                return Ok(syntax);
             }
             self.eat("(?");
             while !self.eat(")") {
@@ -130,17 +138,12 @@ impl Translator<'_> {
                         (self.stops_at_newline, self.anchors_at_newline) =
                             ("mnp".contains(c), "mnw".contains(c))
                     }
-                    Some('q') => is_plain = true,
-                    Some('b' | 'e') => {
-                        return Err(SqlError::unsupported(
-                            "a basic or extended regular expression",
-                        ));
-                    }
+                    letter @ Some('b' | 'e' | 'q') => syntax = letter,
                     _ => return Err(invalid("invalid embedded option")),
                 }
             }
         }
-        Ok(true)
+        Ok(Some('q'))
     }
 
     fn skip_comments(&mut self) {

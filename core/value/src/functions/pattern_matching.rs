@@ -423,7 +423,8 @@ impl FromArguments<'_> for Flags {
                 error
             });
         }
-        Ok(Self { global, options: letters.replace('g', "") })
+        // In PostgreSQL the flag `e` selects the basic syntax, unlike the option `(?e)`.
+        Ok(Self { global, options: letters.replace('g', "").replace('e', "b") })
     }
 }
 

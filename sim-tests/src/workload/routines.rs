@@ -91,11 +91,16 @@ const READ_LETTERS: &str = "SELECT 'letters' FROM (VALUES (0), (0.2)) v (pause) 
 const READ_DIALS: &str = "SELECT 'snapshot' FROM generate_series(0, 7) g \
     HAVING count(DISTINCT mark_before(after_a_read(g))) <> 8";
 
-/// A cursor must see the turn before it, and not the change after it.
-const CURSOR: [&str; 7] = [
+/// A cursor must see the turn before it, and not the change after it. One with FOR UPDATE must skip a row that was deleted.
+const CURSOR: [&str; 12] = [
     TURN,
     "DECLARE early CURSOR FOR SELECT 'cursor' FROM dials HAVING count(DISTINCT mark) <> 8",
     "SAVEPOINT damage",
+    "DECLARE locking CURSOR FOR SELECT 'locking cursor' FROM dials WHERE 5 < id ORDER BY id FOR UPDATE",
+    "MOVE locking",
+    "UPDATE dials SET mark = 8 WHERE CURRENT OF locking",
+    "DELETE FROM dials WHERE id = 7 AND mark_before(6) = 8",
+    "FETCH locking",
     "UPDATE dials SET mark = 0 WHERE id < 5",
     "FETCH ALL FROM early",
     "ROLLBACK TO damage",

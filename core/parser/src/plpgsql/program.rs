@@ -164,6 +164,8 @@ pub enum CodeStep {
     /// COMMIT or ROLLBACK.
     EndTransaction {
         commits: bool,
+        /// `AND CHAIN`
+        chain: bool,
     },
 }
 

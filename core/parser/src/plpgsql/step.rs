@@ -63,13 +63,12 @@ impl CodeParser<'_, '_> {
             "move" => ("at MOVE", self.fetch(true)?),
             "close" => ("at CLOSE", CodeStep::Close(self.variable()?.0)),
             "commit" | "rollback" if self.is_at(&[";", "and"]) => {
-                // Each transaction of a procedure has the default modes, also without AND CHAIN.
-                let _ = self.cursor.eat_all(&["and", "chain"])
-                    || self.cursor.eat_all(&["and", "no", "chain"]);
+                let chain = !self.cursor.eat_all(&["and", "no", "chain"])
+                    && self.cursor.eat_all(&["and", "chain"]);
                 let commits = word == "commit";
                 (
                     if commits { "at COMMIT" } else { "at ROLLBACK" },
-                    CodeStep::EndTransaction { commits },
+                    CodeStep::EndTransaction { commits, chain },
                 )
             }
             _ => {

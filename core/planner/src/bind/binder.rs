@@ -15,7 +15,7 @@ use crate::catalog::objects::TypeRules;
 use crate::plan::{Aggregate, Field, LogicalPlan, Subquery, SubqueryKind};
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{Name, Query, Window};
+use shardforge_parser::ast::{LockStrength, Name, Query, Window};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
@@ -245,6 +245,8 @@ pub(super) struct Binder<'a> {
     /// The next call is that of CALL.
     pub(super) calls_procedure: bool,
     pub(super) target: TargetPart,
+    /// The strength of the first clause that locks rows.
+    pub(super) lock: Option<LockStrength>,
     /// The subqueries that belong to no operator.
     pub(super) detached: Vec<Subquery<LogicalPlan>>,
     /// The statements in WITH that change rows, with the numbers of their results.
@@ -281,6 +283,7 @@ impl<'a> Binder<'a> {
             inlined: None,
             is_statement: false,
             calls_procedure: false,
+            lock: None,
             target: TargetPart::default(),
             detached: Vec::new(),
             changes: Vec::new(),

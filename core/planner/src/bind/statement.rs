@@ -8,7 +8,7 @@ use super::resolution::NameResolver;
 use crate::catalog::descriptor::TableDescriptor;
 use crate::plan::{Field, LogicalPlan, MergeAction, RowOutput, Subquery};
 use shardforge_base::error::SqlError;
-use shardforge_parser::ast::{Query, SetBody, Statement};
+use shardforge_parser::ast::{LockStrength, Query, SetBody, Statement};
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
 
@@ -30,6 +30,8 @@ pub struct BoundStatement {
     pub changes: Vec<(usize, BoundRoot)>,
     /// The subqueries that belong to no operator.
     pub detached: Vec<Subquery<LogicalPlan>>,
+    /// The strength of the first clause that locks rows.
+    pub lock: Option<LockStrength>,
 }
 
 /// The operation of a bound statement.
@@ -166,6 +168,7 @@ pub fn bind(
         ctes,
         changes: binder.changes,
         detached: binder.detached,
+        lock: binder.lock,
     })
 }
 

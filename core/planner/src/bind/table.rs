@@ -127,6 +127,7 @@ impl Binder<'_> {
                         ));
                     }
                     let column = table.columns.len();
+                    self.lock.get_or_insert(lock.strength);
                     scope.locked.push(LockedTable { column, table: Rc::clone(&table), lock });
                 }
                 ScanSource::Table(table)

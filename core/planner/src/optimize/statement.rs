@@ -42,8 +42,16 @@ pub fn optimize(mut bound: BoundStatement, planning: &Planning<'_>) -> Plan {
     if !planning.values.is_empty() {
         super::parameters::substitute(&mut bound, planning.values);
     }
-    let BoundStatement { mut root, fields, parameters, slot_types, mut ctes, changes, detached } =
-        bound;
+    let BoundStatement {
+        mut root,
+        fields,
+        parameters,
+        slot_types,
+        mut ctes,
+        changes,
+        detached,
+        lock,
+    } = bound;
     if let (BoundRoot::Query(query), []) = (&mut root, changes.as_slice())
         && detached.is_empty()
     {
@@ -73,6 +81,7 @@ pub fn optimize(mut bound: BoundStatement, planning: &Planning<'_>) -> Plan {
         ctes,
         changes,
         detached,
+        lock,
         needs_order: shared.needs_order.get(),
         needs_values,
         actual: Vec::new(),

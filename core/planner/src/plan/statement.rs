@@ -64,6 +64,8 @@ pub struct Plan {
     pub changes: Vec<(usize, PlanRoot)>,
     /// The deferred subqueries that belong to no operator, such as those of RETURNING and LIMIT.
     pub detached: Option<Rc<[Subquery<PhysicalPlan>]>>,
+    /// The strength of the first clause that locks rows.
+    pub lock: Option<LockStrength>,
     /// Whether a sort was omitted because rows arrive in order. A join that spills must then restore their order.
     pub needs_order: bool,
     /// Whether a plan for the actual values of the parameters may be much faster.

@@ -4,8 +4,12 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use super::execution::ExecContext;
+use super::replacements::Replacements;
 use crate::store::table_access::VERSION_BYTES;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_base::id::TableId;
+use shardforge_kv::replica::request::TableUse;
+use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::Field;
 use shardforge_value::datum::{Datum, Row};
 
@@ -14,7 +18,9 @@ use shardforge_value::datum::{Datum, Row};
 pub(crate) struct CursorTracking {
     /// For each id, the OIDs of its table and of the descendants of that.
     tables: Vec<Vec<u32>>,
-    is_locking: bool,
+    /// All tables that the query reads.
+    used: Vec<TableId>,
+    pub(super) is_locking: bool,
     /// The number of the first change of a row after the cursor was opened.
     first_change: u64,
     /// The ids in the current row of a cursor of the session.
@@ -25,9 +31,14 @@ pub(crate) struct CursorTracking {
 
 impl CursorTracking {
     /// Begins to record the changes of the tables whose ids are among the columns of a plan.
-    pub(crate) fn begin(fields: &[Field], context: &ExecContext) -> Result<Self, SqlError> {
+    pub(crate) fn begin(
+        fields: &[Field],
+        used: &[(TableId, TableUse)],
+        context: &ExecContext,
+    ) -> Result<Self, SqlError> {
         let (catalog, mut state, mut own) =
             (context.catalog()?, context.open.routines.borrow_mut(), Self::default());
+        own.used.extend(used.iter().map(|(table, _)| *table));
         for field in fields.iter().filter(|field| field.is_row_id()) {
             let changes = state.replacements.get_or_insert_default();
             let tables = catalog
@@ -39,6 +50,14 @@ impl CursorTracking {
                 (changes.next, field.column == Field::LOCKED_ROW_ID);
         }
         Ok(own)
+    }
+
+    /// Whether FETCH skips a row, because the cursor locks it and the transaction has changed it since the cursor was opened.
+    pub(crate) fn skips(&self, row: &Row, changes: Option<&Replacements>) -> bool {
+        let Some(changes) = changes.filter(|_| self.is_locking) else { return false };
+        row[row.len() - self.tables.len()..].iter().any(|id| {
+matches!(id, Datum::Bytea(id) if changes.has_changed(id[VERSION_BYTES..].to_vec().into(), self.first_change))
+})
     }
 
     /// Sets the row on which the cursor is.
@@ -62,12 +81,7 @@ pub(crate) fn address(
             own.result.line.tracking.set_current(row);
             Some(Rc::clone(&own.result.line))
         }
-        None => context
-            .facts
-            .objects
-            .cursors()
-            .into_iter()
-            .find(|own| own.name == name && !own.statement.is_empty()),
+        None => context.facts.objects.portal(name).map(|(_, line)| line),
     };
     let failure =
         |state, problem: &str| Err(SqlError::new(state, format!("cursor \"{name}\" {problem}")));
@@ -102,4 +116,31 @@ pub(crate) fn address(
     key.map_or(Ok(Datum::Null), |key| {
         super::address::of_written(context, table, key, context.nesting.command.get())
     })
+}
+
+/// Fails with 55006 if an open cursor of the transaction reads a table. `verb` names the statement that would change it.
+pub(crate) fn check_no_cursor(
+    context: &ExecContext,
+    table: &TableDescriptor,
+    verb: &str,
+) -> Result<(), SqlError> {
+    let mut lines = context.facts.objects.cursors();
+    lines.retain(|own| own.portal.get().is_some() && !own.tracking.is_held.get());
+    lines.extend(
+        context
+            .open
+            .routines
+            .borrow_mut()
+            .cursors()
+            .values()
+            .map(|own| Rc::clone(&own.result.line)),
+    );
+    if lines.iter().any(|own| own.tracking.used.contains(&table.id)) {
+        let message = format!(
+            "cannot {verb} \"{}\" because it is being used by active queries in this session",
+            table.name
+        );
+        return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
+    }
+    Ok(())
 }

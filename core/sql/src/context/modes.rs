@@ -1,5 +1,6 @@
 //! Modes of a transaction: isolation level, READ ONLY and DEFERRABLE.
 
+use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::types::Isolation;
 use shardforge_parser::ast::{IsolationLevel, TransactionModes};
 
@@ -24,6 +25,33 @@ impl Modes {
             IsolationLevel::RepeatableRead => Isolation::RepeatableRead,
             IsolationLevel::Serializable => Isolation::Serializable,
         }
+    }
+
+    /// Returns the modes after SET TRANSACTION. Fails with 25001 if a query or a savepoint forbids the change.
+    pub(crate) fn changed(
+        self,
+        requested: &TransactionModes,
+        has_begun: bool,
+        is_nested: bool,
+    ) -> Result<Self, SqlError> {
+        let (old, new) = (self, self.with(requested));
+        let becomes_writable = old.read_only && !new.read_only;
+        let message = if new.level != old.level && has_begun {
+            "SET TRANSACTION ISOLATION LEVEL must be called before any query"
+        } else if new.level != old.level && is_nested {
+            "SET TRANSACTION ISOLATION LEVEL must not be called in a subtransaction"
+        } else if becomes_writable && is_nested {
+            "cannot set transaction read-write mode inside a read-only transaction"
+        } else if becomes_writable && has_begun {
+            "transaction read-write mode must be set before any query"
+        } else if requested.deferrable.is_some() && is_nested {
+            "SET TRANSACTION [NOT] DEFERRABLE cannot be called within a subtransaction"
+        } else if requested.deferrable.is_some() && has_begun {
+            "SET TRANSACTION [NOT] DEFERRABLE must be called before any query"
+        } else {
+            return Ok(new);
+        };
+        Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message))
     }
 
     /// Returns these modes with the changes that a statement requests.

@@ -1,13 +1,17 @@
 //! Prepared statements and cursors of a session, for `pg_prepared_statements` and `pg_cursors`.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::{Rc, Weak};
 
 use super::audit::SessionAudit;
 use super::current_row::CursorTracking;
+use futures_util::future::LocalBoxFuture;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_base::time::Wall;
+use shardforge_parser::ast::FetchDirection;
+use shardforge_planner::plan::Field;
+use shardforge_value::datum::Row;
 use shardforge_value::types::DataType;
 
 /// A line of `pg_prepared_statements`. The statement owns it.
@@ -30,7 +34,26 @@ pub(crate) struct CursorLine {
     pub(crate) is_binary: bool,
     pub(crate) is_scrollable: bool,
     pub(crate) tracking: CursorTracking,
+    /// The cursor, if it is a portal of the session.
+    pub(crate) portal: OnceCell<Weak<dyn PortalCursor>>,
+    /// Whether a routine has closed it. The session removes the portal after the statement.
+    pub(crate) is_closed: Cell<bool>,
     pub(crate) created: Wall,
+}
+
+/// The access of routines to a cursor of the session.
+pub(crate) trait PortalCursor {
+    fn fields(&self) -> &[Field];
+
+    /// Whether the cursor is computing rows.
+    fn is_running(&self) -> bool;
+
+    /// Moves the cursor. Returns the number of rows of this FETCH, and the first `keep` of them. Fails with 55000 if it is running.
+    fn fetch(
+        &self,
+        direction: FetchDirection,
+        keep: usize,
+    ) -> LocalBoxFuture<'_, Result<(u64, Vec<Row>), SqlError>>;
 }
 
 /// The objects of a session. Lines disappear together with their owners.
@@ -43,6 +66,10 @@ pub(crate) struct SessionObjects {
     pub(crate) has_table_job: Cell<bool>,
     /// Whether the statement that has failed had ended a transaction before. It must not be repeated.
     pub(crate) has_ended_transaction: Cell<bool>,
+    /// How often routines have moved or closed a cursor of the session. A statement that does so must not be repeated.
+    pub(crate) cursor_uses: Cell<u64>,
+    /// Whether a portal may belong to a cursor that a routine has closed.
+    pub(crate) has_closed_cursors: Cell<bool>,
     /// The number of cursors for which OPEN has chosen a name.
     pub(crate) unnamed_cursors: Cell<u64>,
     prepared: RefCell<Vec<Weak<PreparedLine>>>,
@@ -79,7 +106,15 @@ impl SessionObjects {
     }
 
     pub(crate) fn cursors(&self) -> Vec<Rc<CursorLine>> {
-        lines(&self.cursors)
+        let mut all = lines(&self.cursors);
+        all.retain(|own| !own.is_closed.get());
+        all
+    }
+
+    /// Returns the cursor of the session with a name.
+    pub(crate) fn portal(&self, name: &str) -> Option<(Rc<dyn PortalCursor>, Rc<CursorLine>)> {
+        let mut named = self.cursors().into_iter().filter(|own| own.name == name);
+        named.find_map(|own| Some((own.portal.get()?.upgrade()?, own)))
     }
 }
 

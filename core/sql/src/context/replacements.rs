@@ -79,6 +79,11 @@ impl Replacements {
         Ok(all.rfind(|(_, own)| own.0 < command).map(|(place, _)| place.1))
     }
 
+    /// Whether a change of a key is recorded from the number `first` on.
+    pub(super) fn has_changed(&self, key: Key, first: u64) -> bool {
+        self.changes.range((key.clone(), first)..(key, u64::MAX)).next().is_some()
+    }
+
     /// Returns the present key of the row that had a key before the change `first`. Returns `None` if it was deleted.
     pub(crate) fn follow(&self, mut key: Key, mut first: u64) -> Result<Option<Key>, SqlError> {
         self.check_complete()?;

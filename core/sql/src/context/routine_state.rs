@@ -41,6 +41,8 @@ pub(crate) struct RoutineCursor {
     pub(crate) result: Rc<CursorRows>,
     /// The number of the current row, from 1.
     pub(crate) position: i64,
+    /// The number of earlier rows that it has skipped.
+    pub(crate) skipped: i64,
 }
 
 impl RoutineCursor {
@@ -48,14 +50,15 @@ impl RoutineCursor {
     pub(crate) fn advance(
         &mut self,
         direction: FetchDirection,
-    ) -> Result<impl ExactSizeIterator<Item = usize> + use<>, SqlError> {
+        changes: Option<&Replacements>,
+    ) -> Result<Vec<usize>, SqlError> {
         let (from, end) = (self.position, self.result.rows.len() as i64 + 1);
         let to = match direction {
             FetchDirection::Forward(count) | FetchDirection::Relative(count) => {
                 from.saturating_add(count)
             }
             FetchDirection::Absolute(number @ ..0) => end + number,
-            FetchDirection::Absolute(number) => number,
+            FetchDirection::Absolute(number) => number.saturating_add(self.skipped),
         }
         .clamp(0, end);
         if !self.result.line.is_scrollable
@@ -67,6 +70,20 @@ impl RoutineCursor {
             )
             .hint("Declare it with SCROLL option to enable backward scan."));
         }
+        let CursorRows { rows, line, .. } = &*self.result;
+        if line.tracking.is_locking && from < to {
+            let (count, rest) = ((to - from) as usize, from as usize..rows.len());
+            let mut found = Vec::from_iter(
+                rest.filter(|at| !line.tracking.skips(&rows[*at], changes)).take(count),
+            );
+            self.position = found.get(count - 1).map_or(end, |at| *at as i64 + 1);
+            self.skipped += self.position - to;
+            work::charge(work::COMPARISON * (self.position - from).cast_unsigned());
+            if !matches!(direction, FetchDirection::Forward(_)) {
+                found.drain(..found.len().min(count - 1));
+            }
+            return Ok(found);
+        }
         self.position = to;
         let (low, high) = match direction {
             FetchDirection::Forward(1..) => (from + 1, to),
@@ -74,7 +91,8 @@ impl RoutineCursor {
             _ => (to, to), // one row
         };
         let (start, end) = (low.max(1) as usize - 1, high.clamp(0, end - 1) as usize);
-        Ok((start..end).map(move |at| if to < from { start + end - 1 - at } else { at }))
+        work::charge_bytes(size_of::<usize>() * end.saturating_sub(start));
+        Ok((start..end).map(|at| if to < from { start + end - 1 - at } else { at }).collect())
     }
 }
 
@@ -111,6 +129,8 @@ pub(crate) struct RoutineState {
     pub(crate) events: Vec<(Rc<TriggerEvent>, bool, KeptMemory)>,
     /// The positions in `events` in the order of firing.
     pub(crate) fired: Vec<usize>,
+    /// Whether a procedure has begun the transaction, and has run no query in it.
+    pub(crate) is_fresh: bool,
     /// Set by the first use of `ctid` or of a cursor.
     pub(crate) replacements: Option<Box<Replacements>>,
 }
@@ -143,6 +163,20 @@ impl RoutineMark {
 impl RoutineState {
     pub(crate) fn cursors(&mut self) -> &mut BTreeMap<String, RoutineCursor> {
         Rc::make_mut(self.cursors.get_or_insert_default())
+    }
+
+    /// As [`RoutineCursor::advance`], and also returns the moved cursor. Returns `None` if none has the name.
+    pub(crate) fn advance(
+        &mut self,
+        name: &str,
+        direction: FetchDirection,
+    ) -> Result<Option<(RoutineCursor, Vec<usize>)>, SqlError> {
+        let Some(own) = self.cursors.as_mut().and_then(|all| Rc::make_mut(all).get_mut(name))
+        else {
+            return Ok(None);
+        };
+        let places = own.advance(direction, self.replacements.as_deref())?;
+        Ok(Some((own.clone(), places)))
     }
 
     pub(crate) fn large_objects(&mut self) -> &mut LargeObjects {

@@ -5,6 +5,7 @@
 use futures_util::future::LocalBoxFuture;
 
 use super::execution::ExecContext;
+use super::modes::Modes;
 use super::nesting::TriggerEvent;
 use shardforge_base::error::SqlError;
 use shardforge_parser::plpgsql::program::RoutineCode;
@@ -80,8 +81,21 @@ pub(crate) trait Routines {
 /// Connects a procedure or DO block with the session that polls it. See `docs/decisions/0900-procedures-that-commit.md`.
 #[derive(Default)]
 pub(crate) struct TransactionControl {
-    /// A context with the notices and changes of settings so far, and whether to commit. With `None` the transaction continues.
-    pub(crate) request: Cell<Option<(Box<ExecContext>, Option<bool>)>>,
+    /// A context with the notices and changes of settings so far, and the request.
+    pub(crate) request: Cell<Option<(Box<ExecContext>, TransactionRequest)>>,
     /// A context with the transaction and the settings after the request.
     pub(crate) reply: Cell<Option<Rc<ExecContext>>>,
+}
+
+/// What the session does with the transaction of a procedure.
+#[derive(Clone, Copy)]
+pub(crate) enum TransactionRequest {
+    Continue,
+    /// COMMIT or ROLLBACK. With `chain` the next transaction has the same modes.
+    End {
+        commits: bool,
+        chain: bool,
+    },
+    /// SET TRANSACTION, with modes that were checked.
+    Set(Modes),
 }

@@ -391,7 +391,7 @@ pub(crate) struct SettingsMark {
 pub(crate) struct SettingsView {
     now: Rc<Values>,
     initial: Rc<Values>,
-    modes: Modes,
+    pub(crate) modes: Modes,
 }
 
 /// A line of `pg_settings`.

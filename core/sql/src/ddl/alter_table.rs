@@ -7,6 +7,7 @@ use super::create_table::{self, Draft};
 use super::inheritance;
 use super::{alter_column, drop, foreign_key, lock, names, sequence};
 use super::{parameters, tuning, typed_table};
+use crate::context::current_row::check_no_cursor;
 use crate::context::execution::ExecContext;
 use crate::protocol::NoticeSeverity;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -29,7 +30,6 @@ pub(super) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
         let alter = AlterSequence { name, if_exists: alter.if_exists, options, owner };
         return sequence::alter(&alter, context).await;
     }
-
     match (names::find(context, &*context.open.catalog().await?, &alter.name)?, &alter.actions[..])
     {
         (
@@ -67,6 +67,9 @@ pub(super) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
         names::skipped(context, &alter.name);
         return Ok(());
     };
+    if !matches!(alter.actions[..], [RENAMES]) {
+        check_no_cursor(context, &locked.value, "ALTER TABLE")?;
+    }
     let mut change = TableChange::new(context, locked);
     (change.recursion.only, change.recursion.is_named) = (alter.only, true);
     let mut actions: Vec<&AlterTableAction> = alter.actions.iter().collect();

@@ -9,6 +9,7 @@ use super::change::TableChange;
 use super::depend::{self, Object, Target};
 use super::lock::{BINDS_MAX, LOOKUP_ROWS};
 use super::{comment, database, foreign_key, lock, names, schema};
+use crate::context::current_row::check_no_cursor;
 use crate::context::execution::ExecContext;
 use crate::pg_catalog;
 use crate::protocol::NoticeSeverity;
@@ -74,6 +75,9 @@ pub(super) async fn drop_objects(
         let oids = targets.iter().filter_map(|target| target.object.oid());
         let (tables, others): (Vec<_>, _) =
             oids.partition(|oid| catalog.table_by_oid(*oid).is_some());
+        for table in tables.iter().filter_map(|oid| catalog.table_by_oid(*oid)) {
+            check_no_cursor(context, table, "DROP TABLE")?;
+        }
         exclude_references(context, &others).await?;
         let locked = lock_targets(context, &catalog, &targets).await?;
         exclude_references(context, &tables).await?;

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use super::{alter, lock, names};
+use crate::context::current_row::check_no_cursor;
 use crate::context::execution::ExecContext;
 use crate::execute::trigger::{fire_queued, fire_statement};
 use crate::protocol::NoticeSeverity;
@@ -43,6 +44,7 @@ pub(super) async fn truncate(
         let below = catalog.descendants(&locked.value, &context.facts.search_path);
         for own in below.into_iter().take(if *only { 1 } else { usize::MAX }) {
             context.check_session(&catalog, own.oid)?;
+            check_no_cursor(context, own, "TRUNCATE")?;
             if !all.contains(&own.oid) {
                 all.push(own.oid);
             }

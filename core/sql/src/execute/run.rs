@@ -140,6 +140,7 @@ impl PlanState {
         let root = PlanRoot::Query(PhysicalPlan::Values { rows, width: 0 });
         let (fields, parameters, ctes) = (Vec::new(), Vec::new(), Vec::new());
         let plan = Plan {
+            lock: None,
             root,
             fields,
             parameters,

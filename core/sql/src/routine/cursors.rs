@@ -1,9 +1,11 @@
 //! OPEN, FETCH, MOVE and CLOSE in PL/pgSQL. OPEN reads all rows, with the role and the variables of that moment.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use super::frame::{CallFrame, ResultRows};
-use crate::context::objects::{CursorLine, KeptMemory};
+use super::query::row_type;
+use crate::context::objects::{CursorLine, KeptMemory, PortalCursor};
 use crate::context::routine_state::{CursorRows, RoutineCursor};
 use crate::execute::run::bytes_of;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
@@ -17,7 +19,7 @@ const CURSORS_MAX: usize = 1_000;
 
 impl CallFrame {
     /// Returns the name in a cursor variable. Fails with 22004 if it is null.
-    fn cursor_name(&self, variable: usize) -> Result<String, SqlError> {
+    pub(super) fn cursor_name(&self, variable: usize) -> Result<String, SqlError> {
         let slot = &self.slots[variable];
         let name = self.convert((slot.value.clone(), slot.ty.clone()), &DataType::Text)?;
         name.as_str().map(|name| name[..name.floor_char_boundary(63)].to_owned()).ok_or_else(|| {
@@ -29,24 +31,17 @@ impl CallFrame {
         })
     }
 
-    /// Whether DECLARE has created a cursor with a name. The lines of other cursors have no statement.
-    fn is_declared(&self, name: &str) -> bool {
-        self.context
-            .facts
-            .objects
-            .cursors()
-            .iter()
-            .any(|own| own.name == name && !own.statement.is_empty())
-    }
-
-    fn no_cursor(&self, name: &str) -> SqlError {
-        match self.is_declared(name) {
-            true => SqlError::unsupported("a cursor of DECLARE in a routine"),
-            false => SqlError::new(
+    /// Returns the cursor of the session with a name, to move or close it. Fails with 34000 if there is none.
+    fn use_portal(&self, name: &str) -> Result<(Rc<dyn PortalCursor>, Rc<CursorLine>), SqlError> {
+        let objects = &self.context.facts.objects;
+        objects.cursor_uses.update(|count| count + 1);
+        self.context.open.volatile.forbid_repeat();
+        objects.portal(name).ok_or_else(|| {
+            SqlError::new(
                 sqlstate::INVALID_CURSOR_NAME,
                 format!("cursor \"{name}\" does not exist"),
-            ),
-        }
+            )
+        })
     }
 
     pub(super) async fn open(
@@ -68,7 +63,8 @@ impl CallFrame {
             let name = Datum::text(&format!("<unnamed portal {}>", objects.unnamed_cursors.get()));
             self.assign(&AssignTarget::whole(variable), (name, DataType::Text)).await?;
         }
-        let (name, result) = (self.cursor_name(variable)?, self.query(query, usize::MAX).await?);
+        let (name, result) =
+            (self.cursor_name(variable)?, self.query_as(query, usize::MAX, true).await?);
         self.add_cursor(name, result, scroll)
     }
 
@@ -87,7 +83,7 @@ impl CallFrame {
             ));
         };
         let mut state = self.context.open.routines.borrow_mut();
-        if state.cursors().contains_key(&name) || self.is_declared(&name) {
+        if state.cursors().contains_key(&name) || objects.portal(&name).is_some() {
             return Err(SqlError::new(
                 sqlstate::DUPLICATE_CURSOR,
                 format!("cursor \"{name}\" already in use"),
@@ -108,11 +104,17 @@ impl CallFrame {
             is_binary: false,
             tracking: result.tracking.map(|own| *own).unwrap_or_default(),
             is_scrollable: scroll != Scroll::No,
+            portal: Default::default(),
+            is_closed: Default::default(),
             created: self.context.began,
         });
         let result =
             Rc::new(CursorRows { serial: state.next_serial(), ty, rows, line, _memory: memory });
-        Ok(state.cursors().entry(name).or_insert(RoutineCursor { result, position: 0 }).clone())
+        Ok(state
+            .cursors()
+            .entry(name)
+            .or_insert(RoutineCursor { result, position: 0, skipped: 0 })
+            .clone())
     }
 
     /// Assigns the next row of a FOR loop, and returns whether there is one. The loop has a copy of its cursor, because COMMIT
@@ -122,22 +124,19 @@ impl CallFrame {
         fetch: &FetchStep,
         own: &mut RoutineCursor,
     ) -> Result<bool, SqlError> {
-        let mut places = match self
-            .context
-            .open
-            .routines
-            .borrow_mut()
-            .cursors()
-            .get_mut(&own.result.line.name)
-        {
-            Some(open) if Rc::ptr_eq(&open.result, &own.result) => {
-                let places = open.advance(fetch.direction)?;
-                own.position = open.position;
+        let places = {
+            let (mut state, name) =
+                (self.context.open.routines.borrow_mut(), &own.result.line.name);
+            if state.cursors().get(name).is_some_and(|open| Rc::ptr_eq(&open.result, &own.result))
+                && let Some((moved, places)) = state.advance(name, fetch.direction)?
+            {
+                *own = moved;
                 places
+            } else {
+                own.advance(fetch.direction, None)?
             }
-            _ => own.advance(fetch.direction)?,
         };
-        let Some(at) = places.next() else { return Ok(false) };
+        let Some(&at) = places.first() else { return Ok(false) };
         self.assign_row(&fetch.targets, &own.result.ty, Some(own.result.values(at)))
             .await
             .map(|()| true)
@@ -155,18 +154,52 @@ impl CallFrame {
                 )
             })?;
         }
-        let (result, mut places) =
-            match self.context.open.routines.borrow_mut().cursors().get_mut(&name) {
-                Some(cursor) => (Rc::clone(&cursor.result), cursor.advance(direction)?),
-                None => return Err(self.no_cursor(&name)),
-            };
-        self.count(Some(places.len() as u64));
-        self.assign_row(&fetch.targets, &result.ty, places.next().map(|at| result.values(at))).await
+        let mut result = self.fetch_from(&name, direction, 1).await?;
+        self.count(result.count);
+        let Some(ty) = &result.ty else { return Ok(()) };
+        self.assign_row(&fetch.targets, ty, result.rows.pop_front()).await
     }
 
-    pub(super) fn close(&self, variable: usize) -> Result<(), SqlError> {
-        let name = self.cursor_name(variable)?;
-        let closed = self.context.open.routines.borrow_mut().cursors().remove(&name);
-        closed.map(drop).ok_or_else(|| self.no_cursor(&name))
+    /// Moves a cursor of a routine or of the session, and keeps at most `keep` of the rows.
+    pub(super) async fn fetch_from(
+        &self,
+        name: &str,
+        direction: FetchDirection,
+        keep: usize,
+    ) -> Result<ResultRows, SqlError> {
+        let moved = self.context.open.routines.borrow_mut().advance(name, direction)?;
+        let (ty, (count, rows)) = match moved {
+            Some((RoutineCursor { result, .. }, places)) => {
+                let rows = places.iter().take(keep).map(|at| result.values(*at)).collect();
+                (Arc::clone(&result.ty), (places.len() as u64, rows))
+            }
+            None => {
+                let (portal, _) = self.use_portal(name)?;
+                (row_type(portal.fields()), portal.fetch(direction, keep).await?)
+            }
+        };
+        Ok(ResultRows {
+            ty: Some(ty),
+            count: Some(count),
+            rows: rows.into(),
+            ..ResultRows::default()
+        })
+    }
+
+    /// Closes a cursor of a routine or of the session. Fails with 24000 if its own query has called this routine.
+    pub(super) fn close(&self, name: &str) -> Result<(), SqlError> {
+        if self.context.open.routines.borrow_mut().cursors().remove(name).is_some() {
+            return Ok(());
+        }
+        let (portal, line) = self.use_portal(name)?;
+        if portal.is_running() {
+            return Err(SqlError::new(
+                SqlState::new("24000"),
+                format!("cannot drop active portal \"{name}\""),
+            ));
+        }
+        line.is_closed.set(true);
+        self.context.facts.objects.has_closed_cursors.set(true);
+        Ok(())
     }
 }

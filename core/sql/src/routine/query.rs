@@ -10,7 +10,9 @@ use super::frame::{CallFrame, CompiledCode, ResultRows, SitePlan, TypedValue};
 use super::simple::SimpleExpr;
 use crate::context::execution::ExecContext;
 use crate::context::objects::KeptMemory;
+use crate::context::routines::TransactionRequest;
 use shardforge_planner::catalog::objects::TypeRules;
+use shardforge_planner::plan::Field;
 
 use super::utility::{check_writable, create_table_as, has_own_query};
 use crate::context::current_row::CursorTracking;
@@ -109,10 +111,20 @@ impl CallFrame {
     }
 
     /// Runs a statement, and keeps at most `keep` of its rows.
-    pub(super) async fn query(
+    pub(super) fn query(
         &self,
         query: &CodeQuery,
         keep: usize,
+    ) -> impl Future<Output = Result<ResultRows, SqlError>> {
+        self.query_as(query, keep, false)
+    }
+
+    /// The same. With `is_cursor`, the rows of EXECUTE end with the ids for WHERE CURRENT OF.
+    pub(super) async fn query_as(
+        &self,
+        query: &CodeQuery,
+        keep: usize,
+        is_cursor: bool,
     ) -> Result<ResultRows, SqlError> {
         let (text, using) = match query {
             CodeQuery::Static(site) => return self.site(*site, keep).await,
@@ -143,7 +155,10 @@ impl CallFrame {
             Some((count + at, 1, self.compiled.code.precedence))
         };
         let work = async {
-            for parsed in self.context.services.parsed(&text, shardforge_parser::parse).await? {
+            for mut parsed in self.context.services.parsed(&text, shardforge_parser::parse).await? {
+                if let Statement::Query(query) = &mut parsed.statement {
+                    query.is_cursor = is_cursor;
+                }
                 let plan = |facts: &PlanFacts| {
                     planned::plan_with(
                         &planned_part(&parsed.statement),
@@ -239,6 +254,25 @@ impl CallFrame {
         Ok(planned)
     }
 
+    /// Prepares the writes of a plan. Fails with 0A000 if the routine may not change or lock its rows.
+    fn admit(
+        &self,
+        statement: &Statement,
+        planned: &Planned,
+        context: &ExecContext,
+    ) -> Result<(), SqlError> {
+        if planned.plan.root.target().is_some() || !planned.plan.changes.is_empty() {
+            check_writable(statement, context)?;
+            // A bulk load would need a round of consensus for each statement.
+            planned.tables.iter().for_each(|(table, _)| context.open.end_bulk_load(*table));
+        } else if let Some(lock) = planned.plan.lock.filter(|_| !self.is_volatile) {
+            let message =
+                format!("SELECT {} is not allowed in a non-volatile function", lock.clause());
+            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+        }
+        Ok(())
+    }
+
     pub(super) fn statement<'a>(
         &'a self,
         statement: &'a Statement,
@@ -248,13 +282,15 @@ impl CallFrame {
     ) -> Pending<'a, ResultRows> {
         Box::pin(async move {
             let (open, control) = (&self.context.open, self.context.nesting.control.take());
+            open.routines.borrow_mut().is_fresh &= statement.properties().runner == Runner::Session;
+            let effects = || (open.txn.write_count(), self.context.facts.objects.cursor_uses.get());
             // At READ COMMITTED each statement sees what was committed before it began.
             let mut is_stale = open.isolation == Isolation::ReadCommitted && self.is_volatile;
             for _ in 0..ATTEMPTS_MAX {
                 self.context.tick(4 + values.len() / 8).await;
                 open.renew_authority(&self.context.services).await?;
-                let (context, writes) =
-                    (Rc::new(self.context.child(Rc::clone(&values))), open.txn.write_count());
+                let (context, before) =
+                    (Rc::new(self.context.child(Rc::clone(&values))), effects());
                 context.nesting.control.set(control.clone());
                 if statement.properties().runner != Runner::Plan && !has_own_query(statement) {
                     let result = Box::pin(self.utility(statement, plan, keep, &context)).await;
@@ -285,11 +321,7 @@ impl CallFrame {
                     self.context.absorb(&context)?;
                     return Ok(ResultRows { count, ..ResultRows::default() });
                 }
-                if planned.plan.root.target().is_some() || !planned.plan.changes.is_empty() {
-                    check_writable(statement, &context)?;
-                    // A bulk load would need a round of consensus for each statement.
-                    planned.tables.iter().for_each(|(table, _)| open.end_bulk_load(*table));
-                }
+                self.admit(statement, &planned, &context)?;
                 let mark = open.routines.borrow().mark();
                 let mut memory = KeptMemory::new(&context.facts.objects);
                 memory.add(mark.size_bytes())?;
@@ -298,7 +330,7 @@ impl CallFrame {
                 match result {
                     Err(error)
                         if error.state == sqlstate::STATEMENT_RETRY
-                            && writes == open.txn.write_count()
+                            && before == effects()
                             && control.is_none() =>
                     {
                         open.routines.borrow_mut().rewind(mark);
@@ -335,18 +367,19 @@ async fn rows(
         context.charge(bytes_of(&batch))?;
         rows.extend(batch);
     }
-    let ty = cursor.fields().map(|fields| {
-        let rules =
-            TypeRules::of_fields(fields.iter().map(shardforge_planner::bind::variable_rules));
-        let fields = fields.iter().map(|own| (own.name.clone(), own.ty.clone())).collect();
-        Arc::new(RowType { rules, ..RowType::new(fields) })
-    });
-    let fields = &planned.plan.fields;
-    let tracking = match fields.last() {
-        Some(last) if last.is_row_id() => Some(Box::new(CursorTracking::begin(fields, context)?)),
-        _ => None,
-    };
+    let ty = cursor.fields().map(row_type);
+    // Only a whole result can become a cursor.
+    let begin =
+        || CursorTracking::begin(&planned.plan.fields, &planned.tables, context).map(Box::new);
+    let tracking = (keep == usize::MAX && !planned.tables.is_empty()).then(begin).transpose()?;
     Ok(ResultRows { ty, rows, tracking, count: Some(cursor.count()), using: Vec::new() })
+}
+
+/// Returns the type of the rows of a result.
+pub(super) fn row_type(fields: &[Field]) -> Arc<RowType> {
+    let rules = TypeRules::of_fields(fields.iter().map(shardforge_planner::bind::variable_rules));
+    let fields = fields.iter().map(|own| (own.name.clone(), own.ty.clone())).collect();
+    Arc::new(RowType { rules, ..RowType::new(fields) })
 }
 
 /// The statement itself, or the part of CREATE TABLE AS, DECLARE or EXPLAIN that has a plan.
@@ -365,10 +398,10 @@ impl CallFrame {
     /// Runs CALL or DO, and assigns the output parameters to the variables that were passed.
     pub(super) async fn call_procedure(&mut self, site: SiteId) -> Result<(), SqlError> {
         let control = self.control.clone().filter(|_| self.guards == 0);
-        self.exchange(control.as_deref(), None).await;
+        self.exchange(control.as_deref(), TransactionRequest::Continue).await;
         self.context.nesting.control.set(control.clone());
         let (compiled, result) = (Rc::clone(&self.compiled), self.site(site, 1).await?);
-        self.exchange(control.as_deref(), None).await;
+        self.exchange(control.as_deref(), TransactionRequest::Continue).await;
         let (Some(ty), Some(row)) = (&result.ty, result.rows.front()) else { return Ok(()) };
         let planned = self.plan(site, &PlanFacts::held(&self.context)?)?;
         for ((names, (name, ty)), value) in planned.outputs.iter().zip(&ty.fields).zip(row) {

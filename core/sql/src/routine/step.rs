@@ -2,6 +2,7 @@
 
 use super::frame::{CallFrame, ResultRows, VariableSlot};
 use crate::context::routine_state::RoutineCursor;
+use crate::context::routines::TransactionRequest;
 use crate::execute::planned::PlanFacts;
 use crate::execute::run::{StackChecked, bytes_of, row_bytes};
 use shardforge_base::error::{SqlError, sqlstate};
@@ -92,9 +93,9 @@ impl CallFrame {
                 self.context.open.volatile.forbid_repeat();
             }
             CodeStep::Fetch(fetch) => Box::pin(self.move_cursor(fetch)).await?,
-            CodeStep::Close(cursor) => self.close(*cursor)?,
-            CodeStep::EndTransaction { commits } => {
-                Box::pin(self.end_transaction(*commits)).await?
+            CodeStep::Close(cursor) => self.close(&self.cursor_name(*cursor)?)?,
+            CodeStep::EndTransaction { commits, chain } => {
+                Box::pin(self.end_transaction(*commits, *chain)).await?
             }
             CodeStep::At(..) => {} // the caller has recorded it
         }
@@ -170,6 +171,14 @@ impl CallFrame {
             && self.compiled.code.sites[*site].statement.may_end_transaction()
         {
             return Box::pin(self.call_procedure(*site)).await;
+        }
+        if let CodeQuery::Static(site) = query
+            && let Statement::SetTransaction(modes) = &self.compiled.code.sites[*site].statement
+            && let Some(control) = self.control.clone().filter(|_| self.guards == 0)
+        {
+            let request = TransactionRequest::Set(self.changed_modes(modes)?);
+            Box::pin(self.exchange(Some(&control), request)).await;
+            return Ok(());
         }
         let mut result = self.query(query, if into.is_empty() { 0 } else { 2 }).await?;
         let count =

@@ -8,7 +8,8 @@ use std::task::Poll;
 use super::call::restrict_value;
 use super::frame::{CallFrame, ResultRows};
 use crate::context::execution::ExecContext;
-use crate::context::routines::TransactionControl;
+use crate::context::modes::Modes;
+use crate::context::routines::{TransactionControl, TransactionRequest};
 use crate::ddl;
 use crate::execute::constraint_modes::set_constraints;
 use crate::execute::explain::explain;
@@ -17,6 +18,7 @@ use crate::execute::row_id::changed_too_often;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_parser::ast::{
     CreateTableAs, Explain, Expr, Name, Runner, SetBody, Setting, SettingScope, Statement,
+    TransactionModes,
 };
 use shardforge_planner::bind::rules_in;
 use shardforge_value::datum::Datum;
@@ -63,6 +65,19 @@ impl CallFrame {
                     .await?;
                 self.add_cursor(own.name.text.clone(), result, own.scroll)?;
                 context.open.volatile.forbid_repeat();
+            }
+            Statement::Fetch(own) => {
+                return self
+                    .fetch_from(&own.name.text, own.direction, if own.is_move { 0 } else { keep })
+                    .await;
+            }
+            Statement::CloseCursor(Some(name)) => self.close(&name.text)?,
+            Statement::SetTransaction(modes) => {
+                if self.changed_modes(modes)? != context.settings().modes {
+                    return Err(SqlError::unsupported(
+                        "SET TRANSACTION where COMMIT is not allowed",
+                    ));
+                }
             }
             Statement::Execute { name, args } => {
                 return self.execute_prepared((name, args), None, keep, context).await;
@@ -138,12 +153,22 @@ impl CallFrame {
             .map_err(SqlError::without_position)
     }
 
+    /// Returns the modes that SET TRANSACTION would give the transaction. Fails with 25001 if it is too late for them.
+    pub(super) fn changed_modes(&self, requested: &TransactionModes) -> Result<Modes, SqlError> {
+        let has_begun = !self.context.open.routines.borrow().is_fresh;
+        self.context.settings().modes.changed(requested, has_begun, 0 < self.guards)
+    }
+
     /// Runs COMMIT or ROLLBACK. Fails with 2D000 in a transaction block, a function, or a block with handlers.
-    pub(super) async fn end_transaction(&mut self, commits: bool) -> Result<(), SqlError> {
+    pub(super) async fn end_transaction(
+        &mut self,
+        commits: bool,
+        chain: bool,
+    ) -> Result<(), SqlError> {
         let message = match self.control.clone() {
             None => "invalid transaction termination",
             Some(control) if self.guards == 0 => {
-                self.exchange(Some(&control), Some(commits)).await;
+                self.exchange(Some(&control), TransactionRequest::End { commits, chain }).await;
                 return Ok(());
             }
             Some(_) if commits => "cannot commit while a subtransaction is active",
@@ -156,11 +181,11 @@ impl CallFrame {
     pub(super) async fn exchange(
         &mut self,
         control: Option<&TransactionControl>,
-        commits: Option<bool>,
+        request: TransactionRequest,
     ) {
         let Some(control) = control else { return };
         let former = self.context.continue_in(&self.context.child(Rc::from([])));
-        control.request.set(Some((Box::new(former), commits)));
+        control.request.set(Some((Box::new(former), request)));
         // The session finds the request after this poll, and polls again without a wake-up.
         let next = poll_fn(|_| control.reply.take().map_or(Poll::Pending, Poll::Ready)).await;
         self.context.continue_in(&next);

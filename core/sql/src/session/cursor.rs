@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use super::declared::Declared;
+use super::declared::{Declared, SharedCursor};
 use super::prepared::{Portal, PortalState, Prepared, Work};
 use super::run::{Completion, Request, describe};
 use super::session::Session;
@@ -60,8 +60,10 @@ impl Session {
             statement: text,
             is_holdable: declare.hold,
             is_binary: declare.binary,
-            tracking: CursorTracking::begin(&plan.plan.fields, &context)?,
+            tracking: CursorTracking::begin(&plan.plan.fields, &plan.tables, &context)?,
             is_scrollable: declare.scroll != Scroll::No,
+            portal: Default::default(),
+            is_closed: Default::default(),
             created: self.services.clock.now().wall,
         });
         let memory = KeptMemory::new(&self.objects);
@@ -73,7 +75,7 @@ impl Session {
             prepared: Rc::new(prepared),
             parameters: Rc::clone(&request.parameters),
             formats: Formats::All(i16::from(declare.binary)),
-            state: PortalState::Declared(Box::new(cursor)),
+            state: PortalState::Declared(cursor.shared(plan.fields.clone())),
             depth: self.transactions.savepoints.len(),
             sent_rows: 0,
             memory: None,
@@ -94,10 +96,10 @@ impl Session {
         let work = async {
             for portal in portals.values_mut() {
                 if let PortalState::Declared(cursor) = &mut portal.state
-                    && cursor.hold
-                    && !cursor.is_held
+                    && cursor.line.is_holdable
+                    && !cursor.line.tracking.is_held.get()
                 {
-                    cursor.keep().await?;
+                    cursor.enter()?.keep().await?;
                     portal.depth = 0;
                 }
             }
@@ -127,11 +129,15 @@ impl Session {
             is_binary: false,
             tracking: CursorTracking::default(),
             is_scrollable: false,
+            portal: Default::default(),
+            is_closed: Default::default(),
             created: self.services.clock.now().wall,
         });
         let cursor = Declared::new(source, Scroll::No, KeptMemory::new(&self.objects), line);
         if let Some(portal) = self.portals.get_mut(name) {
-            portal.state = PortalState::Declared(Box::new(cursor.after(portal.sent_rows)));
+            portal.state = PortalState::Declared(
+                cursor.after(portal.sent_rows).shared(prepared.fields.clone()),
+            );
         }
         Ok(())
     }
@@ -147,26 +153,19 @@ impl Session {
             return Ok(tag);
         }
         Box::pin(self.declare_portal(name)).await?;
-        let (cursor, prepared, own_formats) = match self.portals.get_mut(name) {
-            Some(portal) if matches!(portal.state, PortalState::Declared(_)) => {
-                let state = std::mem::replace(&mut portal.state, PortalState::Done);
-                (state, Rc::clone(&portal.prepared), portal.formats.clone())
-            }
-            _ => return Err(no_cursor(name)),
+        let Some(Portal { state: PortalState::Declared(cursor), prepared, formats: own, .. }) =
+            self.portals.get(name)
+        else {
+            return Err(no_cursor(name));
         };
-        let PortalState::Declared(mut cursor) = cursor else { return Err(no_cursor(name)) };
+        let (cursor, prepared, own_formats) = (Rc::clone(cursor), Rc::clone(prepared), own.clone());
         if let (None, false, Some(fields)) = (formats, fetch.is_move, &prepared.fields) {
             self.replies.push(ClientReply::RowDescription(describe(fields, &own_formats)));
         }
         let formats = formats.cloned().unwrap_or(own_formats);
         let formats = (!fetch.is_move).then_some(formats);
         let mut output = Output { prepared: &prepared, formats, count: 0 };
-        let result = self.run_fetch(&mut cursor, fetch.direction, &mut output).await;
-        cursor.publish_position();
-        if let Some(portal) = self.portals.get_mut(name) {
-            portal.state = PortalState::Declared(cursor);
-        }
-        result?;
+        self.run_fetch(&cursor, fetch.direction, &mut output).await?;
         self.account_portal(name)?;
         let verb = if fetch.is_move { "MOVE" } else { "FETCH" };
         Ok(format!("{verb} {}", output.count))
@@ -174,50 +173,28 @@ impl Session {
 
     async fn run_fetch(
         &mut self,
-        cursor: &mut Declared,
+        cursor: &SharedCursor,
         direction: FetchDirection,
         output: &mut Output<'_>,
     ) -> Result<(), SqlError> {
-        let inbox = Rc::clone(&self.inbox);
-        let one = match direction {
-            FetchDirection::Forward(0) => cursor.relative(0),
-            FetchDirection::Forward(count) => {
-                return self.run_through(cursor, count, output).await;
+        let (inbox, mut cursor) = (Rc::clone(&self.inbox), cursor.enter()?);
+        loop {
+            let next = cursor.next_rows(direction, output.count);
+            let rows = Self::guarded(&inbox, self.statement_expiry(), next).await?;
+            if rows.is_empty() {
+                self.drop_closed_cursors();
+                return Ok(());
             }
-            FetchDirection::Absolute(number) => {
-                let row = Self::guarded(&inbox, self.statement_expiry(), cursor.absolute(number));
-                let row = row.await?;
-                return self.pass(cursor, row.into_iter().collect(), output).await;
-            }
-            FetchDirection::Relative(distance) => cursor.relative(distance),
-        };
-        let row = Self::guarded(&inbox, self.statement_expiry(), one).await?;
-        self.pass(cursor, row.into_iter().collect(), output).await
+            self.pass(&cursor, rows, output).await?;
+        }
     }
 
-    /// Passes several rows, forwards or backwards.
-    async fn run_through(
-        &mut self,
-        cursor: &mut Declared,
-        count: i64,
-        output: &mut Output<'_>,
-    ) -> Result<(), SqlError> {
-        let inbox = Rc::clone(&self.inbox);
-        let wanted =
-            if count.unsigned_abs() < i64::MAX as u64 { count.unsigned_abs() } else { u64::MAX };
-        while output.count < wanted {
-            let (left, expiry) = (wanted - output.count, self.statement_expiry());
-            let rows = if 0 < count {
-                Self::guarded(&inbox, expiry, cursor.forward(left)).await?
-            } else {
-                Self::guarded(&inbox, expiry, cursor.backward(left)).await?
-            };
-            if rows.is_empty() {
-                break;
-            }
-            self.pass(cursor, rows, output).await?;
+    /// Removes the portals of the cursors that routines have closed.
+    #[inline]
+    pub(super) fn drop_closed_cursors(&mut self) {
+        if self.objects.has_closed_cursors.take() {
+            self.portals.retain(|_, portal| !matches!(&portal.state, PortalState::Declared(own) if own.line.is_closed.get()));
         }
-        Ok(())
     }
 
     /// Sends rows to the client, or only counts them.
@@ -247,15 +224,14 @@ impl Session {
     pub(super) async fn execute_cursor(
         &mut self,
         name: &str,
-        mut cursor: Box<Declared>,
+        cursor: Rc<SharedCursor>,
         rows_max: u32,
     ) -> Result<Completion, SqlError> {
         let portal = self.portals.get(name).map(|p| (Rc::clone(&p.prepared), p.formats.clone()));
         let Some((prepared, formats)) = portal else { return Err(no_cursor(name)) };
         let mut output = Output { prepared: &prepared, formats: Some(formats), count: 0 };
         let count = if rows_max == 0 { i64::MAX } else { i64::from(rows_max) };
-        let result = self.run_through(&mut cursor, count, &mut output).await;
-        cursor.publish_position();
+        let result = self.run_fetch(&cursor, FetchDirection::Forward(count), &mut output).await;
         if let Some(portal) = self.portals.get_mut(name) {
             portal.state = PortalState::Declared(cursor);
         }

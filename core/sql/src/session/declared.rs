@@ -8,14 +8,18 @@
 //! PostgreSQL 15, `pquery.c`: `DoPortalRunFetch`.
 
 use std::collections::VecDeque;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
+
+use futures_util::FutureExt;
 
 use crate::context::execution::ExecContext;
-use crate::context::objects::{CursorLine, KeptMemory};
+use crate::context::objects::{CursorLine, KeptMemory, PortalCursor};
 use crate::execute::cursor::{Cursor, Fetched};
-use crate::execute::run::row_bytes;
+use crate::execute::run::{Pending, bytes_of, row_bytes};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::Scroll;
+use shardforge_kv::step::{Mutex, MutexGuard};
+use shardforge_parser::ast::{FetchDirection, Scroll};
+use shardforge_planner::plan::Field;
 use shardforge_value::datum::Row;
 
 /// Memory of the passed rows that a cursor without SCROLL keeps, in bytes.
@@ -39,10 +43,7 @@ pub(super) struct Declared {
     /// Whether a read has failed or was cancelled. Rows may be lost then.
     has_failed: bool,
     memory: KeptMemory,
-    /// Whether it remains open after its transaction.
-    pub(super) hold: bool,
-    /// Whether its transaction has ended.
-    pub(super) is_held: bool,
+
     line: Rc<CursorLine>,
 }
 
@@ -62,8 +63,7 @@ impl Declared {
             scroll,
             keeps_rows: scroll != Scroll::No,
             memory,
-            hold: line.is_holdable,
-            is_held: false,
+
             has_failed: false,
             line,
         }
@@ -93,15 +93,18 @@ impl Declared {
         while self.read() < number {
             let wanted = (number - self.read()).min(BATCH_ROWS);
             if self.has_failed {
-                let message = format!("portal \"{}\" cannot be run", self.line.name);
-                return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+                return Err(cannot_run(&self.line));
             }
             let Some(source) = &mut self.source else { return Ok(false) };
             self.has_failed = true;
             let fetched = source.next(wanted).await?;
             self.has_failed = false;
             match fetched {
-                Fetched::Rows(rows) => {
+                Fetched::Rows(mut rows) => {
+                    let state = self.context.open.routines.borrow();
+                    rows.retain(|row| {
+                        !self.line.tracking.skips(row, state.replacements.as_deref())
+                    });
                     self.memory.add(rows.iter().map(|row| row_bytes(row)).sum())?;
                     self.rows.extend(rows);
                 }
@@ -114,7 +117,7 @@ impl Declared {
     /// Drops the rows before the current one if the cursor does not have to return to them.
     fn trim(&mut self) {
         if self.scroll == Scroll::Unspecified && HISTORY_BYTES_MAX < self.memory.bytes() {
-            self.keeps_rows &= self.is_held;
+            self.keeps_rows &= self.line.tracking.is_held.get();
         }
         while !self.keeps_rows
             && self.dropped + 1 < self.position
@@ -155,13 +158,36 @@ impl Declared {
         self.rows.get(usize::try_from(at).ok()?).cloned()
     }
 
-    /// Makes the current row that of WHERE CURRENT OF.
-    pub(super) fn publish_position(&self) {
+    /// Returns the next rows of a FETCH that has returned `count` so far. Returns none at its end.
+    pub(super) async fn next_rows(
+        &mut self,
+        direction: FetchDirection,
+        count: u64,
+    ) -> Result<Vec<Row>, SqlError> {
+        let rows = match direction {
+            FetchDirection::Forward(all @ 1..) => self.forward(all.unsigned_abs() - count).await,
+            FetchDirection::Forward(all @ ..=-1) => self.backward(all.unsigned_abs() - count).await,
+            _ if 0 < count => Ok(Vec::new()),
+            FetchDirection::Absolute(number) => self.absolute(number).await.map(Vec::from_iter),
+            FetchDirection::Forward(distance) | FetchDirection::Relative(distance) => {
+                self.relative(distance).await.map(Vec::from_iter)
+            }
+        };
         self.line.tracking.set_current(self.current().as_ref());
+        rows
+    }
+
+    /// Makes the cursor available to routines.
+    pub(super) fn shared(self, fields: Option<Rc<[Field]>>) -> Rc<SharedCursor> {
+        let own =
+            Rc::new(SharedCursor { line: Rc::clone(&self.line), fields, cursor: Mutex::new(self) });
+        let weak: Weak<SharedCursor> = Rc::downgrade(&own);
+        own.line.portal.get_or_init(|| weak);
+        own
     }
 
     /// Returns the next rows, at most `count` and not more than a batch. Returns none at the end.
-    pub(super) async fn forward(&mut self, count: u64) -> Result<Vec<Row>, SqlError> {
+    async fn forward(&mut self, count: u64) -> Result<Vec<Row>, SqlError> {
         let count = count.min(BATCH_ROWS);
         self.read_to(self.position + count).await?;
         let mut rows = Vec::new();
@@ -172,7 +198,7 @@ impl Declared {
     }
 
     /// As [`Self::forward`], in the other direction.
-    pub(super) async fn backward(&mut self, count: u64) -> Result<Vec<Row>, SqlError> {
+    async fn backward(&mut self, count: u64) -> Result<Vec<Row>, SqlError> {
         let mut rows = Vec::new();
         while (rows.len() as u64) < count.min(BATCH_ROWS)
             && 0 < self.position
@@ -184,7 +210,7 @@ impl Declared {
     }
 
     /// Moves to the row with this number, counted from the end if it is negative, and returns it.
-    pub(super) async fn absolute(&mut self, number: i64) -> Result<Option<Row>, SqlError> {
+    async fn absolute(&mut self, number: i64) -> Result<Option<Row>, SqlError> {
         let distance = number.unsigned_abs();
         let target = if number < 0 {
             self.go_to(u64::MAX).await?;
@@ -199,7 +225,7 @@ impl Declared {
     }
 
     /// Moves to the row at this distance and returns it.
-    pub(super) async fn relative(&mut self, distance: i64) -> Result<Option<Row>, SqlError> {
+    async fn relative(&mut self, distance: i64) -> Result<Option<Row>, SqlError> {
         match distance {
             0 => Ok(self.current()),
             _ => {
@@ -220,10 +246,56 @@ impl Declared {
     /// Keeps the cursor open after its transaction.
     pub(super) async fn keep(&mut self) -> Result<(), SqlError> {
         self.read_to(u64::MAX).await?;
-        self.is_held = true;
         self.line.tracking.is_held.set(true);
         Ok(())
     }
+}
+
+/// A cursor that the session and its routines move.
+pub(super) struct SharedCursor {
+    pub(super) line: Rc<CursorLine>,
+    fields: Option<Rc<[Field]>>,
+    cursor: Mutex<Declared>,
+}
+
+impl SharedCursor {
+    /// Returns the cursor. Fails with 55000 in a routine that its own query has called.
+    pub(super) fn enter(&self) -> Result<MutexGuard<'_, Declared>, SqlError> {
+        self.cursor.lock().now_or_never().ok_or_else(|| cannot_run(&self.line))
+    }
+}
+
+impl PortalCursor for SharedCursor {
+    fn fields(&self) -> &[Field] {
+        self.fields.as_deref().unwrap_or_default()
+    }
+
+    fn is_running(&self) -> bool {
+        self.enter().is_err()
+    }
+
+    fn fetch(&self, direction: FetchDirection, keep: usize) -> Pending<'_, (u64, Vec<Row>)> {
+        Box::pin(async move {
+            let (mut cursor, mut count, mut kept) = (self.enter()?, 0, Vec::new());
+            let mut memory = KeptMemory::new(&cursor.context.facts.objects);
+            while let mut rows = cursor.next_rows(direction, count).await?
+                && !rows.is_empty()
+            {
+                count += rows.len() as u64;
+                cursor.context.tick(rows.len()).await;
+                rows.truncate(keep - kept.len());
+                rows.iter_mut().for_each(|row| row.truncate(self.fields().len()));
+                memory.add(bytes_of(&rows))?;
+                kept.extend(rows);
+            }
+            Ok((count, kept))
+        })
+    }
+}
+
+fn cannot_run(line: &CursorLine) -> SqlError {
+    let message = format!("portal \"{}\" cannot be run", line.name);
+    SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
 fn forward_only() -> SqlError {

@@ -542,7 +542,7 @@ impl Session {
             for portal in portals.values_mut() {
                 match &mut portal.state {
                     PortalState::Running(cursor) => cursor.finish_reading().await?,
-                    PortalState::Declared(cursor) => cursor.finish_reading().await?,
+                    PortalState::Declared(cursor) => cursor.enter()?.finish_reading().await?,
                     PortalState::Fresh | PortalState::Done => {}
                 }
             }

@@ -59,7 +59,7 @@ impl Session {
         let Some(portal) = self.portals.get_mut(name) else { return Ok(()) };
         let running = match &portal.state {
             PortalState::Running(cursor) => cursor.size_bytes(),
-            PortalState::Declared(cursor) => cursor.source_bytes(),
+            PortalState::Declared(cursor) => cursor.enter()?.source_bytes(),
             PortalState::Fresh | PortalState::Done => 0,
         };
         let is_counted = portal.prepared.memory.borrow().is_some();

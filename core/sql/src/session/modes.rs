@@ -44,27 +44,11 @@ impl Session {
     /// Changes the modes of the open transaction block.
     fn change_modes(&mut self, requested: &TransactionModes) -> Result<(), SqlError> {
         let old = self.transactions.modes().unwrap_or_else(|| self.default_modes());
-        let new = old.with(requested);
         let has_begun = self.transactions.open.as_ref().is_some_and(|open| open.has_begun());
         let is_nested = !self.transactions.savepoints.is_empty();
-        let becomes_writable = old.read_only && !new.read_only;
-        let message = if new.level != old.level && has_begun {
-            "SET TRANSACTION ISOLATION LEVEL must be called before any query"
-        } else if new.level != old.level && is_nested {
-            "SET TRANSACTION ISOLATION LEVEL must not be called in a subtransaction"
-        } else if becomes_writable && is_nested {
-            "cannot set transaction read-write mode inside a read-only transaction"
-        } else if becomes_writable && has_begun {
-            "transaction read-write mode must be set before any query"
-        } else if requested.deferrable.is_some() && is_nested {
-            "SET TRANSACTION [NOT] DEFERRABLE cannot be called within a subtransaction"
-        } else if requested.deferrable.is_some() && has_begun {
-            "SET TRANSACTION [NOT] DEFERRABLE must be called before any query"
-        } else {
-            self.transactions.enter(Block::Explicit, Some(new));
-            return Ok(());
-        };
-        Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message))
+        self.transactions
+            .enter(Block::Explicit, Some(old.changed(requested, has_begun, is_nested)?));
+        Ok(())
     }
 
     pub(super) fn set_session_transaction(

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 
-use super::declared::Declared;
+use super::declared::SharedCursor;
 use super::run::describe;
 use crate::context::objects::{KeptMemory, PreparedLine};
 use crate::context::telemetry::StatementCounters;
@@ -99,7 +99,7 @@ pub(super) enum PortalState {
     /// There may be further rows.
     Running(Box<Cursor>),
     /// An SQL cursor.
-    Declared(Box<Declared>),
+    Declared(Rc<SharedCursor>),
     /// Completed.
     Done,
 }

@@ -7,7 +7,9 @@ use std::task::Poll;
 use super::run::{Completion, Request, describe};
 use super::session::Session;
 use crate::context::execution::ExecContext;
-use crate::context::routines::TransactionControl;
+use crate::context::modes::Modes;
+use crate::context::routine_state::RoutineCursor;
+use crate::context::routines::{TransactionControl, TransactionRequest};
 use crate::context::transaction::OpenTransaction;
 use crate::context::wire::{Encoder, Formats};
 use crate::ddl;
@@ -15,6 +17,7 @@ use crate::execute::cursor::Cursor;
 use crate::execute::planned::plain;
 use crate::execute::run::Pending;
 use crate::protocol::ClientReply;
+use shardforge_base::border::Critical;
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::{Fetch, Statement};
 use shardforge_planner::plan::Field;
@@ -64,6 +67,7 @@ impl Session {
         let (control, inbox) = (Rc::new(TransactionControl::default()), Rc::clone(&self.inbox));
         context.nesting.control.set(Some(Rc::clone(&control)));
         let (mut open, mut result) = (Rc::clone(&context.open), None);
+        let first_modes = self.default_modes();
         loop {
             let next = poll_fn(|task| match work.as_mut().poll(task) {
                 Poll::Ready(done) => {
@@ -80,20 +84,45 @@ impl Session {
                 context.nesting.control.take();
                 return result;
             }
-            if let Some((_, Some(commits))) = request {
-                if commits {
-                    self.commit_block().await?;
-                } else {
-                    self.transactions.abort(&self.services, self.transactions.block).await;
-                    self.settings.transaction_ended(false);
+            match request.map(|(_, own)| own) {
+                Some(TransactionRequest::End { commits, chain }) => {
+                    let modes = self.transactions.modes().unwrap_or(first_modes);
+                    if commits {
+                        self.commit_block().await?;
+                    } else {
+                        self.transactions.abort(&self.services, self.transactions.block).await;
+                        self.settings.transaction_ended(false);
+                    }
+                    *has_ended = true;
+                    self.transactions.began = self.services.clock.now().mono;
+                    open = self
+                        .begin_in_procedure(if chain { modes } else { self.default_modes() })
+                        .await?;
                 }
-                *has_ended = true;
-                self.transactions.began = self.services.clock.now().mono;
-                open = self.open_transaction(false).await?;
+                Some(TransactionRequest::Set(modes)) if open.routines.borrow().is_fresh => {
+                    // The isolation level of an open transaction cannot be changed.
+                    let notifications = open.notifications().take();
+                    self.transactions.open = None;
+                    Critical::new(open.abort(&self.services)).await;
+                    open = self.begin_in_procedure(modes).await?;
+                    open.notifications().replace(notifications);
+                }
+                Some(TransactionRequest::Set(modes)) => {
+                    self.transactions.set_modes(modes);
+                    open.read_only.set(modes.read_only);
+                }
+                Some(TransactionRequest::Continue) | None => {}
             }
             self.flow_guarded().await?;
             control.reply.set(Some(self.context(&open, &Rc::from([]))));
         }
+    }
+
+    async fn begin_in_procedure(&mut self, modes: Modes) -> Result<Rc<OpenTransaction>, SqlError> {
+        self.transactions.set_modes(modes);
+        let open = self.open_transaction(false).await?;
+        open.routines.borrow_mut().is_fresh = true;
+        Ok(open)
     }
 
     /// Returns the columns of the cursor that a routine has opened under a name.
@@ -115,10 +144,8 @@ impl Session {
         else {
             return Ok(None);
         };
-        let (result, places) = match open.routines.borrow_mut().cursors().get_mut(name) {
-            Some(cursor) => (Rc::clone(&cursor.result), cursor.advance(fetch.direction)?),
-            None => return Ok(None),
-        };
+        let moved = open.routines.borrow_mut().advance(name, fetch.direction)?;
+        let Some((RoutineCursor { result, .. }, places)) = moved else { return Ok(None) };
         let count = places.len();
         if fetch.is_move {
             return Ok(Some(format!("MOVE {count}")));

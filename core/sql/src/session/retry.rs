@@ -45,7 +45,7 @@ impl Session {
         let mut failures = Failures::default();
         loop {
             let (mark, notifications) = (self.replies.mark(), self.mark_notifications());
-            let (writes, advisory_calls) = (self.write_count(), self.advisory.calls());
+            let (writes, effects) = (self.write_count(), self.effects());
             let (undoable, savepoint) =
                 (self.undoable(request), self.transactions.savepoints.len());
             if let Some(open) = &undoable {
@@ -81,9 +81,8 @@ impl Session {
             let statement = request.prepared.statement.as_ref();
             let repeats = statement.map_or(Repeats::Never, |own| own.properties().repeats);
             is_undone |= repeats == Repeats::Statement && writes == self.write_count();
-            // A repeated statement would change the session's advisory locks once more.
-            let has_effects = self.objects.has_ended_transaction.take()
-                || self.advisory.calls() != advisory_calls;
+            let has_effects =
+                self.objects.has_ended_transaction.take() || self.effects() != effects;
             // The notices before an error that is no conflict are sent.
             let is_final = !error.state.as_str().starts_with("40") && self.has_notices;
             let may_repeat =
@@ -102,6 +101,11 @@ impl Session {
                 return Err(error);
             }
         }
+    }
+
+    /// Counts the uses of the session's advisory locks and cursors. A repeated statement would change them once more.
+    fn effects(&self) -> u64 {
+        self.advisory.calls() + self.objects.cursor_uses.get()
     }
 
     /// Returns the result of the first attempt, if the fast path can run the statement.

@@ -309,6 +309,7 @@ impl Session {
 
     /// Sends the notices of a statement, and adopts the settings that it has changed.
     pub(super) fn conclude(&mut self, context: &ExecContext) -> Result<(), SqlError> {
+        self.drop_closed_cursors();
         self.send_notices(context);
         for change in context.take_setting_changes() {
             // The transaction of a single statement can still fail, too.

@@ -54,6 +54,7 @@ impl Session {
             return Err(self.end_of(Signal::Stopped));
         }
         let services = Rc::clone(&self.services);
+        self.drop_closed_cursors();
         self.audit_error(&error);
         self.objects.audit.pace_denials(&services).await;
         self.transactions.journal.end();
@@ -92,7 +93,7 @@ impl Session {
     /// Drops the cursors of the transaction. The portals of a failed block keep their names until it ends.
     fn stop_portals(&mut self, keeps_names: bool) {
         self.portals.retain(|_, portal| match &portal.state {
-            PortalState::Declared(cursor) => cursor.is_held,
+            PortalState::Declared(cursor) => cursor.line.tracking.is_held.get(),
             _ => {
                 portal.state = PortalState::Done;
                 keeps_names

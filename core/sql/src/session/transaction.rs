@@ -95,6 +95,11 @@ impl Transactions {
         }
     }
 
+    /// Sets the modes of a procedure's transaction, which has no block.
+    pub(super) fn set_modes(&mut self, modes: Modes) {
+        self.modes = Some(modes);
+    }
+
     /// Returns the modes of the block.
     pub(super) fn modes(&self) -> Option<Modes> {
         self.modes

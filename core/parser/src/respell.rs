@@ -11,6 +11,7 @@ use crate::cursor::{Cursor, Origin, read_text};
 use crate::lexer::{Scan, string_of, tokenize};
 use shardforge_base::error::SqlError;
 use shardforge_base::identifier::quote_ident;
+use shardforge_base::limit;
 
 /// The words that begin a list whose calls give their names to columns or tables.
 const LIST_WORDS: [&str; 5] = ["select", "distinct", "from", "join", "lateral"];
@@ -97,7 +98,8 @@ impl Bracket {
 }
 
 /// Returns a copy of an expression or query. `replace` returns the new text of a part, or `None` to keep it. `tables`
-/// contains, by the position of a table, the byte at which its alias ends and the text for both.
+/// contains, by the position of a table, the byte at which its alias ends and the text for both. In the text for the star
+/// of `(row).*`, a zero character stands for a comma and a copy of `(row).`.
 ///
 /// Returns the text as it is if it cannot be split into tokens.
 pub fn respelled(
@@ -109,6 +111,53 @@ pub fn respelled(
         .unwrap_or_else(|_| text.to_owned())
 }
 
+/// A copy of a text so far.
+#[derive(Default)]
+struct TextCopy<'a> {
+    text: &'a str,
+    new: String,
+    /// The number of bytes of `text` for which `new` stands.
+    copied: usize,
+    /// Where each name and other token begins in `new`.
+    starts: BTreeMap<usize, usize>,
+}
+
+impl TextCopy<'_> {
+    /// Copies the text before some bytes, and replaces these.
+    fn put(&mut self, from: usize, to: usize, new: &str) {
+        self.new.extend([self.text.get(self.copied..from).unwrap_or_default(), new]);
+        self.copied = to;
+    }
+
+    /// Replaces a table, a name or a star that begins with the token `at`.
+    fn put_part(&mut self, scan: &Scan, at: usize, end: usize, new: &str) {
+        if scan.raw(at.wrapping_sub(1)).eq_ignore_ascii_case("table") {
+            return self.put(scan.places[at - 1].bytes.start, end, &format!("SELECT * FROM {new}"));
+        }
+        self.put(scan.places[at].bytes.start, end, "");
+        let copies = new.matches('\0').count();
+        let start = (0 < copies).then(|| self.starts.get(&operand_start(scan, at))).flatten();
+        let row =
+            format!(", {}", start.and_then(|start| self.new.get(*start..)).unwrap_or_default());
+        if 0 < copies && limit::STATEMENT_BYTES_MAX < self.new.len() + copies * row.len() {
+            self.new.push('*'); // the copy could not be parsed
+        } else {
+            self.new.push_str(&new.replace('\0', &row));
+        }
+    }
+}
+
+/// Returns the first token of the value whose field is the token `field`.
+fn operand_start(scan: &Scan, field: usize) -> usize {
+    let mut depth = 0;
+    let is_first = |at: &usize| {
+        let token = scan.raw(*at);
+        depth += i32::from(matches!(token, ")" | "]")) - i32::from(matches!(token, "(" | "["));
+        depth == 0 && !matches!(token, "." | "[") && scan.raw(at.wrapping_sub(1)) != "."
+    };
+    (0..field).rfind(is_first).unwrap_or(0)
+}
+
 fn copy(
     cursor: &mut Cursor,
     text: &str,
@@ -116,36 +165,28 @@ fn copy(
     mut replace: impl FnMut(TextPart<'_>) -> Option<String>,
 ) -> String {
     let scan = cursor.scan;
-    let (mut out, mut copied) = (String::with_capacity(text.len()), 0);
-    let mut put = |from: usize, to: usize, new: &str| {
-        out.extend([text.get(copied..from).unwrap_or_default(), new]);
-        copied = to;
-    };
+    let mut out = TextCopy { text, ..TextCopy::default() };
     let (mut brackets, mut former_name) = (vec![Bracket::default()], None);
     let mut aliases = BTreeMap::<usize, String>::new();
     loop {
         let first = cursor.index();
         if let Some(alias) = aliases.remove(&first) {
             let end = scan.places[first - 1].bytes.end;
-            put(end, end, &format!(" AS {alias}"));
+            out.put(end, end, &format!(" AS {alias}"));
         }
         if cursor.at_end() {
             break;
         }
         let (bytes, before) = (scan.places[first].bytes.clone(), scan.raw(first.wrapping_sub(1)));
+        out.starts.insert(first, out.new.len() + bytes.start.saturating_sub(out.copied));
         let follows = |word: &str| before.eq_ignore_ascii_case(word);
         if let Some((end, new)) = tables.get(&scan.position(first)) {
-            match follows("table") {
-                true => {
-                    put(scan.places[first - 1].bytes.start, *end, &format!("SELECT * FROM {new}"))
-                }
-                false => put(bytes.start, *end, new),
-            }
+            out.put_part(scan, first, *end, new);
             cursor.seek(scan.places.partition_point(|own| own.bytes.start < *end).max(first + 1));
             continue;
         }
         if let Some(alias) = track(&mut brackets, scan, first, former_name.take()) {
-            put(bytes.end, bytes.end, &format!(" AS {alias}"));
+            out.put(bytes.end, bytes.end, &format!(" AS {alias}"));
         }
         let Some(name) = name_at(cursor) else {
             let value = string_of(&cursor.parser.token_at(first).token);
@@ -153,7 +194,7 @@ fn copy(
             if let Some(new) =
                 replace(part.unwrap_or(TextPart::Symbol(scan.position(first), scan.raw(first))))
             {
-                put(bytes.start, bytes.end, &new);
+                out.put(bytes.start, bytes.end, &new);
             }
             continue;
         };
@@ -165,7 +206,7 @@ fn copy(
             false => TextPart::Name(&name),
         };
         let Some(new) = replace(part) else { continue };
-        put(bytes.start, scan.places[cursor.index() - 1].bytes.end, &new);
+        out.put(bytes.start, scan.places[cursor.index() - 1].bytes.end, &new);
         let old = quote_ident(&name.name().text);
         let begins_item = bracket.is_list && (follows(",") || LIST_WORDS.into_iter().any(follows));
         let is_same = new == old || new.ends_with(&format!(".{old}"));
@@ -177,8 +218,8 @@ fn copy(
         former_name =
             (matches!(part, TextPart::Function(_)) && begins_item && !is_same).then_some(old);
     }
-    put(text.len(), text.len(), "");
-    out
+    out.put(text.len(), text.len(), "");
+    out.new
 }
 
 /// Returns the token after the present item of a select list, and the name of its column. Returns `None` unless a type or

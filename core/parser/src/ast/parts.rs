@@ -12,10 +12,10 @@ impl Expr {
     }
 
     /// Creates `(self).*`. Its field has an empty name.
-    pub fn all_fields(self) -> Self {
+    pub fn all_fields(self, star: u32) -> Self {
         let position = self.position;
         Self {
-            kind: ExprKind::Field { operand: Box::new(self), field: Name::new("", true, position) },
+            kind: ExprKind::Field { operand: Box::new(self), field: Name::new("", true, star) },
             position,
         }
     }

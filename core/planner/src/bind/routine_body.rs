@@ -18,7 +18,7 @@ use shardforge_base::budget;
 use shardforge_base::error::SqlError;
 use shardforge_base::identifier::quote_ident;
 use shardforge_parser::TableMention;
-use shardforge_parser::ast::{ExprKind, Name, ObjectName, SelectItem, Statement};
+use shardforge_parser::ast::{self, ExprKind, Name, ObjectName, SelectItem, Statement};
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::RowType;
@@ -74,6 +74,8 @@ pub struct BodyReferences {
     /// By the position of a name: the name, or `None` for a star, and a text that has its meaning now. No alias can give the columns
     /// of a target or the fields of a row their former names.
     pub spellings: BTreeMap<u32, (Option<ObjectName>, String)>,
+    /// By a position from which the next star is that of `(row).*`: the present texts of the fields for which it stands.
+    pub fields: BTreeMap<u32, Vec<String>>,
 }
 
 /// Returns the references of a resolved body, or `None` if it cannot be bound.
@@ -216,13 +218,52 @@ impl Binder<'_> {
         });
     }
 
+    /// Lets `(row).*` keep its fields in the present text. `names` are those that the fields of `ty` had.
+    pub(super) fn respell_fields(
+        &self,
+        row: &ast::Expr,
+        ty: &RowType,
+        names: &[Option<String>],
+        is_item: bool,
+    ) {
+        let Some(mut all) = self.references() else { return };
+        let (row, position) = match &row.kind {
+            ExprKind::Field { operand, field } => (&**operand, field.position),
+            _ => (row, row.position),
+        };
+        // The row of a table in scope has only the former columns. An alias gives them their names, unless the table is a target.
+        let table = match &row.kind {
+            ExprKind::Column(parts) => parts.last().map(|own| &own.text),
+            _ => None,
+        };
+        let depth = table
+            .and_then(|name| self.levels.iter().rposition(|own| own.scope.has_table(None, name)));
+        let present = |at: usize, former: &str| {
+            let Some((table, depth)) = table.zip(depth) else { return Some(&ty.fields[at].0) };
+            self.name_now(
+                self.levels[depth].scope.of_table(None, table).find(|own| own.name == former)?,
+                depth,
+            )
+        };
+        let fields = names.iter().enumerate().filter_map(|(at, former)| {
+            let former = former.as_ref()?;
+            Some(match present(at, former).unwrap_or(former) {
+                now if is_item && now != former => {
+                    format!("{} AS {}", quote_ident(now), quote_ident(former))
+                }
+                now => quote_ident(now),
+            })
+        });
+        all.fields.insert(position, fields.collect());
+    }
+
     /// Whether a new column of a target could be found by a name without a qualifier.
     pub(super) fn sees_target(&self) -> bool {
         self.levels.iter().any(|level| !level.targets.is_empty())
     }
 
-    /// Returns a text that refers to a column of the level `depth` now.
-    pub(super) fn present_name(&self, column: &ScopeColumn, depth: usize) -> Option<String> {
+    /// Returns the name that a column of the level `depth` has in the present text.
+    fn name_now<'s>(&'s self, column: &'s ScopeColumn, depth: usize) -> Option<&'s String> {
         let mut name = &column.name;
         if column.table.as_ref().is_some_and(|own| self.levels[depth].targets.contains(own)) {
             name = self
@@ -232,6 +273,12 @@ impl Binder<'_> {
                 .columns_by_id(column.table_oid)?
                 .remove(&(column.attnum - 1).cast_unsigned())?;
         }
+        Some(name)
+    }
+
+    /// Returns a text that refers to a column of the level `depth` now.
+    pub(super) fn present_name(&self, column: &ScopeColumn, depth: usize) -> Option<String> {
+        let name = self.name_now(column, depth)?;
         // A key of ON CONFLICT has no qualifier.
         Some(
             column

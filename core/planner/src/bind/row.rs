@@ -49,7 +49,8 @@ impl Binder<'_> {
                 all.push(item.clone());
                 continue;
             }
-            let mut names = Vec::from_iter(self.fields_of(item)?.into_iter().map(|own| own.0));
+            let mut names =
+                Vec::from_iter(self.fields_of(item, false)?.into_iter().map(|own| own.0));
             // A repeated name would find the first field with that name.
             let mut seen = std::collections::BTreeSet::new();
             for (at, name) in names.iter_mut().enumerate() {
@@ -78,14 +79,20 @@ impl Binder<'_> {
         names.len() == 1 && columns.next().is_some_and(|own| own.is_whole)
     }
 
-    /// Binds a composite value, and returns its fields with their names.
-    pub(super) fn fields_of(&mut self, expr: &ast::Expr) -> Result<Vec<(String, Typed)>, SqlError> {
+    /// Binds a composite value, and returns its fields with their names. `is_item` means that they become columns of a result.
+    pub(super) fn fields_of(
+        &mut self,
+        expr: &ast::Expr,
+        is_item: bool,
+    ) -> Result<Vec<(String, Typed)>, SqlError> {
         let value = self.owner_of_fields(expr)?;
         let DataType::Row(ty) = &value.ty else {
             let message = format!("type {} is not composite", value.ty);
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
         };
-        let fields = self.expanded_names(ty).into_iter().zip(parts(&value));
+        let names = self.expanded_names(ty);
+        self.respell_fields(expr, ty, &names, is_item);
+        let fields = names.into_iter().zip(parts(&value));
         Ok(fields.filter_map(|(name, field)| Some((name?, field))).collect())
     }
 

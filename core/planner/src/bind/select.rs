@@ -155,7 +155,7 @@ impl Binder<'_> {
         let mut out = Items { values: Vec::new(), fields: Vec::new() };
         for item in items {
             if let Some(row) = self.expanded(item) {
-                for (name, value) in self.within(clause, |binder| binder.fields_of(&row))? {
+                for (name, value) in self.within(clause, |binder| binder.fields_of(&row, true))? {
                     out.fields.push(self.field(name, &value));
                     out.values.push(value);
                 }

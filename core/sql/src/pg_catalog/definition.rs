@@ -323,6 +323,11 @@ fn changed_parts(
             .filter(|own| own.1.1 == '*')
             .map(|(position, (at, _))| (position, at + 1)),
     );
+    for (position, fields) in all.fields.into_iter().filter(|own| !own.1.is_empty()) {
+        parts.extend(
+            stars.range(position..).next().map(|(star, end)| (*star, (*end, fields.join("\0")))),
+        );
+    }
     for (position, (name, new)) in all.spellings {
         is_changed |= name.as_ref().is_some_and(|own| 2 < own.parts.len());
         match name {

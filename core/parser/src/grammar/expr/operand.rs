@@ -41,13 +41,14 @@ pub(super) fn operand(cursor: &mut Cursor) -> Result<Expr, SqlError> {
 /// Parses `.field`, `.*`, `[index]` or `[low:high]`.
 fn part(cursor: &mut Cursor, operand: Box<Expr>, position: u32) -> Result<Expr, SqlError> {
     if cursor.eat_token(&Token::Period) {
+        let star = cursor.position();
         if !cursor.eat_token(&Token::Mul) {
             return Ok(Expr {
                 kind: ExprKind::Field { operand, field: cursor.label()? },
                 position,
             });
         }
-        return Ok(operand.all_fields());
+        return Ok(operand.all_fields(star));
     }
     let bound = |cursor: &mut Cursor, end: Token| {
         (cursor.peek() != Some(&end)).then(|| cursor.expr().map(Box::new)).transpose()

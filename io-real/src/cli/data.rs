@@ -14,7 +14,8 @@ use crate::backup::transfer;
 use crate::security::Fallible;
 
 const OPTIONS: &str = "-c statement_timeout=0 -c transaction_timeout=0 -c idle_session_timeout=0 \
-    -c idle_in_transaction_session_timeout=0 -c search_path=pg_catalog";
+    -c idle_in_transaction_session_timeout=0 -c search_path=pg_catalog \
+    -c standard_conforming_strings=on";
 
 impl Reach {
     /// Opens a superuser's session that reads the newest state, whatever the node's default is.

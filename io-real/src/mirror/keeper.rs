@@ -148,6 +148,7 @@ async fn inspect(
     // No function of a role may take the place of a built-in one.
     let settings = [
         ("search_path", "pg_catalog"),
+        ("standard_conforming_strings", "on"),
         ("default_transaction_read_only", "on"),
         ("statement_timeout", "10min"),
     ];

@@ -4,6 +4,7 @@ use super::fill::{self, Filling};
 use super::index_job;
 use super::inherit::{self, Recursion};
 use super::{lock, names};
+use crate::context::current_row::check_no_cursor;
 use crate::context::execution::ExecContext;
 use crate::protocol::NoticeSeverity;
 use crate::store::rows::{self, Locked};
@@ -34,6 +35,7 @@ pub(super) async fn create_index(
         return names::skip_or_fail(context, names::exists_already(name), true);
     };
     let (catalog, table) = (context.open.catalog().await?, &locked.value);
+    check_no_cursor(context, table, "CREATE INDEX")?;
     let (columns, options) = super::index::describe(create, table, context)?;
     let has_entries = options.is_built();
     if !has_entries {

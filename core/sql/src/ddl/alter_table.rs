@@ -67,9 +67,7 @@ pub(super) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
         names::skipped(context, &alter.name);
         return Ok(());
     };
-    if !matches!(alter.actions[..], [RENAMES]) {
-        check_no_cursor(context, &locked.value, "ALTER TABLE")?;
-    }
+    check_no_cursor(context, &locked.value, "ALTER TABLE")?;
     let mut change = TableChange::new(context, locked);
     (change.recursion.only, change.recursion.is_named) = (alter.only, true);
     let mut actions: Vec<&AlterTableAction> = alter.actions.iter().collect();

@@ -100,6 +100,15 @@ pub(super) async fn described(
         .clauses
         .iter()
         .try_for_each(|own| routine_rules::apply(own, &mut new.options, context))?;
+    // The body keeps the meaning that its strings have now, whatever the settings of a caller are.
+    let own =
+        new.options.clauses.settings.iter().find(|own| own.0 == "standard_conforming_strings");
+    let settings =
+        own.map_or(Ok(context.settings()), |own| context.settings().changed(&own.0, Some(&own.1)))?;
+    if let Some(converted) = settings.conforming(&new.options.body).filter(|_| !create.is_standard)
+    {
+        new.options.body = converted.text;
+    }
     routine_rules::check_signature(&new).map(|()| new)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! # Source
 //!
-//! "Lexical Structure" in PostgreSQL's manual. `standard_conforming_strings` is always on.
+//! "Lexical Structure" in PostgreSQL's manual. `standard_conforming_strings` is assumed to be on.
 
 /// What ends within a line.
 #[derive(Debug, Eq, PartialEq)]

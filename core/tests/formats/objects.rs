@@ -34,7 +34,8 @@ use shardforge_core::value::terms::TermKind;
 use shardforge_core::value::types::DataType;
 use shardforge_core::value::types::datetime::Zone;
 
-const RULES: TypeRules = TypeRules { precision: Some(3), domain: Some(16_440), collation: None };
+const RULES: TypeRules =
+    TypeRules { precision: Some(TimePrecision(3)), domain: Some(16_440), collation: None };
 
 /// Returns the case of a descriptor whose texts have resolutions from version `first_resolved` on.
 pub(crate) fn with_texts<D: Described + HasStoredSql + Debug + PartialEq + 'static>(

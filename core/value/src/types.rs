@@ -18,6 +18,7 @@ pub mod interval;
 pub mod json;
 pub mod numeric;
 pub(crate) mod padding;
+pub mod precision;
 mod properties;
 pub mod record;
 mod type_names;

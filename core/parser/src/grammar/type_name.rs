@@ -52,7 +52,7 @@ pub(super) fn interval_fields(cursor: &mut Cursor) -> Result<Vec<i64>, SqlError>
     };
     let has_digits =
         cursor.peek_is_open() && (INTERVAL_FIELDS[last] == "second" || cursor.is_stored());
-    let digits = if has_digits { cursor.enclosed(Cursor::integer)? } else { 6 };
+    let digits = if has_digits { cursor.enclosed(Cursor::integer)? } else { -1 };
     Ok(vec![digits, first as i64, last as i64])
 }
 
@@ -82,7 +82,10 @@ fn standard(cursor: &mut Cursor, word: &str) -> Result<Option<(String, Vec<i64>)
     }
     match word {
         "double" if cursor.eat_all(&["double", "precision"]) => plain("float8", Vec::new()),
-        "national" => Err(cursor.unsupported("NATIONAL CHARACTER")),
+        "national" if matches!(cursor.keyword_at(1), "char" | "character") => {
+            cursor.skip(1);
+            standard(cursor, "nchar")
+        }
         "float" => {
             cursor.skip(1);
             float(cursor)

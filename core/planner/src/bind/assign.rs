@@ -64,7 +64,7 @@ impl Binder<'_> {
                     let value = self.within(Clause::Update, |binder| {
                         binder.assigned(&assignment.value, &mut row)
                     })?;
-                    self.assign(value, &column.ty, &column.name)?
+                    self.assign_column(value, column)?
                 }
             };
             bound.push((ordinal, value));

@@ -303,6 +303,10 @@ impl Binder<'_> {
                 let expr = Expr::Array { element: (**element).clone(), items: cast };
                 return Ok(Typed::new(expr, to, position));
             }
+            (_, DataType::Interval) => {
+                let value = self.expr(operand)?;
+                self.with_interval_fields(value, &to, self.type_rules(ty))?
+            }
             _ => self.expr(operand)?,
         };
         let from = value.ty.clone();
@@ -331,9 +335,6 @@ impl Binder<'_> {
         ty: &TypeName,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        if let Some(interval) = self.interval_cast(operand, ty, position)? {
-            return Ok(interval);
-        }
         let (value, rules) = (self.cast(operand, ty, position)?, self.type_rules(ty));
         let expr = super::types::restricted_row(value.expr, &value.ty);
         Ok(Typed { expr: restricted(expr, &value.ty, rules), rules, ..value })

@@ -102,7 +102,7 @@ impl Binder<'_> {
                 }
                 let column = &table.columns[*ordinal];
                 let value = self.within(Clause::Values, |binder| binder.expr(value))?;
-                let value = self.assign(value, &column.ty, &column.name)?;
+                let value = self.assign_column(value, column)?;
                 if takes_value(column, insert.overriding)? {
                     whole[*ordinal] = value;
                 }
@@ -148,7 +148,7 @@ impl Binder<'_> {
                     binder.assign_part(&mut exprs[*ordinal], column, target, value)
                 })?;
             } else if takes_value(column, insert.overriding)? {
-                exprs[*ordinal] = self.assign(value, &column.ty, &column.name)?;
+                exprs[*ordinal] = self.assign_column(value, column)?;
             }
         }
         Ok(LogicalPlan::Project { input: Box::new(bound.plan), exprs })

@@ -1,16 +1,16 @@
-//! Checks literals that are converted when the statement runs, and binds casts to intervals with fields.
+//! Checks literals that are converted when the statement runs, and reads those of intervals with fields.
 
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{self, ExprKind, INTERVAL_FIELDS, Literal, TypeName};
 use shardforge_value::codec::style::IntervalFormat;
 use shardforge_value::datum::Datum;
-use shardforge_value::expr::{EvalContext, Expr, cast, const_fold};
+use shardforge_value::expr::{EvalContext, Expr, cast};
 use shardforge_value::types::DataType;
-use shardforge_value::types::datetime::{Zone, parse_interval_as};
+use shardforge_value::types::datetime::Zone;
+use shardforge_value::types::record::TypeRules;
 
 use super::binder::{Binder, Typed};
 use super::resolution::NameResolver;
-use super::types::restricted;
+use crate::catalog::descriptor::ColumnDescriptor;
 
 impl Binder<'_> {
     /// Fails with the position of a literal whose conversion will fail. Errors that depend on the catalog or the time occur later.
@@ -31,54 +31,48 @@ impl Binder<'_> {
         if is_certain { Err(located(error, text, to, value.position, &context)) } else { Ok(()) }
     }
 
-    /// Binds a cast to a type such as `INTERVAL DAY TO HOUR`. Returns `None` for other types.
-    pub(super) fn interval_cast(
-        &mut self,
-        operand: &ast::Expr,
-        ty: &TypeName,
-        position: u32,
-    ) -> Result<Option<Typed>, SqlError> {
-        let field = |at: i64| INTERVAL_FIELDS.get(at as usize).copied();
-        let (&[digits, first, last], "interval", false) =
-            (&ty.modifiers[..], &*ty.name.name().text, ty.array)
+    /// Reads a string for a type such as `INTERVAL DAY TO HOUR`. Returns other values as they are.
+    pub(super) fn with_interval_fields(
+        &self,
+        value: Typed,
+        ty: &DataType,
+        rules: TypeRules,
+    ) -> Result<Typed, SqlError> {
+        let (Expr::Const(Datum::Text(text), _), DataType::Unknown) = (&value.expr, &value.ty)
         else {
-            return Ok(None);
+            return Ok(value);
         };
-        let (Some(first), Some(last)) = (field(first), field(last)) else { return Ok(None) };
-        let plain = TypeName { modifiers: vec![digits], ..ty.clone() };
-        let constant = |value: Datum, ty| Typed::new(Expr::constant(value), ty, position);
-        let mut value = if let ExprKind::Literal(Literal::String(text)) = &operand.kind {
-            let read = |format| {
-                let value = parse_interval_as(text, format, Some([first, last]));
-                value.map(Datum::Interval).map_err(|error| error.at(operand.position))
-            };
-            let style = self.names.style().filter(|_| !self.resolver.is_stored());
-            let value = read(style.unwrap_or_default().interval)?;
-            if matches!(self.resolver, NameResolver::New { .. })
-                && value != read(IntervalFormat::Postgres)?
-            {
-                return Err(SqlError::unsupported(
-                    "a stored interval with fields whose sign depends on IntervalStyle",
-                )
-                .at(position));
-            }
-            constant(value, DataType::Interval)
-        } else {
-            self.cast(operand, &plain, position)?
+        let precision = rules.precision.or_else(|| self.names.scope()?.catalog.precision_of(rules));
+        let read = |format| {
+            precision
+                .and_then(|own| own.read(ty, text, format))
+                .transpose()
+                .map_err(|error| error.at(value.position))
         };
-        if last != "second" {
-            value = self.built_in_call(
-                "date_trunc",
-                vec![constant(Datum::text(last), DataType::Text), value],
-                position,
-            )?;
+        let style = self.names.style().filter(|_| !self.resolver.is_stored());
+        let interval = read(style.unwrap_or_default().interval)?;
+        if matches!(self.resolver, NameResolver::New { .. })
+            && interval != read(IntervalFormat::Postgres)?
+        {
+            let what = "a stored interval with fields whose sign depends on IntervalStyle";
+            return Err(SqlError::unsupported(what).at(value.position));
         }
-        let expr = restricted(value.expr, &value.ty, self.type_rules(&plain));
-        Ok(Some(Typed {
-            expr: const_fold(expr, &EvalContext::new(&Zone::utc())),
-            rules: Default::default(),
-            ..value
-        }))
+        Ok(interval
+            .map(|own| Typed::new(Expr::constant(own), ty.clone(), value.position))
+            .unwrap_or(value))
+    }
+
+    /// As [`Self::assign`], for the column of a table.
+    #[inline]
+    pub(super) fn assign_column(
+        &mut self,
+        mut value: Typed,
+        column: &ColumnDescriptor,
+    ) -> Result<Expr, SqlError> {
+        if let DataType::Interval = column.ty {
+            value = self.with_interval_fields(value, &column.ty, column.rules)?;
+        }
+        self.assign(value, &column.ty, &column.name)
     }
 }
 

@@ -16,6 +16,7 @@ use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
 use shardforge_value::functions::{self, BindHook, FunctionId};
 use shardforge_value::types::DataType;
+use shardforge_value::types::precision::TimePrecision;
 
 /// Returns the text of an expression over these columns. With `pretty`, only necessary parentheses are printed.
 ///
@@ -219,7 +220,11 @@ impl Printer<'_> {
         };
         match (*function, args) {
             (FunctionId::ROUND_TIME, [value, Expr::Const(Datum::Int4(digits), _)]) => {
-                return cast(value, with_precision(ty, (*digits).into()));
+                let most = if ty.category() == b'D' { 6 } else { 255 };
+                return cast(
+                    value,
+                    with_precision(ty, TimePrecision((*digits).clamp(0, most) as u8)),
+                );
             }
             (FunctionId::SORT_KEY | FunctionId::CHANGE_CASE, _) => {
                 return Err(SqlError::unsupported("COLLATE in the catalog"));

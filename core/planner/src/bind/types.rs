@@ -7,6 +7,7 @@ use shardforge_parser::ast::{ObjectName, TypeName, TypeReference};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::FunctionId;
+use shardforge_value::types::precision::TimePrecision;
 use shardforge_value::types::record::RowType;
 use shardforge_value::types::type_table::oid;
 use shardforge_value::types::{CastContext, DataType, can_cast};
@@ -69,7 +70,9 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
                 .at(name.position))
         }
         (Some(DataType::Array(_)), _) if name.array => {
-            Err(SqlError::unsupported("an array of a domain over an array").at(name.position))
+            Err(SqlError::unsupported("an array of a domain over an array")
+                .at(name.position)
+                .hint("Use an array of a composite type with a field of this domain."))
         }
         (Some(ty), _) if name.array => Ok(DataType::array_of(ty)),
         (Some(ty), _) => Ok(ty),
@@ -156,9 +159,8 @@ pub(super) fn common<'a>(
 pub(super) fn built_in_rules(name: &TypeName) -> Option<TypeRules> {
     let ty = built_in(name).ok()?;
     let is_time = matches!(ty.element().unwrap_or(ty).category(), b'D' | b'T');
-    let digits = name.modifiers.first().filter(|_| is_time);
     Some(TypeRules {
-        precision: digits.map(|digits| (*digits).clamp(0, 6) as u8),
+        precision: TimePrecision::of_modifiers(&name.modifiers).filter(|_| is_time),
         ..TypeRules::default()
     })
 }
@@ -183,10 +185,10 @@ pub fn rules_in(name: &TypeName, names: &dyn Names) -> TypeRules {
 
 /// Applies a precision or a domain to an expression of the base type.
 pub fn restricted(mut expr: Expr, ty: &DataType, rules: TypeRules) -> Expr {
-    if let Some(digits) = rules.precision.filter(|digits| *digits < 6) {
+    if let Some(own) = rules.precision.filter(|own| *own != TimePrecision(6)) {
         expr = Expr::Call {
             function: FunctionId::ROUND_TIME,
-            args: vec![expr, Expr::constant(Datum::Int4(digits.into()))],
+            args: vec![expr, Expr::constant(Datum::Int4(own.0.into()))],
             ty: ty.clone(),
         };
     }
@@ -212,9 +214,9 @@ pub fn restricted_row(expr: Expr, ty: &DataType) -> Expr {
 }
 
 /// Returns the name of a time, timestamp or interval type with a precision.
-pub fn with_precision(ty: &DataType, digits: i64) -> String {
+pub fn with_precision(ty: &DataType, precision: TimePrecision) -> String {
     let mut name = ty.name();
-    name.insert_str(name.find([' ', '[']).unwrap_or(name.len()), &format!("({digits})"));
+    name.insert_str(name.find([' ', '[']).unwrap_or(name.len()), &precision.suffix());
     name
 }
 

@@ -4,6 +4,7 @@ use super::descriptor::ColumnDescriptor;
 use super::objects::{TypeRules, TypeShape};
 use super::snapshot::Catalog;
 use super::stored::StoredSql;
+use shardforge_value::types::precision::TimePrecision;
 
 /// Returns the default of a domain.
 pub fn default_of(rules: TypeRules, catalog: &Catalog) -> Option<StoredSql> {
@@ -32,5 +33,19 @@ impl ColumnDescriptor {
     /// Records that its present default is its own, given that of its domain.
     pub fn keep_default(&mut self, of_domain: Option<&StoredSql>) {
         self.repeats_default = of_domain.is_some() && self.default.as_ref() == of_domain;
+    }
+}
+
+impl Catalog {
+    /// Returns the precision in some rules, or else that of their domain.
+    pub fn precision_of(&self, mut rules: TypeRules) -> Option<TimePrecision> {
+        // A domain is based on an older one, so the chain ends.
+        while let Some(oid) = rules.domain {
+            let TypeShape::Domain(own) = &self.type_by_oid(oid)?.descriptor.shape else {
+                return None;
+            };
+            rules = own.rules;
+        }
+        rules.precision
     }
 }

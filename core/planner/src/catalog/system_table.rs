@@ -3,7 +3,7 @@
 //! A key consists of `table id u32be, index id 0 u32be` and a number (u32be) or a name. Every relation's name
 //! has a row of its own, so two transactions that create the same name conflict.
 
-use super::objects::TypeShape;
+use super::objects::{TypeRules, TypeShape};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -251,6 +251,7 @@ impl Described for TableDescriptor {
         all.field("tuning", 0, &mut self.tuning);
         self.tuning.statistics.iter_mut().enumerate().for_each(|(at, own)| own.properties(at, all));
         all.field("of type", 0, &mut self.of_type);
+        all.feature("interval fields", self.columns.iter().any(|own| own.rules.has_fields()));
         for (at, column) in self.columns.iter_mut().enumerate() {
             all.field("column tuning", at, &mut column.tuning);
             all.field("repeats default", at, &mut column.repeats_default);
@@ -410,8 +411,10 @@ impl Described for TypeDescriptor {
         super::stored::HasStoredSql::text_properties(self, all);
         if let TypeShape::Domain(own) = &mut self.shape {
             all.field("collation", 0, &mut own.collation);
+            all.feature("interval fields", own.rules.has_fields());
         }
         all.field("field rules", 0, &mut self.field_rules);
+        all.feature("interval fields", self.field_rules.iter().any(TypeRules::has_fields));
         all.feature("range type", matches!(self.shape, TypeShape::Range(_)));
     }
 

@@ -273,7 +273,7 @@ async fn set_type(
         let reads = change.new.checks.iter().filter(|check| check.columns.contains(&column.id));
         change.checks.extend(reads.filter(|check| check.valid).map(|check| check.oid));
     }
-    let keeps_precision = column.rules.precision.unwrap_or(6) <= rules.precision.unwrap_or(6);
+    let keeps_precision = keeps_rules;
     let stays_equal = is_plain && keeps_precision && keeps_values(&column.ty, &to);
     check_references(change, column, stays_equal).await?;
     change.context.open.catalog().await?;

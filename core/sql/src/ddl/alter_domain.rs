@@ -174,7 +174,8 @@ async fn apply(
     match change {
         DomainChange::Default(None) => domain.default = None,
         DomainChange::Default(Some(expr)) => {
-            domain.default = default::of_column(expr, &table.columns[0], context).await?
+            let column = ColumnDescriptor { rules: domain.rules, ..table.columns[0].clone() };
+            domain.default = default::of_column(expr, &column, context).await?
         }
         DomainChange::NotNull(is_set) => {
             domain.not_null = *is_set;

@@ -2,6 +2,7 @@
 
 use super::definition::{is_same, resolve};
 use crate::context::execution::ExecContext;
+use crate::context::wire::text_of;
 use crate::execute::planned::PlanFacts;
 use crate::pg_catalog::spelling;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -10,8 +11,10 @@ use shardforge_planner::bind::deparse::{Spelling, quoted};
 use shardforge_planner::bind::{Definer, StoredKind, define, define_into, print};
 use shardforge_planner::catalog::descriptor::ColumnDescriptor;
 use shardforge_planner::catalog::stored::StoredSql;
+use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr as BoundExpr;
 use shardforge_value::types::DataType;
+use shardforge_value::types::precision::TimePrecision;
 
 /// Returns the default of a column, or `None` if it is NULL.
 pub(super) async fn of_column(
@@ -23,6 +26,12 @@ pub(super) async fn of_column(
     let has_modifier = matches!(column.ty, DataType::Varchar(Some(_)) | DataType::Char(Some(_)));
     if is_null(&source.expr) && !has_modifier && column.rules.domain.is_none() {
         return Ok(None);
+    }
+    if let Some(precision) = context.open.catalog().await?.precision_of(column.rules)
+        && let Some(value) = interval(&source.expr, (&column.ty, precision), context)?
+    {
+        let text = quoted(&text_of(&value, &column.ty));
+        return Ok(Some(format!("{text}::interval{}", precision.suffix()).as_str().into()));
     }
     stored(source, column, context).await.map(Some)
 }
@@ -90,7 +99,24 @@ fn printed(
         ExprKind::Literal(Literal::String(text)) => {
             Some(format!("{}::{}", quoted(text), spelling.type_name(ty)))
         }
+        ExprKind::Cast { operand, ty: name }
+            if *ty == DataType::Interval
+                && 1 < name.modifiers.len()
+                && matches!(operand.kind, ExprKind::Literal(_)) =>
+        {
+            None
+        }
         ExprKind::Function(call) if call.bare => Some(call.name.to_string().to_uppercase()),
         _ => print::printed(bound, &[], false, spelling).ok(), // has the form of its bound tree
     }
+}
+
+/// Returns the value of a string for an interval with fields. Returns `None` for other expressions and types.
+pub(super) fn interval(
+    expr: &Expr,
+    (ty, precision): (&DataType, TimePrecision),
+    context: &ExecContext,
+) -> Result<Option<Datum>, SqlError> {
+    let ExprKind::Literal(Literal::String(text)) = &expr.kind else { return Ok(None) };
+    precision.read(ty, text, context.facts.style.interval).transpose()
 }

@@ -7,6 +7,7 @@ use crate::execute::planned::PlanFacts;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{ColumnConstraintKind, ColumnDefinition, Name, ObjectName, TypeName};
 use shardforge_planner::bind::{resolve_type, rules_in};
+use shardforge_planner::catalog::descriptor::ColumnDescriptor;
 use shardforge_planner::catalog::domain_default::default_of;
 use shardforge_planner::catalog::objects::{
     DomainDefinition, TypeDescriptor, TypeRules, TypeShape,
@@ -31,7 +32,7 @@ pub(super) async fn create(
         &base,
         context.open.catalog().await?.domain_collation(rules.domain),
     );
-    let mut declared = table.columns[0].clone();
+    let mut declared = ColumnDescriptor { rules, ..table.columns[0].clone() };
     for setting in &definition.settings {
         super::tuning::set_column(&mut declared, setting, context)
             .map_err(SqlError::without_position)?;
@@ -42,7 +43,7 @@ pub(super) async fn create(
             ColumnConstraintKind::Null => {}
             ColumnConstraintKind::NotNull => not_null = true,
             ColumnConstraintKind::Default(expr) => {
-                default = default::of_column(expr, &table.columns[0], context).await?
+                default = default::of_column(expr, &declared, context).await?
             }
             ColumnConstraintKind::Check(clause) => {
                 let chosen = || {

@@ -98,11 +98,13 @@ pub(super) async fn bound(
         let (ty, name) = (own.key.key_type(table, key.column), own.key.key_name(table, key.column));
         let precision =
             table.columns.get(usize::from(key.column)).and_then(|column| column.rules.precision);
-        let value = restricted(
-            bind_written(expr, StoredKind::Default(ty, &name), &facts)?.0,
-            ty,
-            TypeRules { precision, ..TypeRules::default() },
-        );
+        let value = match precision
+            .map_or(Ok(None), |own| super::default::interval(expr, (ty, own), context))?
+        {
+            Some(own) => shardforge_value::expr::Expr::constant(own),
+            None => bind_written(expr, StoredKind::Default(ty, &name), &facts)?.0,
+        };
+        let value = restricted(value, ty, TypeRules { precision, ..TypeRules::default() });
         Evaluator::of(context).value(&value, &[]).await.map(|value| value.without_padding())
     };
     let end = async |written: &[RangeEnd<Box<Expr>>], word: &str, places: &[u32]| {

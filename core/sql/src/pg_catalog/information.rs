@@ -18,6 +18,7 @@ use shardforge_value::datum::Datum;
 use shardforge_value::datum::Row;
 use shardforge_value::types::DataType;
 use shardforge_value::types::compound::CompoundType;
+use shardforge_value::types::precision::TimePrecision;
 
 pub(super) async fn rows(source: &Source<'_>) -> Vec<Row> {
     match source.view.name {
@@ -409,15 +410,21 @@ fn typed_line(source: &Source<'_>, column: &ColumnDescriptor) -> Line {
         _ if schema.is_some() => "USER-DEFINED".into(),
         _ => ty.base_name(),
     };
+    let precision = source.catalog.precision_of(column.rules);
+    let fields = precision.filter(|own| *ty == DataType::Interval && own.fields().is_some());
     let digits = match ty.category() {
         _ if *ty == DataType::Date => Datum::Int4(0),
-        b'D' | b'T' => Datum::Int4(column.rules.precision.unwrap_or(6).into()),
+        b'D' | b'T' => Datum::Int4(precision.and_then(TimePrecision::digits).unwrap_or(6).into()),
         _ => Datum::Null,
     };
     let line = source
         .line()
         .text("data_type", &kind)
         .text("udt_schema", schema.unwrap_or("pg_catalog"))
+        .set(
+            "interval_type",
+            fields.map_or(Datum::Null, |own| Datum::text(own.suffix().to_uppercase().trim())),
+        )
         .set("datetime_precision", digits);
     match defined(column.rules.domain).filter(|own| Some(own.oid) == column.rules.domain) {
         Some(own) => line

@@ -20,6 +20,7 @@ use shardforge_value::datum::Datum;
 use shardforge_value::functions;
 use shardforge_value::types::DataType;
 use shardforge_value::types::compound::CompoundType;
+use shardforge_value::types::precision::TimePrecision;
 use shardforge_value::types::type_table::{TYPES, oid};
 
 /// Returns the oid of the object with this name. `ty` is a `reg…` type.
@@ -216,7 +217,7 @@ pub(super) fn format_type(context: &ExecContext, oid: Option<u32>, typmod: Optio
             if Some(0) <= typmod
                 && matches!(ty.element().as_ref().unwrap_or(&ty).category(), b'D' | b'T') =>
         {
-            Datum::text(&with_precision(&ty, (typmod.unwrap_or(0) & 0xffff).into()))
+            Datum::text(&with_precision(&ty, TimePrecision::of_typmod(typmod.unwrap_or(0))))
         }
         _ if oid == 0 => Datum::text("-"),
         None => Datum::text("???"),

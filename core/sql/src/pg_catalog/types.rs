@@ -52,7 +52,9 @@ pub(crate) fn layout(ty: &DataType) -> (&'static str, &'static str, u32) {
 pub(super) fn declared(ty: &DataType, rules: TypeRules) -> (u32, i32) {
     rules
         .domain
-        .map_or((ty.oid(), rules.precision.map_or(ty.typmod(), i32::from)), |domain| (domain, -1))
+        .map_or((ty.oid(), rules.precision.map_or(ty.typmod(), |own| own.typmod(ty))), |domain| {
+            (domain, -1)
+        })
 }
 
 /// Returns the rules of each column of a view. The catalog keeps them, because they follow from the bound query.

@@ -14,6 +14,7 @@ use crate::types::datetime::{
 };
 use crate::types::interval::Interval;
 use crate::types::numeric::Numeric;
+use crate::types::precision::TimePrecision;
 use crate::types::type_table::oid;
 
 functions!(
@@ -260,7 +261,9 @@ functions!(
 
     #[sql(9203 round(ANYELEMENT, INT4) -> ANYELEMENT, Immutable, internal)]
     fn round_time(value: &Datum, digits: i64) -> Outcome {
-        Ok(rounded(value, 10i64.pow(6 - digits.clamp(0, 6) as u32)))
+        // CURRENT_TIMESTAMP takes any number of digits.
+        let has_fields = matches!(value, Datum::Interval(_) | Datum::Array(_));
+        Ok(rounded(value, TimePrecision(digits.clamp(0, if has_fields { 255 } else { 6 }) as u8)))
     }
 
     #[sql(274 timeofday() -> TEXT, Volatile)]
@@ -345,7 +348,8 @@ fn age_between(left: i64, right: i64) -> Outcome {
     }))
 }
 
-fn rounded(value: &Datum, unit: i64) -> Datum {
+fn rounded(value: &Datum, precision: TimePrecision) -> Datum {
+    let unit = 10i64.pow(6 - u32::from(precision.digits().unwrap_or(6)));
     // The sum overflows for infinite values.
     let round = |micros: i64| {
         micros.checked_add(micros.signum() * (unit / 2)).map_or(micros, |sum| sum / unit * unit)
@@ -355,7 +359,7 @@ fn rounded(value: &Datum, unit: i64) -> Datum {
         Datum::Timestamp(micros) => Datum::Timestamp(round(*micros)),
         Datum::Timestamptz(micros) => Datum::Timestamptz(round(*micros)),
         Datum::Interval(interval) => {
-            Datum::Interval(Interval { micros: round(interval.micros), ..*interval })
+            Datum::Interval(precision.cut(Interval { micros: round(interval.micros), ..*interval }))
         }
         Datum::Compound(time) if time.oid == oid::TIMETZ => Compound::datum(
             time.oid,
@@ -363,7 +367,7 @@ fn rounded(value: &Datum, unit: i64) -> Datum {
         ),
         Datum::Array(array) => Datum::array(
             array.element.clone(),
-            array.items.iter().map(|item| rounded(item, unit)).collect(),
+            array.items.iter().map(|item| rounded(item, precision)).collect(),
         ),
         other => other.clone(),
     }

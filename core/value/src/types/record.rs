@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::DataType;
 use super::bounds::InputSize;
+use super::precision::TimePrecision;
 use crate::codec::text::{ParseContext, RenderOptions, parse_text};
 use crate::datum::Datum;
 use crate::expr::CompareOp;
@@ -29,8 +30,8 @@ use shardforge_base::error::{SqlError, sqlstate};
     serde::Deserialize,
 )]
 pub struct TypeRules {
-    /// The number of fractional digits of a time, timestamp or interval.
-    pub precision: Option<u8>,
+    /// The precision of a time, timestamp or interval.
+    pub precision: Option<TimePrecision>,
     /// OID of a domain, or of the type of its arrays.
     pub domain: Option<u32>,
     /// OID of the collation of a variable or of its field. It is not stored: a column has its own.
@@ -42,6 +43,11 @@ impl TypeRules {
     /// Returns the rules of a domain, or none.
     pub fn of_domain(domain: Option<u32>) -> Self {
         Self { domain, ..Self::default() }
+    }
+
+    /// Whether they name the fields of an interval.
+    pub fn has_fields(&self) -> bool {
+        self.precision.and_then(TimePrecision::fields).is_some()
     }
 
     /// Returns the rules that all values have. There are none if two differ.
@@ -156,8 +162,13 @@ impl Record {
             SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, message).detail(detail)
         })?;
         let mut size = InputSize::default();
-        let values = ty.types().zip(fields).map(|(ty, text)| {
-            text.map_or(Ok(Datum::Null), |text| size.counted(parse_text(ty, &text, context)?))
+        let values = ty.types().zip(fields).enumerate().map(|(at, (field, text))| {
+            let Some(text) = text else { return Ok(Datum::Null) };
+            let interval = ty
+                .rules_at(at)
+                .precision
+                .and_then(|own| own.read(field, &text, context.style.interval));
+            size.counted(interval.unwrap_or_else(|| parse_text(field, &text, context))?)
         });
         Ok(Self::datum(ty, values.collect::<Result<_, _>>()?))
     }

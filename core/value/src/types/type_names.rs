@@ -2,6 +2,7 @@
 
 use super::compound::CompoundType;
 use super::compound::embedding;
+use super::precision::TimePrecision;
 use super::type_table::{TYPES, oid};
 use super::{CHARACTERS_MAX, DataType, NUMERIC_PRECISION_MAX};
 use shardforge_base::error::{SqlError, sqlstate};
@@ -147,8 +148,8 @@ fn time_of(plain: DataType, name: &str, modifiers: &[i64]) -> Result<DataType, S
         // PostgreSQL prints a warning and uses 6.
         // The binder and the columns apply the precision.
         [] | [_] => Ok(plain),
-        [_, _, _] if plain == DataType::Interval => {
-            Err(SqlError::unsupported("an interval with fields outside of a cast"))
+        _ if plain == DataType::Interval && TimePrecision::of_modifiers(modifiers).is_some() => {
+            Ok(plain)
         }
         _ => Err(invalid("invalid type modifier".to_owned())),
     }

@@ -337,7 +337,11 @@ impl<'a> CopyIn<'a> {
         for (field, ordinal) in fields.into_iter().zip(&self.columns) {
             let Some(text) = field else { continue };
             let column = &self.table.columns[*ordinal];
-            let value = field_value(&column.ty, &text, &moment)
+            let precision = matches!(column.ty, DataType::Interval)
+                .then(|| self.context.catalog().ok()?.precision_of(column.rules));
+            let value = precision
+                .and_then(|own| own?.read(&column.ty, &text, moment.style.interval))
+                .unwrap_or_else(|| field_value(&column.ty, &text, &moment))
                 .or_else(|error| self.named_object(&column.ty, &text).unwrap_or(Err(error)))
                 .and_then(|value| size.counted(value));
             row[*ordinal] = value.map_err(|error| {

@@ -33,6 +33,7 @@ use shardforge_core::value::expr::{EvalContext, cast};
 use shardforge_core::value::terms::TermKind;
 use shardforge_core::value::types::DataType;
 use shardforge_core::value::types::datetime::Zone;
+use shardforge_core::value::types::precision::TimePrecision;
 
 const RULES: TypeRules =
     TypeRules { precision: Some(TimePrecision(3)), domain: Some(16_440), collation: None };

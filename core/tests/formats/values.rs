@@ -481,6 +481,7 @@ fn objects() -> (SchemaDescriptor, TypeDescriptor, ViewDescriptor) {
             definition,
             shape: TypeShape::Enum,
             field_rules: Vec::new(),
+            gaps: Default::default(),
         },
         view,
     )

@@ -366,7 +366,6 @@ impl DataType {
         match self {
             Self::Enum(_) => b'E',
             Self::Range(_) => b'R',
-            // The rows of tables and views cannot be stored in columns.
             Self::Row(ty) => {
                 if USER_TYPES_START <= ty.array_oid {
                     b'C'

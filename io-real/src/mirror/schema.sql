@@ -79,7 +79,7 @@ SELECT 'object', CASE c.relkind WHEN 'c' THEN c.reltype ELSE c.oid END, concat(
     CASE c.relkind WHEN 'c' THEN format('CREATE TYPE %s AS (', format_type(c.reltype, NULL)) ELSE format('CREATE TABLE %s (', c.oid::regclass) END,
     string_agg(E'\n    ' || quote_ident(a.attname) || concat(' ', format_type(a.atttypid, a.atttypmod),
         (SELECT format(' COLLATE %s.%I', collnamespace::regnamespace, collname) FROM pg_collation
-            WHERE oid = a.attcollation AND c.relkind <> 'c' AND oid <> (SELECT typcollation FROM pg_type WHERE oid = a.atttypid)),
+            WHERE oid = a.attcollation AND oid <> (SELECT typcollation FROM pg_type WHERE oid = a.atttypid)),
         CASE WHEN a.attgenerated = 's' THEN format(' GENERATED ALWAYS AS (%s) STORED', pg_get_expr(d.adbin, d.adrelid)) END,
         CASE WHEN a.attnotnull THEN ' NOT NULL' END), ',' ORDER BY a.attnum),
     E'\n)', CASE c.relkind WHEN 'p' THEN ' PARTITION BY ' || pg_get_partkeydef(c.oid) END)

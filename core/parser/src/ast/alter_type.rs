@@ -23,11 +23,14 @@ pub enum DomainChange {
 #[derive(Clone, Debug, PartialEq)]
 pub enum AttributeChange {
     /// `ADD ATTRIBUTE`
-    Add(TypeName),
+    Add(FieldType),
     /// `DROP ATTRIBUTE`, and whether it has `IF EXISTS`.
     Drop(bool),
     /// `ALTER ATTRIBUTE … TYPE`
-    Retype(TypeName),
+    Retype(FieldType),
     /// `RENAME ATTRIBUTE`
     Rename(Name),
 }
+
+/// The type of a field of a composite type, and its collation.
+pub type FieldType = (TypeName, Option<super::ObjectName>);

@@ -27,7 +27,7 @@ mod statement;
 mod tuning;
 mod window;
 
-pub use alter_type::{AttributeChange, DomainChange};
+pub use alter_type::{AttributeChange, DomainChange, FieldType};
 pub use conflict::{ConflictTarget, ConflictUpdate, OnConflict};
 pub use ddl::{
     AlterSequence, AlterTable, AlterTableAction, CheckClause, ColumnChange, ColumnConstraint,

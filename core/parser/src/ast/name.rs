@@ -93,5 +93,5 @@ pub struct TypeName {
     pub position: u32,
 }
 
-/// The fields of an interval. A type with fields has three modifiers: the digits of its seconds, and the positions of its first and last field.
+/// The fields of an interval. A type with fields has three modifiers: the digits of its seconds or -1, and the positions of its first and last field.
 pub const INTERVAL_FIELDS: [&str; 6] = ["year", "month", "day", "hour", "minute", "second"];

@@ -37,11 +37,11 @@ pub enum ObjectStatement {
     /// `CREATE DOMAIN`, with its type and constraints as those of a column.
     CreateDomain(ObjectName, ColumnDefinition),
     /// `CREATE TYPE name AS (fields)`
-    CreateComposite(ObjectName, Vec<(Name, TypeName)>),
+    CreateComposite(ObjectName, Vec<(Name, super::FieldType)>),
     /// `ALTER DOMAIN` for its default or constraints.
     AlterDomain(ObjectName, super::DomainChange),
-    /// `ALTER TYPE` for fields.
-    AlterComposite(ObjectName, Vec<(Name, super::AttributeChange)>),
+    /// `ALTER TYPE` for fields, each with whether it has CASCADE.
+    AlterComposite(ObjectName, Vec<(Name, super::AttributeChange, bool)>),
     /// `CREATE MATERIALIZED VIEW`
     CreateMaterialized {
         /// Name, columns and query.

@@ -197,18 +197,7 @@ impl<'a> Binder<'a> {
 
     pub(super) fn of_row_type(&self, row: &RowType) -> Collation {
         let catalog = self.names.scope()?.catalog;
-        if let Some(table) = catalog.table_by_oid(row.oid) {
-            return of_fields(table.columns.iter().map(|own| implicit(own.tuning.collation)));
-        } else if let Some(view) = catalog.view_by_oid(row.oid) {
-            return of_fields(
-                (0..view.columns.len())
-                    .map(|at| implicit(view.settings.collations.get(&at).copied())),
-            );
-        }
-        of_fields(
-            (0..row.fields.len())
-                .map(|at| implicit(catalog.domain_collation(row.rules_at(at).domain))),
-        )
+        of_fields((0..row.fields.len()).map(|at| implicit(catalog.field_collation(row, at))))
     }
 
     /// Gives a value the collation of its domain, unless that is the default or the value has an explicit one.

@@ -91,7 +91,10 @@ fn is_simple(routine: &RoutineDescriptor) -> bool {
         && routine.domain.is_none()
         && !routine.returns.has_field_rules()
         && options.body.len() <= BODY_BYTES_MAX
-        && routine.parameters.iter().all(|own| own.domain.is_none() && !own.ty.is_transient())
+        && routine
+            .parameters
+            .iter()
+            .all(|own| own.domain.is_none() && !own.ty.is_transient() && !own.ty.is_of_relation())
 }
 
 /// Whether arguments have the same values wherever the statement computes them.

@@ -25,6 +25,7 @@ use super::stored::StoredSql;
 use super::tuning::{ColumnTuning, TableTuning};
 use shardforge_base::id::{IndexId, TableId};
 use shardforge_base::time::Wall;
+use shardforge_value::codec::FieldGaps;
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::RowType;
 
@@ -251,6 +252,9 @@ pub struct TableDescriptor {
     /// For a typed table, the OID of the composite type that defines its columns.
     #[serde(skip)]
     pub of_type: Option<u32>,
+    /// The columns that were dropped while other objects had the type of its rows.
+    #[serde(skip)]
+    pub gaps: FieldGaps,
     /// The statements that the cluster completes if their session is lost.
     #[serde(skip)]
     pub jobs: Vec<TableJob>,
@@ -293,6 +297,7 @@ impl TableDescriptor {
             members: Vec::new(),
             tuning: TableTuning::default(),
             of_type: None,
+            gaps: FieldGaps::default(),
             jobs: Vec::new(),
         }
     }
@@ -370,6 +375,7 @@ impl TableDescriptor {
         let rules = TypeRules::of_fields(self.columns.iter().map(|own| own.rules));
         Arc::new(RowType {
             rules,
+            gaps: self.gaps.clone(),
             ..RowType::of_relation(self.oid, &self.schema, &self.name, fields)
         })
     }

@@ -8,6 +8,7 @@ use super::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
 use super::first_view::ViewRow;
 use super::stored::StoredSql;
 use super::view_settings::ViewSettings;
+use shardforge_value::codec::FieldGaps;
 use shardforge_value::types::DataType;
 use shardforge_value::types::enums::EnumType;
 pub use shardforge_value::types::record::TypeRules;
@@ -41,9 +42,12 @@ pub struct TypeDescriptor {
     /// The kind of type. For domains and composite types, `definition` contains only numbers and names.
     #[serde(skip)]
     pub shape: TypeShape,
-    /// The rules of the fields of a composite type, as in a row type.
+    /// The rules of the fields of a composite type, as in a row type, and their collations.
     #[serde(skip)]
     pub field_rules: Vec<TypeRules>,
+    /// The fields of a composite type that were dropped while other objects had that type.
+    #[serde(skip)]
+    pub gaps: FieldGaps,
 }
 
 /// Compares all fields, also the labels.
@@ -53,6 +57,7 @@ impl PartialEq for TypeDescriptor {
         self.definition == other.definition
             && self.definition.labels == other.definition.labels
             && names(self) == names(other)
+            && self.gaps == other.gaps
             && (&self.shape, &self.field_rules) == (&other.shape, &other.field_rules)
             && (self.database, self.owner) == (other.database, other.owner)
     }

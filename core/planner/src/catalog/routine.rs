@@ -174,10 +174,15 @@ impl Described for RoutineDescriptor {
         if self.form.linguistic_kind().is_some() {
             return Self::TABLE.key_in(self.database, &[&self.schema, &self.name, self.kind()]);
         }
-        let types: Vec<_> = match self.has_declared_key {
-            true => self.declared_oids().map(|oid| format!("d{oid}")).collect(),
-            false => self.signature().map(|ty| ty.oid().to_string()).collect(),
+        // The keys are older than the OIDs for the arrays of a relation's rows.
+        let number = |ty: &DataType| match ty {
+            DataType::Array(_) if ty.is_of_relation() => DataType::array_of(DataType::Record).oid(),
+            _ => ty.oid(),
         };
+        let types = Vec::from_iter(self.inputs().map(|own| match self.has_declared_key {
+            true => format!("d{}", own.domain.unwrap_or_else(|| number(&own.ty))),
+            false => number(&own.ty).to_string(),
+        }));
         Self::TABLE.key_in(self.database, &[&self.schema, &self.name, &types.join(",")])
     }
 

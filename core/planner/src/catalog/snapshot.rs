@@ -18,7 +18,7 @@ use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_base::key::Key;
 use shardforge_base::shared_map::SharedMap;
 use shardforge_value::types::DataType;
-use shardforge_value::types::record::RowType;
+use shardforge_value::types::record::{RELATION_ARRAYS, RowType};
 
 mod late;
 
@@ -347,7 +347,9 @@ impl Catalog {
     /// Returns the type with this OID and modifier, which may be built in or user-defined.
     pub fn data_type(&self, oid: u32, typmod: i32) -> Option<DataType> {
         DataType::from_oid(oid, typmod).or_else(|| self.row_type(oid)).or_else(|| {
-            let known = self.type_by_oid(oid)?;
+            let Some(known) = self.type_by_oid(oid) else {
+                return self.row_type(oid & !RELATION_ARRAYS).map(DataType::array_of);
+            };
             let is_array = known.descriptor.definition.array_oid == oid;
             Some(if is_array { DataType::array_of(known.ty.clone()) } else { known.ty.clone() })
         })

@@ -251,6 +251,7 @@ impl Described for TableDescriptor {
         all.field("tuning", 0, &mut self.tuning);
         self.tuning.statistics.iter_mut().enumerate().for_each(|(at, own)| own.properties(at, all));
         all.field("of type", 0, &mut self.of_type);
+        all.field("dropped fields", 0, &mut self.gaps);
         all.feature("interval fields", self.columns.iter().any(|own| own.rules.has_fields()));
         for (at, column) in self.columns.iter_mut().enumerate() {
             all.field("column tuning", at, &mut column.tuning);
@@ -414,6 +415,10 @@ impl Described for TypeDescriptor {
             all.feature("interval fields", own.rules.has_fields());
         }
         all.field("field rules", 0, &mut self.field_rules);
+        for (at, own) in self.field_rules.iter_mut().enumerate() {
+            all.field("field collation", at, &mut own.collation);
+        }
+        all.field("dropped fields", 0, &mut self.gaps);
         all.feature("interval fields", self.field_rules.iter().any(TypeRules::has_fields));
         all.feature("range type", matches!(self.shape, TypeShape::Range(_)));
     }

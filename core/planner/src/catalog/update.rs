@@ -26,7 +26,7 @@ use shardforge_base::timestamp::Timestamp;
 use shardforge_value::types::DataType;
 use shardforge_value::types::compound::range_type::DefinedRange;
 use shardforge_value::types::enums::EnumType;
-use shardforge_value::types::record::RowType;
+use shardforge_value::types::record::{RowType, TypeRules};
 
 /// A change reaches the objects that depend on it through at most so many others.
 const ROUNDS_MAX: usize = 256;
@@ -59,6 +59,14 @@ impl Catalog {
     /// Returns the rows from which the snapshot was made.
     pub fn source(&self) -> &CatalogRows {
         &self.source
+    }
+
+    /// Whether a table or a type contains the type with an OID.
+    pub fn is_stored_type(&self, oid: u32) -> bool {
+        let users = self.source.users.after(|(used, _)| *used < oid).map(|own| &own.0);
+        users
+            .take_while(|own| own.0 == oid)
+            .any(|(_, id)| matches!(TABLES[id.0], SystemTable::Tables | SystemTable::Types))
     }
 
     /// Returns the snapshot of another version, whose rows were read at `at`. It shares all unchanged objects.
@@ -228,8 +236,19 @@ impl Catalog {
             TypeShape::Composite(fields) => {
                 fields.iter_mut().for_each(|(_, ty)| self.complete(ty, links));
                 let EnumType { oid, array_oid, schema, name, .. } = own;
-                let (fields, rules) = (fields.clone(), descriptor.field_rules.clone());
-                DataType::Row(Arc::new(RowType { fields, rules, oid, array_oid, schema, name }))
+                let (fields, gaps) = (fields.clone(), descriptor.gaps.clone());
+                let rules = TypeRules::of_fields(
+                    descriptor.field_rules.iter().map(|own| TypeRules { collation: None, ..*own }),
+                );
+                DataType::Row(Arc::new(RowType {
+                    fields,
+                    rules,
+                    gaps,
+                    oid,
+                    array_oid,
+                    schema,
+                    name,
+                }))
             }
         };
         let oid = descriptor.definition.oid;

@@ -8,6 +8,7 @@ use super::routine_form::RoutineForm;
 use super::snapshot::Catalog;
 use super::stored::StoredSql;
 use shardforge_value::types::DataType;
+use shardforge_value::types::record::RowType;
 
 impl ColumnDescriptor {
     /// Returns the OID of the column's domain or other user-defined type.
@@ -89,7 +90,12 @@ impl TypeDescriptor {
                 .filter(|oid| FIRST_USER_OID <= *oid)
                 .collect(),
             TypeShape::Composite(fields) => {
-                let domains = self.field_rules.iter().filter_map(|own| own.domain);
+                let domains = self
+                    .field_rules
+                    .iter()
+                    .flat_map(|own| [own.domain, own.collation])
+                    .flatten()
+                    .filter(|oid| FIRST_USER_OID <= *oid);
                 fields.iter().filter_map(|(_, ty)| ty.user_oid()).chain(domains).collect()
             }
             TypeShape::Domain(domain) => {
@@ -106,6 +112,18 @@ impl TypeDescriptor {
 }
 
 impl Catalog {
+    /// Returns the OID of the collation of the field at a position, unless it is the default.
+    pub fn field_collation(&self, row: &RowType, at: usize) -> Option<u32> {
+        if let Some(table) = self.table_by_oid(row.oid) {
+            return table.columns.get(at)?.tuning.collation;
+        } else if let Some(view) = self.view_by_oid(row.oid) {
+            return view.settings.collations.get(&at).copied();
+        }
+        let own =
+            self.types.get(&row.oid).and_then(|own| own.descriptor.field_rules.get(at)?.collation);
+        own.or_else(|| self.domain_collation(row.rules_at(at).domain))
+    }
+
     /// Returns the OID of the range type to which a multirange type or a constructor belongs.
     pub fn range_of_part(&self, oid: u32) -> Option<u32> {
         if let Some(own) = self.routine(oid).filter(|own| own.form == RoutineForm::Constructor) {

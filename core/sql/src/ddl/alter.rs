@@ -145,9 +145,14 @@ pub(super) async fn replace_with(
     how: &Recursion,
 ) -> Result<(), SqlError> {
     let new = &*super::tuning::storable(new, context);
+    let changed = Box::pin(super::row_type::change_table(&old.value, new, context)).await?;
+    let new = &*changed;
     let has_heirs = context.open.catalog().await?.heirs(new.oid).next().is_some();
     rows::replace(&context.open.txn, old, new).await?;
     context.open.catalog_changed();
+    if let std::borrow::Cow::Owned(_) = changed {
+        super::row_type::check_sizes(new.oid, context).await?;
+    }
     if has_heirs || new.parent.is_some() || new.routing().is_some() {
         Box::pin(inherit::replaced(&old.value, new, how, context)).await?;
     }

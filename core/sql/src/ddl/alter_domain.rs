@@ -16,9 +16,7 @@ use shardforge_kv::replica::request::LockMode;
 use shardforge_parser::ast::{DomainChange, Name, ObjectName};
 use shardforge_planner::bind::{StoredKind, bind_stored};
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
-use shardforge_planner::catalog::objects::{
-    DomainDefinition, TypeDescriptor, TypeRules, TypeShape,
-};
+use shardforge_planner::catalog::objects::{DomainDefinition, TypeDescriptor, TypeShape};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
@@ -72,7 +70,12 @@ pub(super) async fn alter(
         rows::replace(&context.open.txn, &table, &next).await?;
         context.open.catalog_changed();
     }
-    replace(&locked, TypeShape::Domain(new), Vec::new(), context).await
+    replace(
+        &locked,
+        &TypeDescriptor { shape: TypeShape::Domain(new), ..(*locked.value).clone() },
+        context,
+    )
+    .await
 }
 
 /// Locks a type against other changes and against new objects that use it.
@@ -95,22 +98,16 @@ pub(super) async fn lock_type(
 /// Stores the new definition of a type.
 pub(super) async fn replace(
     old: &Locked<TypeDescriptor>,
-    shape: TypeShape,
-    field_rules: Vec<TypeRules>,
+    new: &TypeDescriptor,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    rows::replace(
-        &context.open.txn,
-        old,
-        &TypeDescriptor { shape, field_rules, ..(*old.value).clone() },
-    )
-    .await?;
+    rows::replace(&context.open.txn, old, new).await?;
     context.open.catalog_changed();
     Ok(())
 }
 
 /// Returns the error 0A000 for a column that prevents the change of a type.
-pub(super) fn in_use(name: &ObjectName, table: &TableDescriptor, at: usize) -> SqlError {
+fn in_use(name: &ObjectName, table: &TableDescriptor, at: usize) -> SqlError {
     let message = format!(
         "cannot alter type \"{}\" because column \"{}.{}\" uses it",
         name.name(),

@@ -264,7 +264,7 @@ async fn add_constraint(
     change.extend(draft).await
 }
 
-async fn add_column(
+pub(super) async fn add_column(
     change: &mut TableChange<'_>,
     column: &ColumnDefinition,
     if_not_exists: bool,

@@ -224,7 +224,7 @@ pub(super) fn settle(table: &mut TableDescriptor, context: &ExecContext) -> Resu
     };
     for index in table.indexes.iter().filter(|own| own.unique || own.constraint) {
         for ty in index.columns.iter().map(|key| index.key_type(table, key.column)) {
-            if ty.has_field_rules() && has_folded_field(ty, &*context.catalog()?) {
+            if ty.has_row(&|_| true) && has_folded_field(ty, &*context.catalog()?) {
                 return Err(nondeterministic("this kind of key"));
             }
         }
@@ -264,21 +264,14 @@ pub(super) fn settle(table: &mut TableDescriptor, context: &ExecContext) -> Resu
     Ok(())
 }
 
-/// Whether a field within a type has a domain with a nondeterministic collation.
+/// Whether a field within a type has a nondeterministic collation.
 fn has_folded_field(ty: &DataType, catalog: &Catalog) -> bool {
-    budget::step();
-    match ty {
-        DataType::Array(element) => has_folded_field(element, catalog),
-        DataType::Row(row) => {
-            let mut all = row
-                .rules
-                .iter()
-                .filter_map(|own| catalog.collation(catalog.domain_collation(own.domain)?));
-            all.any(|own| !own.1.is_deterministic)
-                || row.types().any(|own| has_folded_field(own, catalog))
-        }
-        _ => false, // has no fields
-    }
+    ty.has_row(&|row| {
+        budget::step();
+        let mut all = (0..row.fields.len())
+            .filter_map(|at| catalog.collation(catalog.field_collation(row, at)?));
+        all.any(|own| !own.1.is_deterministic)
+    })
 }
 
 /// Returns the collations of the keys of an index, by their positions.

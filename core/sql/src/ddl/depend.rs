@@ -12,6 +12,7 @@ use crate::context::execution::ExecContext;
 use crate::pg_catalog::routine_signature;
 use crate::protocol::NoticeSeverity;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{Name, ObjectName};
 use shardforge_planner::catalog::objects::TypeShape;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_value::types::DataType;
@@ -29,6 +30,10 @@ pub(super) enum Object {
     Type(u32),
     /// The type of arrays of a type. It has no descriptor of its own.
     ArrayOf(u32),
+    /// The type of the rows of a table.
+    RowOf(u32),
+    /// A field: the composite type and the position.
+    Field(u32, u16),
     /// A column: the table and the ordinal.
     Column(u32, u16),
     /// The default of a column.
@@ -70,8 +75,8 @@ impl Object {
             | Self::ForeignKey(_, oid)
             | Self::Routine(oid)
             | Self::Part(_, oid) => (oid, 0),
-            Self::ArrayOf(oid) => (oid + 1, 0),
-            Self::Column(oid, at) | Self::Default(oid, at) => (oid, at + 1),
+            Self::RowOf(oid) | Self::ArrayOf(oid) => (oid + 1, 0),
+            Self::Column(oid, at) | Self::Field(oid, at) | Self::Default(oid, at) => (oid, at + 1),
         }
     }
 }
@@ -96,7 +101,7 @@ pub(super) fn targets(catalog: &Catalog, database: u32, roots: &[Object]) -> Vec
     let tables: Vec<Object> = found.iter().map(|target| target.object).collect();
     // The columns of a removed table are removed with it.
     found.retain(|target| {
-        target.object.table().is_none_or(|oid| !tables.contains(&Object::Relation(oid)))
+        target.object.table().is_none_or(|oid| !tables.contains(&Object::Relation(oid))) && !matches!(target.object, Object::Field(oid, _) if tables.contains(&Object::Type(oid)))
     });
     found
 }
@@ -164,6 +169,12 @@ impl Search<'_> {
                         .flat_map(|table| table.partitions())
                         .map(|part| (Object::Relation(part.oid), true)),
                 );
+                found.retain(|own| {
+                    !matches!(own.0, Object::Field(..) | Object::Type(_))
+                        || !self.catalog.is_stored_type(oid)
+                });
+                found
+                    .extend(self.catalog.is_stored_type(oid).then_some((Object::RowOf(oid), true)));
                 found.extend(self.catalog.heirs(oid).map(|child| (Object::Relation(child), false)));
                 let above = self
                     .catalog
@@ -196,8 +207,16 @@ impl Search<'_> {
                 found
             }
             Object::ArrayOf(oid) => self.columns_of(oid, true),
+            Object::RowOf(oid) => {
+                let types = self.types_with(oid).into_iter().map(|own| (own, false));
+                types
+                    .chain(self.columns_of(oid, false))
+                    .chain([(Object::ArrayOf(oid), true)])
+                    .collect()
+            }
             Object::Routine(oid) => [self.users_of(oid), self.columns_of(oid, false)].concat(),
-            Object::Part(..)
+            Object::Field(..)
+            | Object::Part(..)
             | Object::Column(..)
             | Object::Default(..)
             | Object::ForeignKey(..) => Vec::new(),
@@ -246,12 +265,7 @@ impl Search<'_> {
                 .filter(|own| own.uses().contains(&oid))
                 .map(|own| Object::Routine(own.oid)),
         );
-        found.extend(
-            catalog
-                .types(database)
-                .filter(|own| own.descriptor.uses().contains(&oid))
-                .map(|own| Object::Type(own.descriptor.definition.oid)),
-        );
+        found.extend(self.types_with(oid));
         for table in catalog
             .tables_and_views(database)
             .filter(|table| !table.is_inline() && table.oid != oid)
@@ -291,6 +305,24 @@ impl Search<'_> {
         }
         let of_array = self.array_of(oid).map(|array| self.users_of(array)).unwrap_or_default();
         found.into_iter().map(|object| (object, false)).chain(of_array).collect()
+    }
+
+    /// Returns the types that name an object. Of a composite type it returns the fields.
+    fn types_with(&self, oid: u32) -> Vec<Object> {
+        let mut found = Vec::new();
+        for own in self.catalog.types(self.database).map(|own| &own.descriptor) {
+            let TypeShape::Composite(fields) = &own.shape else {
+                found.extend(own.uses().contains(&oid).then_some(Object::Type(own.definition.oid)));
+                continue;
+            };
+            for (at, (_, ty)) in fields.iter().enumerate() {
+                let rules = own.field_rules.get(at).copied().unwrap_or_default();
+                if [rules.domain.or(ty.user_oid()), rules.collation].contains(&Some(oid)) {
+                    found.push(Object::Field(own.definition.oid, ordinal(at)));
+                }
+            }
+        }
+        found
     }
 
     /// Returns the OID of a type's arrays. Definitions contain it for an array of a domain.
@@ -352,7 +384,11 @@ pub(super) fn describe(context: &ExecContext, catalog: &Catalog, object: Object)
             let own = catalog.extensions(context.facts.database.oid).find(|own| own.oid == oid);
             format!("extension {}", own.map_or("", |own| &own.name))
         }
-        Object::Type(oid) => format!("type {}", name(&DataType::Regtype, oid)),
+        Object::Field(oid, at) => {
+            let field = field_name(catalog, oid, at).map(|own| own.1.text).unwrap_or_default();
+            format!("column {field} of composite type {}", name(&DataType::Regtype, oid))
+        }
+        Object::RowOf(oid) | Object::Type(oid) => format!("type {}", name(&DataType::Regtype, oid)),
         Object::ArrayOf(oid) => format!("type {}[]", name(&DataType::Regtype, oid)),
         Object::Column(table, at) => column(table, at),
         Object::Routine(oid) => catalog
@@ -411,38 +447,12 @@ pub(super) fn check_whole(
     Ok(())
 }
 
-/// Fails with 0A000 if a cascade would remove a column because one field of its composite type is dropped. PostgreSQL keeps the
-/// other fields.
-pub(super) fn check_fields(
-    context: &ExecContext,
-    catalog: &Catalog,
-    (roots, targets): (&[Object], &[Target]),
-) -> Result<(), SqlError> {
-    let database = context.facts.database.oid;
-    let is_dropped = |name: &str| {
-        catalog
-            .schemas(database)
-            .any(|it| it.name == name && roots.contains(&Object::Schema(it.oid)))
-    };
-    let is_lost = |column: &Target| {
-        matches!(column.object, Object::Column(..))
-            && targets.iter().any(|it| it.object == column.object)
-    };
-    for target in targets.iter().filter(|target| target.because.is_some()) {
-        if let Object::Type(oid) = target.object
-            && let Some(ty) = catalog.type_by_oid(oid).map(|known| &known.descriptor)
-            && matches!(ty.shape, TypeShape::Composite(_))
-            && !is_dropped(&ty.definition.schema)
-            && self::targets(catalog, database, &[target.object]).iter().any(is_lost)
-        {
-            let what = describe(context, catalog, target.object);
-            return Err(SqlError::unsupported(format!(
-                "dropping a field of {what}, which a column uses,"
-            ))
-            .hint("Convert the column to another type first, or drop it."));
-        }
-    }
-    Ok(())
+/// Returns the names of a composite type and of its field at a position.
+pub(super) fn field_name(catalog: &Catalog, oid: u32, at: u16) -> Option<(ObjectName, Name)> {
+    let DataType::Row(row) = &catalog.type_by_oid(oid)?.ty else { return None };
+    let [schema, ty, field] = [&row.schema, &row.name, &row.fields.get(usize::from(at))?.0]
+        .map(|own| Name::new(own, true, 0));
+    Some((ObjectName { parts: vec![schema, ty] }, field))
 }
 
 /// Reports the dependent objects among `targets`.

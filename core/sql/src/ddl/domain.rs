@@ -5,7 +5,9 @@ use super::{default, enumeration, names};
 use crate::context::execution::ExecContext;
 use crate::execute::planned::PlanFacts;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{ColumnConstraintKind, ColumnDefinition, Name, ObjectName, TypeName};
+use shardforge_parser::ast::{
+    ColumnConstraintKind, ColumnDefinition, FieldType, Name, ObjectName, TypeName,
+};
 use shardforge_planner::bind::{resolve_type, rules_in};
 use shardforge_planner::catalog::descriptor::ColumnDescriptor;
 use shardforge_planner::catalog::domain_default::default_of;
@@ -100,7 +102,7 @@ fn count_fields(ty: &DataType) -> usize {
 
 pub(super) async fn create_composite(
     name: &ObjectName,
-    definitions: &[(Name, TypeName)],
+    definitions: &[(Name, FieldType)],
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let (mut fields, mut rules) = (Vec::<(String, DataType)>::new(), Vec::new());
@@ -120,11 +122,14 @@ pub(super) async fn create_composite(
 
 /// Resolves the type of a field.
 pub(super) async fn field_type(
-    name: &TypeName,
+    (name, collation): &FieldType,
     context: &ExecContext,
 ) -> Result<(DataType, TypeRules), SqlError> {
     let facts = PlanFacts::of(context).await?;
-    let (ty, rules) = (storable(name, &facts)?, rules_in(name, &facts));
+    let (ty, mut rules) = (storable(name, &facts)?, rules_in(name, &facts));
+    rules.collation =
+        collation.as_ref().map(|own| super::collation::named(own, &ty, context)).transpose()?;
+    context.named_objects.borrow_mut().extend(rules.collation);
     check_nesting(&ty)?;
     names::hold_type(context, rules.domain.or(ty.user_oid())).await.map(|()| (ty, rules))
 }
@@ -164,6 +169,7 @@ async fn insert(
             definition,
             shape,
             field_rules,
+            gaps: Default::default(),
         },
     )
     .await

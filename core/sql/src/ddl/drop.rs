@@ -5,6 +5,8 @@
 
 use std::rc::Rc;
 
+use super::drop_index::drop_index;
+use super::alter_composite::change_field;
 use super::change::TableChange;
 use super::depend::{self, Object, Target};
 use super::lock::{BINDS_MAX, LOOKUP_ROWS};
@@ -17,7 +19,7 @@ use crate::store::rows::{self, Locked};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_parser::ast::{Drop, Name, ObjectKind, ObjectName};
+use shardforge_parser::ast::{AttributeChange, Drop, Name, ObjectKind, ObjectName};
 use shardforge_planner::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use shardforge_planner::catalog::objects::{
     ExtensionDescriptor, SchemaDescriptor, TypeDescriptor, TypeShape, ViewDescriptor,
@@ -93,7 +95,6 @@ pub(super) async fn drop_objects(
             context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, notice));
         }
         if cascade {
-            depend::check_fields(context, &now, (&roots, &targets))?;
             depend::report(context, &now, &targets, true)?;
         }
         comment::remove(context, &now, &targets).await?;
@@ -164,7 +165,7 @@ fn locate(dropped: &Drop, context: &ExecContext, catalog: &Catalog) -> Result<Lo
     Ok((roots, missing))
 }
 
-fn no_such(kind: ObjectKind, name: &ObjectName) -> SqlError {
+pub(super) fn no_such(kind: ObjectKind, name: &ObjectName) -> SqlError {
     let state = match kind {
         ObjectKind::Extension | ObjectKind::Index | ObjectKind::Type | ObjectKind::Domain => {
             sqlstate::UNDEFINED_OBJECT
@@ -285,6 +286,8 @@ enum Held {
     Type(Locked<TypeDescriptor>),
     Schema(Rc<SchemaDescriptor>),
     Extension(Locked<ExtensionDescriptor>),
+    /// A composite type and its field.
+    Field((ObjectName, Name)),
     /// Tables that lose the default of a column.
     /// Or another part of a table, with the descriptor that its ordinal refers to.
     Part(Rc<TableDescriptor>, Object),
@@ -306,7 +309,11 @@ async fn lock_targets(
     let (database, mut held) = (context.facts.database.oid, Vec::with_capacity(targets.len()));
     for target in targets {
         let locked = match target.object {
-            Object::ArrayOf(_) => continue,
+            Object::ArrayOf(_) | Object::RowOf(_) => continue,
+            Object::Field(oid, at) => lock::user_type(context, oid)
+                .await?
+                .and(depend::field_name(catalog, oid, at))
+                .map(Held::Field),
             Object::Column(table, _) | Object::Default(table, _) | Object::ForeignKey(table, _)
                 if is_target(table) =>
             {
@@ -337,12 +344,7 @@ async fn lock_targets(
                 Some(schema) => schema::lock(context, &schema.name).await?.map(Held::Schema),
                 None => None,
             },
-            Object::Type(oid) => {
-                let find = |catalog: &Catalog| {
-                    Ok(catalog.type_by_oid(oid).map(|known| Rc::clone(&known.descriptor)))
-                };
-                lock::bind(context, find).await?.map(Held::Type)
-            }
+            Object::Type(oid) => lock::user_type(context, oid).await?.map(Held::Type),
             Object::Relation(oid) => match catalog.relation_by_oid(oid) {
                 Some(Relation::Table(table)) if table.parent.is_some() => {
                     let parent =
@@ -390,9 +392,15 @@ async fn remove_all(context: &ExecContext, all: &[Held]) -> Result<(), SqlError>
     let tables =
         all.iter().filter_map(|own| if let Held::Table(it) = own { Some(it) } else { None });
     lock::fence_all(context, tables.collect()).await?;
-    for held in all {
-        context.tick(LOOKUP_ROWS).await;
-        remove(context, held).await?;
+    let mut has_changed = false;
+for held in all {
+context.tick(LOOKUP_ROWS).await;
+// The loss of a field or column gives the tables that store its rows a new version.
+has_changed |= matches!(held, Held::Field(_) | Held::Part(_, Object::Column(..)));
+match held {
+Held::Table(own) if has_changed => remove(context, &Held::Partition(own.value.oid, None)).await?,
+_ => remove(context, held).await?,
+}
     }
     Ok(())
 }
@@ -414,6 +422,12 @@ async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
         Held::View(view) => remove_locked_view(context, view).await,
         Held::Type(locked) => Ok(rows::delete(txn, locked).await?),
         Held::Extension(locked) => Ok(rows::delete(txn, locked).await?),
+        Held::Field((ty, name)) => {
+            context.open.catalog_changed();
+            Box::pin(change_field(ty, name, &AttributeChange::Drop(true), context))
+                .await
+                .map(|_| ())
+        }
         Held::Schema(schema) => schema::remove(context, schema).await,
         Held::ForeignKey(table, key) => foreign_key::remove(context, *table, *key).await,
         Held::Routine(locked) => Ok(rows::delete(txn, locked).await?),
@@ -481,73 +495,6 @@ async fn remove_locked_sequence(
     names::release(context, sequence.database, &sequence.schema, &sequence.name).await?;
     context.open.forget_sequence_at_end(sequence.oid);
     Ok(())
-}
-
-async fn drop_index(
-    context: &ExecContext,
-    name: &ObjectName,
-    (if_exists, cascade): (bool, bool),
-) -> Result<(), SqlError> {
-    let skip = |message: String| {
-        let notice = SqlError::new(sqlstate::SUCCESS, format!("{message}, skipping"));
-        context.notice(NoticeSeverity::Notice, notice);
-        Ok(())
-    };
-    match remove_index(context, name, cascade).await {
-        Ok(true) => Ok(()),
-        Ok(false) if if_exists => skip(format!("index \"{}\" does not exist", name.name())),
-        Ok(false) => Err(no_such(ObjectKind::Index, name)),
-        Err(error) if error.state == sqlstate::INVALID_SCHEMA_NAME && if_exists => {
-            skip(error.into_fields().message)
-        }
-        Err(error) => Err(error),
-    }
-}
-
-/// Drops an index. Returns `false` if it does not exist.
-async fn remove_index(
-    context: &ExecContext,
-    name: &ObjectName,
-    cascade: bool,
-) -> Result<bool, SqlError> {
-    let find = |catalog: &Catalog| match names::find(context, catalog, name)? {
-        Some(Relation::Index(table, at)) => {
-            check_index(table, *at, catalog)?;
-            let index = &table.indexes[*at];
-            let references = catalog.references_to(table.oid).iter();
-            let needing: Vec<_> = references
-                .filter(|(other, at)| other.foreign_keys[*at].index == index.oid)
-                .cloned()
-                .collect();
-            if !needing.is_empty() && !cascade {
-                let what = format!("index {}", index.name);
-                let keys = needing.iter().map(|key| (foreign_key::shown(key), what.clone()));
-                return Err(foreign_key::depended_on(&what, keys));
-            }
-            Ok(Some(Rc::clone(table)))
-        }
-        Some(other) => Err(wrong_kind("index", other)),
-        None => Ok(None),
-    };
-    let Some(locked) = lock::bind(context, find).await? else { return Ok(false) };
-    let at = locked.value.indexes.iter().position(|index| index.name == name.name().text);
-    let Some(at) = at else { return Ok(false) };
-    let mut change = TableChange::new(context, locked);
-    super::alter_table::drop_key(&mut change, at, cascade).await?;
-    change.finish().await.map(|()| true)
-}
-
-/// Fails with 2BP01 if a constraint or the index of a partitioned table needs the index.
-fn check_index(table: &TableDescriptor, at: usize, catalog: &Catalog) -> Result<(), SqlError> {
-    let index = &table.indexes[at];
-    let user = match table.original_of(index.oid).and_then(|oid| catalog.relation_by_oid(oid)) {
-        Some(original) => format!("index {}", original.name()),
-        None if index.constraint => format!("constraint {} on table {}", index.name, table.name),
-        None => return Ok(()),
-    };
-    let message = format!("cannot drop index {} because {user} requires it", index.name);
-    Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
-        .hint(format!("You can drop {user} instead.")))
 }
 
 /// The named objects that exist, and the notices about the others.

@@ -46,6 +46,7 @@ pub(super) async fn create(create: &CreateEnum, context: &ExecContext) -> Result
             definition,
             shape: TypeShape::Enum,
             field_rules: Vec::new(),
+            gaps: Default::default(),
         },
     )
     .await

@@ -80,13 +80,18 @@ pub(super) fn dependents(catalog: &Catalog, extension: &ExtensionDescriptor) -> 
             })
     });
     all.extend(routines.map(|own| Object::Routine(own.oid)));
-    let types = catalog.types(database).filter(|own| match &own.descriptor.shape {
-        TypeShape::Domain(domain) => members.has(domain.base.oid()),
-        TypeShape::Composite(fields) => fields.iter().any(|(_, ty)| members.has(ty.oid())),
-        TypeShape::Range(range) => members.has(range.bound.oid()),
-        TypeShape::Enum => false,
-    });
-    all.extend(types.map(|own| Object::Type(own.descriptor.definition.oid)));
+    for own in catalog.types(database).map(|own| &own.descriptor) {
+let whole = |ty: &DataType| members.has(ty.oid()).then_some(Object::Type(own.definition.oid));
+match &own.shape {
+TypeShape::Domain(domain) => all.extend(whole(&domain.base)),
+TypeShape::Range(range) => all.extend(whole(&range.bound)),
+TypeShape::Composite(fields) => {
+let used = fields.iter().zip(0..).filter(|((_, ty), _)| members.has(ty.oid()));
+all.extend(used.map(|(_, at)| Object::Field(own.definition.oid, at)));
+}
+TypeShape::Enum => {}
+}
+}
     all
 }
 

@@ -16,6 +16,7 @@ use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions};
 use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_planner::catalog::tuning::IndexTuning;
 use shardforge_value::types::DataType;
+use shardforge_value::types::record::RELATION_ARRAYS;
 use shardforge_value::types::type_table::oid;
 use std::rc::Rc;
 
@@ -97,6 +98,11 @@ pub(super) fn describe_keys(
             shardforge_value::expr::Expr::Column(at) => at as u16,
             _ => {
                 check_expression(&key.value, (&bound, false), table)?;
+                if ty.has_row(&|row| row.array_oid == row.oid | RELATION_ARRAYS) {
+                    return Err(SqlError::unsupported(
+                        "the row of a table as the result of a key expression",
+                    ));
+                }
                 options.uses.extend(stored.columns());
                 options.expressions.push((stored, ty));
                 FIRST_EXPRESSION + options.expressions.len() as u16 - 1

@@ -283,3 +283,14 @@ pub(super) async fn named_table(
         .await?
         .ok_or_else(|| names::undefined(name))
 }
+
+/// Locks the type with an OID, if it exists.
+pub(super) async fn user_type(
+    context: &ExecContext,
+    oid: u32,
+) -> Result<Option<Locked<TypeDescriptor>>, SqlError> {
+    bind(context, |catalog: &Catalog| {
+        Ok(catalog.type_by_oid(oid).map(|own| Rc::clone(&own.descriptor)))
+    })
+    .await
+}

@@ -42,9 +42,6 @@ pub(super) async fn create(
         let message = format!("tables can have at most {} columns", limit::COLUMNS_MAX);
         return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message));
     }
-    if view.columns.iter().any(|own| own.ty.is_transient() && own.ty.user_oid().is_some()) {
-        return Err(SqlError::unsupported("the row of a table as a column of a materialized view"));
-    }
     let mut draft = Draft::new(context, &catalog, &view.schema, &view.name).await?;
     draft.table.columns = view.as_table().columns;
     for (column, rules) in draft.table.columns.iter_mut().zip(rules) {

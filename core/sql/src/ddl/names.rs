@@ -370,6 +370,9 @@ pub(super) fn skip_or_fail(
 /// Authorizes the use of a user-defined type, and names it for its lock. Fails with 42704 if it was dropped.
 pub(super) async fn hold_type(context: &ExecContext, oid: Option<u32>) -> Result<(), SqlError> {
     let (open, Some(oid)) = (&context.open, oid) else { return Ok(()) };
+    if open.catalog().await?.relation_by_oid(oid).is_some() {
+        return Box::pin(super::row_type::hold(oid, context)).await;
+    }
     if let Some(ty) = open.catalog().await?.type_by_oid(oid) {
         if oid == ty.descriptor.definition.array_oid
             && context.services.config.node_services.cluster_version() < ClusterVersion::PROPERTIES
@@ -387,4 +390,13 @@ pub(super) async fn hold_type(context: &ExecContext, oid: Option<u32>) -> Result
     open.catalog().await?.type_by_oid(oid).map(drop).ok_or_else(|| {
         SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("type with OID {oid} does not exist"))
     })
+}
+
+/// Fails with 0A000 before cluster version 12. It is for a feature that no property of a descriptor shows.
+pub(super) fn check_version(context: &ExecContext, what: &str) -> Result<(), SqlError> {
+    if ClusterVersion::ROW_TYPES <= context.services.config.node_services.cluster_version() {
+        return Ok(());
+    }
+    Err(SqlError::unsupported(format!("{what} during an upgrade"))
+        .hint("Run `shardforge cluster finalize` first."))
 }

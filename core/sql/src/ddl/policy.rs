@@ -170,6 +170,7 @@ pub(super) async fn remove_unused(
             .iter()
             .any(|action| matches!(action, AlterTableAction::DropColumn { cascade: true, .. })),
         Statement::Object(own) => match &**own {
+            ObjectStatement::AlterComposite(..) => true,
             ObjectStatement::DropRoutines(_, DropOptions { cascade, .. })
             | ObjectStatement::Security(SecurityStatement::DropOwned(_, cascade)) => *cascade,
             _ => return Ok(()),

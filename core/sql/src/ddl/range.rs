@@ -71,6 +71,7 @@ pub(super) async fn create(
                 definition: own.clone(),
                 shape,
                 field_rules: Vec::new(),
+                gaps: Default::default(),
             },
         )
         .await?;

@@ -19,6 +19,7 @@ use shardforge_parser::ast::{
 use shardforge_planner::bind::{StoredKind, is_generic, resolve_reference, rules_of};
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::ColumnDescriptor;
+use shardforge_planner::catalog::objects::TypeShape;
 use shardforge_planner::catalog::routine::{RoutineDescriptor, RoutineParameter};
 use shardforge_planner::catalog::routine_form::RoutineForm;
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -404,6 +405,7 @@ pub(super) async fn drop(
                     if options.cascade
                         && catalog.types(routine.database).any(|ty| {
                             ty.descriptor.uses().contains(&routine.oid)
+                                && !matches!(ty.descriptor.shape, TypeShape::Composite(_))
                                 && catalog.domain_collation(Some(ty.descriptor.definition.oid))
                                     != Some(routine.oid)
                         }) =>

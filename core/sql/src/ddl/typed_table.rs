@@ -39,7 +39,7 @@ pub(super) fn columns_of(row: &RowType, catalog: &Catalog) -> Vec<ColumnDescript
     for ((name, ty), id) in row.fields.iter().zip(0..) {
         let mut column = ColumnDescriptor::new(id, name, ty.clone());
         column.rules = row.rules_at(columns.len());
-        column.tuning.collation = catalog.domain_collation(column.rules.domain);
+        column.tuning.collation = catalog.field_collation(row, columns.len());
         column.reset_default(catalog);
         columns.push(column);
     }
@@ -69,7 +69,10 @@ pub(super) async fn alter(
         .iter()
         .zip(&fields)
         .take_while(|(own, field)| {
-            own.name == field.name && own.ty == field.ty && own.rules == field.rules
+            own.name == field.name
+                && own.ty == field.ty
+                && own.rules == field.rules
+                && own.tuning.collation == field.tuning.collation
         })
         .count();
     let message =

@@ -131,7 +131,7 @@ fn columns(create: &CreateView, query: &ViewQuery) -> Result<Vec<ViewField>, Sql
             let message = format!("column \"{name}\" specified more than once");
             return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
         }
-        if field.ty.is_transient() && row_of(&field.ty).is_none() && field.ty != DataType::Unknown {
+        if field.ty.is_transient() && field.ty != DataType::Unknown {
             let message = format!("column \"{name}\" has pseudo-type {}", field.ty.name());
             return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
         }

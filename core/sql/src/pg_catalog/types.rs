@@ -161,10 +161,9 @@ pub(super) fn types(source: &Source<'_>) -> Vec<Row> {
         );
     }
     for relation in source.relations() {
+        let Some(ty) = source.catalog.row_type(relation.oid()) else { continue };
         rows.extend(
-            source
-                .catalog
-                .row_type(relation.oid())
+            [ty.clone(), DataType::array_of(ty)]
                 .map(|ty| line(source, &ty, relation.schema(), relation.owner()).done()),
         );
     }
@@ -265,7 +264,7 @@ pub(super) fn attributes(source: &Source<'_>) -> impl Iterator<Item = Row> {
                 },
             )
             .oid("atttypid", declared)
-            .collated(source.catalog.domain_collation(row.rules_at(number - 1).domain))
+            .collated(source.catalog.field_collation(row, number - 1))
             .int4("atttypmod", modifier)
             .done()
         })

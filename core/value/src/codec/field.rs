@@ -2,6 +2,8 @@
 //!
 //! A `char(n)` is stored without its padding, because the type has its width. A `bpchar` is stored with it.
 
+use std::collections::BTreeMap;
+
 use bytes::BufMut;
 
 use crate::datum::{Array, Datum};
@@ -10,7 +12,7 @@ use crate::types::compound::Compound;
 use crate::types::dimensions::DIMENSIONS_MAX;
 use crate::types::interval::Interval;
 use crate::types::numeric::{Numeric, Sign};
-use crate::types::record::Record;
+use crate::types::record::{Record, RowType};
 use crate::vector::column::Vector;
 use crate::vector::word::WordKind;
 use shardforge_base::codec::{CodecError, Reader, put_blob, put_varint};
@@ -76,6 +78,11 @@ pub fn encode_field(out: &mut Vec<u8>, ty: &DataType, datum: &Datum) -> bool {
         }
         (DataType::Range(ty), Datum::Compound(value)) if ty.value_oid() == value.oid => {
             return encode_parts(out, ty.parts().iter(), &value.parts);
+        }
+        (DataType::Row(ty), Datum::Record(record)) if !ty.gaps.0.is_empty() => {
+            let mut values = record.values.clone();
+            ty.gaps.0.keys().for_each(|at| values.insert(values.len().min(*at), Datum::Null));
+            return encode_parts(out, stored_types(ty), &values);
         }
         (DataType::Row(ty), Datum::Record(record)) => {
             return encode_parts(out, ty.types(), &record.values);
@@ -278,6 +285,13 @@ pub fn decode_field(reader: &mut Reader<'_>, ty: &DataType) -> Result<Datum, Cod
         }
         DataType::Enum(ty) => Datum::Enum(ty.at(u64::from_le_bytes(little(reader)?))?),
         DataType::Compound(ty) => Compound::datum(ty.oid, decode_parts(reader, ty.parts().iter())?),
+        DataType::Row(ty) if !ty.gaps.0.is_empty() => {
+            let all = decode_parts(reader, stored_types(ty))?.into_iter().enumerate();
+            Record::datum(
+                ty,
+                all.filter(|own| !ty.gaps.0.contains_key(&own.0)).map(|own| own.1).collect(),
+            )
+        }
         DataType::Row(ty) => Record::datum(ty, decode_parts(reader, ty.types())?),
         DataType::Void
         | DataType::Record
@@ -300,6 +314,38 @@ pub(super) fn skip_field(reader: &mut Reader<'_>, len: Option<usize>) -> Result<
         },
     };
     Ok(())
+}
+
+/// The dropped fields of a row type by their positions in a stored value. Each has a built-in type with values of its length.
+#[derive(
+    Clone,
+    Debug,
+    Default,
+    Eq,
+    PartialEq,
+    Ord,
+    PartialOrd,
+    Hash,
+    serde::Serialize,
+    serde::Deserialize,
+)]
+pub struct FieldGaps(pub BTreeMap<usize, DataType>);
+
+impl FieldGaps {
+    /// Adds the field at a position among those that exist.
+    pub fn add(&mut self, at: usize, ty: &DataType) {
+        use DataType::{Bool, Bytea, Int2, Int4, Int8, Uuid};
+        let place = self.0.keys().fold(at, |place, gap| place + usize::from(*gap <= place));
+        let alike =
+            [Bool, Int2, Int4, Int8, Uuid].into_iter().find(|own| fixed_len(own) == fixed_len(ty));
+        self.0.insert(place, alike.unwrap_or(Bytea));
+    }
+}
+
+/// Returns the types of the fields of a stored value, with the dropped ones.
+fn stored_types(row: &RowType) -> impl Iterator<Item = &DataType> {
+    let mut present = row.types();
+    (0..).map_while(move |at| row.gaps.0.get(&at).or_else(|| present.next()))
 }
 
 /// Appends the length of all parts, and for each part 0 if it is null, or 1 and its value.

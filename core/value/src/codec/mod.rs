@@ -17,7 +17,7 @@ pub use value::large::{LARGE_BYTES, LargeField, LargeReference, has_references};
 #[cfg(test)]
 mod tests;
 
-pub use field::{decode_field, encode_field};
+pub use field::{FieldGaps, decode_field, encode_field};
 pub(crate) use field::{decode_items, encode_items};
 pub use key::{KeyReader, decode_key_column, encode_key_column, encode_key_prefix, hash16};
 pub use stamp::RowStamp;

@@ -9,7 +9,9 @@ use std::sync::Arc;
 
 use super::DataType;
 use super::bounds::InputSize;
+use super::enums::USER_TYPES_START;
 use super::precision::TimePrecision;
+use crate::codec::FieldGaps;
 use crate::codec::text::{ParseContext, RenderOptions, parse_text};
 use crate::datum::Datum;
 use crate::expr::CompareOp;
@@ -62,7 +64,28 @@ impl TypeRules {
     }
 }
 
+/// The OID of the arrays of a relation's rows is that of the relation with this bit.
+pub const RELATION_ARRAYS: u32 = 1 << 30;
+
 impl DataType {
+    /// Whether it is or contains a row type that passes a test.
+    pub fn has_row(&self, test: &dyn Fn(&RowType) -> bool) -> bool {
+        match self {
+            Self::Row(row) => test(row) || row.types().any(|own| own.has_row(test)),
+            Self::Array(element) => element.has_row(test),
+            _ => false, // has no fields
+        }
+    }
+
+    /// Whether it is the type of the rows of a table or view, or that of their arrays.
+    pub fn is_of_relation(&self) -> bool {
+        match self {
+            Self::Row(row) => row.array_oid == row.oid | RELATION_ARRAYS,
+            Self::Array(element) => element.is_of_relation(),
+            _ => false,
+        }
+    }
+
     /// Whether a field of a named row type within the type has rules.
     pub fn has_field_rules(&self) -> bool {
         match self {
@@ -80,6 +103,8 @@ pub struct RowType {
     pub fields: Vec<(String, DataType)>,
     /// The result of [`TypeRules::of_fields`].
     pub rules: Vec<TypeRules>,
+    /// The fields that were dropped while values were stored.
+    pub gaps: FieldGaps,
     /// OID of the composite type or table; 0 for a record without a name.
     pub oid: u32,
     /// OID of the array type, or 0.
@@ -95,6 +120,7 @@ impl RowType {
     pub fn new(fields: Vec<(String, DataType)>) -> Self {
         Self {
             fields,
+            gaps: FieldGaps::default(),
             rules: Vec::new(),
             oid: 0,
             array_oid: 0,
@@ -103,7 +129,7 @@ impl RowType {
         }
     }
 
-    /// Creates the type of the rows of a table or view. Its arrays are arrays of records.
+    /// Creates the type of the rows of a table or view.
     pub fn of_relation(
         oid: u32,
         schema: &str,
@@ -114,7 +140,12 @@ impl RowType {
             fields,
             rules: Vec::new(),
             oid,
-            array_oid: DataType::array_of(DataType::Record).oid(),
+            gaps: FieldGaps::default(),
+            array_oid: if oid < USER_TYPES_START {
+                DataType::array_of(DataType::Record).oid()
+            } else {
+                oid | RELATION_ARRAYS
+            },
             schema: schema.to_owned(),
             name: name.to_owned(),
         }

@@ -56,24 +56,22 @@ fn domain(cursor: &mut Cursor) -> Result<Option<DomainChange>, SqlError> {
     }))
 }
 
-fn attribute(cursor: &mut Cursor) -> Result<(Name, AttributeChange), SqlError> {
+fn attribute(cursor: &mut Cursor) -> Result<(Name, AttributeChange, bool), SqlError> {
     let verb = cursor.choose(&["add", "drop", "alter", "rename"].map(|word| (word, word)))?;
     cursor.expect("attribute")?;
     let (if_exists, name) = (verb == "drop" && cursor.if_exists(), cursor.name()?);
     let change = match verb {
-        "add" => AttributeChange::Add(cursor.type_name()?),
+        "add" => AttributeChange::Add((cursor.type_name()?, cursor.collation()?)),
         "drop" => AttributeChange::Drop(if_exists),
         "alter" => {
             cursor.eat_all(&["set", "data"]);
             cursor.expect("type")?;
-            AttributeChange::Retype(cursor.type_name()?)
+            AttributeChange::Retype((cursor.type_name()?, cursor.collation()?))
         }
         _ => {
             cursor.expect("to")?;
             AttributeChange::Rename(cursor.name()?)
         }
     };
-    cursor.refuse(&["COLLATE"])?;
-    cursor.cascade(); // a change that reaches other definitions is refused
-    Ok((name, change))
+    Ok((name, change, cursor.cascade()))
 }

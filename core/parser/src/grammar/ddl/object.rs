@@ -77,8 +77,7 @@ fn enumeration(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let name = cursor.object_name()?;
     if cursor.scan.raw(cursor.index() + 1) == "(" && cursor.eat("as") {
         let fields = cursor.parens_or_empty(|cursor| {
-            let field = (cursor.name()?, cursor.type_name()?);
-            cursor.refuse(&["COLLATE"]).map(|()| field)
+            Ok((cursor.name()?, (cursor.type_name()?, cursor.collation()?)))
         })?;
         return Ok(Statement::Object(Box::new(ObjectStatement::CreateComposite(name, fields))));
     }

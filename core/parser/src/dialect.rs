@@ -33,7 +33,9 @@
 //! | `SET a[1] = 2` | not in the tree | `grammar/assignment.rs` |
 
 use std::any::TypeId;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Range;
 
 use shardforge_base::error::SqlError;
 use sqlparser::ast as sp;
@@ -61,6 +63,10 @@ pub(crate) struct Postgres {
     held: RefCell<Option<Result<Expr, SqlError>>>,
     /// The level of the operator that sqlparser has last asked for.
     next_level: Cell<Precedence>,
+    /// The first token of the innermost expression or operand.
+    start: Cell<usize>,
+    /// If it is set, the parser adds the tokens of each operation under the token of its operator.
+    pub(crate) operations: OnceCell<RefCell<BTreeMap<usize, Range<usize>>>>,
 }
 
 impl Postgres {
@@ -158,6 +164,13 @@ impl Cursor<'_, '_> {
         self.dialect.is_restricted.get()
     }
 
+    /// Records that the operation with the symbol at a token ends here.
+    pub(crate) fn note_operation(&self, symbol: usize) {
+        if let Some(all) = self.dialect.operations.get() {
+            all.borrow_mut().insert(symbol, self.dialect.start.get()..self.index());
+        }
+    }
+
     fn whole_expr(&mut self, is_restricted: bool) -> Result<Expr, SqlError> {
         let outer = self.dialect.is_restricted.replace(is_restricted);
         let expr = self.expr_above(Precedence::End);
@@ -168,7 +181,9 @@ impl Cursor<'_, '_> {
     /// Reads an operand, with the operators after it that have a higher level.
     pub(crate) fn expr_above(&mut self, level: Precedence) -> Result<Expr, SqlError> {
         self.subtree(|cursor| {
+            let outer = cursor.dialect.start.replace(cursor.index());
             let is_parsed = cursor.parser.parse_subexpr(level as u8).is_ok();
+            cursor.dialect.start.set(outer);
             // sqlparser has one error of its own here: its limit of recursion.
             let held = cursor.dialect.held.take().filter(|held| is_parsed || held.is_err());
             held.unwrap_or_else(|| Err(too_complex(cursor.position())))

@@ -75,6 +75,7 @@ mod lexer;
 mod normalize;
 pub mod plpgsql;
 mod precedence;
+pub mod regroup;
 mod respell;
 mod script;
 

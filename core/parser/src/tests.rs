@@ -383,7 +383,7 @@ fn operators_have_postgresqls_precedences() {
 fn forms_that_earlier_versions_have_stored_are_valid_only_in_the_catalog() {
     for (stored, valid) in [
         ("a < b = c", "(a < b) = c"),
-        ("a = b == c = d", "((a = b) = c) = d"),
+        ("a = b == c = d", "((a = b) == c) = d"),
         ("f(a)[1]", "(f(a))[1]"),
         ("left + 1", "\"left\" + 1"),
         ("a between b at time zone z and c", "a between (b at time zone z) and c"),

@@ -52,15 +52,16 @@ FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace WHERE 16384 <= p.oi
 
 SELECT 'object', p.oid, concat(format('CREATE AGGREGATE %I.%I(%s) (SFUNC = %s, STYPE = %s', n.nspname, p.proname,
         coalesce(nullif(pg_get_function_identity_arguments(p.oid), ''), '*'), a.aggtransfn::text, format_type(a.aggtranstype, NULL)),
-    ', FINALFUNC = ' || nullif(a.aggfinalfn::text, '-'), CASE WHEN a.aggfinalextra THEN ', FINALFUNC_EXTRA' END, ', INITCOND = ' || quote_literal(a.agginitval), ')')
+    ', FINALFUNC = ' || nullif(a.aggfinalfn::text, '-'), CASE WHEN a.aggfinalextra THEN ', FINALFUNC_EXTRA' END, CASE a.aggkind WHEN 'h' THEN ', HYPOTHETICAL' END,
+    ', INITCOND = ' || quote_literal(a.agginitval), ')')
 FROM pg_aggregate a JOIN pg_proc p ON p.oid = a.aggfnoid JOIN pg_namespace n ON n.oid = p.pronamespace WHERE 16384 <= p.oid AND left(n.nspname, 3) <> 'pg_';
 
 SELECT 'object', o.oid, format('CREATE OPERATOR %I.%s (FUNCTION = %s, %sRIGHTARG = %s)', n.nspname, o.oprname, o.oprcode::text,
     'LEFTARG = ' || format_type(nullif(o.oprleft, 0), NULL) || ', ', format_type(o.oprright, NULL))
 FROM pg_operator o JOIN pg_namespace n ON n.oid = o.oprnamespace WHERE 16384 <= o.oid AND left(n.nspname, 3) <> 'pg_';
 
-SELECT 'object', oid, format('CREATE CAST (%s AS %s) WITH %s%s', format_type(castsource, NULL), format_type(casttarget, NULL),
-    CASE castfunc WHEN 0 THEN 'INOUT' ELSE 'FUNCTION ' || castfunc::regprocedure::text END, CASE castcontext WHEN 'i' THEN ' AS IMPLICIT' WHEN 'a' THEN ' AS ASSIGNMENT' END)
+SELECT 'object', oid, format('CREATE CAST (%s AS %s) %s%s', format_type(castsource, NULL), format_type(casttarget, NULL),
+    CASE castmethod WHEN 'b' THEN 'WITHOUT FUNCTION' WHEN 'i' THEN 'WITH INOUT' ELSE 'WITH FUNCTION ' || castfunc::regprocedure::text END, CASE castcontext WHEN 'i' THEN ' AS IMPLICIT' WHEN 'a' THEN ' AS ASSIGNMENT' END)
 FROM pg_cast WHERE 16384 <= oid;
 
 -- The sequence of an identity column is a part of its table.

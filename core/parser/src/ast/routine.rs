@@ -24,6 +24,8 @@ pub enum ObjectStatement {
     AlterRoutine(RoutineName, ObjectChange),
     /// The same with clauses of CREATE FUNCTION.
     ChangeRoutine(RoutineName, Vec<RoutineClause>),
+    /// `ALTER OPERATOR … SET`, with the name and the function of each attribute.
+    ChangeOperator(RoutineName, Vec<(Name, Option<ObjectName>)>),
     /// `DROP FUNCTION` and `DROP PROCEDURE`
     DropRoutines(Vec<RoutineName>, DropOptions),
     /// `CREATE TRIGGER`
@@ -112,6 +114,7 @@ impl ObjectStatement {
                 names.first().map_or("DROP", |name| name.kind.words()[2])
             }
             Self::Linguistic(own) => own.tag(),
+            Self::ChangeOperator(..) => "ALTER OPERATOR",
             Self::CreateTrigger(_) => "CREATE TRIGGER",
             Self::RenameTrigger(..) => "ALTER TRIGGER",
             Self::DropTrigger(..) => "DROP TRIGGER",
@@ -364,6 +367,10 @@ pub struct DefineRoutine {
     pub names: BTreeMap<String, ObjectName>,
     /// All other attributes. One without a value is `true`.
     pub texts: BTreeMap<String, String>,
+    /// For an ordered-set aggregate, the number of its parameters before ORDER BY.
+    pub direct: Option<usize>,
+    /// For a cast, the parameters of its function if they are given.
+    pub arguments: Vec<ParameterDefinition>,
 }
 
 /// The name of an existing routine.

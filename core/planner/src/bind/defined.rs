@@ -15,8 +15,9 @@ use super::types::restricted;
 use crate::catalog::objects::TypeRules;
 use crate::catalog::routine::RoutineDescriptor;
 use crate::catalog::routine_form::{AggregateSteps, RoutineForm};
+use crate::catalog::stored::IMPLIED;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{FunctionCall, Name, ObjectName};
+use shardforge_parser::ast::{self, ExprKind, FunctionCall, Name, ObjectName, STORED_EQUALS};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::{self, FunctionId};
@@ -85,6 +86,40 @@ pub fn find_function(
         .then_some(chosen.routine.as_ref().map_or(chosen.function.oid, |own| own.oid))
 }
 
+/// Fails if a call does not fit an aggregate. `direct` is the number of parameters before its ORDER BY.
+fn check_call(call: &FunctionCall, direct: Option<usize>) -> Result<(), SqlError> {
+    let name = &call.name;
+    let (state, message) = match (direct, call.within_group.len()) {
+        (None, 0) if call.args.is_empty() && !call.star => (
+            sqlstate::WRONG_OBJECT_TYPE,
+            format!("{name}(*) must be used to call a parameterless aggregate function"),
+        ),
+        (None, 1..) => (
+            sqlstate::WRONG_OBJECT_TYPE,
+            format!("{name} is not an ordered-set aggregate, so it cannot have WITHIN GROUP"),
+        ),
+        (Some(_), 0) => (
+            sqlstate::WRONG_OBJECT_TYPE,
+            format!("WITHIN GROUP is required for ordered-set aggregate {name}"),
+        ),
+        (Some(_), _) if call.over.is_some() => (
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            format!("OVER is not supported for ordered-set aggregate {name}"),
+        ),
+        (Some(count), _) if count != call.args.len() => (
+            sqlstate::UNDEFINED_FUNCTION,
+            format!("ordered-set aggregate {name} requires {count} direct arguments"),
+        ),
+        _ => return Ok(()),
+    };
+    Err(SqlError::new(state, message))
+}
+
+/// Returns the key of an operator that the text implies. Those of one IN have the same position.
+fn implied_key(op: &str, [left, right]: [&Typed; 2], position: u32) -> ObjectName {
+    single(&format!("{IMPLIED}{} {op} {}", left.declared_oid(), right.declared_oid()), position)
+}
+
 fn single(text: &str, position: u32) -> ObjectName {
     ObjectName { parts: vec![Name { text: text.to_owned(), position }] }
 }
@@ -128,14 +163,10 @@ impl<'a> Binder<'a> {
         captures: Vec<usize>,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        if args.is_empty() && !call.star {
-            let message =
-                format!("{}(*) must be used to call a parameterless aggregate function", call.name);
-            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
-        }
+        check_call(call, steps.clauses.direct).map_err(|error| error.at(position))?;
         self.require_schema(&call.name, &routine.schema)?;
         self.record_routine(&call.name, routine.oid);
-        let (items, types) = self.routine_arguments(
+        let (mut items, types) = self.routine_arguments(
             routine,
             places(routine, call).unwrap_or_default(),
             !call.variadic,
@@ -143,7 +174,9 @@ impl<'a> Binder<'a> {
         )?;
         let field = |ty: &DataType| types.actual(ty).map(|ty| (String::new(), ty));
         let mut fields = routine.signature().map(field).collect::<Result<Vec<_>, _>>()?;
-        let (ty, names) = (Arc::new(RowType::new(fields.clone())), self.names);
+        let direct =
+            Vec::from_iter(items.drain(..steps.clauses.direct.unwrap_or(0).min(items.len())));
+        let (ty, names) = (Arc::new(RowType::new(fields[direct.len()..].to_vec())), self.names);
         let row = vec![Typed::new(
             Expr::Row { ty: Arc::clone(&ty), items, is_whole: true },
             DataType::Row(ty),
@@ -155,6 +188,8 @@ impl<'a> Binder<'a> {
         else {
             return Err(no_function(&routine.name, &[], position));
         };
+        // As in PostgreSQL, only the functions of an ordered-set aggregate can sort its rows.
+        let call = &FunctionCall { within_group: Vec::new(), ..call.clone() };
         let rows = self.chosen_call(call, *collect, row, captures, false, position)?;
         let mut volatility = 's';
         for oid in steps.finish.into_iter().chain([steps.transition]) {
@@ -167,7 +202,12 @@ impl<'a> Binder<'a> {
         fields.insert(0, field(&state)?);
         let shape = Datum::array(DataType::Row(Arc::new(RowType::new(fields))), Vec::new());
         let (args, ty) = (
-            vec![Expr::constant(Datum::Oid(routine.oid)), rows.expr, Expr::constant(shape)],
+            Vec::from_iter(
+                [Expr::constant(Datum::Oid(routine.oid)), rows.expr]
+                    .into_iter()
+                    .chain(direct)
+                    .chain([Expr::constant(shape)]),
+            ),
             types.actual(&routine.returns)?,
         );
         let expr = Expr::Call { function: caller_for(volatility), args, ty: ty.clone() };
@@ -210,17 +250,17 @@ impl<'a> Binder<'a> {
     }
 
     /// Returns the user-defined operator for some types, unless a built-in one fits as well.
-    pub(super) fn operator_for(
+    fn operator_for(
         &self,
         op: &str,
         operands: &[&Typed],
-        position: u32,
+        key: &ObjectName,
     ) -> Option<Rc<RoutineDescriptor>> {
         let parts = op.rsplit_once('.').map_or(vec![op], |(schema, symbol)| vec![schema, symbol]);
         let name = ObjectName {
-            parts: parts.into_iter().map(|text| Name::new(text, true, position)).collect(),
+            parts: parts.into_iter().map(|text| Name::new(text, true, key.position())).collect(),
         };
-        let mut own = self.visible_operators(&name, &single(op, position));
+        let mut own = self.visible_operators(&name, key);
         // An operator for domains wins only if the operands have exactly its types.
         let typed = operands.iter().find(|own| own.ty != DataType::Unknown);
         let oids = || {
@@ -275,26 +315,85 @@ impl<'a> Binder<'a> {
         operands: &[&Typed],
         position: u32,
     ) -> Result<Option<Typed>, SqlError> {
-        let Some(own) =
-            self.has_operators().then(|| self.operator_for(op, operands, position)).flatten()
-        else {
+        if !self.has_operators() {
             return Ok(None);
-        };
-        let (RoutineForm::Operator(function, _), key) = (&own.form, single(op, position)) else {
-            return Ok(None);
-        };
-        // A dump adds the schema, which would change the precedence of these operators.
-        if matches!(self.resolver, NameResolver::New { .. })
-            && (comparison(op).is_some() || matches!(op, "+" | "-" | "*" | "/" | "%" | "^"))
-        {
-            return Err(SqlError::unsupported(format!(
-                "a user-defined operator {op} without its schema in a definition"
-            ))
-            .at(position)
-            .hint(format!("Write OPERATOR({}.{op}).", own.schema)));
         }
-        self.require_schema(&key, &own.schema)?;
-        self.record_routine(&key, own.oid);
+        self.operator_call(op, operands, &single(op, position))
+    }
+
+    /// Whether [`Self::implied_operator`] finds an operator.
+    pub(super) fn implies_operator(&self, op: &str, operands: [&Typed; 2], position: u32) -> bool {
+        self.has_operators()
+            && self.operator_for(op, &operands, &implied_key(op, operands, position)).is_some()
+    }
+
+    /// Binds a user-defined comparison for a clause such as IN, BETWEEN or CASE. Returns `None` if none applies.
+    pub(super) fn implied_operator(
+        &mut self,
+        op: &str,
+        operands: [&Typed; 2],
+        position: u32,
+    ) -> Result<Option<Typed>, SqlError> {
+        if !self.has_operators() {
+            return Ok(None);
+        }
+        let value = self.operator_call(op, &operands, &implied_key(op, operands, position))?;
+        value.map(|own| self.boolean(own, "a comparison")).transpose()
+    }
+
+    /// Returns the symbol of an operator. [`STORED_EQUALS`] is `=`, unless a user has defined `==`.
+    #[inline]
+    pub(super) fn symbol<'o>(
+        &self,
+        op: &'o str,
+        operands: &[&ast::Expr],
+        position: u32,
+    ) -> Result<&'o str, SqlError> {
+        if op == STORED_EQUALS { self.stored_equals(operands, position) } else { Ok(op) }
+    }
+
+    fn stored_equals(
+        &self,
+        operands: &[&ast::Expr],
+        position: u32,
+    ) -> Result<&'static str, SqlError> {
+        let name = single("==", position);
+        let Some(found) = self.visible_operators(&name, &name).pop() else { return Ok("=") };
+        // With the precedence of `==`, such an operand could be another one.
+        let is_loose = |own: &&ast::Expr| match &own.kind {
+            ExprKind::Binary { op, .. } if own.position < position => comparison(op).is_some(),
+            ExprKind::Binary { op, .. } => !matches!(&**op, "+" | "-" | "*" | "/" | "%" | "^"),
+            ExprKind::InList { .. }
+            | ExprKind::InQuery { .. }
+            | ExprKind::Between { .. }
+            | ExprKind::Like { .. }
+            | ExprKind::AnyAll { .. }
+            | ExprKind::AnyAllQuery { .. } => true,
+            _ => false,
+        };
+        if operands.iter().any(is_loose) {
+            return Err(SqlError::unsupported(
+                "== beside this operator in a definition or routine",
+            )
+            .at(position)
+            .hint(format!("Write OPERATOR({}.==).", found.schema)));
+        }
+        Ok("==")
+    }
+
+    /// Binds the user-defined operator for some operands, and records it under a key.
+    fn operator_call(
+        &mut self,
+        op: &str,
+        operands: &[&Typed],
+        key: &ObjectName,
+    ) -> Result<Option<Typed>, SqlError> {
+        let Some(own) = self.operator_for(op, operands, key) else { return Ok(None) };
+        let (RoutineForm::Operator(function, _), position) = (&own.form, key.position()) else {
+            return Ok(None);
+        };
+        self.require_schema(key, &own.schema)?;
+        self.record_routine(key, own.oid);
         shardforge_base::budget::steps(
             operands
                 .iter()
@@ -325,6 +424,7 @@ impl<'a> Binder<'a> {
         let key = single(&format!("{} as {}", from.oid(), to.oid()), 0);
         let found = self.visible_operators(&name, &key).into_iter().find(|own| {
             matches!(own.form, RoutineForm::Cast(_, needed) if needed <= context)
+                && own.count_domains() == 0
                 && own.signature().map(DataType::oid).eq([from.oid(), to.oid()])
         });
         found.map(|own| (own, key))
@@ -341,8 +441,29 @@ impl<'a> Binder<'a> {
         self.record_routine(&key, cast.oid);
         let position = value.position;
         let value = match cast.form {
+            RoutineForm::Cast(Some(function), _) if function == FunctionId::RELABEL.0 => {
+                let [source, target] =
+                    [&value.ty, to].map(|ty| Expr::constant(Datum::Oid(ty.oid())));
+                let (args, ty) = (vec![value.expr, source, target], to.without_modifier());
+                Typed::new(
+                    Expr::Call { function: FunctionId::RELABEL, args, ty: ty.clone() },
+                    ty,
+                    position,
+                )
+            }
             RoutineForm::Cast(Some(function), _) => {
-                self.function_call(function, vec![value], position)?
+                let own = self.names.scope().and_then(|scope| scope.catalog.routine(function));
+                let built_in =
+                    || functions::by_id(FunctionId(function)).map_or(1, |def| def.args.len());
+                let further =
+                    [Datum::Int4(to.typmod()), Datum::Bool(context == CastContext::Explicit)].map(
+                        |own| Typed::new(Expr::constant(own.clone()), own.natural_type(), position),
+                    );
+                let args = [value]
+                    .into_iter()
+                    .chain(further)
+                    .take(own.map_or_else(built_in, |own| own.inputs().count()));
+                self.function_call(function, args.collect(), position)?
             }
             _ => cast_to(
                 cast_to(value, &DataType::Text, CastContext::Explicit)?,

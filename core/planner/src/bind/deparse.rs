@@ -7,6 +7,7 @@ use crate::catalog::stored::{StoredSql, call_key, collation_key, type_key};
 use shardforge_base::codec::Reader;
 use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::{Name, ObjectName};
+use shardforge_parser::regroup::{marked_operator, with_schemas};
 use shardforge_parser::{TextPart, respelled};
 use shardforge_value::codec::decode_field;
 use shardforge_value::codec::text::RenderOptions;
@@ -42,7 +43,7 @@ impl Spelling<'_> {
                 .filter(|oid| **oid != 0)?;
             Some(Datum::Oid(*oid).to_text(&DataType::Regclass, &self.options))
         };
-        respelled(&stored.text, tables, |part| match part {
+        with_schemas(respelled(&stored.text, tables, |part| match part {
             TextPart::Function(name) | TextPart::Name(name) if relation(name).is_some() => {
                 relation(name)
             }
@@ -71,9 +72,10 @@ impl Spelling<'_> {
                 None => column(name),
             },
             TextPart::Symbol(position, text) => {
+                let text = if text == "!=" { "<>" } else { text };
                 let own = catalog.routine(*resolved.routines.get(&(position, text.to_owned()))?)?;
                 (!self.scope.path.contains(&own.schema))
-                    .then(|| format!(" OPERATOR({}.{text}) ", quote_ident(&own.schema)))
+                    .then(|| marked_operator(&quote_ident(&own.schema), text))
             }
             TextPart::Literal(position, written) => {
                 let ((text, oid, typmod), bytes) = *literals.get(&position)?;
@@ -81,7 +83,7 @@ impl Spelling<'_> {
                 let value = decode_field(&mut Reader::new(bytes), &ty).ok()?;
                 Some(quoted(&value.to_text(&ty, &self.options)))
             }
-        })
+        }))
     }
 
     /// Returns an expression that has no columns.

@@ -36,10 +36,14 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Typed, SqlError> {
         // A chain of operators is as deep as it is long. A loop needs no stack for it.
-        let mut spine = vec![(op, right, position)];
+        let mut spine = vec![(self.symbol(op, &[left, right], position)?, right, position)];
         let mut leftmost = left;
         while let ExprKind::Binary { op, left, right } = &leftmost.kind {
-            spine.push((op.as_str(), right, leftmost.position));
+            spine.push((
+                self.symbol(op, &[left, right], leftmost.position)?,
+                right,
+                leftmost.position,
+            ));
             leftmost = left;
         }
         let mut value = self.expr(leftmost)?;
@@ -161,12 +165,6 @@ impl Binder<'_> {
         right: Typed,
         position: u32,
     ) -> Result<(Typed, Typed), SqlError> {
-        if self.has_operators() && self.operator_for(op, &[&left, &right], position).is_some() {
-            return Err(SqlError::unsupported(format!(
-                "a user-defined operator {op} in this place"
-            ))
-            .at(position));
-        }
         if let (DataType::Row(one), DataType::Row(other)) = (&left.ty, &right.ty)
             && one.fields.len() == other.fields.len()
         {

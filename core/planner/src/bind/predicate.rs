@@ -97,9 +97,10 @@ impl Binder<'_> {
                 Ok(boolean(like, position))
             }
             ExprKind::AnyAll { op, all, left, right } => {
-                self.any_all(op, *all, left, right, position)
+                self.any_all(self.symbol(op, &[left], position)?, *all, left, right, position)
             }
             ExprKind::AnyAllQuery { op, all, left, query } => {
+                let op = self.symbol(op, &[left], position)?;
                 let Some(compare) = super::operator::comparison(op) else {
                     let what = format!("operator {op} with ANY or ALL");
                     return Err(SqlError::unsupported(what).at(position));
@@ -119,7 +120,15 @@ impl Binder<'_> {
         let mut locals = Locals::default();
         let value = locals.small(self.expr(operand)?);
         let (low, high) = (self.expr(low)?, self.expr(high)?);
-        let mut within = |value: Typed, low, high| {
+        let mut within = |value: Typed, low: Typed, high: Typed| {
+            if negated
+                && (self.implies_operator("<", [&value, &low], position)
+                    || self.implies_operator(">", [&value, &high], position))
+            {
+                let below = self.compare("<", CompareOp::Lt, value.clone(), low, position)?;
+                let above = self.compare(">", CompareOp::Gt, value, high, position)?;
+                return Ok(Expr::Not(Box::new(Expr::Or(vec![below.expr, above.expr]))));
+            }
             let above = self.compare(">=", CompareOp::Ge, value.clone(), low, position)?;
             let below = self.compare("<=", CompareOp::Le, value, high, position)?;
             Ok::<_, SqlError>(Expr::And(vec![above.expr, below.expr]))
@@ -145,6 +154,12 @@ impl Binder<'_> {
         let (left, right) = (self.expr(left)?, self.expr(right)?);
         // A literal NULL needs no operator of the type.
         let is_null = |own: &Typed| matches!(own.expr, Expr::Const(Datum::Null, DataType::Unknown));
+        if !is_null(&left)
+            && !is_null(&right)
+            && self.implies_operator("=", [&left, &right], position)
+        {
+            return self.defined_distinct([left, right], negated, position);
+        }
         let (mut left, mut right) = match (is_null(&left) || is_null(&right))
             && comparison_type(&left.ty, &right.ty).is_none()
         {
@@ -154,6 +169,27 @@ impl Binder<'_> {
         self.collate_pair("=", [&mut left, &mut right])?;
         let (left, right) = (Box::new(left.expr), Box::new(right.expr));
         Ok(boolean(Expr::IsDistinct { left, right, negated }, position))
+    }
+
+    /// Binds IS DISTINCT FROM with a user-defined `=`, which gets no nulls.
+    fn defined_distinct(
+        &mut self,
+        operands: [Typed; 2],
+        negated: bool,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let mut locals = Locals::default();
+        let [left, right] = operands.map(|own| locals.once(own));
+        let [one, other] = [&left, &right]
+            .map(|own| Expr::IsNull { expr: Box::new(own.expr.clone()), negated: false });
+        let otherwise =
+            Some(Box::new(self.compare_values("=", CompareOp::Eq, left, right, position)?.expr));
+        let branches = vec![(one, other.clone()), (other, Expr::constant(Datum::Bool(false)))];
+        let is_same = Expr::Case { operand: None, branches, otherwise };
+        Ok(locals.around(boolean(
+            if negated { is_same } else { Expr::Not(Box::new(is_same)) },
+            position,
+        )))
     }
 
     fn like(
@@ -221,7 +257,10 @@ impl Binder<'_> {
         let all = std::iter::once(&operand).chain(&items);
         let is_row = matches!(operand.ty, DataType::Row(_));
         let common = types::common(all.map(|item| &item.ty)).map(|ty| ty.without_modifier());
-        if let (false, Ok(ty)) = (is_row, common)
+        let op = if negated { "<>" } else { "=" };
+        let is_defined = self.has_operators()
+            && items.iter().any(|own| self.implies_operator(op, [&operand, own], position));
+        if let (false, Ok(ty)) = (is_row || is_defined, common)
             && compares_in(&ty, &operand, &items)
             && items.iter().all(|item| item.collation.is_none() || item.expr.columns().is_empty())
         {
@@ -240,7 +279,19 @@ impl Binder<'_> {
         let operand = locals.small(operand);
         let mut tests = Vec::with_capacity(items.len());
         for item in items {
-            tests.push(self.compare("=", CompareOp::Eq, operand.clone(), item, position)?.expr);
+            // A user-defined `<>` need not be the opposite of `=`.
+            tests.push(
+                match negated
+                    && (is_defined || self.implies_operator("=", [&operand, &item], position))
+                {
+                    true => Expr::Not(Box::new(
+                        self.compare(op, CompareOp::Ne, operand.clone(), item, position)?.expr,
+                    )),
+                    false => {
+                        self.compare("=", CompareOp::Eq, operand.clone(), item, position)?.expr
+                    }
+                },
+            );
         }
         let any = Expr::Or(tests);
         Ok(locals.around(boolean(if negated { Expr::Not(Box::new(any)) } else { any }, position)))
@@ -260,6 +311,11 @@ impl Binder<'_> {
         else {
             return self.any_element(op, all, left, right, position);
         };
+        let item =
+            Typed::new(Expr::Column(0), right.ty.element().unwrap_or(left.ty.clone()), position);
+        if self.implied_operator(op, [&left, &item], position)?.is_some() {
+            return self.any_element(op, all, left, right, position);
+        }
         let (mut left, mut array) = match right.ty.element() {
             Some(element) if element.oid() == left.ty.oid() && !is_constructor(&left) => {
                 (left, right)
@@ -294,7 +350,7 @@ impl Binder<'_> {
         Ok(boolean(Expr::AnyAll { op: compare, left, array, all }, position))
     }
 
-    /// Binds `left op ANY (array)` for an operator that is no comparison.
+    /// Binds `left op ANY (array)` for an operator that is no built-in comparison.
     fn any_element(
         &mut self,
         op: &str,
@@ -373,6 +429,28 @@ impl Binder<'_> {
         };
         let column = Typed::new(Expr::Column(0), field.ty.clone(), position)
             .collated(outside(&field.collation));
+        if self.implied_operator(op, [&left, &column], position)?.is_some() {
+            if column.ty.element().is_some() {
+                return Err(SqlError::unsupported(format!(
+                    "a user-defined operator {op} for a subquery of arrays"
+                ))
+                .at(position));
+            }
+            let ty = stacked_type(&column.ty);
+            let array = self.typed_subquery(
+                SubqueryKind::Array(column.ty),
+                (bound.plan, outer),
+                query,
+                &ty,
+            );
+            return self.any_element(
+                op,
+                all,
+                left,
+                Typed::new(array, ty, position).collated(column.collation),
+                position,
+            );
+        }
         let (mut left, mut right) = self.comparable(op, left, column, position)?;
         self.collate_pair(op, [&mut left, &mut right])?;
         let mut plan = bound.plan;

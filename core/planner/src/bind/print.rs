@@ -147,7 +147,13 @@ impl Printer<'_> {
                 self.test(expr)?;
             }
             Expr::AnyAll { left, array, all, .. } | Expr::Quantified { left, array, all, .. } => {
-                self.any_all(expr.operator().unwrap_or_default(), left, array, *all)?
+                self.any_all(
+                    expr.operator()
+                        .ok_or_else(|| SqlError::unsupported("this ANY in the catalog"))?,
+                    left,
+                    array,
+                    *all,
+                )?
             }
             Expr::Array { element, items } => self.array(element, items)?,
             Expr::Subscript { array, index, .. } => {
@@ -235,6 +241,7 @@ impl Printer<'_> {
                     &args[..1],
                 );
             }
+            (FunctionId::RELABEL, [value, ..]) => return cast(value, spelling.type_name(ty)),
             (FunctionId::QUERY_ROWS, [text]) => return self.put(text),
             (FunctionId::CHECK_DOMAIN, [Expr::Const(Datum::Oid(oid), _), value]) => {
                 if *oid == DataType::Record.oid() {

@@ -34,7 +34,7 @@ pub(super) fn places(routine: &RoutineDescriptor, call: &FunctionCall) -> Option
     let variadic =
         taken.last().filter(|(_, own)| own.mode == ParameterMode::Variadic && !call.variadic);
     let mut places = Vec::with_capacity(args.len());
-    for (at, arg) in args.iter().enumerate() {
+    for (at, arg) in args.iter().chain(call.within_group.iter().map(|own| &own.expr)).enumerate() {
         let (place, own) = match &arg.kind {
             ExprKind::Named { .. } if variadic.is_some() => return None,
             ExprKind::Named { name, .. } => taken.iter().find(|(_, own)| own.name == name.text)?,

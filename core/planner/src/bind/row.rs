@@ -353,6 +353,12 @@ impl Binder<'_> {
         for (at, (value, field)) in parts(&left).into_iter().zip(&query.fields).enumerate() {
             let column = Typed::new(Expr::Column(at), field.ty.clone(), position)
                 .collated(outside(&field.collation));
+            if self.implies_operator(op, [&value, &column], position) {
+                return Err(SqlError::unsupported(format!(
+                    "a user-defined operator {op} between a row and a subquery"
+                ))
+                .at(position));
+            }
             let (mut value, mut column) = self.comparable(op, value, column, position)?;
             self.collate_pair(op, [&mut value, &mut column])?;
             types.push(column.ty);

@@ -124,9 +124,19 @@ impl Binder<'_> {
             }
             ("nullif", [left, right]) => {
                 let (left, right) = (self.expr(left)?, self.expr(right)?);
-                let (left, right) = self.comparable("=", left, right, position)?;
+                let is_defined = self.implies_operator("=", [&left, &right], position);
+                let (left, right) = if is_defined {
+                    (left, right)
+                } else {
+                    self.comparable("=", left, right, position)?
+                };
                 let (ty, collation) = (left.ty.clone(), self.common_collation([&left, &right])?);
-                if self.key_rule(&collation, &ty, super::collated::KeyUse::Equality)?.0.is_some() {
+                if is_defined
+                    || self
+                        .key_rule(&collation, &ty, super::collated::KeyUse::Equality)?
+                        .0
+                        .is_some()
+                {
                     let mut locals = Locals::default();
                     let left = locals.once(left);
                     let test =
@@ -211,6 +221,9 @@ impl Binder<'_> {
         right: Typed,
         position: u32,
     ) -> Result<Typed, SqlError> {
+        if let Some(test) = self.implied_operator(op, [&left, &right], position)? {
+            return Ok(test);
+        }
         if left.ty.is_geometric() || right.ty.is_geometric() {
             return self.binary_typed(op, left, right, position);
         }

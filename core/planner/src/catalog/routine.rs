@@ -193,6 +193,16 @@ impl Described for RoutineDescriptor {
         all.feature("linguistic", self.form.linguistic_kind().is_some());
         all.field("declared key", 0, &mut self.has_declared_key);
         all.field("resolved", 0, &mut self.resolved);
+        all.feature("implied operator", self.resolved.iter().any(|own| own.implies_operator()));
+        all.feature(
+            "operator ==",
+            matches!(self.form, RoutineForm::Operator(..)) && self.name == "==",
+        );
+        if let RoutineForm::Aggregate(plain, moving) = &mut self.form {
+            for (at, own) in [plain].into_iter().chain(moving).enumerate() {
+                all.field("aggregate clauses", at, &mut own.clauses);
+            }
+        }
         let is_new = |own: &RoutineParameter| match own.ty {
             DataType::AnyElement | DataType::AnyArray => {
                 own.mode != ParameterMode::In || own.default.is_some()

@@ -48,6 +48,22 @@ pub struct AggregateSteps {
     pub shortcut: Option<u32>,
     /// The letter for FINALFUNC_MODIFY, and SSPACE. They are only shown.
     pub hints: (char, i32),
+    /// The clauses that are stored as a property.
+    #[serde(skip)]
+    pub clauses: AggregateClauses,
+}
+
+/// Further clauses of an aggregate.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct AggregateClauses {
+    /// For an ordered-set aggregate, the number of its parameters before ORDER BY.
+    pub direct: Option<usize>,
+    /// HYPOTHETICAL
+    pub is_hypothetical: bool,
+    /// The OID of STYPE, if that is a domain.
+    pub state_domain: Option<u32>,
+    /// OID of SORTOP. It is only shown.
+    pub sort_operator: Option<u32>,
 }
 
 /// The attributes of an operator for PostgreSQL's optimizer. They are only shown.
@@ -63,16 +79,24 @@ pub struct OperatorHints {
 
 /// The OIDs and names of the functions for RESTRICT and JOIN.
 #[rustfmt::skip]
-pub const ESTIMATORS: [(u32, &str); 16] = [
+pub const ESTIMATORS: [(u32, &str); 30] = [
     (101, "eqsel"), (102, "neqsel"), (103, "scalarltsel"), (104, "scalargtsel"), (105, "eqjoinsel"), (106, "neqjoinsel"),
     (107, "scalarltjoinsel"), (108, "scalargtjoinsel"), (139, "areasel"), (140, "areajoinsel"), (336, "scalarlesel"),
     (337, "scalargesel"), (386, "scalarlejoinsel"), (398, "scalargejoinsel"), (1302, "contsel"), (1303, "contjoinsel"),
+    (1300, "positionsel"), (1301, "positionjoinsel"), (1814, "iclikesel"), (1816, "iclikejoinsel"), (1818, "regexeqsel"), (1819, "likesel"),
+    (1822, "nlikesel"), (1824, "regexeqjoinsel"), (1825, "likejoinsel"), (1828, "nlikejoinsel"), (3817, "arraycontsel"),
+    (3818, "arraycontjoinsel"), (5040, "matchingsel"), (5041, "matchingjoinsel"),
 ];
 
 impl RoutineForm {
     /// Whether the routine is an aggregate.
     pub fn is_aggregate(&self) -> bool {
         matches!(self, Self::Aggregate(..))
+    }
+
+    /// Returns the number of the direct arguments of an ordered-set aggregate.
+    pub fn direct(&self) -> Option<usize> {
+        if let Self::Aggregate(own, _) = self { own.clauses.direct } else { None }
     }
 
     /// Returns the kind of a collation or of an object of text search.
@@ -116,7 +140,15 @@ impl RoutineForm {
             Self::Aggregate(plain, moving) => moving
                 .iter()
                 .chain([plain])
-                .flat_map(|own| [Some(own.transition), own.state_uses, own.finish, own.shortcut])
+                .flat_map(|own| {
+                    [
+                        Some(own.transition),
+                        own.state_uses,
+                        own.finish,
+                        own.shortcut,
+                        own.clauses.sort_operator,
+                    ]
+                })
                 .collect(),
             Self::Operator(function, _) => vec![Some(*function)],
             Self::Cast(function, _) => vec![*function],

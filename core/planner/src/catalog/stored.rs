@@ -63,6 +63,16 @@ pub struct Resolutions {
     pub has_forms: bool,
 }
 
+/// Begins the name under which [`Resolutions::routines`] has an operator that IN, BETWEEN or CASE implies.
+pub(crate) const IMPLIED: char = '\0';
+
+impl Resolutions {
+    /// Whether the text uses a user-defined operator without its symbol. Earlier programs would not see that.
+    pub(super) fn implies_operator(&self) -> bool {
+        self.routines.keys().any(|(_, name)| name.starts_with(IMPLIED))
+    }
+}
+
 /// The value of a string whose conversion depends on the session, the time or the catalog.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct StoredLiteral {
@@ -186,6 +196,7 @@ pub trait HasStoredSql: Clone {
     fn text_properties(&mut self, all: &mut PropertyVisitor) {
         for (at, text) in self.stored_mut().into_iter().enumerate() {
             all.field("SQL/JSON or SQL/XML", at, &mut text.resolved.has_forms);
+            all.feature("implied operator", text.resolved.implies_operator());
         }
     }
 }

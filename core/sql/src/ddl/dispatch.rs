@@ -3,13 +3,13 @@
 use std::rc::Rc;
 
 use super::analyze::analyze;
-use super::hold;
 use super::large_object;
 use super::{
     alter, alter_composite, alter_domain, alter_table, comment, create_table, database, domain,
     drop, enumeration, extension, grant, lock_table, materialized, owned, permit, policy, rename,
     routine, schema, sequence, table_as, trigger, truncate, view,
 };
+use super::{define, hold};
 use super::{names, partition};
 use crate::context::execution::ExecContext;
 use crate::execute::planned::PlanFacts;
@@ -229,7 +229,8 @@ async fn object(
         ObjectStatement::AlterRoutine(name, how) => routine::alter(name, how, context).await?,
         ObjectStatement::ChangeRoutine(name, all) => routine::change(name, all, context).await?,
         ObjectStatement::Linguistic(own) => Box::pin(super::linguistic::run(own, context)).await?,
-        ObjectStatement::DefineRoutine(own) => super::define::create(own, context).await?,
+        ObjectStatement::ChangeOperator(name, all) => define::change(name, all, context).await?,
+        ObjectStatement::DefineRoutine(own) => define::create(own, context).await?,
         ObjectStatement::DropRoutines(names, options) => {
             routine::drop(names, options, context).await?
         }

@@ -153,7 +153,9 @@ impl Permit<'_> {
                 self.need(routine(&own.object), Operation::Own)
             }
             ObjectStatement::Linguistic(_) => Ok(()),
-            ObjectStatement::ChangeRoutine(name, _) => self.need(routine(name), Operation::Own),
+            ObjectStatement::ChangeRoutine(name, _) | ObjectStatement::ChangeOperator(name, _) => {
+                self.need(routine(name), Operation::Own)
+            }
             ObjectStatement::DropRoutines(names, _) => names.iter().try_for_each(|name| {
                 self.need(
                     routine(name).filter(|oid| !self.owns_schema_of(Some(*oid))),

@@ -128,7 +128,7 @@ pub(super) async fn store(
     let Some(locked) = lock::bind(context, find).await? else { return insert(&new, context).await };
     context.authorize(&*context.open.catalog().await?, Operation::Own, locked.value.oid)?;
     let old = &locked.value;
-    if old.kind() != new.kind() {
+    if old.kind() != new.kind() || old.form.direct() != new.form.direct() {
         let detail = format!("\"{}\" is a {}.", old.name, old.kind());
         return Err(
             SqlError::new(sqlstate::WRONG_OBJECT_TYPE, "cannot change routine kind").detail(detail)

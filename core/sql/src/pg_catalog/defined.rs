@@ -5,6 +5,7 @@ use super::rows::Source;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::routine_form::{AggregateSteps, OperatorHints, RoutineForm};
 use shardforge_value::datum::{Datum, Row};
+use shardforge_value::functions::FunctionId;
 
 /// Returns the rows of the routines of a kind.
 pub(super) fn rows(source: &Source<'_>, kind: &str) -> Vec<Row> {
@@ -18,11 +19,16 @@ pub(super) fn rows(source: &Source<'_>, kind: &str) -> Vec<Row> {
             | RoutineForm::Dictionary(..) => return None,
 
             RoutineForm::Aggregate(plain, moving) => {
+                let clauses = &plain.clauses;
+                let kind =
+                    if clauses.is_hypothetical { "h" } else { clauses.direct.map_or("n", |_| "o") };
                 let line = source
                     .line()
                     .oid("aggfnoid", own.oid)
-                    .text("aggkind", "n")
-                    .text("aggmfinalmodify", "r");
+                    .text("aggkind", kind)
+                    .int2("aggnumdirectargs", clauses.direct.unwrap_or(0))
+                    .oid("aggsortop", clauses.sort_operator.unwrap_or(0))
+                    .text("aggmfinalmodify", if kind == "n" { "r" } else { "w" });
                 moving.iter().fold(steps(line, "agg", "combinefn", plain), |line, own| {
                     steps(line, "aggm", "invtransfn", own)
                 })
@@ -33,11 +39,15 @@ pub(super) fn rows(source: &Source<'_>, kind: &str) -> Vec<Row> {
             RoutineForm::Cast(function, context) => source
                 .line()
                 .oid("oid", own.oid)
-                .oid("castsource", own.signature().next()?.oid())
-                .oid("casttarget", own.returns.oid())
-                .oid("castfunc", function.unwrap_or(0))
+                .oid("castsource", own.declared_oids().next()?)
+                .oid("casttarget", own.declared_oids().last()?)
+                .oid("castfunc", function.filter(|oid| *oid != FunctionId::RELABEL.0).unwrap_or(0))
                 .text("castcontext", ["i", "a", "e"][*context as usize])
-                .text("castmethod", if function.is_some() { "f" } else { "i" }),
+                .text(
+                    "castmethod",
+                    function
+                        .map_or("i", |oid| if oid == FunctionId::RELABEL.0 { "b" } else { "f" }),
+                ),
         })
     })
     .map(Line::done)
@@ -51,7 +61,7 @@ fn steps(line: Line, prefix: &str, shortcut: &str, own: &AggregateSteps) -> Line
         .oid(&column(shortcut), own.shortcut.unwrap_or(0))
         .bool(&column("finalextra"), own.has_extra)
         .text(&column("finalmodify"), &own.hints.0.to_string())
-        .oid(&column("transtype"), own.state)
+        .oid(&column("transtype"), own.clauses.state_domain.unwrap_or(own.state))
         .int4(&column("transspace"), own.hints.1)
         .set(&column("initval"), own.initial.as_deref().map_or(Datum::Null, Datum::text))
 }

@@ -54,6 +54,7 @@ pub(crate) use names::{name_of, scope, spelling};
 pub(crate) use partitions::literal as bound_literal;
 pub(crate) use routines::routine_signature;
 pub(crate) use rows::rows;
+pub(crate) use signatures::find as find_signature;
 pub(crate) use statistics::bytes_of_pages;
 pub(crate) use types::layout;
 pub(crate) use views::{View, by_oid as view_by_oid, find_view, named_view, view};

@@ -355,13 +355,15 @@ fn listed(
         let ty = declared_type(context, &own.ty, own.domain);
         format!("{mode}{name}{ty}{}", default.unwrap_or_default())
     };
-    routine
-        .parameters
-        .iter()
-        .filter(|own| (own.mode == ParameterMode::Table) == of_table)
-        .map(item)
-        .collect::<Vec<_>>()
-        .join(", ")
+    let all =
+        routine.parameters.iter().filter(|own| (own.mode == ParameterMode::Table) == of_table);
+    let all = Vec::from_iter(all.map(item));
+    match routine.form.direct().filter(|_| !of_table).and_then(|at| all.split_at_checked(at)) {
+        Some((direct, ordered)) => {
+            format!("{} ORDER BY {}", direct.join(", "), ordered.join(", ")).trim_start().to_owned()
+        }
+        None => all.join(", "),
+    }
 }
 
 fn result(context: &ExecContext, routine: &RoutineDescriptor) -> Option<String> {

@@ -107,7 +107,7 @@ pub(super) fn operator_is_visible(context: &ExecContext, oid: u32) -> Outcome {
 }
 
 /// Returns the OID for the text of a value of one of the four types.
-pub(super) fn find(context: &ExecContext, ty: u32, text: &str) -> Outcome {
+pub(crate) fn find(context: &ExecContext, ty: u32, text: &str) -> Outcome {
     let (name, types) = match ty {
         oid::REGPROC | oid::REGOPER => (text, None),
         _ => split(context, text).map(|(name, types)| (name, Some(types)))?, // has types

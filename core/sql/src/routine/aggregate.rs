@@ -11,7 +11,8 @@ use shardforge_value::datum::Datum;
 use shardforge_value::expr::cast;
 use shardforge_value::types::DataType;
 
-/// `args` are the array of rows, which is null without rows, and an array whose type has the types of the transition.
+/// `args` are the array of rows, which is null without rows, the direct arguments, and an array whose type has the types of
+/// the state and of all arguments.
 pub(super) async fn compute(
     steps: &AggregateSteps,
     args: &[Datum],
@@ -21,8 +22,10 @@ pub(super) async fn compute(
     else {
         return Ok(Datum::Null);
     };
-    let (types, facts, evaluator) =
+    let (all, facts, evaluator) =
         (Vec::from_iter(shape.types().cloned()), PlanFacts::held(context)?, Evaluator::of(context));
+    let direct = &args[1..args.len() - 1];
+    let types = [&all[..1], &all[1 + direct.len()..]].concat();
     let (transition, _) = bind_function(steps.transition, &types, &facts)?;
     let (is_strict, mut has_state) =
         (facts.catalog.is_strict(steps.transition), steps.initial.is_some());
@@ -55,7 +58,8 @@ pub(super) async fn compute(
     }
     let Some(finish) = steps.finish else { return Ok(state) };
     let mut values = vec![state];
-    values.resize(if steps.has_extra { types.len() } else { 1 }, Datum::Null);
-    let (finish, _) = bind_function(finish, &types[..values.len()], &facts)?;
+    values.extend_from_slice(direct);
+    values.resize(if steps.has_extra { all.len() } else { values.len() }, Datum::Null);
+    let (finish, _) = bind_function(finish, &all[..values.len()], &facts)?;
     context.holding(held, evaluator.value(&finish, &values)).await
 }

@@ -13,6 +13,15 @@ use crate::types::bounds::check_size;
 const ENCODED_BYTES_PER_UNIT: usize = 64;
 
 functions!(
+    #[sql(9274 relabel(ANY, OID, OID) -> ANY, Immutable, internal)]
+    fn relabel(value: &Datum, from: u32, to: u32) -> Outcome {
+        let [from, to] = [from, to].map(|own| crate::types::DataType::from_oid(own, -1));
+        let (Some(from), Some(to)) = (from, to) else { return Ok(Datum::Null) };
+        let mut bytes = Vec::new();
+        value.write_binary(&from, &mut bytes);
+        crate::codec::binary::read_binary(&to, &bytes)
+    }
+
     #[sql(1946 encode(BYTEA, TEXT) -> TEXT, Immutable)]
     fn encode(bytes: &[u8], encoding: &str) -> Outcome {
         work::charge((bytes.len() / ENCODED_BYTES_PER_UNIT) as u64);

@@ -25,6 +25,8 @@ impl FunctionId {
     pub const ROUTINES: [Self; 3] = [Self(9200), Self(9201), Self(9202)];
     /// Rounds a time, timestamp or interval to a number of fractional digits.
     pub const ROUND_TIME: Self = Self(9203);
+    /// A cast WITHOUT FUNCTION. The arguments are the value and the OIDs of both types.
+    pub const RELABEL: Self = Self(9274);
     /// Checks the constraints of a domain. The arguments are its OID and the value, which is returned.
     /// With the OID of `record` it applies the rules of the fields within the value.
     pub const CHECK_DOMAIN: Self = Self(9204);

@@ -25,8 +25,6 @@ fn operator_name(cursor: &mut Cursor) -> Result<ObjectName, SqlError> {
     let text = match cursor.peek().filter(|token| Precedence::of_symbol(token) != Precedence::End) {
         None => return Err(cursor.unexpected()),
         Some(Token::Neq) => "<>",
-        // Stored texts and the bodies of routines read it as `=`.
-        Some(Token::DoubleEq) => return Err(cursor.unsupported("an operator with the name ==")),
         Some(_) => cursor.scan.raw(cursor.index()),
     };
     parts.push(Name::new(text, true, cursor.position()));
@@ -34,18 +32,35 @@ fn operator_name(cursor: &mut Cursor) -> Result<ObjectName, SqlError> {
     Ok(ObjectName { parts })
 }
 
-fn aggregate_parameters(cursor: &mut Cursor) -> Result<Vec<ParameterDefinition>, SqlError> {
-    cursor.enclosed(|cursor| {
-        let rest =
-            (0..).take_while(|at| cursor.peek_at(*at).is_some_and(|own| *own != Token::RParen));
-        if rest.into_iter().any(|at| cursor.keyword_at(at) == "order") {
-            return Err(cursor.unsupported("a user-defined ordered-set aggregate"));
+/// Parses an attribute in ALTER OPERATOR.
+pub(super) fn estimator(cursor: &mut Cursor) -> Result<(Name, Option<ObjectName>), SqlError> {
+    let key = cursor.label()?;
+    let problem = match &*key.text {
+        "restrict" | "join" => {
+            cursor.expect_token(&Token::Eq)?;
+            return Ok((key, (!cursor.eat("none")).then(|| cursor.function_name()).transpose()?));
         }
-        let all =
-            if cursor.eat_token(&Token::Mul) { Vec::new() } else { cursor.list(parameter)? };
+        "leftarg" | "rightarg" | "function" | "procedure" | "commutator" | "negator" | "hashes"
+        | "merges" => "cannot be changed",
+        _ => "not recognized",
+    };
+    Err(SqlError::new(sqlstate::SYNTAX_ERROR, format!("operator attribute \"{key}\" {problem}")))
+}
+
+/// Returns the parameters, and the number of those before ORDER BY.
+fn aggregate_parameters(
+    cursor: &mut Cursor,
+) -> Result<(Vec<ParameterDefinition>, Option<usize>), SqlError> {
+    cursor.enclosed(|cursor| {
+        if cursor.eat_token(&Token::Mul) {
+            return Ok((Vec::new(), None));
+        }
+        let mut all = if cursor.at_word("order") { Vec::new() } else { cursor.list(parameter)? };
+        let direct = cursor.at_word("order").then_some(all.len());
+        all.extend(cursor.list_after(&["order", "by"], parameter)?);
         match all.iter().any(|own| own.mode.is_output() || own.default.is_some()) {
             true => Err(cursor.unsupported("an output or a default of an aggregate")),
-            false => Ok(all),
+            false => Ok((all, direct)),
         }
     })
 }
@@ -54,7 +69,7 @@ fn aggregate_parameters(cursor: &mut Cursor) -> Result<Vec<ParameterDefinition>,
 pub(super) fn name(cursor: &mut Cursor, word: &str) -> Result<RoutineName, SqlError> {
     let (kind, name, parameters) = match word {
         "aggregate" => {
-            (RoutineKind::Aggregate, cursor.function_name()?, aggregate_parameters(cursor)?)
+            (RoutineKind::Aggregate, cursor.function_name()?, aggregate_parameters(cursor)?.0)
         }
         "operator" => {
             let name = operator_name(cursor)?;
@@ -97,13 +112,19 @@ pub(super) fn create(
     word: &str,
     or_replace: bool,
 ) -> Result<ObjectStatement, SqlError> {
+    let mut direct = None;
     let RoutineName { kind, name, parameters } = match word {
         "aggregate" => {
             let name = cursor.function_name()?;
             let parameters = (cursor.peek_at(2) != Some(&Token::Eq))
                 .then(|| aggregate_parameters(cursor))
                 .transpose()?;
-            RoutineName { kind: RoutineKind::Aggregate, name, parameters }
+            direct = parameters.as_ref().and_then(|own| own.1);
+            RoutineName {
+                kind: RoutineKind::Aggregate,
+                name,
+                parameters: parameters.map(|own| own.0),
+            }
         }
         _ if or_replace => return Err(cursor.unexpected()),
         "operator" => RoutineName {
@@ -127,7 +148,8 @@ pub(super) fn create(
         is_standard,
         body_offset,
     };
-    let mut new = DefineRoutine { kind, routine, types, names, texts };
+    let mut new =
+        DefineRoutine { kind, routine, types, names, texts, direct, arguments: Vec::new() };
     match kind {
         RoutineKind::Cast => cast(cursor, &mut new)?,
         _ => drop(cursor.parens(|cursor| attribute(cursor, &mut new))?),
@@ -140,15 +162,14 @@ pub(super) fn create(
 }
 
 fn cast(cursor: &mut Cursor, new: &mut DefineRoutine) -> Result<(), SqlError> {
-    cursor.refuse(&["WITHOUT FUNCTION"])?;
-    cursor.expect("with")?;
-    if !cursor.eat("inout") {
+    if cursor.eat_all(&["without", "function"]) {
+        new.texts.insert("binary".to_owned(), "true".to_owned());
+    } else if !cursor.eat_all(&["with", "inout"]) {
+        cursor.expect("with")?;
         cursor.expect("function")?;
         new.names.insert("function".to_owned(), cursor.function_name()?);
         if cursor.peek_is_open() {
-            let [only] = <[_; 1]>::try_from(cursor.parens(parameter)?)
-                .map_err(|_| cursor.unsupported("a cast function with several arguments"))?;
-            new.types.insert("argument".to_owned(), only.ty);
+            new.arguments = cursor.parens(parameter)?;
         }
     }
     if cursor.eat("as") {
@@ -183,7 +204,10 @@ fn attribute(cursor: &mut Cursor, new: &mut DefineRoutine) -> Result<(), SqlErro
                 cursor.parens(type_reference)?;
             }
         }
-        (Operator, "commutator" | "negator") => {
+        (Aggregate, "serialfunc" | "deserialfunc") => {
+            return Err(cursor.unsupported(&key).hint("It needs a function in C."));
+        }
+        (Aggregate, "sortop") | (Operator, "commutator" | "negator") => {
             new.names.insert(
                 key,
                 if cursor.eat("operator") {
@@ -197,7 +221,10 @@ fn attribute(cursor: &mut Cursor, new: &mut DefineRoutine) -> Result<(), SqlErro
             new.routine.options.parallel =
                 cursor.choose(&[("safe", 's'), ("restricted", 'r'), ("unsafe", 'u')])?
         }
-        (Aggregate, "initcond" | "finalfunc_extra" | "finalfunc_modify" | "sspace")
+        (
+            Aggregate,
+            "initcond" | "hypothetical" | "finalfunc_extra" | "finalfunc_modify" | "sspace",
+        )
         | (Aggregate, "minitcond" | "mfinalfunc_extra" | "mfinalfunc_modify" | "msspace")
         | (Operator, "hashes" | "merges") => {
             new.texts

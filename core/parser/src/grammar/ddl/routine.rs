@@ -200,7 +200,7 @@ pub(super) fn parameter(cursor: &mut Cursor) -> Result<ParameterDefinition, SqlE
     let start = cursor.index();
     let is_unnamed = type_reference(cursor).is_ok()
         && (matches!(cursor.peek(), Some(Token::Comma | Token::RParen | Token::Eq))
-            || cursor.at_word("default"));
+            || matches!(cursor.keyword(), "default" | "order"));
     cursor.seek(start);
     let name = if is_unnamed { String::new() } else { cursor.unreserved_name()?.text };
     let mode = first_mode.or_else(|| mode(cursor)).unwrap_or(ParameterMode::In);
@@ -267,7 +267,9 @@ fn body_and_clauses(cursor: &mut Cursor, create: &mut CreateRoutine) -> Result<(
             options.body = cursor.string()?;
             create.body_offset = raw.find(&options.body).map(|at| position + at as u32 - 1);
             if cursor.peek() == Some(&Token::Comma) {
-                return Err(cursor.unsupported("a routine in a library"));
+                return Err(cursor
+                    .unsupported("a routine in a library")
+                    .hint("Use SQL or PL/pgSQL."));
             }
             bodies += 1;
         } else if cursor.at_word("return") || cursor.at_word("begin") {
@@ -327,7 +329,9 @@ pub(crate) fn standard_body(cursor: &mut Cursor) -> Result<Vec<Statement>, SqlEr
 
 fn alter(cursor: &mut Cursor, word: &str) -> Result<ObjectStatement, SqlError> {
     let (name, mut clauses) = (name(cursor, word)?, Vec::new());
-    if word == "operator" && cursor.at_word("rename") {
+    if word == "operator" && cursor.second_is_open() && cursor.eat("set") {
+        return Ok(ObjectStatement::ChangeOperator(name, cursor.parens(super::define::estimator)?));
+    } else if word == "operator" && cursor.at_word("rename") {
         return Err(cursor.unexpected());
     }
     if matches!(word, "aggregate" | "operator")
@@ -365,7 +369,9 @@ fn clause(
     if cursor.at_word("set") || cursor.at_word("reset") {
         return set_clause(cursor).map(|own| all.push(own));
     }
-    cursor.refuse(&["WINDOW", "SUPPORT", "TRANSFORM"])?;
+    cursor
+        .refuse(&["WINDOW", "SUPPORT", "TRANSFORM"])
+        .map_err(|error| error.hint("It needs a function in C."))?;
     cursor.eat("external");
     let (word, position, unexpected) = (cursor.keyword(), cursor.position(), cursor.unexpected());
     cursor.skip(1);

@@ -5,7 +5,7 @@ use sqlparser::tokenizer::Token;
 
 use super::call::named_call;
 use super::operand::{Enclosed, enclosed, operand};
-use crate::ast::{Expr, ExprKind, LikeKind};
+use crate::ast::{Expr, ExprKind, LikeKind, STORED_EQUALS};
 use crate::cursor::Cursor;
 use crate::error::error_near;
 use crate::precedence::Precedence;
@@ -14,7 +14,7 @@ use crate::precedence::Precedence;
 pub(crate) fn prefix(cursor: &mut Cursor) -> Result<Expr, SqlError> {
     let level = match (cursor.peek(), cursor.keyword()) {
         (Some(Token::Plus | Token::Minus), _) => Precedence::Sign,
-        (Some(Token::CustomBinaryOperator(_)), _) => Precedence::Symbol,
+        (Some(Token::CustomBinaryOperator(_) | Token::DoubleEq), _) => Precedence::Symbol,
         (_, "operator") if cursor.second_is_open() => Precedence::Symbol,
         (_, "not") if !cursor.is_restricted() || cursor.is_stored() => {
             cursor.skip(1);
@@ -23,8 +23,10 @@ pub(crate) fn prefix(cursor: &mut Cursor) -> Result<Expr, SqlError> {
         }
         _ => return operand(cursor),
     };
-    let (position, op) = (cursor.position(), symbol(cursor)?);
-    Ok(Expr { kind: ExprKind::Unary { op, operand: right(cursor, level)? }, position })
+    let (at, position, op) = (cursor.index(), cursor.position(), symbol(cursor)?);
+    let operand = right(cursor, level)?;
+    cursor.note_operation(at);
+    Ok(Expr { kind: ExprKind::Unary { op, operand }, position })
 }
 
 /// Parses the operator after `left`, and its further operands.
@@ -51,10 +53,18 @@ pub(crate) fn infix(cursor: &mut Cursor, left: Expr, level: Precedence) -> Resul
             ExprKind::Cast { operand, ty: cursor.type_name()? }
         }
         // The operators of the remaining levels are symbols.
-        _ => match symbol(cursor)? {
-            op if at_quantifier(cursor) => quantified(cursor, op, operand)?,
-            op => ExprKind::Binary { op, left: operand, right: right(cursor, level)? },
-        },
+        _ => {
+            let (at, mut op) = (cursor.index(), symbol(cursor)?);
+            if cursor.is_stored() && op == "==" {
+                op = STORED_EQUALS.to_owned();
+            }
+            let kind = match at_quantifier(cursor) {
+                true => quantified(cursor, op, operand)?,
+                false => ExprKind::Binary { op, left: operand, right: right(cursor, level)? },
+            };
+            cursor.note_operation(at);
+            kind
+        }
     };
     Ok(Expr { kind, position })
 }
@@ -78,7 +88,6 @@ fn symbol(cursor: &mut Cursor) -> Result<String, SqlError> {
             match cursor.peek().filter(|token| Precedence::of_symbol(token) != Precedence::End) {
                 None => return Err(cursor.unexpected()),
                 Some(Token::Neq) => "<>",
-                Some(Token::DoubleEq) if cursor.is_stored() => "=",
                 Some(_) => cursor.scan.raw(cursor.index()),
             };
         cursor.skip(1);

@@ -198,6 +198,19 @@ pub struct AlterTable {
 /// A change of a table.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AlterTableAction {
+    /// `ATTACH PARTITION`. It is the only action of its statement.
+    Attach(ObjectName, super::WrittenBound),
+    /// `DETACH PARTITION`. It is the only action of its statement.
+    Detach {
+        /// The partition.
+        name: ObjectName,
+        /// `CONCURRENTLY`
+        concurrently: bool,
+        /// `FINALIZE`
+        finalize: bool,
+    },
+    /// `… ROW LEVEL SECURITY`
+    RowSecurity(super::PolicyChange),
     /// `ADD [CONSTRAINT name] …`
     AddConstraint(TableConstraint),
     /// `ADD [COLUMN] [IF NOT EXISTS] …`
@@ -402,6 +415,8 @@ pub struct CreateRole {
     pub name: Name,
     /// Whether the statement is ALTER. The role must exist then.
     pub alter: bool,
+    /// `SYSID`, which only causes a notice.
+    pub has_sysid: bool,
     /// `[WITH] … PASSWORD 'x'`. `PASSWORD NULL` is `Some(None)`.
     pub password: Option<Option<String>>,
     /// `LOGIN` or `NOLOGIN`. `CREATE USER` implies `LOGIN`.
@@ -479,6 +494,8 @@ pub struct IndexElement {
     pub collation: Option<ObjectName>,
     /// The operator class.
     pub class: Option<Name>,
+    /// The parameters of that class.
+    pub parameters: Vec<StorageOption>,
     /// `DESC`
     pub descending: bool,
     /// `NULLS FIRST`, given or by default.

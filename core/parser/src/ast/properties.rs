@@ -76,6 +76,14 @@ impl Statement {
                 Properties::new("CREATE INDEX CONCURRENTLY", Schema).outside_blocks()
             }
             Self::CreateIndex(_) => Properties::new("CREATE INDEX", Schema),
+            Self::AlterTable(alter)
+                if matches!(
+                    alter.actions[..],
+                    [super::AlterTableAction::Detach { concurrently: true, .. }]
+                ) =>
+            {
+                Properties::new("ALTER TABLE ... DETACH CONCURRENTLY", Schema).outside_blocks()
+            }
             Self::AlterTable(alter) => altering(alter.kind),
             Self::AlterSequence(_) => Properties::new("ALTER SEQUENCE", Schema),
             Self::Rename(rename) => altering(rename.kind),

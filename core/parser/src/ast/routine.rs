@@ -81,17 +81,17 @@ pub enum ObjectStatement {
         database: Option<Name>,
         /// The role, or all of them.
         role: Option<Name>,
-        /// `None` for `RESET ALL`.
-        setting: Option<Setting>,
+        /// The SET or RESET.
+        setting: RoutineClause,
+        /// Whether it is ALTER DATABASE.
+        of_database: bool,
     },
     /// `ALTER SYSTEM SET` and `RESET`. `None` for `RESET ALL`.
     AlterSystem(Option<Setting>),
     /// `DO`, with its code.
     Do(String),
-    /// ATTACH PARTITION: the table, the partition and its bound.
-    Attach(ObjectName, ObjectName, super::WrittenBound),
-    /// DETACH PARTITION: the table and the partition.
-    Detach(ObjectName, ObjectName),
+    /// `ALTER … ALL IN TABLESPACE` for the only tablespace: the command tag, and the roles of OWNED BY.
+    MoveAll(&'static str, Vec<Name>),
     /// ALTER INDEX … ATTACH PARTITION: the index of the table, and that of the partition.
     AttachIndex(ObjectName, ObjectName),
     /// Privileges, memberships, ownership and policies.
@@ -133,10 +133,10 @@ impl ObjectStatement {
                 _ => "ALTER STATISTICS",
             },
             Self::Refresh { .. } => "REFRESH MATERIALIZED VIEW",
-            Self::SetDefault { role: None, .. } => "ALTER DATABASE",
+            Self::SetDefault { of_database: true, .. } => "ALTER DATABASE",
             Self::SetDefault { .. } => "ALTER ROLE",
             Self::AlterSystem(_) => "ALTER SYSTEM",
-            Self::Attach(..) | Self::Detach(..) => "ALTER TABLE",
+            Self::MoveAll(tag, _) => tag,
             Self::AttachIndex(..) => "ALTER INDEX",
             Self::Security(statement) => statement.tag(),
             Self::Do(_) => "DO",

@@ -50,6 +50,9 @@ pub struct DatabaseDescriptor {
     /// `ALLOW_CONNECTIONS false`
     #[serde(skip)]
     pub is_closed: bool,
+    /// `IS_TEMPLATE`, which prevents its DROP.
+    #[serde(skip)]
+    pub is_template: bool,
 }
 
 /// A column of a table.

@@ -7,9 +7,11 @@ use super::stored::StoredSql;
 use shardforge_base::id::IndexId;
 use shardforge_base::time::Wall;
 use shardforge_value::expr::Expr;
+use shardforge_value::functions::{FunctionId, candidates};
 use shardforge_value::revision::FunctionRevision;
 use shardforge_value::terms::TermKind;
 use shardforge_value::types::DataType;
+use shardforge_value::types::type_table::oid;
 
 /// A key whose column is this number plus `n` is expression `n` of its index.
 pub const FIRST_EXPRESSION: u16 = 0x8000;
@@ -53,6 +55,9 @@ pub struct IndexOptions {
     /// Whether this secondary index is the primary key, because of USING INDEX or DEFERRABLE.
     #[serde(skip)]
     pub is_adopted_key: bool,
+    /// The parameters of the operator classes, by the position of the key. They are only shown.
+    #[serde(skip)]
+    pub class_parameters: std::collections::BTreeMap<usize, super::tuning::StorageParameters>,
     /// Its settings.
     #[serde(skip)]
     pub tuning: super::tuning::IndexTuning,
@@ -196,6 +201,17 @@ impl IndexDescriptor {
         if self.options.has_entries() { IndexId(self.id.0 | 1 << 31) } else { self.id }
     }
 
+    /// Whether it is an exclusion constraint with `&&` for a type that is no range.
+    pub fn excludes_shapes(&self, table: &TableDescriptor) -> bool {
+        self.columns.iter().zip(&self.options.operators).any(|(key, operator)| {
+            let ty = match key.column.checked_sub(FIRST_EXPRESSION) {
+                Some(at) => self.options.expressions.get(usize::from(at)).map(|own| &own.1),
+                None => table.columns.get(usize::from(key.column)).map(|own| &own.ty),
+            };
+            operator == "&&" && ty.is_some_and(|ty| overlap_function(ty.oid()).is_some())
+        })
+    }
+
     /// Whether users see the index as the primary key.
     pub fn is_declared_key(&self) -> bool {
         self.primary || self.options.is_adopted_key
@@ -269,4 +285,16 @@ pub(crate) fn is_exact(ty: &DataType) -> bool {
         ty,
         Bool | Int2 | Int4 | Int8 | Text | Varchar(_) | Date | Timestamp | Timestamptz | Uuid
     )
+}
+
+/// Returns the function of `&&` for the types of exclusion constraints that are no ranges.
+pub fn overlap_function(ty: u32) -> Option<FunctionId> {
+    let name = match ty {
+        oid::BOX => "box_overlap",
+        oid::POLYGON => "poly_overlap",
+        oid::CIRCLE => "circle_overlap",
+        oid::INET | oid::CIDR => "network_overlap",
+        _ => return None,
+    };
+    candidates(name).first().map(|own| FunctionId(own.oid))
 }

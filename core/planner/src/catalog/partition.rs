@@ -13,9 +13,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
+use shardforge_base::codec::Reader;
 use shardforge_base::work;
 use shardforge_parser::ast::{PartitionBound, PartitionStrategy, RangeEnd};
-use shardforge_value::codec::partition_hash;
+use shardforge_value::codec::{decode_field, encode_field, partition_hash};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
 
@@ -169,12 +170,7 @@ impl TableDescriptor {
     /// Takes the compound values of stored bounds out of their arrays. Returns whether a key has a compound type.
     pub(super) fn restore_bounds(&mut self) -> bool {
         let Some(own) = &self.partitioning else { return false };
-        let types = own.key.columns.iter().map(|key| {
-            match key.column.checked_sub(super::index::FIRST_EXPRESSION) {
-                Some(at) => own.key.options.expressions.get(usize::from(at)).map(|own| &own.1),
-                None => self.columns.get(usize::from(key.column)).map(|own| &own.ty),
-            }
-        });
+        let types = self.key_types(own);
         let are_compound =
             Vec::from_iter(types.map(|ty| matches!(ty, Some(DataType::Compound(_)))));
         let parts = self.partitioning.iter_mut().flat_map(|own| &mut own.parts);
@@ -184,6 +180,40 @@ impl TableDescriptor {
             }
         }
         are_compound.contains(&true)
+    }
+
+    /// Returns [`Self::routing`] in its stored form or back from it, if they differ. A value of a user-defined type with
+    /// parts is stored as bytes, because only the catalog has its type.
+    pub(super) fn converted_bounds(&self, is_stored: bool) -> Option<Partitioning> {
+        let own = self.routing()?;
+        let has_parts =
+            |ty: &&DataType| ty.user_oid().is_some() && !matches!(ty, DataType::Enum(_));
+        let types = Vec::from_iter(self.key_types(own).map(|ty| ty.filter(has_parts)));
+        let mut new = types.iter().any(Option::is_some).then(|| own.clone())?;
+        for (at, value) in new.parts.iter_mut().flat_map(|part| values_mut(&mut part.bound)) {
+            let (Some(Some(ty)), mut bytes) = (types.get(at), Vec::new()) else { continue };
+            // The type may not be complete yet. The catalog then decodes the table again.
+            if let (Datum::Bytea(stored), false) = (&*value, is_stored)
+                && let Ok(whole) = decode_field(&mut Reader::new(stored), ty)
+            {
+                *value = whole;
+            } else if is_stored && encode_field(&mut bytes, ty, value) {
+                *value = Datum::Bytea(bytes.into());
+            }
+        }
+        Some(new)
+    }
+
+    fn key_types<'a>(
+        &'a self,
+        own: &'a Partitioning,
+    ) -> impl Iterator<Item = Option<&'a DataType>> {
+        own.key.columns.iter().map(|key| {
+            match key.column.checked_sub(super::index::FIRST_EXPRESSION) {
+                Some(at) => own.key.options.expressions.get(usize::from(at)).map(|own| &own.1),
+                None => self.columns.get(usize::from(key.column)).map(|own| &own.ty),
+            }
+        })
     }
 
     /// Returns the key and the partitions, if these store the rows of the table.

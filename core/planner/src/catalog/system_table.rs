@@ -213,6 +213,7 @@ impl Described for DatabaseDescriptor {
         all.field("locales", 0, &mut self.locales);
         all.field("connection limit", 0, &mut self.connection_limit);
         all.field("closed", 0, &mut self.is_closed);
+        all.field("template", 0, &mut self.is_template);
     }
 
     fn key(&self) -> Key {
@@ -259,12 +260,17 @@ impl Described for TableDescriptor {
         }
         all.feature("vector index", self.indexes.iter().any(|own| own.options.is_approximate()));
         all.field("inheritance", 0, &mut self.inheritance);
+        all.feature(
+            "exclusion of overlaps",
+            self.indexes.iter().any(|own| own.excludes_shapes(self)),
+        );
         all.feature("compound partition key", self.restore_bounds());
         self.parent.iter_mut().for_each(|link| all.field("reordered", 0, &mut link.is_reordered));
         all.feature("deferrable primary key", self.declared_key().is_some_and(|key| !key.unique));
         let key = self.partitioning.iter_mut().map(|own| &mut own.key);
         for (at, index) in self.indexes.iter_mut().chain(key).enumerate() {
             all.field("index tuning", at, &mut index.options.tuning);
+            all.field("class parameters", at, &mut index.options.class_parameters);
             all.field("revised", at, &mut index.options.is_revised[0]);
             all.field("revised again", at, &mut index.options.is_revised[1]);
             all.field("revised case", at, &mut index.options.is_revised[2]);
@@ -345,7 +351,8 @@ impl Described for TableDescriptor {
         );
         let fifth =
             || to_versioned(Format { version: 5, ..Self::FORMAT }, &(&states, &fourth[1..]));
-        let key = self.routing().map(|own| {
+        let converted = self.converted_bounds(true);
+        let key = converted.as_ref().or(self.routing()).map(|own| {
             (
                 own,
                 &own.key.options,

@@ -2,10 +2,13 @@
 //! Only collations have one.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
 
+use super::descriptor::TableDescriptor;
 use super::property::PropertyVisitor;
+use super::snapshot::Catalog;
 use super::stored::StoredSql;
 
 /// Names and values, in the order in which they were set.
@@ -30,7 +33,7 @@ pub struct TableTuning {
 pub const STATISTICS_KINDS: [(&str, &str); 3] =
     [("ndistinct", "d"), ("dependencies", "f"), ("mcv", "m")];
 
-/// Extended statistics. They have the schema and the owner of their table.
+/// Extended statistics.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct StatisticsObject {
     /// Its number.
@@ -46,6 +49,33 @@ pub struct StatisticsObject {
     /// Its expressions.
     #[serde(skip)]
     pub expressions: Vec<StoredSql>,
+    /// The OID of its schema, unless that follows its table.
+    #[serde(skip)]
+    pub schema: Option<u32>,
+    /// Its owner, unless that follows its table.
+    #[serde(skip)]
+    pub owner: Option<u32>,
+}
+
+impl Catalog {
+    /// Returns the statistics objects of a database, each with its table.
+    pub fn statistics_objects(
+        &self,
+        database: u32,
+    ) -> impl Iterator<Item = (&Rc<TableDescriptor>, &StatisticsObject)> {
+        self.tables(database)
+            .flat_map(|table| table.tuning.statistics.iter().map(move |own| (table, own)))
+    }
+
+    /// Returns the one with a name in a schema.
+    pub fn statistics_named(
+        &self,
+        (database, schema): (u32, &str),
+        name: &str,
+    ) -> Option<(&Rc<TableDescriptor>, &StatisticsObject)> {
+        self.statistics_objects(database)
+            .find(|(table, own)| own.name == name && own.schema_in(table, self) == schema)
+    }
 }
 
 impl StatisticsObject {
@@ -55,7 +85,16 @@ impl StatisticsObject {
             || self.expressions.iter().flat_map(StoredSql::columns).any(|own| own == id)
     }
 
+    /// Returns the name of its schema.
+    pub fn schema_in(&self, table: &TableDescriptor, catalog: &Catalog) -> String {
+        let own =
+            self.schema.and_then(|oid| catalog.schemas(table.database).find(|own| own.oid == oid));
+        own.as_ref().map_or(&table.schema, |own| &own.name).clone()
+    }
+
     pub(super) fn properties(&mut self, at: usize, all: &mut PropertyVisitor) {
+        all.field("statistics schema", at, &mut self.schema);
+        all.field("statistics owner", at, &mut self.owner);
         let mut stored =
             Vec::from_iter(self.expressions.drain(..).map(|own| (own.text, own.resolved)));
         all.field("statistics expressions", at, &mut stored);

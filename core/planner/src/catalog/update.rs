@@ -289,6 +289,9 @@ impl Catalog {
                 links.uses.push(table.database);
             }
         }
+        if let Some(own) = table.converted_bounds(false) {
+            table.partitioning = Some(Box::new(own));
+        }
         let columns = table.materialized.iter_mut().flat_map(|own| &mut own.view.columns);
         columns.for_each(|column| self.complete(&mut column.ty, links));
         table

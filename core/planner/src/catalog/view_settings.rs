@@ -16,7 +16,7 @@ pub struct ViewSettings {
     pub defaults: BTreeMap<usize, StoredSql>,
     /// The OIDs of the collations other than the default, by the positions of their columns.
     pub collations: BTreeMap<usize, u32>,
-    /// Its triggers, in the order of their names. They have no conditions.
+    /// Its triggers, in the order of their names.
     pub triggers: Vec<TriggerDescriptor>,
 }
 
@@ -49,6 +49,11 @@ impl ViewSettings {
         all.field("collations", 0, &mut self.collations);
         all.field("options", 0, &mut self.options);
         all.field("triggers", 0, &mut self.triggers);
+        for (at, own) in self.triggers.iter_mut().flat_map(|own| &mut own.condition).enumerate() {
+            let mut stored = Some(own.resolved.clone());
+            all.field("trigger condition", at, &mut stored);
+            own.resolved = stored.unwrap_or_default();
+        }
         let mut defaults = Vec::from_iter(
             std::mem::take(&mut self.defaults)
                 .into_iter()

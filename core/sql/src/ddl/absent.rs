@@ -42,6 +42,8 @@ async fn missing(
         kind @ "OPERATOR CLASS" => (kind, Some("pg_opclass")),
         kind @ "OPERATOR FAMILY" => (kind, Some("pg_opfamily")),
         kind @ "TABLESPACE" => (kind, Some("pg_tablespace")),
+        kind @ "TEXT SEARCH PARSER" => (kind, Some("pg_ts_parser")),
+        kind @ "TEXT SEARCH TEMPLATE" => (kind, Some("pg_ts_template")),
         kind => (kind, None),
     };
     for schema in dropped.within.iter().chain([name]).filter_map(ObjectName::schema) {

@@ -155,13 +155,20 @@ async fn change_triggers(
                 .iter()
                 .map(|name| position(view, name).map(|at| table.columns[at].id))
                 .collect::<Result<Vec<_>, _>>()?;
+            context.open.catalog().await?;
+            let shared = table.clone().into();
+            let condition = create
+                .condition
+                .as_ref()
+                .map(|own| definition::resolve(own, StoredKind::Trigger(&shared), context));
+            let condition = condition.transpose()?.map(|own| own.0);
             let new = TriggerDescriptor {
                 oid: context.new_number().await?,
                 name: create.name.text.clone(),
                 kind: create.kind,
                 uses: columns.clone(),
                 columns,
-                condition: None,
+                condition,
                 function,
                 clauses: Default::default(),
                 arguments: create.arguments.clone(),
@@ -204,8 +211,11 @@ fn check_trigger(create: &CreateTrigger, view: &str) -> Result<(), SqlError> {
         (true, false) => refused("must be FOR EACH ROW"),
         (true, _) if create.condition.is_some() => refused("cannot have WHEN conditions"),
         (true, _) if !create.columns.is_empty() => refused("cannot have column lists"),
-        _ if create.condition.is_some() => {
-            Err(SqlError::unsupported("WHEN for a trigger of a view"))
+        _ if create.condition.iter().any(|own| !own.expr.column_references().is_empty()) => {
+            Err(SqlError::new(
+                sqlstate::INVALID_OBJECT_DEFINITION,
+                "statement trigger's WHEN condition cannot reference column values",
+            ))
         }
         _ => Ok(()),
     }

@@ -58,7 +58,8 @@ fn check_options(options: &[LinguisticOption]) -> Result<(), SqlError> {
     } else if has("from") && 1 < options.len() {
         Err(conflict().detail("FROM cannot be specified together with any other options."))
     } else if has("version") {
-        Err(SqlError::unsupported("VERSION of a collation"))
+        Err(SqlError::unsupported("VERSION of a collation")
+            .hint("Only pg_upgrade needs it. Leave it out."))
     } else {
         Ok(())
     }
@@ -346,5 +347,12 @@ fn of_index(
         rules,
         version: is_used
             .then(|| options.collation.version.as_deref().unwrap_or(COLLATOR_VERSION).to_owned()),
+    })
+}
+
+/// Whether a field within a type has the collation of a language.
+pub(super) fn has_locale_field(ty: &DataType, catalog: &Catalog) -> bool {
+    ty.has_row(&|row| {
+        (0..row.fields.len()).any(|at| Some(FIRST_LOCALE) <= catalog.field_collation(row, at))
     })
 }

@@ -14,7 +14,9 @@ use crate::store::two_phase::PreparedTransaction;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_parser::ast::{CreateDatabase, Name, ObjectName, Setting, StorageOption};
+use shardforge_parser::ast::{
+    CreateDatabase, Name, ObjectName, RoutineClause, Setting, SettingScope, StorageOption,
+};
 use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, FIRST_USER_OID};
 use shardforge_planner::catalog::objects::DefaultSetting;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
@@ -38,6 +40,11 @@ pub(super) async fn create(create: &CreateDatabase, context: &ExecContext) -> Re
     for option in &create.options {
         let value = option.value.as_deref().unwrap_or_default();
         match (option.name.text.as_str(), value) {
+            ("owner", role)
+                if role.eq_ignore_ascii_case("default") && catalog.principal(role).is_none() => {}
+            // Both strategies give the same database.
+            ("strategy", given)
+                if matches!(&*given.to_ascii_lowercase(), "wal_log" | "file_copy" | "default") => {}
             ("owner", role) => match catalog.principal(role) {
                 Some(principal) => database.owner = principal.oid,
                 None => return Err(no_role(role)),
@@ -82,10 +89,20 @@ fn set_option(
         }
         ("allow_connections", "true" | "on" | "1" | "default") => database.is_closed = false,
         ("allow_connections", "false" | "off" | "0") => database.is_closed = true,
-        ("tablespace", "pg_default" | "default") | ("is_template", "false" | "off" | "0") => {}
+        ("tablespace", "pg_default" | "default") => {}
+        ("is_template", "false" | "off" | "0" | "default") => database.is_template = false,
+        ("is_template", "true" | "on" | "1") => database.is_template = true,
         (name, _) => {
             let what = format!("{verb} DATABASE … {} {given}", name.to_uppercase());
-            return Err(SqlError::unsupported(what).at(option.name.position));
+            let hint = match name {
+                "template" => "Copy the database with pg_dump.",
+                "oid" | "collation_version" => "Only pg_upgrade needs it. Leave it out.",
+                "tablespace" => "The cluster places all data itself.",
+                _ => {
+                    "A database has the encoding UTF8 and the order of bytes. Columns can have other collations."
+                }
+            };
+            return Err(SqlError::unsupported(what).at(option.name.position).hint(hint));
         }
     }
     Ok(())
@@ -106,7 +123,13 @@ pub(super) async fn alter(
         return Err(SqlError::new(sqlstate::INVALID_CATALOG_NAME, message));
     };
     let mut new = DatabaseDescriptor::clone(&old.value);
-    options.iter().try_for_each(|option| set_option(&mut new, option, "ALTER"))?;
+    for option in options {
+        match option.value {
+            Some(_) => set_option(&mut new, option, "ALTER")?,
+            // REFRESH COLLATION VERSION. The order of bytes has no versions.
+            None => super::alter_table::notice(context, "version has not changed".to_owned()),
+        }
+    }
     let is_current = new.oid == context.facts.database.oid;
     match renamed {
         Some(_) if is_current => Err(SqlError::new(
@@ -153,6 +176,9 @@ pub(super) async fn drop(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let name = &name.name().text;
+    if context.open.catalog().await?.database(name).is_some_and(|own| own.is_template) {
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, "cannot drop a template database"));
+    }
     let is_used = await_sessions(name, force, context).await?;
     let find = |catalog: &Catalog| match catalog.database(name) {
         Some(database) => {
@@ -283,9 +309,18 @@ pub(super) async fn drop_role(
 pub(super) async fn set_default(
     database: Option<&Name>,
     role: Option<&Name>,
-    setting: Option<&Setting>,
+    clause: &RoutineClause,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
+    let setting = match clause {
+        RoutineClause::SetCurrent(name) => Some(&Setting {
+            name: name.clone(),
+            value: Some(context.settings().show(name)?),
+            scope: SettingScope::Session,
+        }),
+        RoutineClause::Set(own) => own.as_ref(),
+        _ => return Err(SqlError::unsupported("this default")), // not parsed
+    };
     let catalog = context.open.catalog().await?;
     let role =
         role.map_or(Ok(0), |name| names::role(context, &catalog, name).map(|role| role.oid))?;

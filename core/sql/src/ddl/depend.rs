@@ -245,8 +245,11 @@ impl Search<'_> {
             .routines(self.database)
             .filter(|own| own.schema == schema.name)
             .map(|own| (Object::Routine(own.oid), false));
+        let statistics =
+            self.catalog.statistics_objects(self.database).filter(|own| own.1.schema == Some(oid));
         relations
             .chain(routines)
+            .chain(statistics.map(|(table, own)| (Object::Part(table.oid, own.oid), false)))
             .chain(types.map(|definition| (Object::Type(definition.oid), false)))
             .collect()
     }

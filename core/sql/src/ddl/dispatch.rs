@@ -180,7 +180,7 @@ async fn perform(statement: &Statement, context: &Rc<ExecContext>) -> Result<Str
         }
         other => return Err(SqlError::unsupported(other.properties().tag)),
     }
-    Ok(tag.trim_end_matches(" CONCURRENTLY").to_owned())
+    Ok(tag.trim_end_matches(" CONCURRENTLY").trim_end_matches(" ... DETACH").to_owned())
 }
 
 /// Evaluates an expression without columns and converts the value to `ty`.
@@ -265,16 +265,14 @@ async fn object(
             super::reindex::reindex(*kind, name, (*concurrently, *verbose, *is_system), context)
                 .await?
         }
-        ObjectStatement::SetDefault { database, role, setting } => {
-            database::set_default(database.as_ref(), role.as_ref(), setting.as_ref(), context)
-                .await?
+        ObjectStatement::SetDefault { database, role, setting, .. } => {
+            database::set_default(database.as_ref(), role.as_ref(), setting, context).await?
         }
         ObjectStatement::AlterSystem(own) => super::system::alter(own.as_ref(), context).await?,
 
-        ObjectStatement::Attach(table, name, bound) => {
-            let parent = partition::lock_named(table, context).await?.value.oid;
-            let child = partition::lock_named(name, context).await?.value.oid;
-            partition::attach([parent, child], bound, context).await?
+        ObjectStatement::MoveAll(_, owners) => {
+            let catalog = context.open.catalog().await?;
+            owners.iter().try_for_each(|own| names::role(context, &catalog, own).map(|_| ()))?
         }
         ObjectStatement::CreateRange(name, own) => super::range::create(name, own, context).await?,
         ObjectStatement::Statistics(own) => super::statistics::run(own, context).await?,
@@ -282,7 +280,6 @@ async fn object(
             super::tuning::cluster(on.as_ref(), index.as_ref(), context).await?
         }
         ObjectStatement::DropAbsent(own) => super::absent::drop(own, context).await?,
-        ObjectStatement::Detach(table, name) => partition::detach(table, name, context).await?,
         ObjectStatement::AttachIndex(name, copy) => {
             partition::attach_index([name, copy], context).await?
         }

@@ -12,7 +12,7 @@ use shardforge_planner::bind::StoredKind;
 use shardforge_planner::bind::key_collation;
 use shardforge_planner::catalog::collation::DEFAULT_COLLATION;
 use shardforge_planner::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
-use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions};
+use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions, overlap_function};
 use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_planner::catalog::tuning::IndexTuning;
 use shardforge_value::types::DataType;
@@ -76,7 +76,7 @@ pub(super) fn describe_keys(
 
     for key in keys {
         let (stored, (bound, ty)) = resolve(&key.value, StoredKind::Key(table), context)?;
-        if options.has_entries() || ty.is_transient() {
+        if options.has_entries() && !is_shape(options, columns.len(), &ty) || ty.is_transient() {
             check_type(&ty)?;
         }
 
@@ -111,6 +111,10 @@ pub(super) fn describe_keys(
         if let Some(class) = key.class.as_ref().filter(|class| !class.text.ends_with("_ops")) {
             let message = format!("operator class \"{class}\" does not exist");
             return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+        }
+        if let (Some(class), [_, ..]) = (&key.class, &key.parameters[..]) {
+            let all = options.class_parameters.entry(columns.len()).or_default();
+            super::parameters::set_of_class(all, &class.text, &key.parameters)?;
         }
         options.classes.push(key.class.as_ref().map(|name| name.text.clone()));
         columns.push(IndexColumn {
@@ -314,10 +318,18 @@ pub(super) fn omits_weights(
     Ok(has_tsquery && (index.unique || index.constraint))
 }
 
+/// Whether the key at a position excludes overlaps of values that are no ranges.
+fn is_shape(options: &IndexOptions, at: usize, ty: &DataType) -> bool {
+    options.operators.get(at).is_some_and(|own| own == "&&") && overlap_function(ty.oid()).is_some()
+}
+
 /// Checks that the types of the keys have an order, and the operators of an exclusion constraint.
 pub(super) fn check_keys(table: &TableDescriptor, index: &IndexDescriptor) -> Result<(), SqlError> {
     for (at, key) in index.columns.iter().enumerate() {
         let ty = index.key_type(table, key.column);
+        if is_shape(&index.options, at, ty) {
+            continue;
+        }
         check_type(ty)?;
         if index.unique || index.constraint {
             check_unique(ty)?;

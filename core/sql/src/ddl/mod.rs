@@ -4,6 +4,7 @@
 //! descriptors as rows of the system tables. New indexes and rewritten tables are filled with a bulk load.
 
 mod absent;
+mod adopt;
 mod alter;
 mod alter_column;
 mod alter_composite;

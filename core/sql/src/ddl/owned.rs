@@ -78,6 +78,7 @@ pub(super) async fn reassign(
     let (catalog, here) = (context.open.catalog().await?, context.facts.database.oid);
     let (from, owner) = (owners(from, context, &catalog)?, names::role(context, &catalog, to)?.oid);
     Box::pin(sweep(here, Sweep::Reassign(&from, owner), context)).await?;
+    Box::pin(super::statistics::reassign(&from, owner, context)).await?;
     let others = catalog
         .databases()
         .filter(|own| own.oid != here)
@@ -147,11 +148,15 @@ pub(super) async fn remove(
         SecuredKind::Database | SecuredKind::LargeObject => None,
     };
     let locate = |catalog: &Catalog| {
+        let statistics = catalog
+            .statistics_objects(here)
+            .filter(|own| own.1.owner.is_some_and(|own| roles.contains(&own)));
         Ok((
             catalog
                 .all_secured(here)
                 .filter(|object| roles.contains(&object.owner))
                 .filter_map(root)
+                .chain(statistics.map(|(table, own)| Object::Part(table.oid, own.oid)))
                 .collect(),
             Vec::new(),
         ))
@@ -175,6 +180,12 @@ pub(super) fn check_unused(catalog: &Catalog, role: &Principal) -> Result<(), Sq
                     .map(|object| format!("privileges for {} {}", object.word, object.name)),
             },
         );
+    let statistics = catalog
+        .databases()
+        .flat_map(|own| catalog.statistics_objects(own.oid))
+        .filter(|own| own.1.owner == Some(role.oid));
+    let owned =
+        owned.chain(statistics.map(|own| format!("owner of statistics object {}", own.1.name)));
     refuse_drop(role, &Vec::from_iter(owned.chain(granted).take(100)))
 }
 

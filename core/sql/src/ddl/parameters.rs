@@ -38,6 +38,7 @@ const PARAMETERS: &[(&str, &str, ParameterValues)] = &[
     ("col1", "bloom", Integer(1, 4_095)),
     ("deduplicate_items", "btree", Boolean),
     ("ef_construction", "hnsw", Integer(4, 1_000)),
+    ("false_positive_rate", "bloom_ops", Real(0.0001, 0.25)),
     ("fastupdate", "gin", Boolean),
     ("fillfactor", "heap btree hash gist spgist", Integer(10, 100)),
     ("gin_pending_list_limit", "gin", Integer(64, i32::MAX)),
@@ -47,13 +48,16 @@ const PARAMETERS: &[(&str, &str, ParameterValues)] = &[
     ("m", "hnsw", Integer(2, 100)),
     ("n_distinct", "column", Real(-1.0, f64::MAX)),
     ("n_distinct_inherited", "column", Real(-1.0, f64::MAX)),
+    ("n_distinct_per_range", "bloom_ops", Real(-1.0, 2_147_483_647.0)),
     ("pages_per_range", "brin", Integer(1, 131_072)),
     ("parallel_workers", "heap", Integer(0, 1_024)),
+    ("siglen", "signature_ops", Integer(1, 2_024)),
     ("toast_tuple_target", "heap", Integer(128, 8_160)),
     ("user_catalog_table", "heap", Boolean),
     ("vacuum_cleanup_index_scale_factor", "btree", Real(0.0, 1e10)),
     ("vacuum_index_cleanup", "heap toast", OrAuto),
     ("vacuum_truncate", "heap toast", Boolean),
+    ("values_per_range", "multi_ops", Integer(8, 256)),
 ];
 
 /// Returns the error 22023.
@@ -93,6 +97,22 @@ pub(super) fn set(
         all.push((name.to_owned(), value.to_owned()));
     }
     Ok(())
+}
+
+/// Sets the parameters of an operator class.
+pub(super) fn set_of_class(
+    all: &mut StorageParameters,
+    class: &str,
+    options: &[StorageOption],
+) -> Result<(), SqlError> {
+    let kind = ["bloom_ops", "multi_ops"].into_iter().find(|own| class.ends_with(own));
+    let kind =
+        kind.or((class.starts_with("gist_") || class == "tsvector_ops").then_some("signature_ops"));
+    set(
+        all,
+        kind.ok_or_else(|| invalid(format!("operator class {class} has no options")))?,
+        options,
+    )
 }
 
 /// Removes parameters.

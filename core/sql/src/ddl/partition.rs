@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::change::TableChange;
+use super::check::CheckDraft;
 use super::fill::Rows;
 use super::{alter, foreign_key, inherit, lock, names, partition_bound, partition_rules, upgrade};
 use crate::context::execution::ExecContext;
@@ -16,13 +17,14 @@ use crate::execute::foreign_key::settle_table;
 use crate::execute::partition::access_in;
 use crate::execute::partition::is_within;
 use crate::execute::planned::PlanFacts;
+use crate::pg_catalog::constraint_text;
 use crate::store::rows::Locked;
 use shardforge_base::bug;
 use shardforge_base::error::SqlError;
 use shardforge_base::error::sqlstate;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::ObjectName;
-use shardforge_parser::ast::{self, PartitionBound};
+use shardforge_parser::ast::{self, AlterTableAction, PartitionBound};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::partition::Partitioning;
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -64,6 +66,63 @@ async fn change_parts(
         change(own);
     }
     alter::replace(context, &locked, &new).await
+}
+
+/// ATTACH PARTITION and DETACH PARTITION.
+pub(super) async fn alter(
+    table: &ObjectName,
+    action: &AlterTableAction,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let parent = lock_named(table, context).await?.value;
+    let unready =
+        |message: &str| SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
+    match action {
+        AlterTableAction::Attach(name, bound) => {
+            attach([parent.oid, lock_named(name, context).await?.value.oid], bound, context).await
+        }
+        // DETACH is one transaction, so none is ever pending.
+        AlterTableAction::Detach { name, finalize: true, .. } => {
+            let part = names::table(context, &*context.open.catalog().await?, name)?;
+            Err(unready(&format!("cannot complete detaching partition \"{}\"", part.name))
+                .detail("There's no pending concurrent detach."))
+        }
+        AlterTableAction::Detach { concurrently: true, .. }
+            if parent.routing().and_then(Partitioning::default_part).is_some() =>
+        {
+            Err(unready("cannot detach partitions concurrently when a default partition exists"))
+        }
+        AlterTableAction::Detach { name, concurrently, .. } => {
+            detach(parent, name, *concurrently, context).await
+        }
+        _ => unreachable!("the caller passes no other action"),
+    }
+}
+
+/// Gives a partition a CHECK constraint for its bounds, unless it has one or they contain a hash.
+async fn keep_bounds(change: &mut TableChange<'_>) -> Result<(), SqlError> {
+    let (context, part) = (change.context, Rc::clone(&change.old.value));
+    let catalog = context.open.catalog().await?;
+    let has_hash = catalog
+        .ancestors(&part)
+        .skip(1)
+        .flat_map(|own| own.routing())
+        .any(|own| own.strategy == ast::PartitionStrategy::Hash);
+    let text = constraint_text(context, &catalog, &part)
+        .filter(|_| !has_hash && !is_bound_implied(&part, &catalog, context));
+    let Some(text) = text.as_ref().and_then(Datum::as_str) else { return Ok(()) };
+    let condition = ast::SourceExpr {
+        expr: shardforge_parser::parse_expression(text)?,
+        text: text.to_owned(),
+        position: 1,
+    };
+    let draft = CheckDraft::new(
+        None,
+        &ast::CheckClause { condition, no_inherit: false, not_valid: false },
+        0,
+    );
+    change.new.checks.push(draft.describe(context.new_number().await?, &part, context)?);
+    Ok(())
 }
 
 /// Makes a locked table a partition of another one.
@@ -196,13 +255,13 @@ fn is_bound_implied(table: &Rc<TableDescriptor>, catalog: &Catalog, context: &Ex
 }
 
 /// DETACH PARTITION. The table keeps its indexes and constraints, but not the triggers that it has inherited.
-pub(super) async fn detach(
-    table: &ObjectName,
+async fn detach(
+    parent: Rc<TableDescriptor>,
     name: &ObjectName,
+    keeps_bounds: bool,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (parent, catalog) =
-        (lock_named(table, context).await?.value, context.open.catalog().await?);
+    let (table, catalog) = (&parent.name, context.open.catalog().await?);
     let part = names::table(context, &catalog, name)?;
     if part.parent.as_ref().is_none_or(|own| own.oid != parent.oid) {
         return Err(SqlError::new(
@@ -222,8 +281,11 @@ pub(super) async fn detach(
         settle_table(oid, context).await?;
         foreign_key::raise_versions(oid, 0, context).await?;
     }
-    remove(parent.oid, part.oid, context).await?;
     let mut change = TableChange::new(context, lock_again(part.oid, context).await?);
+    if keeps_bounds {
+        keep_bounds(&mut change).await?;
+    }
+    remove(parent.oid, part.oid, context).await?;
     change.new.triggers.retain(|own| change.old.value.original_of(own.oid).is_none());
     change.new.parent = None;
     change.finish().await?;

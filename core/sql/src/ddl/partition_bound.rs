@@ -43,8 +43,10 @@ pub(super) fn key(
     let mut options = IndexOptions::default();
     let columns =
         super::index::describe_keys(keys, &Rc::new(table.clone()), &mut options, context)?;
-    let own = Partitioning::new(*strategy, columns, options);
-    for ty in own.key.columns.iter().map(|key| own.key.key_type(table, key.column)) {
+    let mut own = Partitioning::new(*strategy, columns, options);
+    for (at, key) in keys.iter().enumerate() {
+        let ty = &own.key.key_type(table, own.key.columns[at].column).clone();
+        own.key.options.classes[at] = class(key, ty)?;
         let has_parts = matches!(
             ty,
             DataType::Range(_)
@@ -53,18 +55,40 @@ pub(super) fn key(
                 | DataType::Array(_)
                 | DataType::Jsonb
         );
-        // A bound is decoded without the catalog, and these types lack PostgreSQL's hash.
-        if has_parts && (ty.user_oid().is_some() || *strategy == PartitionStrategy::Hash) {
-            return Err(SqlError::unsupported(format!(
-                "a {} partition key of type {ty}",
-                strategy.word()
-            )));
+        let is_hash = *strategy == PartitionStrategy::Hash;
+        if is_hash && !ty.has_hash() {
+            return Err(super::index::no_default_class(ty, "hash"));
+        } else if has_parts && (ty.user_oid().is_some() || is_hash) {
+            super::names::check_version(
+                context,
+                &format!("a {} partition key of type {ty}", strategy.word()),
+            )?;
+        }
+        if super::collation::has_locale_field(ty, &*context.catalog()?) {
+            return Err(SqlError::unsupported("this collation in a partition key"));
         }
     }
     if own.key.options.stored().any(|text| text.columns().next().is_none()) {
         return Err(invalid("cannot use constant expression as partition key"));
     }
     Ok(Box::new(own))
+}
+
+/// Returns the operator class of a key, unless it is the default. Those for patterns have the order of bytes, as all keys do.
+fn class(key: &IndexElement, ty: &DataType) -> Result<Option<String>, SqlError> {
+    let default = crate::pg_catalog::default_class(ty).map(|own| own.1);
+    match (key.class.as_ref().map(|own| &*own.text).filter(|own| Some(*own) != default), ty) {
+        (None, _) => Ok(None),
+        (
+            Some(name @ ("text_pattern_ops" | "varchar_pattern_ops" | "varchar_ops")),
+            DataType::Text | DataType::Varchar(_),
+        )
+        | (Some(name @ "bpchar_pattern_ops"), DataType::Char(_)) => Ok(Some(name.to_owned())),
+        (Some(name), _) => Err(SqlError::unsupported(format!(
+            "operator class \"{name}\" in a partition key of type {ty}"
+        ))
+        .hint("Use an expression as the key.")),
+    }
 }
 
 /// Fails if a key is a missing column, or reads a computed one.

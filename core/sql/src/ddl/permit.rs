@@ -57,6 +57,7 @@ impl Permit<'_> {
                 alter.actions.iter().try_for_each(|action| match action {
                     AlterTableAction::Owner(to) => self.hand_over(&alter.name, to),
                     AlterTableAction::Schema(to) => self.create_in(to),
+                    AlterTableAction::Attach(part, _) => self.own(part),
                     _ => Ok(()),
                 })
             }
@@ -176,9 +177,8 @@ impl Permit<'_> {
             }
             ObjectStatement::DropTrigger(_, table, _)
             | ObjectStatement::RenameTrigger(_, table, _)
-            | ObjectStatement::Refresh { name: table, .. }
-            | ObjectStatement::Detach(table, _) => self.own(table),
-            ObjectStatement::Attach(table, part, _) | ObjectStatement::AttachIndex(table, part) => {
+            | ObjectStatement::Refresh { name: table, .. } => self.own(table),
+            ObjectStatement::AttachIndex(table, part) => {
                 self.own(table).and_then(|()| self.own(part))
             }
             ObjectStatement::SetDefault { role: Some(role), .. } if self.is_current(role) => Ok(()),
@@ -190,7 +190,9 @@ impl Permit<'_> {
                 self.attribute(|_| false, "alter settings globally")
             }
             ObjectStatement::AlterSystem(_) => self.attribute(|_| false, "run ALTER SYSTEM"),
-            ObjectStatement::Do(_) | ObjectStatement::DropAbsent(_) => Ok(()),
+            ObjectStatement::Do(_)
+            | ObjectStatement::DropAbsent(_)
+            | ObjectStatement::MoveAll(..) => Ok(()),
             ObjectStatement::Statistics(_) => Ok(()), // authorized when its table is found
             ObjectStatement::Cluster(table, _) => table.iter().try_for_each(|name| self.own(name)),
             ObjectStatement::Reindex {
@@ -459,6 +461,11 @@ pub(crate) fn authorize_schema(
         }
         _ => Ok(()),
     }
+}
+
+/// Authorizes a role as the new owner of an object.
+pub(super) fn authorize_owner(context: &ExecContext, catalog: &Catalog, role: &Name) -> Permitted {
+    Permit { context, catalog }.member(role)
 }
 
 /// Authorizes a new foreign key of a table.

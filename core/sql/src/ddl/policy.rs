@@ -219,3 +219,15 @@ pub(super) async fn remove_unused(
     }
     Ok(())
 }
+
+/// Turns row-level security on or off, as an action of ALTER TABLE.
+pub(super) async fn switch(
+    table: &TableDescriptor,
+    own: &PolicyChange,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let parts = [&table.schema, &table.name]
+        .map(|own| shardforge_parser::ast::Name::new(own, true, 0))
+        .into();
+    Box::pin(change(&ObjectName { parts }, std::slice::from_ref(own), context)).await
+}

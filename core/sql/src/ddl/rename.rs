@@ -30,6 +30,12 @@ pub(super) async fn rename(what: &Rename, context: &ExecContext) -> Result<(), S
         (Some(Relation::Table(_)), ObjectKind::Index | ObjectKind::Table) => {
             return rename_table(what, context).await;
         }
+        (Some(Relation::Table(own)), ObjectKind::MaterializedView)
+            if own.materialized.is_some() =>
+        {
+            return rename_table(what, context).await;
+        }
+        (Some(_), ObjectKind::MaterializedView) => "a materialized view",
         (Some(_), ObjectKind::Sequence) => "a sequence",
         (Some(_), ObjectKind::Index) => "an index",
         (Some(_), _) => "a table",

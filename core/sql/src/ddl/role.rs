@@ -44,6 +44,9 @@ pub(super) async fn define(role: &CreateRole, context: &ExecContext) -> Result<(
         Some(old) => Principal::clone(&old.value),
         None => Principal::plain(context.new_number().await?, &role.name.text),
     };
+    if role.has_sysid {
+        super::alter_table::notice(context, "SYSID can no longer be specified".to_owned());
+    }
     apply(role, &mut new, context).await?;
     if new.oid == SUPERUSER_OID && (!new.superuser || new.name != SUPERUSER) {
         return Err(SqlError::unsupported("this change of the first superuser"));

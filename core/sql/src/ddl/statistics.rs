@@ -12,7 +12,7 @@ use shardforge_parser::ast::{
     Name, ObjectChange, ObjectName, SourceExpr, StatisticsAction, StatisticsStatement,
 };
 use shardforge_planner::bind::StoredKind;
-use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::authorize::{Operation, Reach};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::stored::StoredSql;
@@ -21,7 +21,7 @@ use shardforge_value::expr::Expr;
 
 const COLUMNS_MAX: usize = 8;
 
-/// Runs a statement. Its role must own the table.
+/// Runs a statement. Its role must own the object, or the table of a new one.
 pub(super) async fn run(
     statement: &StatisticsStatement,
     context: &ExecContext,
@@ -30,7 +30,7 @@ pub(super) async fn run(
         let find = |catalog: &Catalog| {
             let found = match &statement.action {
                 StatisticsAction::Create(.., table) => Some(names::table(context, catalog, table)?),
-                _ => table_of(name, catalog, context),
+                _ => find(name, catalog, context).map(|own| Rc::clone(own.0)),
             };
             match (&found, &statement.action) {
                 (Some(table), StatisticsAction::Create(..)) => {
@@ -58,16 +58,17 @@ pub(super) async fn run(
     Ok(())
 }
 
-fn table_of(
+fn find<'a>(
     name: &ObjectName,
-    catalog: &Catalog,
+    catalog: &'a Catalog,
     context: &ExecContext,
-) -> Option<Rc<TableDescriptor>> {
-    let holder =
-        |schema: &String| holder(catalog, (context.facts.database.oid, schema), &name.name().text);
+) -> Option<(&'a Rc<TableDescriptor>, &'a StatisticsObject)> {
+    let named = |schema: &String| {
+        catalog.statistics_named((context.facts.database.oid, schema), &name.name().text)
+    };
     match name.schema() {
-        Some(schema) => holder(&schema.text),
-        None => context.facts.search_path.iter().find_map(holder),
+        Some(schema) => named(&schema.text),
+        None => context.facts.search_path.iter().find_map(named),
     }
 }
 
@@ -77,31 +78,57 @@ pub(super) fn owned(
     catalog: &Catalog,
     context: &ExecContext,
 ) -> Result<u32, SqlError> {
-    let found = table_of(name, catalog, context)
-        .and_then(|table| Some((position(&table, &name.name().text)?, table)));
-    let Some((at, table)) = found else {
+    let Some((table, own)) = find(name, catalog, context) else {
         return Err(SqlError::new(
             sqlstate::UNDEFINED_OBJECT,
             format!("statistics object \"{name}\" does not exist"),
         ));
     };
-    permit::authorize_schema(context, catalog, &table.schema, privilege::USAGE)?;
-    context.authorize(catalog, Operation::Own, table.oid).map_err(|error| {
-        SqlError::new(error.state, format!("must be owner of statistics object {}", name.name()))
-    })?;
-    Ok(table.tuning.statistics[at].oid)
+    permit::authorize_schema(context, catalog, &own.schema_in(table, catalog), privilege::USAGE)?;
+    let is_owner = match own.owner {
+        Some(role) => context.authority(catalog).reaches(role, Reach::Privileges),
+        None => context.authorize(catalog, Operation::Own, table.oid).is_ok(),
+    };
+    is_owner.then_some(own.oid).ok_or_else(|| {
+        context.denied(format!("must be owner of statistics object {}", name.name()))
+    })
 }
 
-/// Returns the table whose statistics have a name in a schema.
-fn holder(
-    catalog: &Catalog,
-    (database, schema): (u32, &str),
+/// Returns [`StatisticsObject::schema`] for a new name. Fails with 42710 if that is in use.
+async fn place(
+    table: &TableDescriptor,
+    schema: &str,
     name: &str,
-) -> Option<Rc<TableDescriptor>> {
-    catalog
-        .tables(database)
-        .find(|own| own.schema == schema && position(own, name).is_some())
-        .cloned()
+    context: &ExecContext,
+) -> Result<Option<u32>, SqlError> {
+    names::hold_schema(context, schema).await?;
+    let catalog = context.open.catalog().await?;
+    if catalog.statistics_named((table.database, schema), name).is_some() {
+        return Err(SqlError::new(
+            sqlstate::DUPLICATE_OBJECT,
+            format!("statistics object \"{name}\" already exists"),
+        ));
+    }
+    Ok(catalog
+        .schema(table.database, schema)
+        .filter(|own| own.name != table.schema)
+        .map(|own| own.oid))
+}
+
+/// REASSIGN OWNED for the objects that have another owner than their table.
+pub(super) async fn reassign(from: &[u32], to: u32, context: &ExecContext) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    for (table, _) in catalog
+        .statistics_objects(context.facts.database.oid)
+        .filter(|own| own.1.owner.is_some_and(|own| from.contains(&own)))
+    {
+        let Some(locked) = lock::table(context, table.oid).await? else { continue };
+        let mut change = TableChange::new(context, locked);
+        let owners = change.new.tuning.statistics.iter_mut().flat_map(|own| &mut own.owner);
+        owners.filter(|own| from.contains(own)).for_each(|own| *own = to);
+        change.finish().await?;
+    }
+    Ok(())
 }
 
 fn position(table: &TableDescriptor, name: &str) -> Option<usize> {
@@ -115,20 +142,19 @@ async fn apply(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let (catalog, text) = (context.open.catalog().await?, &name.name().text);
-    let is_taken = |name: &str| holder(&catalog, (table.database, &table.schema), name).is_some();
-    let exists = |name: &str| {
-        SqlError::new(
-            sqlstate::DUPLICATE_OBJECT,
-            format!("statistics object \"{name}\" already exists"),
-        )
-    };
-    match (&statement.action, position(table, text)) {
-        (StatisticsAction::Create(kinds, columns, _), _)
-            if names::schema_for_new(context, &catalog, name)? == table.schema =>
-        {
-            if is_taken(text) {
-                return names::skip_or_fail(context, exists(text), statement.skips);
-            }
+    let found = find(name, &catalog, context)
+        .and_then(|(_, found)| table.tuning.statistics.iter().position(|own| own.oid == found.oid));
+    match (&statement.action, found) {
+        (StatisticsAction::Create(kinds, columns, _), _) => {
+            let schema =
+                match place(table, &names::schema_for_new(context, &catalog, name)?, text, context)
+                    .await
+                {
+                    Err(error) if error.state == sqlstate::DUPLICATE_OBJECT => {
+                        return names::skip_or_fail(context, error, statement.skips);
+                    }
+                    other => other?,
+                };
             let (count, (columns, expressions)) =
                 (columns.len(), keys(&Rc::new(table.clone()), columns, context)?);
             let kinds = chosen_kinds(kinds, count)?;
@@ -140,26 +166,35 @@ async fn apply(
                 kinds,
                 target: None,
                 expressions,
+                schema,
+                owner: None,
             });
         }
         (StatisticsAction::Target(target), Some(at)) => {
             table.tuning.statistics[at].target = super::tuning::statistics_target(*target, context)?
         }
         (StatisticsAction::Change(ObjectChange::Rename(to)), Some(at)) => {
-            permit::authorize_schema(context, &catalog, &table.schema, privilege::CREATE)?;
-            if is_taken(&to.text) {
-                return Err(exists(&to.text));
-            }
+            place(
+                table,
+                &table.tuning.statistics[at].schema_in(table, &catalog),
+                &to.text,
+                context,
+            )
+            .await?;
             table.tuning.statistics[at].name.clone_from(&to.text);
         }
-        (StatisticsAction::Change(ObjectChange::Owner(to)), _)
-            if names::role(context, &catalog, to)?.oid == table.owner => {}
-        (StatisticsAction::Drop, _) => table.tuning.statistics.retain(|own| own.name != *text),
-        _ => {
-            return Err(SqlError::unsupported(
-                "a statistics object with another schema or owner than its table",
-            ));
+        (StatisticsAction::Change(ObjectChange::Owner(to)), Some(at)) => {
+            permit::authorize_owner(context, &catalog, to)?;
+            table.tuning.statistics[at].owner =
+                Some(names::role(context, &catalog, to)?.oid).filter(|own| *own != table.owner);
         }
+        (StatisticsAction::Change(ObjectChange::Schema(to)), Some(at)) => {
+            if table.tuning.statistics[at].schema_in(table, &catalog) != to.text {
+                table.tuning.statistics[at].schema = place(table, &to.text, text, context).await?;
+            }
+        }
+        (StatisticsAction::Drop, Some(at)) => drop(table.tuning.statistics.remove(at)),
+        _ => return Err(SqlError::unsupported("this change of a statistics object")), // not parsed
     }
     Ok(())
 }
@@ -237,12 +272,14 @@ pub(super) async fn name_copies(
         .join("_");
         let is_taken = |name: &str| {
             position(table, name).is_some()
-                || holder(&catalog, (table.database, &table.schema), name).is_some()
+                || catalog.statistics_named((table.database, &table.schema), name).is_some()
         };
         let name = names::choose_unless((&table.name, &columns, "stat"), is_taken);
         table.tuning.statistics.push(StatisticsObject {
             oid: context.new_number().await?,
             name,
+            schema: None,
+            owner: None,
             target: None,
             ..own
         });

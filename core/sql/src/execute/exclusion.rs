@@ -21,9 +21,13 @@ use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::Isolation;
 use shardforge_kv::txn::types::ScanRequest;
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use shardforge_planner::catalog::index::overlap_function;
 use shardforge_value::codec::hash16;
 use shardforge_value::datum::{Datum, Row};
+use shardforge_value::expr::{EvalContext, Expr, eval};
+use shardforge_value::types::DataType;
 use shardforge_value::types::compound::range::RangeValue;
+use shardforge_value::types::datetime::Zone;
 use std::collections::BTreeSet;
 
 /// If so many keys beside a new entry contain no committed one, the whole side of its group is read.
@@ -149,16 +153,17 @@ async fn newest_conflict(
         Span::prefix(access.index_prefix(index, group).into()),
         access.index_prefix(index, new).into(),
     );
-    let rows_max = if is_disjoint(index) { 1 } else { limit::SCAN_ROWS_MAX };
+    let rows_max = if is_disjoint(access, index) { 1 } else { limit::SCAN_ROWS_MAX };
     for (start, end, reverse) in [(all.start, place.clone(), true), (place, all.end, false)] {
         let mut left = (start < end).then_some(Span { start, end });
         while let Some(span) = left {
             let whole = request(access, index, (group, span), context);
             let batch = context.open.txn.scan(ScanRequest { reverse, rows_max, ..whole }).await?;
-            left = batch.resume.filter(|_| batch.rows.is_empty() || !is_disjoint(index));
+            left = batch.resume.filter(|_| batch.rows.is_empty() || !is_disjoint(access, index));
             for found in batch.rows {
                 context.tick(1).await;
-                if values(access, index, &found.key)?.is_some_and(|old| conflicts(index, new, &old))
+                if let Some(old) = values(access, index, &found.key)?
+                    && conflicts(index, new, &old)?
                 {
                     return Ok(Some(found.key));
                 }
@@ -169,8 +174,9 @@ async fn newest_conflict(
 }
 
 /// Whether the entries of a group are ranges in ascending order that may not overlap.
-fn is_disjoint(index: &IndexDescriptor) -> bool {
-    matches!(index.options.operators.get(group_width(index)..), Some([last]) if last == "&&")
+fn is_disjoint(access: &TableAccess, index: &IndexDescriptor) -> bool {
+    !index.excludes_shapes(&access.descriptor)
+        && matches!(index.options.operators.get(group_width(index)..), Some([last]) if last == "&&")
         && index.columns.iter().all(|key| !key.descending)
 }
 
@@ -201,7 +207,8 @@ async fn checked_span(
     context: &ExecContext,
 ) -> Result<Span, SqlError> {
     let group = Span::prefix(access.index_prefix(index, prefix).into());
-    let new = new.filter(|_| is_disjoint(index) && !context.open.is_new(access.descriptor.id));
+    let new =
+        new.filter(|_| is_disjoint(access, index) && !context.open.is_new(access.descriptor.id));
     let mut keys = new.into_iter().flat_map(|all| all.range::<Key, _>(&group.start..&group.end));
     let Some((first, last)) = keys.clone().next().zip(keys.next_back()) else { return Ok(group) };
     // An entry of this transaction may still await its check.
@@ -242,7 +249,9 @@ pub(crate) async fn check_entries(
         for found in batch.rows {
             context.tick(1).await;
             let Some(own) = values(access, index, &found.key)? else { continue };
-            let is_past = |earlier: &Row| is_disjoint(index) && !conflicts(index, earlier, &own);
+            let is_past = |earlier: &Row| {
+                is_disjoint(access, index) && matches!(conflicts(index, earlier, &own), Ok(false))
+            };
             if added.first().or(others.first()).is_some_and(|first| first[..width] != own[..width])
                 || added.iter().chain(&others).all(is_past)
             {
@@ -252,7 +261,7 @@ pub(crate) async fn check_entries(
             let is_new = new.is_none_or(|new| new.contains(&found.key));
             for other in added.iter().chain(others.iter().take_while(|_| is_new)) {
                 context.tick(1).await;
-                if conflicts(index, &own, other) {
+                if conflicts(index, &own, other)? {
                     return Err(violation(
                         &access.descriptor,
                         index,
@@ -271,9 +280,18 @@ pub(crate) async fn check_entries(
 }
 
 /// Whether all operators hold for two entries of a group.
-fn conflicts(index: &IndexDescriptor, one: &Row, other: &Row) -> bool {
-    index.options.operators.iter().zip(one.iter().zip(other)).all(|(operator, pair)| {
-        match (operator.as_str(), pair) {
+fn conflicts(index: &IndexDescriptor, one: &Row, other: &Row) -> Result<bool, SqlError> {
+    for (operator, pair) in index.options.operators.iter().zip(one.iter().zip(other)) {
+        let holds = match (operator.as_str(), pair) {
+            ("&&", (Datum::Compound(own), _)) if let Some(function) = overlap_function(own.oid) => {
+                let call = Expr::Call {
+                    function,
+                    args: vec![Expr::Column(0), Expr::Column(1)],
+                    ty: DataType::Bool,
+                };
+                eval(&call, &[pair.0.clone(), pair.1.clone()], &EvalContext::new(&Zone::utc()))?
+                    == Datum::Bool(true)
+            }
             ("&&" | "-|-", (Datum::Compound(a), Datum::Compound(b))) => {
                 let (a, b) = (RangeValue::of(a), RangeValue::of(b));
                 !a.is_empty()
@@ -285,8 +303,12 @@ fn conflicts(index: &IndexDescriptor, one: &Row, other: &Row) -> bool {
                     }
             }
             (_, (a, b)) => (a == b) == (operator == "="),
+        };
+        if !holds {
+            return Ok(false);
         }
-    })
+    }
+    Ok(true)
 }
 
 fn violation(

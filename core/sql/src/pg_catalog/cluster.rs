@@ -39,6 +39,7 @@ pub(super) fn databases(source: &Source<'_>) -> Vec<Row> {
                 .oid("datdba", database.owner)
                 .int4("encoding", UTF8)
                 .text("datlocprovider", "c")
+                .bool("datistemplate", database.is_template)
                 .bool("datallowconn", !database.is_closed)
                 .int4("datconnlimit", database.connection_limit.map_or(-1, u32::cast_signed))
                 .oid("dattablespace", 1663)

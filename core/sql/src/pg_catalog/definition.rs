@@ -37,16 +37,11 @@ pub(super) fn index(
     let only = if table.routing().is_some() { "ONLY " } else { "" };
     let (unique, options) = (if index.is_key() { "UNIQUE " } else { "" }, &index.options);
     let element = |(at, own): (usize, &IndexColumn)| {
-        let class = options
-            .classes
-            .get(at)
-            .and_then(Option::as_deref)
-            .map(|name| format!(" {}", class_name(context, name)));
         format!(
             "{}{}{}{}",
             key(context, table, index, own, pretty),
             super::tuning::collate_clause(context, index, at),
-            class.unwrap_or_default(),
+            class_clause(context, index, at),
             order(own)
         )
     };
@@ -193,7 +188,8 @@ pub(super) fn constraint(
             .zip(&options.operators)
             .enumerate()
             .map(|(at, (own, operator))| {
-                let collate = super::tuning::collate_clause(context, index, at);
+                let collate = super::tuning::collate_clause(context, index, at)
+                    + &class_clause(context, index, at);
                 format!("{}{collate} WITH {operator}", key(context, table, index, own, pretty))
             })
             .collect();
@@ -471,4 +467,12 @@ fn without_parentheses(text: &str) -> &str {
         }
     }
     inner
+}
+
+/// Returns the operator class in the definition of the key at a position, with its parameters.
+pub(super) fn class_clause(context: &ExecContext, index: &IndexDescriptor, at: usize) -> String {
+    let Some(Some(name)) = index.options.classes.get(at) else { return String::new() };
+    let parameters =
+        index.options.class_parameters.get(&at).map(|own| super::tuning::enclosed(own));
+    format!(" {}{}", class_name(context, name), parameters.unwrap_or_default())
 }

@@ -182,7 +182,7 @@ impl Edges<'_> {
         }
         for it in &table.tuning.statistics {
             self.on_columns((STATISTICS, it.oid, 0), oid, &it.columns, "a");
-            self.in_schema((STATISTICS, it.oid, 0), &table.schema);
+            self.in_schema((STATISTICS, it.oid, 0), &it.schema_in(table, &self.source.catalog));
         }
         self.of_defaults_and_triggers(table);
     }

@@ -51,7 +51,7 @@ pub(crate) use fixed::default_class;
 pub(crate) use functions::implementation;
 pub(crate) use keys::WantedValues;
 pub(crate) use names::{name_of, scope, spelling};
-pub(crate) use partitions::literal as bound_literal;
+pub(crate) use partitions::{constraint_text, literal as bound_literal};
 pub(crate) use routines::routine_signature;
 pub(crate) use rows::rows;
 pub(crate) use signatures::find as find_signature;

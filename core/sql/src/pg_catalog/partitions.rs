@@ -112,9 +112,9 @@ pub(super) fn partition_key_text(
     Some(Datum::text(&format!(
         "{} ({})",
         own.strategy.word().to_uppercase(),
-        Vec::from_iter(
-            keys.map(|(at, key)| key + &super::tuning::collate_clause(context, &own.key, at))
-        )
+        Vec::from_iter(keys.map(|(at, key)| key
+            + &super::tuning::collate_clause(context, &own.key, at)
+            + &super::definition::class_clause(context, &own.key, at)))
         .join(", ")
     )))
 }
@@ -178,7 +178,7 @@ pub(crate) fn literal(value: &Datum, ty: &DataType) -> String {
 }
 
 /// `pg_get_partition_constraintdef`. Returns `None` for a table that is no partition, and for one that takes all rows.
-pub(super) fn constraint_text(
+pub(crate) fn constraint_text(
     context: &ExecContext,
     catalog: &Catalog,
     part: &Rc<TableDescriptor>,

@@ -26,14 +26,19 @@ fn listed(parameters: &[(String, String)]) -> Datum {
 
 /// Returns WITH in the definition of an index.
 pub(super) fn with_clause(index: &IndexDescriptor) -> String {
+    let all = &index.options.tuning.parameters;
+    if all.is_empty() { String::new() } else { format!(" WITH{}", enclosed(all)) }
+}
+
+/// Returns a space, and parameters in parentheses.
+pub(super) fn enclosed(all: &[(String, String)]) -> String {
     let shown = |(name, value): &(String, String)| {
         format!(
             "{name}={}",
             if identifier(value) == *value { value.clone() } else { quoted(value) }
         )
     };
-    let all = Vec::from_iter(index.options.tuning.parameters.iter().map(shown));
-    if all.is_empty() { String::new() } else { format!(" WITH ({})", all.join(", ")) }
+    format!(" ({})", Vec::from_iter(all.iter().map(shown)).join(", "))
 }
 
 /// Returns COLLATE in the definition of the key at a position.
@@ -58,7 +63,8 @@ pub(super) fn of_key(table: &TableDescriptor, index: &IndexDescriptor, at: usize
         .copied()
         .or(column.collation)
         .or(Some(layout(index.key_type(table, key)).2));
-    ColumnTuning { statistics: own.statistics.get(&at).copied(), collation, ..column }
+    let parameters = index.options.class_parameters.get(&at).cloned().unwrap_or_default();
+    ColumnTuning { parameters, statistics: own.statistics.get(&at).copied(), collation, ..column }
 }
 
 fn kinds(own: &StatisticsObject) -> impl Iterator<Item = (&'static str, &'static str)> {
@@ -80,8 +86,8 @@ pub(super) fn statistics(source: &Source<'_>) -> Vec<Row> {
                 .oid("oid", own.oid)
                 .oid("stxrelid", table.oid)
                 .text("stxname", &own.name)
-                .oid("stxnamespace", source.namespace(&table.schema))
-                .oid("stxowner", table.owner)
+                .oid("stxnamespace", source.namespace(&own.schema_in(table, &source.catalog)))
+                .oid("stxowner", own.owner.unwrap_or(table.owner))
                 .int4("stxstattarget", own.target.unwrap_or(-1))
                 .set("stxkeys", Datum::array(DataType::Int2, keys.collect()))
                 .set("stxkind", Datum::array(DataType::InternalChar, letters.collect()));
@@ -107,11 +113,11 @@ pub(super) fn statistics_are_visible(context: &ExecContext, oid: u32) -> Result<
     let Some((table, own)) = statistics_object(context, &catalog, oid) else {
         return Ok(Datum::Null);
     };
-    let has_name = |schema: &&String| {
-        let tables = catalog.tables(table.database).filter(|other| other.schema == **schema);
-        tables.flat_map(|other| &other.tuning.statistics).any(|other| other.name == own.name)
-    };
-    Ok(Datum::Bool(context.path(&catalog).iter().find(has_name) == Some(&table.schema)))
+    let first = context
+        .path(&catalog)
+        .iter()
+        .find_map(|schema| catalog.statistics_named((table.database, schema), &own.name));
+    Ok(Datum::Bool(first.is_some_and(|first| first.1.oid == oid)))
 }
 
 /// `pg_get_statisticsobjdef_expressions`
@@ -152,7 +158,7 @@ pub(super) fn statistics_text(
         format!(" ({})", Vec::from_iter(kinds(own).map(|kind| kind.0)).join(", "))
     };
     let from = super::names::relation_name(context, &catalog, &Relation::Table(table.clone()));
-    let (schema, name) = (identifier(&table.schema), identifier(&own.name));
+    let (schema, name) = (identifier(&own.schema_in(table, &catalog)), identifier(&own.name));
     Ok(Datum::text(&format!("CREATE STATISTICS {schema}.{name}{listed} ON {columns} FROM {from}")))
 }
 

@@ -8,16 +8,19 @@ use shardforge_base::work;
 
 use super::encode_key_column;
 use crate::datum::Datum;
+use crate::functions::hash::key_hash;
 
 const SEED: u64 = 0x7A5B_2236_7996_DCFD;
 
 /// Returns the hash whose remainder selects the partition of a key. NULL does not change it.
 pub fn partition_hash(key: &[Datum]) -> u64 {
     key.iter().filter(|value| !value.is_null()).fold(0, |all: u64, value| {
-        all ^ scalar_hash(value, SEED)
-            .wrapping_add(0x49a0_f4dd_15e5_a8e3)
-            .wrapping_add(all << 54)
-            .wrapping_add(all >> 7)
+        let has_parts = matches!(
+            value,
+            Datum::Array(_) | Datum::Record(_) | Datum::Compound(_) | Datum::Json(_)
+        );
+        let own = if has_parts { key_hash(value, SEED) } else { scalar_hash(value, SEED) };
+        all ^ own.wrapping_add(0x49a0_f4dd_15e5_a8e3).wrapping_add(all << 54).wrapping_add(all >> 7)
     })
 }
 

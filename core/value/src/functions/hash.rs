@@ -77,12 +77,42 @@ functions!(
     #[sql(14257 hstore_hash(HSTORE) -> INT4, Immutable)]
     #[sql(14258 hstore_hash_extended(HSTORE, INT8) -> INT8, Immutable)]
     fn hash(function: &FunctionDef, value: &Datum, seed: Option<i64>) -> Outcome {
-        let own =
-            TypeHasher { seed: seed.unwrap_or(0).cast_unsigned(), is_extended: seed.is_some() };
+        let own = TypeHasher {
+            seed: seed.unwrap_or(0).cast_unsigned(),
+            is_extended: seed.is_some(),
+            is_key: false,
+        };
         let hash = own.value(value, function.args[0])?;
         Ok(if own.is_extended { Datum::Int8(hash.cast_signed()) } else { Datum::Int4(hash as i32) })
     }
 );
+
+/// Returns the extended hash of a value with parts. [`DataType::has_hash`] must hold for its type.
+pub(crate) fn key_hash(value: &Datum, seed: u64) -> u64 {
+    TypeHasher { seed, is_extended: true, is_key: true }.value(value, 0).unwrap_or(seed)
+}
+
+impl DataType {
+    /// Whether it can be the key of PARTITION BY HASH.
+    pub fn has_hash(&self) -> bool {
+        match self {
+            _ if let Some(own) = self.range_family() => own.bound.has_hash(),
+            Self::Array(element) => element.has_hash(),
+            Self::Row(row) => row.types().all(Self::has_hash),
+            Self::Compound(own) => matches!(
+                own.oid,
+                oid::MACADDR
+                    | oid::MACADDR8
+                    | oid::INET
+                    | oid::CIDR
+                    | oid::PG_LSN
+                    | oid::XID8
+                    | oid::TIMETZ
+            ),
+            _ => self.is_sortable() && self.element().is_none(),
+        }
+    }
+}
 
 /// Rotates both halves of a hash by one bit.
 fn rotated(hash: u64) -> u64 {
@@ -93,6 +123,7 @@ fn rotated(hash: u64) -> u64 {
 struct TypeHasher {
     seed: u64,
     is_extended: bool,
+    is_key: bool,
 }
 
 impl TypeHasher {
@@ -118,7 +149,10 @@ impl TypeHasher {
 
     /// Adds a further element or field to a hash.
     fn with(self, hash: u64, value: &Datum, ty: u32) -> Result<u64, SqlError> {
-        stack::check()?;
+        // The type of a key has few levels, and its hash must not fail.
+        if !self.is_key {
+            stack::check()?;
+        }
         work::charge(1);
         Ok(hash.wrapping_mul(31).wrapping_add(self.value(value, ty)?))
     }

@@ -34,7 +34,7 @@ mod extension_types;
 mod form;
 mod geometry;
 mod geometry_predicates;
-mod hash;
+pub(crate) mod hash;
 mod hook;
 mod hstore;
 mod json;

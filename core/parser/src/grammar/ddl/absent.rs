@@ -10,7 +10,7 @@ const REPLICATION: &str =
 const ORDER: &str = "Use an index on an expression.";
 
 /// For each kind: the tag of its DROP statement, and the hint for the other statements.
-const KINDS: [(&str, &str); 15] = [
+const KINDS: [(&str, &str); 17] = [
     ("DROP ACCESS METHOD", "Use a built-in access method."),
     ("DROP CONVERSION", "Use the encoding UTF8."),
     ("DROP EVENT TRIGGER", "The audit log records schema changes."),
@@ -24,6 +24,8 @@ const KINDS: [(&str, &str); 15] = [
     ("DROP SERVER", FOREIGN_DATA),
     ("DROP SUBSCRIPTION", REPLICATION),
     ("DROP TABLESPACE", "The cluster places all data itself."),
+    ("DROP TEXT SEARCH PARSER", "Use the default parser."),
+    ("DROP TEXT SEARCH TEMPLATE", "Use a built-in template."),
     ("DROP TRANSFORM", "Use SQL or PL/pgSQL."),
     ("DROP USER MAPPING", FOREIGN_DATA),
 ];

@@ -6,8 +6,8 @@ use super::partition::partition_bound;
 use super::tuning;
 use super::{create_table, object, sequence};
 use crate::ast::{
-    AlterSequence, AlterTable, AlterTableAction, ColumnChange, ObjectKind, ObjectStatement, Rename,
-    RenamedPart, Statement,
+    AlterSequence, AlterTable, AlterTableAction, ColumnChange, ObjectKind, ObjectName,
+    ObjectStatement, PolicyChange, Rename, RenamedPart, Statement,
 };
 use crate::cursor::Cursor;
 use shardforge_base::error::SqlError;
@@ -15,9 +15,7 @@ use shardforge_base::error::SqlError;
 /// Parses the rest of `ALTER TABLE`.
 pub(super) fn alter_table(cursor: &mut Cursor, kind: ObjectKind) -> Result<Statement, SqlError> {
     let if_exists = cursor.if_exists();
-    let only = cursor.eat("only");
-    let name = cursor.object_name()?;
-    cursor.eat_token(&Token::Mul);
+    let (name, only) = relation(cursor)?;
     if cursor.eat("rename") {
         let part = if cursor.at_word("to") {
             RenamedPart::Whole
@@ -28,24 +26,52 @@ pub(super) fn alter_table(cursor: &mut Cursor, kind: ObjectKind) -> Result<State
             RenamedPart::Column(cursor.name()?)
         };
         cursor.expect("to")?;
-        let (kind, to) =
-            (if kind == ObjectKind::View { kind } else { ObjectKind::Table }, cursor.name()?);
+        let to = cursor.name()?;
         return Ok(Statement::Rename(Rename { kind, name, if_exists, only, part, to }));
     }
-    if kind != ObjectKind::View && cursor.eat_all(&["attach", "partition"]) {
-        return Ok(Statement::Object(Box::new(ObjectStatement::Attach(
+    let actions = if kind != ObjectKind::View && cursor.eat_all(&["attach", "partition"]) {
+        vec![AlterTableAction::Attach(cursor.object_name()?, partition_bound(cursor)?)]
+    } else if kind != ObjectKind::View && cursor.eat_all(&["detach", "partition"]) {
+        let (name, concurrently) = (cursor.object_name()?, cursor.eat("concurrently"));
+        vec![AlterTableAction::Detach {
             name,
-            cursor.object_name()?,
-            partition_bound(cursor)?,
-        ))));
-    }
-    if kind != ObjectKind::View && cursor.eat_all(&["detach", "partition"]) {
-        let detach = ObjectStatement::Detach(name, cursor.object_name()?);
-        cursor.eat("concurrently");
-        return Ok(Statement::Object(Box::new(detach)));
-    }
-    let actions = cursor.list(action)?;
+            concurrently,
+            finalize: !concurrently && cursor.eat("finalize"),
+        }]
+    } else {
+        cursor.list(action)?
+    };
     Ok(Statement::AlterTable(Box::new(AlterTable { only, name, if_exists, actions, kind })))
+}
+
+/// Parses `[ONLY] name [*]` or `ONLY (name)`. Returns whether it has ONLY.
+pub(super) fn relation(cursor: &mut Cursor) -> Result<(ObjectName, bool), SqlError> {
+    let only = cursor.eat("only");
+    let name = if only && cursor.peek_is_open() {
+        cursor.enclosed(Cursor::object_name)?
+    } else {
+        cursor.object_name()?
+    };
+    cursor.eat_token(&Token::Mul);
+    Ok((name, only))
+}
+
+/// Parses an action that turns row-level security or a trigger on or off, if one is next.
+fn switch(cursor: &mut Cursor) -> Result<Option<AlterTableAction>, SqlError> {
+    use PolicyChange::{Enable, Force};
+    for (words, change) in [
+        ("enable", Enable(true)),
+        ("disable", Enable(false)),
+        ("force", Force(true)),
+        ("no force", Force(false)),
+    ] {
+        if cursor.eat_all(&Vec::from_iter(words.split(' ').chain(["row", "level", "security"]))) {
+            return Ok(Some(AlterTableAction::RowSecurity(change)));
+        }
+    }
+    let rules = ["ENABLE RULE", "DISABLE RULE", "ENABLE REPLICA RULE", "ENABLE ALWAYS RULE"];
+    cursor.refuse(&rules).map_err(|error| error.hint("Use a view or a trigger."))?;
+    super::trigger::enable(cursor)
 }
 
 /// Parses the rest of `ALTER INDEX`.
@@ -142,7 +168,7 @@ fn action(cursor: &mut Cursor) -> Result<AlterTableAction, SqlError> {
             false => AlterTableAction::DropColumn { name, if_exists, cascade },
         });
     }
-    if let Some(action) = super::trigger::enable(cursor)? {
+    if let Some(action) = switch(cursor)? {
         return Ok(action);
     }
     let inherits = cursor.eat("inherit");

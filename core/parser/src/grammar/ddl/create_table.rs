@@ -179,6 +179,12 @@ pub(super) fn table_constraint(cursor: &mut Cursor) -> Result<TableConstraint, S
         return Ok(TableConstraint { name, kind, key, columns, position });
     } else if cursor.eat("check") {
         let kind = TableConstraintKind::Check(Box::new(check(cursor)?));
+        if super::reference::timing(cursor)?.is_some() {
+            return Err(SqlError::new(
+                sqlstate::FEATURE_NOT_SUPPORTED,
+                "CHECK constraints cannot be marked DEFERRABLE",
+            ));
+        }
         return Ok(TableConstraint { name, kind, key, columns: Vec::new(), position });
     } else {
         let kind = TableConstraintKind::Exclude(Box::new(super::index::exclude(cursor)?));

@@ -32,6 +32,11 @@ fn operator_name(cursor: &mut Cursor) -> Result<ObjectName, SqlError> {
     Ok(ObjectName { parts })
 }
 
+/// Parses the same, perhaps within `OPERATOR(…)`.
+pub(super) fn any_operator(cursor: &mut Cursor) -> Result<ObjectName, SqlError> {
+    if cursor.eat("operator") { cursor.enclosed(operator_name) } else { operator_name(cursor) }
+}
+
 /// Parses an attribute in ALTER OPERATOR.
 pub(super) fn estimator(cursor: &mut Cursor) -> Result<(Name, Option<ObjectName>), SqlError> {
     let key = cursor.label()?;
@@ -208,14 +213,7 @@ fn attribute(cursor: &mut Cursor, new: &mut DefineRoutine) -> Result<(), SqlErro
             return Err(cursor.unsupported(&key).hint("It needs a function in C."));
         }
         (Aggregate, "sortop") | (Operator, "commutator" | "negator") => {
-            new.names.insert(
-                key,
-                if cursor.eat("operator") {
-                    cursor.enclosed(operator_name)?
-                } else {
-                    operator_name(cursor)?
-                },
-            );
+            new.names.insert(key, any_operator(cursor)?);
         }
         (Aggregate, "parallel") => {
             new.routine.options.parallel =

@@ -13,8 +13,7 @@ pub(super) fn create_index(cursor: &mut Cursor, unique: bool) -> Result<Statemen
     let if_not_exists = cursor.if_not_exists();
     let name = if cursor.at_word("on") && !if_not_exists { None } else { Some(cursor.name()?) };
     cursor.expect("on")?;
-    let only = cursor.eat("only");
-    let table = cursor.object_name()?;
+    let (table, only) = super::alter::relation(cursor)?;
     let method = cursor.eat("using").then(|| cursor.name()).transpose()?;
     let columns = cursor.parens(element)?;
     let mut index = CreateIndex {
@@ -84,13 +83,12 @@ pub(crate) fn element(cursor: &mut Cursor) -> Result<IndexElement, SqlError> {
     let has_class = matches!(cursor.peek(), Some(Token::Word(_)))
         && !["asc", "desc", "nulls", "with"].iter().any(|word| cursor.at_word(word));
     let class = if has_class { cursor.object_name()?.parts.pop() } else { None };
-    if has_class && cursor.peek_is_open() {
-        return Err(cursor.unsupported("a parameter of an operator class"));
-    }
+    let parameters =
+        if has_class && cursor.peek_is_open() { cursor.storage_options()? } else { Vec::new() };
     let descending = !cursor.eat("asc") && cursor.eat("desc");
     let nulls_first =
         cursor.eat_all(&["nulls", "first"]) || !cursor.eat_all(&["nulls", "last"]) && descending;
-    Ok(IndexElement { value, collation, class, descending, nulls_first })
+    Ok(IndexElement { value, collation, class, parameters, descending, nulls_first })
 }
 
 /// Parses an exclusion constraint. The result names no table.
@@ -101,12 +99,8 @@ pub(super) fn exclude(cursor: &mut Cursor) -> Result<CreateIndex, SqlError> {
         .parens(|cursor| {
             let key = element(cursor)?;
             cursor.expect("with")?;
-            let mut operator = String::new();
-            while !matches!(cursor.peek(), None | Some(Token::Comma | Token::RParen)) {
-                operator.push_str(cursor.scan.raw(cursor.index()));
-                cursor.skip(1);
-            }
-            Ok((key, operator))
+            let operator = super::define::any_operator(cursor)?.to_string();
+            Ok((key, operator.trim_start_matches("pg_catalog.").to_owned()))
         })?
         .into_iter()
         .unzip();

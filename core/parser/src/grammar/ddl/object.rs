@@ -235,6 +235,9 @@ pub(super) fn change(cursor: &mut Cursor, kind: ObjectKind) -> Result<ObjectChan
         return Ok(ObjectChange::RenameLabel { from, to: cursor.string()? });
     }
     Err(match cursor.peek_word() {
+        Some(_) if kind == ObjectKind::Type && cursor.second_is_open() => {
+            cursor.unsupported("a change of a base type").hint("It needs functions in C.")
+        }
         Some(word) => cursor.unsupported(&format!("ALTER … {}", word.to_ascii_uppercase())),
         None => cursor.unexpected(),
     })

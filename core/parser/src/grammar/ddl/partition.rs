@@ -18,10 +18,9 @@ pub(super) fn partition_key(
         return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
     };
     let key = |cursor: &mut Cursor| match super::index::element(cursor)? {
-        key if key.class.is_some() => {
-            Err(cursor.unsupported("an operator class in a partition key"))
+        key if key.descending || key.nulls_first || !key.parameters.is_empty() => {
+            Err(cursor.unexpected())
         }
-        key if key.descending || key.nulls_first => Err(cursor.unexpected()),
         key => Ok(key),
     };
     Ok((strategy, cursor.parens(key)?))

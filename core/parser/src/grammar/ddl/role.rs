@@ -7,11 +7,7 @@ use shardforge_base::error::SqlError;
 
 /// Parses the rest of a CREATE or ALTER statement. `login` is the default of the LOGIN option; `None` for
 /// ALTER.
-pub(super) fn create_role(
-    cursor: &mut Cursor,
-    login: Option<bool>,
-    position: u32,
-) -> Result<Statement, SqlError> {
+pub(super) fn create_role(cursor: &mut Cursor, login: Option<bool>) -> Result<Statement, SqlError> {
     let mut role = CreateRole {
         name: if login.is_none() { object::role(cursor)? } else { cursor.unreserved_name()? },
         inherit: None,
@@ -22,6 +18,7 @@ pub(super) fn create_role(
         renamed: None,
         grants: Vec::new(),
         alter: login.is_none(),
+        has_sysid: false,
         password: None,
         login,
         superuser: None,
@@ -29,9 +26,6 @@ pub(super) fn create_role(
         create_role: None,
     };
     cursor.eat("with");
-    if role.alter && cursor.at_end() {
-        return Err(crate::error::unsupported("ALTER ROLE without options", position));
-    }
     while !cursor.at_end() {
         option(cursor, &mut role)?;
     }
@@ -46,12 +40,14 @@ fn option(cursor: &mut Cursor, role: &mut CreateRole) -> Result<(), SqlError> {
         options: [Some(admin), None, None],
         grantor: None,
     };
-    cursor.refuse(&["SYSID", "UNENCRYPTED"])?;
+    cursor.refuse(&["UNENCRYPTED"])?;
     let (own, is_admin) = (vec![role.name.clone()], cursor.at_word("admin"));
     if cursor.eat("password") || cursor.eat_all(&["encrypted", "password"]) {
         role.password = Some(if cursor.eat("null") { None } else { Some(cursor.string()?) });
     } else if cursor.eat_all(&["connection", "limit"]) {
         role.connection_limit = Some(cursor.integer()?);
+    } else if !role.alter && cursor.eat("sysid") {
+        role.has_sysid = cursor.integer().map(|_| true)?;
     } else if cursor.eat_all(&["valid", "until"]) {
         role.valid_until = Some(cursor.string()?);
     } else if role.alter && cursor.eat_all(&["rename", "to"]) {

@@ -87,7 +87,7 @@ fn set_default(cursor: &mut Cursor, of_database: bool) -> Result<ObjectStatement
     let role = (!of_database && !cursor.eat("all")).then(|| object::role(cursor)).transpose()?;
     let database =
         (of_database || cursor.eat_all(&["in", "database"])).then(|| cursor.name()).transpose()?;
-    Ok(ObjectStatement::SetDefault { database, role, setting: setting(cursor)? })
+    Ok(ObjectStatement::SetDefault { database, role, setting: set_clause(cursor)?, of_database })
 }
 
 /// Parses `SET …` or `RESET …`. Returns `None` for `RESET ALL`.

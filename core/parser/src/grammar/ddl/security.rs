@@ -62,14 +62,16 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<SecurityStatement>
         && cursor.eat_all(&[&verb, "policy"])
     {
         Some(policy(cursor, &verb)?)
-    } else if cursor.eat_all(&["alter", "table"]) {
-        switches(cursor).ok()
     } else if cursor.eat_all(&["alter", "database"])
         && let Ok(name) = cursor.name()
-        && !matches!(cursor.keyword(), "set" | "reset" | "refresh")
+        && (cursor.keyword_at(1) == "tablespace" && cursor.eat("set")
+            || !matches!(cursor.keyword(), "set" | "reset"))
     {
         Some(if cursor.eat_all(&["owner", "to"]) {
             SecurityStatement::DatabaseOwner(name, role(cursor)?)
+        } else if cursor.eat_all(&["refresh", "collation", "version"]) {
+            let refresh = StorageOption { name: Name::new("refresh", true, 0), value: None };
+            SecurityStatement::AlterDatabase(name, None, vec![refresh])
         } else if cursor.eat_all(&["rename", "to"]) {
             SecurityStatement::AlterDatabase(name, Some(cursor.name()?), Vec::new())
         } else {
@@ -97,27 +99,6 @@ pub(super) fn database_options(cursor: &mut Cursor) -> Result<Vec<StorageOption>
         options.push(StorageOption { name, value: Some(cursor.option_value()?) });
     }
     Ok(options)
-}
-
-fn switches(cursor: &mut Cursor) -> Result<SecurityStatement, SqlError> {
-    cursor.if_exists();
-    cursor.eat("only");
-    let switch = |cursor: &mut Cursor| {
-        let change = if cursor.eat("enable") {
-            PolicyChange::Enable(true)
-        } else if cursor.eat("disable") {
-            PolicyChange::Enable(false)
-        } else {
-            let is_on = !cursor.eat("no");
-            cursor.expect("force")?;
-            PolicyChange::Force(is_on)
-        };
-        ["row", "level", "security"]
-            .iter()
-            .try_for_each(|word| cursor.expect(word))
-            .map(|()| change)
-    };
-    Ok(SecurityStatement::Policies(cursor.object_name()?, cursor.list(switch)?))
 }
 
 fn right(cursor: &mut Cursor) -> Result<Option<Rights>, SqlError> {

@@ -1,7 +1,5 @@
 //! Dispatches CREATE, DROP, ALTER and TRUNCATE by the kind of object.
 
-use sqlparser::tokenizer::Token;
-
 use super::{alter, comment, create_table, index, object, role, routine, sequence};
 use crate::ast::{CreateDatabase, Drop, ObjectKind, ObjectName, ObjectStatement, Statement};
 use crate::cursor::Cursor;
@@ -36,7 +34,6 @@ pub(crate) fn statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
-    let position = cursor.position();
     let start = cursor.index();
     let temporary = create_table::temporary(cursor);
     let is_unlogged = !temporary && cursor.eat("unlogged");
@@ -56,10 +53,10 @@ fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         return create_database(cursor);
     }
     if cursor.eat("user") {
-        return role::create_role(cursor, Some(true), position);
+        return role::create_role(cursor, Some(true));
     }
     if cursor.eat("role") || cursor.eat("group") {
-        return role::create_role(cursor, Some(false), position);
+        return role::create_role(cursor, Some(false));
     }
     match object::create(cursor)? {
         Some(statement) => Ok(statement),
@@ -170,13 +167,14 @@ fn drop_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 fn alter(cursor: &mut Cursor) -> Result<Statement, SqlError> {
-    cursor.refuse(&["TABLE ALL", "INDEX ALL", "MATERIALIZED VIEW ALL"])?;
-    let position = cursor.position();
+    if let Some(statement) = super::tuning::move_all(cursor)? {
+        return Ok(Statement::Object(Box::new(statement)));
+    }
     if cursor.eat("user")
         || cursor.eat("role")
         || cursor.keyword_at(2) == "rename" && cursor.eat("group")
     {
-        return role::create_role(cursor, None, position);
+        return role::create_role(cursor, None);
     }
     if let Some(statement) = object::alter(cursor)? {
         return Ok(statement);
@@ -193,20 +191,12 @@ fn alter(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if cursor.eat("sequence") {
         return alter::alter_sequence(cursor);
     }
-    match cursor.peek_word().as_deref() {
-        Some("database") => Err(cursor.unsupported("ALTER DATABASE")),
-        _ => Err(unknown_object(cursor, "ALTER")),
-    }
+    Err(unknown_object(cursor, "ALTER"))
 }
 
 fn truncate(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.eat("table");
-    let tables = cursor.list(|cursor| {
-        let only = cursor.eat("only");
-        let name = cursor.object_name()?;
-        cursor.eat_token(&Token::Mul);
-        Ok((name, only))
-    })?;
+    let tables = cursor.list(alter::relation)?;
     let restart_identity = cursor.eat_all(&["restart", "identity"]);
     if !restart_identity {
         cursor.eat_all(&["continue", "identity"]);

@@ -2,7 +2,7 @@
 
 use sqlparser::tokenizer::Token;
 
-use crate::ast::{ColumnSetting, TableSetting};
+use crate::ast::{ColumnSetting, ObjectStatement, TableSetting};
 use crate::cursor::Cursor;
 use shardforge_base::error::{SqlError, sqlstate};
 
@@ -81,4 +81,24 @@ pub(super) fn column_setting(cursor: &mut Cursor) -> Result<Option<ColumnSetting
     } else {
         return Ok(None);
     }))
+}
+
+/// Parses `kind ALL IN TABLESPACE …` after ALTER, if it is next.
+pub(super) fn move_all(cursor: &mut Cursor) -> Result<Option<ObjectStatement>, SqlError> {
+    let words = |tag: &'static str| {
+        Vec::from_iter(tag.split(' ').skip(1).chain(["all", "in", "tablespace"]))
+    };
+    let Some(tag) = ["ALTER TABLE", "ALTER INDEX", "ALTER MATERIALIZED VIEW"]
+        .into_iter()
+        .find(|own| cursor.eat_all(&words(own)))
+    else {
+        return Ok(None);
+    };
+    tablespace(cursor)?;
+    let owners = cursor.list_after(&["owned", "by"], super::object::role)?;
+    cursor.expect("set")?;
+    cursor.expect("tablespace")?;
+    tablespace(cursor)?;
+    cursor.eat("nowait"); // nothing moves, so nothing waits
+    Ok(Some(ObjectStatement::MoveAll(tag, owners)))
 }

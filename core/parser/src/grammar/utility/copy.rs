@@ -111,9 +111,11 @@ fn endpoint(cursor: &mut Cursor, wanted: &str) -> Result<(), SqlError> {
         return Ok(());
     }
     match cursor.peek() {
-        Some(Token::SingleQuotedString(_)) => Err(cursor.unsupported("COPY with a server's file")),
+        Some(Token::SingleQuotedString(_)) => {
+            Err(cursor.unsupported("COPY with a server's file").hint("Use \\copy of psql."))
+        }
         Some(Token::Word(word)) if word.value.eq_ignore_ascii_case("program") => {
-            Err(cursor.unsupported("COPY PROGRAM"))
+            Err(cursor.unsupported("COPY PROGRAM").hint("Use \\copy of psql."))
         }
         _ => {
             debug_assert!(wanted == "stdin" || wanted == "stdout", "unknown endpoint {wanted}");
@@ -184,7 +186,9 @@ fn encoding(cursor: &mut Cursor) -> Result<(), SqlError> {
     if ["utf8", "unicode", "sqlascii"].contains(&letters.as_str()) {
         return Ok(());
     }
-    Err(SqlError::unsupported(format!("encoding {name}")).at(position))
+    Err(SqlError::unsupported(format!("encoding {name}"))
+        .hint("Convert the data to UTF8.")
+        .at(position))
 }
 
 /// Reads `[true | false | on | off | 1 | 0]`. No value means true.

@@ -1,6 +1,54 @@
 //! Descriptors of foreign keys.
 
 use serde::{Deserialize, Serialize};
+use shardforge_value::types::{CastContext, DataType, can_cast};
+
+/// How the values of a referring column are compared with the referenced ones.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum KeyComparison {
+    /// Both are integers, both are strings without padding, or both have one type.
+    Alike,
+    /// Each referring integer equals exactly one number of the other type.
+    Widened,
+    /// A referring value is cast. Several can have the same result.
+    Cast,
+    /// A referring value is cast, and equals no key if that changes it.
+    ExactCast,
+}
+
+impl KeyComparison {
+    /// Returns the comparison for a referring and a referenced type, or `None` if there is none.
+    pub fn of(from: &DataType, to: &DataType) -> Option<Self> {
+        use DataType::{
+            Date, Float4, Float8, Int2, Int4, Int8, Name, Numeric, Text, Timestamp, Timestamptz,
+            Varchar,
+        };
+        match (from, to) {
+            (Int2 | Int4 | Int8, Int2 | Int4 | Int8) | (Text | Varchar(_), Text | Varchar(_)) => {
+                Some(Self::Alike)
+            }
+            _ if from.oid() == to.oid() => Some(Self::Alike),
+            (Int2 | Int4 | Int8, Numeric { .. }) | (Int2 | Int4, Float8) => Some(Self::Widened),
+            (Float8, Float4) | (Timestamp | Timestamptz, Date | Timestamp) | (Text, Name) => {
+                Some(Self::ExactCast)
+            }
+            _ if to.element().is_some() => None,
+            _ if can_cast(to, from, CastContext::Implicit) && to.category() == b'I' => {
+                Some(Self::ExactCast)
+            }
+            _ => can_cast(from, &Self::key_type(to), CastContext::Implicit).then_some(Self::Cast),
+        }
+    }
+
+    /// Returns the type to which a referring value is cast.
+    pub fn key_type(referenced: &DataType) -> DataType {
+        match referenced {
+            DataType::Varchar(_) => DataType::Text,
+            _ if referenced.names_objects() => DataType::Oid,
+            _ => referenced.without_modifier(),
+        }
+    }
+}
 
 /// A foreign key. It belongs to the descriptor of the referring table.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]

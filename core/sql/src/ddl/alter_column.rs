@@ -273,9 +273,11 @@ async fn set_type(
         let reads = change.new.checks.iter().filter(|check| check.columns.contains(&column.id));
         change.checks.extend(reads.filter(|check| check.valid).map(|check| check.oid));
     }
-    let keeps_precision = keeps_rules;
-    let stays_equal = is_plain && keeps_precision && keeps_values(&column.ty, &to);
-    check_references(change, column, stays_equal).await?;
+    // The table of a partition checks the foreign keys of all its partitions.
+    if !(is_plain && keeps_rules && keeps_bytes(&column.ty, &to)) && before.parent.is_none() {
+        change.converted.push(column.name.clone());
+    }
+    check_references(change, column).await?;
     change.context.open.catalog().await?;
     resolve_users(change, &before, ordinal)?;
     super::index::retype((&before, &mut change.new), ordinal, change.context)
@@ -318,25 +320,21 @@ fn resolve_users(
     Ok(())
 }
 
-/// Fails if a new type or new values of a column could violate foreign keys.
+/// Fails if the foreign keys of a column cannot have its new type.
 async fn check_references(
     change: &TableChange<'_>,
     old: &ColumnDescriptor,
-    stays_equal: bool,
 ) -> Result<(), SqlError> {
-    let (id, name) = (old.id, &old.name);
+    let id = old.id;
     let (table, catalog) = (&change.new, change.context.open.catalog().await?);
     let own = table.foreign_keys.iter().filter(|key| key.columns.contains(&id));
-    let mut count = 0;
     for key in own {
-        count += 1;
         if let Some(parent) = catalog.table_by_oid(key.table) {
             let parent = if parent.oid == table.oid { table } else { &**parent };
             foreign_key::check_columns(table, parent, key, change.context)?;
         }
     }
     for (other, at) in change.references_to(Some(id), None).await? {
-        count += 1;
         let other = if other.oid == table.oid { table } else { &*other };
         if let Some(key) = other.foreign_keys.get(at) {
             foreign_key::check_columns(other, table, key, change.context)?;
@@ -350,10 +348,6 @@ async fn check_references(
             .hint("Drop the foreign key first."));
         }
     }
-    if 0 < count && !stays_equal {
-        let what = format!("a change of the values of column \"{name}\" in a foreign key");
-        return Err(SqlError::unsupported(what));
-    }
     Ok(())
 }
 
@@ -363,16 +357,6 @@ fn is_column(value: &Expr, column: usize) -> bool {
         Expr::Column(at) => *at == column,
         Expr::Cast { expr, .. } => is_column(expr, column),
         _ => false, // changes the value
-    }
-}
-
-/// Whether the conversion of a key gives an equal value if it succeeds. Others round.
-fn keeps_values(from: &DataType, to: &DataType) -> bool {
-    match (from, to) {
-        (DataType::Numeric { precision: from }, DataType::Numeric { precision: Some((_, to)) }) => {
-            from.is_some_and(|(_, from)| from <= *to)
-        }
-        _ => true, // fails for a value that does not fit
     }
 }
 

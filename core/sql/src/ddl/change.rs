@@ -62,6 +62,8 @@ pub(super) struct TableChange<'a> {
     references: Vec<ReferenceDraft>,
     /// Foreign keys that all rows must satisfy from now on.
     pub(super) validated: Vec<Name>,
+    /// The names of the columns whose new values may differ from the old ones.
+    pub(super) converted: Vec<String>,
     /// How the partitions follow.
     pub(super) recursion: Recursion,
 }
@@ -86,6 +88,7 @@ impl<'a> TableChange<'a> {
             taken,
             references,
             validated,
+            converted: Vec::new(),
             recursion: Recursion::default(),
         }
     }
@@ -468,7 +471,11 @@ impl<'a> TableChange<'a> {
         let (context, oid) = (self.context, self.new.oid);
         let references = std::mem::take(&mut self.references);
         let validated = std::mem::take(&mut self.validated);
+        let converted = std::mem::take(&mut self.converted);
         self.write().await?;
+        if !converted.is_empty() {
+            Box::pin(foreign_key::validate_converted(oid, &converted, context)).await?;
+        }
         let find = |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned());
         for reference in references {
             if let Some(locked) = lock::bind(context, find).await? {

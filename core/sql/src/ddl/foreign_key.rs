@@ -25,10 +25,11 @@ use shardforge_kv::replica::request::TableUse;
 use shardforge_parser::ast::{Name, ReferenceAction, References};
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
-use shardforge_planner::catalog::foreign_key::{ForeignKeyDescriptor, ReferentialAction};
+use shardforge_planner::catalog::foreign_key::{
+    ForeignKeyDescriptor, KeyComparison, ReferentialAction,
+};
 use shardforge_planner::catalog::snapshot::{Catalog, Reference, Relation};
 use shardforge_value::datum::Datum;
-use shardforge_value::types::{CastContext, DataType, can_cast};
 
 /// A foreign key that is not part of a descriptor yet.
 pub(super) struct ReferenceDraft {
@@ -287,22 +288,17 @@ fn check_types(
     to: &ColumnDescriptor,
     version: ClusterVersion,
 ) -> Result<(), SqlError> {
-    let is_integer = |ty: &DataType| matches!(ty, DataType::Int2 | DataType::Int4 | DataType::Int8);
-    let is_text = |ty: &DataType| matches!(ty, DataType::Text | DataType::Varchar(_));
-    let are_alike = from.ty.without_modifier() == to.ty.without_modifier()
-        || is_integer(&from.ty) && is_integer(&to.ty)
-        || is_text(&from.ty) && is_text(&to.ty);
-    // Each of these integers equals exactly one value of the other type.
-    let is_exact = matches!(
-        (&from.ty, &to.ty),
-        (DataType::Int2 | DataType::Int4 | DataType::Int8, DataType::Numeric { .. })
-            | (DataType::Int2 | DataType::Int4, DataType::Float8)
-    );
-    if are_alike && !from.ty.has_tsquery() || is_exact && ClusterVersion::COLLATIONS <= version {
+    let comparison = KeyComparison::of(&from.ty, &to.ty);
+    let is_known = comparison.is_some_and(|own| match own {
+        KeyComparison::Alike => !from.ty.has_tsquery(),
+        KeyComparison::Widened => ClusterVersion::COLLATIONS <= version,
+        KeyComparison::Cast | KeyComparison::ExactCast => ClusterVersion::ROW_TYPES <= version,
+    });
+    if is_known {
         return Ok(());
     }
     let (one, other) = (from.ty.base_name(), to.ty.base_name());
-    if can_cast(&from.ty, &to.ty, CastContext::Implicit) {
+    if comparison.is_some() {
         let what = format!("a foreign key from type {one} to type {other}");
         return Err(SqlError::unsupported(what));
     }
@@ -339,6 +335,41 @@ pub(super) async fn validate(
         let values: Vec<_> = values.into_values().collect();
         if let Some(missing) = find_missing(&link, &values, false, context).await? {
             return Err(link.missing(missing, context));
+        }
+    }
+    Ok(())
+}
+
+/// Checks the foreign keys from and to some columns of a table and of its partitions, after these have got new values.
+pub(super) async fn validate_converted(
+    oid: u32,
+    names: &[String],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let (catalog, mut all) = (context.open.catalog().await?, std::collections::BTreeSet::new());
+    for table in catalog.table_by_oid(oid).into_iter().flat_map(|own| catalog.partition_tree(own)) {
+        let has = |ids: &[u16]| {
+            ids.iter().filter_map(|id| table.column_by_id(*id)).any(|own| names.contains(&own.name))
+        };
+        let others =
+            catalog.references_to(table.oid).iter().flat_map(|own| catalog.partition_tree(&own.0));
+        for child in others.chain([table]) {
+            let keys = child.foreign_keys.iter().filter(|key| {
+                child.oid == table.oid && has(&key.columns)
+                    || key.table == table.oid && has(&key.referenced)
+            });
+            all.extend(keys.filter(|key| key.valid).map(|key| (child.oid, key.oid, key.table)));
+        }
+    }
+    // The rows of both tables must stay as they are until the commit.
+    for table in std::collections::BTreeSet::from_iter(all.iter().flat_map(|own| [own.0, own.2])) {
+        raise_versions(table, oid, context).await?;
+    }
+    for (child, key, _) in all {
+        if let Some(child) = context.open.catalog().await?.table_by_oid(child)
+            && let Some(key) = child.foreign_keys.iter().find(|own| own.oid == key)
+        {
+            validate(context, child, key).await?;
         }
     }
     Ok(())

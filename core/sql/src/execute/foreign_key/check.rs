@@ -27,7 +27,8 @@ pub(crate) async fn find_missing<'a>(
     for rows in rows.chunks(KEYS_ASKED) {
         context.tick(rows.len()).await;
         let needs_row = |row: &Row| link.key.match_full || !row.iter().any(Datum::is_null);
-        let mut all = rows.iter().zip(exist(link, rows, lock, context).await?);
+        let keys = link.cast_rows(rows, context);
+        let mut all = rows.iter().zip(exist(link, &keys, lock, context).await?);
         if let Some((row, _)) = all.find(|(row, exists)| !exists && needs_row(row)) {
             return Ok(Some(row));
         }
@@ -68,7 +69,7 @@ pub(super) async fn check_added(
 
     while let Some(missing) = find_missing(link, rest, true, context).await? {
         let has_null = missing.iter().any(Datum::is_null);
-        let values = vec![(0, missing.clone())];
+        let values = vec![(0, link.cast_rows(std::slice::from_ref(missing), context)[0].clone())];
         if has_null || !link.rows_with(values, true, context).await?.is_empty() {
             return Err(link.missing(missing, context));
         }

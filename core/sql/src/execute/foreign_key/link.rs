@@ -1,11 +1,13 @@
 //! A foreign key with both of its tables.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::context::execution::ExecContext;
 use crate::context::references::{ForeignKeyId, encoded};
 use crate::context::wire::text_of;
+use crate::execute::evaluator::Evaluator;
 use crate::execute::partition::access_in;
 use crate::execute::row_id::{LOOKS_MAX, OldRow, changed_too_often};
 use crate::execute::run::{PlanState, row_bytes};
@@ -22,11 +24,12 @@ use shardforge_kv::txn::keys::RoutedKey;
 use shardforge_kv::txn::types::{CommandNumber, Isolation};
 use shardforge_planner::catalog::descriptor::IndexColumn;
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
-use shardforge_planner::catalog::foreign_key::ForeignKeyDescriptor;
+use shardforge_planner::catalog::foreign_key::{ForeignKeyDescriptor, KeyComparison};
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::plan::TableScan;
 use shardforge_value::collation::sort_key;
 use shardforge_value::datum::{Datum, Row};
+use shardforge_value::expr::cast;
 use shardforge_value::types::DataType;
 use shardforge_value::types::bounds::Allowance;
 use shardforge_value::types::numeric::Numeric;
@@ -121,6 +124,33 @@ impl ForeignLink {
         }
     }
 
+    /// Returns both types at a position of the key and whether the cast must be exact, if the referring values need one.
+    fn cast_at(&self, place: usize) -> Option<(&DataType, DataType, bool)> {
+        let from = &self.child.descriptor.columns[self.child_columns[place]].ty;
+        let to = &self.parent.descriptor.columns[self.parent_columns[place]].ty;
+        match KeyComparison::of(from, to)? {
+            KeyComparison::Alike | KeyComparison::Widened => None,
+            own => Some((from, KeyComparison::key_type(to), own == KeyComparison::ExactCast)),
+        }
+    }
+
+    /// Applies the casts to values of the referring columns. A value that equals no key becomes null.
+    pub(super) fn cast_rows<'r>(&self, rows: &'r [Row], context: &ExecContext) -> Cow<'r, [Row]> {
+        let mut rows = Cow::Borrowed(rows);
+        for place in 0..self.child_columns.len() {
+            let Some((from, to, is_exact)) = self.cast_at(place) else { continue };
+            let convert = |value: &Datum, from: &DataType, to: &DataType| {
+                Evaluator::of(context).with(|context| cast(value, from, to, false, context)).ok()
+            };
+            for value in rows.to_mut().iter_mut().map(|row| &mut row[place]) {
+                let new = convert(value, from, &to)
+                    .filter(|new| !is_exact || convert(new, &to, from).as_ref() == Some(&*value));
+                *value = new.unwrap_or_default();
+            }
+        }
+        rows
+    }
+
     pub(super) fn id(&self) -> ForeignKeyId {
         (self.child.descriptor.oid, self.key.oid)
     }
@@ -208,10 +238,17 @@ impl ForeignLink {
     }
 
     /// Converts values of referenced columns to those of the referring ones. Returns `None` if no row can contain them.
+    /// A value stays as it is if the referring ones are cast.
     fn as_child(&self, values: &[Datum]) -> Option<Row> {
         let columns = &self.child.descriptor.columns;
         let pairs = values.iter().zip(&self.child_columns);
-        pairs.map(|(value, at)| equal_value(value, &columns[*at].ty)).collect()
+        pairs
+            .enumerate()
+            .map(|(place, (value, at))| match self.cast_at(place) {
+                Some(_) => Some(value.clone()),
+                None => equal_value(value, &columns[*at].ty),
+            })
+            .collect()
     }
 
     /// Finds and locks the newest rows that refer to removed keys, each with the position of its key. `keys` are values
@@ -285,7 +322,7 @@ impl ForeignLink {
         }
     }
 
-    /// Returns the referring rows with these values, each with the number of its values.
+    /// Returns the referring rows that have these values after their casts, each with the number of its values.
     pub(super) async fn rows_with(
         &self,
         values: Vec<(usize, Row)>,
@@ -305,7 +342,9 @@ impl ForeignLink {
         let mut found = Vec::new();
         while let Some(rows) = scanner.next(&run).await? {
             for row in rows {
-                let Some(at) = wanted.get(&self.compared(&self.child_values(&row.values))?) else {
+                let own = [self.child_values(&row.values)];
+                let Some(at) = wanted.get(&self.compared(&self.cast_rows(&own, context)[0])?)
+                else {
                     continue;
                 };
                 context.charge(row_bytes(&row.values))?;
@@ -334,6 +373,7 @@ impl ForeignLink {
             let places = index.columns.iter().enumerate().map_while(|(at, key)| {
                 let own = index.options.collation.rules.get(&at);
                 place(key.column)
+                    .filter(|place| self.cast_at(*place).is_none())
                     .filter(|place| self.rule(*place).is_none_or(|rule| Some(rule) == own))
             });
             (at, places.collect::<Vec<usize>>())

@@ -493,7 +493,7 @@ fn comment() -> CommentDescriptor {
 
 fn extension() -> ExtensionDescriptor {
     let (name, schema) = ("uuid-ossp".to_owned(), "public".to_owned());
-    ExtensionDescriptor { oid: 16_430, database: 5, name, schema }
+    ExtensionDescriptor { oid: 16_430, database: 5, name, schema, dependents: Vec::new() }
 }
 
 fn catalog() -> [Case; 16] {

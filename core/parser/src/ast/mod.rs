@@ -45,8 +45,8 @@ pub use name::{INTERVAL_FIELDS, Name, ObjectName, STORED_EQUALS, TypeName};
 pub use naming::column_name;
 pub use objects::{
     AlterObject, Comment, CommentTarget, CreateEnum, CreateExtension, CreateSchema, CreateTableAs,
-    CreateView, DropAbsent, LikePart, ObjectChange, OnCommit, PartitionBound, PartitionStrategy,
-    RangeAttributes, RangeEnd, TableLike, WrittenBound,
+    CreateView, DropAbsent, ExtensionChange, LikePart, ObjectChange, OnCommit, PartitionBound,
+    PartitionStrategy, RangeAttributes, RangeEnd, TableLike, WrittenBound,
 };
 pub use properties::{Repeats, Runner};
 pub use query::{

@@ -169,6 +169,17 @@ pub struct CreateExtension {
     pub schema: Option<Name>,
 }
 
+/// A change of an extension.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ExtensionChange {
+    /// `UPDATE [TO version]`
+    Update(Option<String>),
+    /// `SET SCHEMA name`
+    Schema(Name),
+    /// `ALTER object [NO] DEPENDS ON EXTENSION`: the command tag, the object, and whether it depends.
+    Dependent(&'static str, CommentTarget, bool),
+}
+
 /// `ALTER kind name …` for a change that several kinds of objects have.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct AlterObject {

@@ -88,6 +88,8 @@ pub enum ObjectStatement {
     },
     /// `ALTER SYSTEM SET` and `RESET`. `None` for `RESET ALL`.
     AlterSystem(Option<Setting>),
+    /// A change of the extension with a name.
+    Extension(Name, super::ExtensionChange),
     /// `DO`, with its code.
     Do(String),
     /// `ALTER … ALL IN TABLESPACE` for the only tablespace: the command tag, and the roles of OWNED BY.
@@ -136,7 +138,9 @@ impl ObjectStatement {
             Self::SetDefault { of_database: true, .. } => "ALTER DATABASE",
             Self::SetDefault { .. } => "ALTER ROLE",
             Self::AlterSystem(_) => "ALTER SYSTEM",
-            Self::MoveAll(tag, _) => tag,
+            Self::MoveAll(tag, _)
+            | Self::Extension(_, super::ExtensionChange::Dependent(tag, ..)) => tag,
+            Self::Extension(..) => "ALTER EXTENSION",
             Self::AttachIndex(..) => "ALTER INDEX",
             Self::Security(statement) => statement.tag(),
             Self::Do(_) => "DO",

@@ -87,6 +87,9 @@ pub struct ExtensionDescriptor {
     pub name: String,
     /// Its schema.
     pub schema: String,
+    /// The OIDs of the objects with DEPENDS ON EXTENSION. They may have been dropped.
+    #[serde(skip)]
+    pub dependents: Vec<u32>,
 }
 
 /// A column of a view.

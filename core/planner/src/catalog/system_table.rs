@@ -513,6 +513,11 @@ impl Described for CommentDescriptor {
 impl Described for ExtensionDescriptor {
     const TABLE: SystemTable = SystemTable::Extensions;
     const FORMAT: Format = format::EXTENSION;
+
+    fn properties(&mut self, all: &mut PropertyVisitor) {
+        all.field("dependents", 0, &mut self.dependents);
+    }
+
     fn key(&self) -> Key {
         Self::TABLE.key_in(self.database, &[&self.name])
     }

@@ -151,12 +151,7 @@ impl Search<'_> {
     fn dependent(&self, object: Object) -> Vec<(Object, bool)> {
         match object {
             Object::Schema(oid) => self.in_schema(oid),
-            Object::Extension(oid) => {
-                let own = self.catalog.extensions(self.database).filter(|own| own.oid == oid);
-                own.flat_map(|own| super::extension::dependents(self.catalog, own))
-                    .map(|user| (user, false))
-                    .collect()
-            }
+            Object::Extension(oid) => self.of_extension(oid),
             Object::Relation(oid) => {
                 let mut found = self.users_of(oid);
                 found
@@ -229,6 +224,18 @@ impl Search<'_> {
         let mut triggers =
             self.catalog.table_by_oid(table).into_iter().flat_map(|own| &own.triggers);
         triggers.any(|own| own.oid == oid && own.clauses.referenced == Some(from))
+    }
+
+    fn of_extension(&self, oid: u32) -> Vec<(Object, bool)> {
+        let Some(own) = self.catalog.extensions(self.database).find(|own| own.oid == oid) else {
+            return Vec::new();
+        };
+        let declared = own
+            .dependents
+            .iter()
+            .filter_map(|oid| super::extension::declared(self.catalog, self.database, *oid));
+        let users = super::extension::dependents(self.catalog, own).into_iter();
+        users.map(|user| (user, false)).chain(declared.map(|user| (user, true))).collect()
     }
 
     fn in_schema(&self, oid: u32) -> Vec<(Object, bool)> {

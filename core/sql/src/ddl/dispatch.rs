@@ -230,6 +230,7 @@ async fn object(
         ObjectStatement::ChangeRoutine(name, all) => routine::change(name, all, context).await?,
         ObjectStatement::Linguistic(own) => Box::pin(super::linguistic::run(own, context)).await?,
         ObjectStatement::ChangeOperator(name, all) => define::change(name, all, context).await?,
+        ObjectStatement::Extension(name, how) => extension::alter(name, how, context).await?,
         ObjectStatement::DefineRoutine(own) => define::create(own, context).await?,
         ObjectStatement::DropRoutines(names, options) => {
             routine::drop(names, options, context).await?
@@ -270,10 +271,7 @@ async fn object(
         }
         ObjectStatement::AlterSystem(own) => super::system::alter(own.as_ref(), context).await?,
 
-        ObjectStatement::MoveAll(_, owners) => {
-            let catalog = context.open.catalog().await?;
-            owners.iter().try_for_each(|own| names::role(context, &catalog, own).map(|_| ()))?
-        }
+        ObjectStatement::MoveAll(_, owners) => check_roles(owners, context).await?,
         ObjectStatement::CreateRange(name, own) => super::range::create(name, own, context).await?,
         ObjectStatement::Statistics(own) => super::statistics::run(own, context).await?,
         ObjectStatement::Cluster(on, index) => {
@@ -287,6 +285,14 @@ async fn object(
         ObjectStatement::Do(code) => context.services.routines.run_block(code, context).await?,
     }
     Ok(statement.tag().trim_end_matches(" CONCURRENTLY").to_owned())
+}
+
+async fn check_roles(
+    all: &[shardforge_parser::ast::Name],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    all.iter().try_for_each(|own| names::role(context, &catalog, own).map(|_| ()))
 }
 
 async fn security(statement: &SecurityStatement, context: &ExecContext) -> Result<(), SqlError> {

@@ -5,10 +5,10 @@
 
 use std::rc::Rc;
 
-use super::drop_index::drop_index;
 use super::alter_composite::change_field;
 use super::change::TableChange;
 use super::depend::{self, Object, Target};
+use super::drop_index::drop_index;
 use super::lock::{BINDS_MAX, LOOKUP_ROWS};
 use super::{comment, database, foreign_key, lock, names, schema};
 use crate::context::current_row::check_no_cursor;
@@ -393,14 +393,16 @@ async fn remove_all(context: &ExecContext, all: &[Held]) -> Result<(), SqlError>
         all.iter().filter_map(|own| if let Held::Table(it) = own { Some(it) } else { None });
     lock::fence_all(context, tables.collect()).await?;
     let mut has_changed = false;
-for held in all {
-context.tick(LOOKUP_ROWS).await;
-// The loss of a field or column gives the tables that store its rows a new version.
-has_changed |= matches!(held, Held::Field(_) | Held::Part(_, Object::Column(..)));
-match held {
-Held::Table(own) if has_changed => remove(context, &Held::Partition(own.value.oid, None)).await?,
-_ => remove(context, held).await?,
-}
+    for held in all {
+        context.tick(LOOKUP_ROWS).await;
+        // The loss of a field or column gives the tables that store its rows a new version.
+        has_changed |= matches!(held, Held::Field(_) | Held::Part(_, Object::Column(..)));
+        match held {
+            Held::Table(own) if has_changed => {
+                remove(context, &Held::Partition(own.value.oid, None)).await?
+            }
+            _ => remove(context, held).await?,
+        }
     }
     Ok(())
 }

@@ -78,4 +78,3 @@ fn check_index(table: &TableDescriptor, at: usize, catalog: &Catalog) -> Result<
     Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
         .hint(format!("You can drop {user} instead.")))
 }
-

@@ -1,22 +1,22 @@
-//! CREATE EXTENSION, and the objects that depend on an extension.
+//! CREATE and ALTER EXTENSION, and the objects that depend on an extension.
 //!
 //! The functions and types of the supported extensions are built in. The row of an extension makes them visible.
 
 use super::depend::Object;
-use super::names;
+use super::{lock, names, permit};
 use crate::context::execution::ExecContext;
 use crate::pg_catalog::{EXTENSIONS, OPERATOR_CLASSES};
 use crate::protocol::NoticeSeverity;
 use crate::store::rows;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::error::TxnError;
-use shardforge_parser::ast::CreateExtension;
+use shardforge_parser::ast::{CommentTarget, CreateExtension, ExtensionChange, Name};
 use shardforge_parser::{TextPart, respelled};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::index::IndexOptions;
 use shardforge_planner::catalog::lookup::extension_of;
 use shardforge_planner::catalog::objects::{ExtensionDescriptor, TypeShape};
-use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::catalog::stored::{StoredSql, call_key, type_key};
 use shardforge_value::functions::candidates;
 use shardforge_value::types::DataType;
@@ -49,7 +49,8 @@ pub(super) async fn create(
     };
     names::hold_schema(context, &schema).await?;
     let oid = context.new_number().await?;
-    let extension = ExtensionDescriptor { oid, database, name: name.clone(), schema };
+    let extension =
+        ExtensionDescriptor { oid, database, name: name.clone(), schema, dependents: Vec::new() };
     match rows::insert_described(&context.open.txn, &extension).await {
         Err(TxnError::Duplicate { .. }) => {
             let message = format!("extension \"{name}\" already exists");
@@ -59,6 +60,93 @@ pub(super) async fn create(
     }
     context.open.catalog_changed();
     Ok(())
+}
+
+pub(super) async fn alter(
+    name: &Name,
+    change: &ExtensionChange,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let (before, database) = (context.open.catalog().await?, context.facts.database.oid);
+    let object = if let ExtensionChange::Dependent(_, own, _) = change {
+        Some(owned(own, &before, context)?)
+    } else {
+        None
+    };
+    let find = |catalog: &Catalog| {
+        Ok(catalog.extensions(database).find(|own| own.name == name.text).cloned())
+    };
+    let Some(locked) = lock::bind(context, find).await? else {
+        return Err(SqlError::new(
+            sqlstate::UNDEFINED_OBJECT,
+            format!("extension \"{name}\" does not exist"),
+        ));
+    };
+    let (catalog, mut new) = (context.open.catalog().await?, (*locked.value).clone());
+    let version = EXTENSIONS.iter().find(|own| own.0 == name.text).map_or("", |own| own.1);
+    match change {
+        ExtensionChange::Update(Some(to)) if to != version => {
+            let message = format!(
+                "extension \"{name}\" has no update path from version \"{version}\" to version \"{to}\""
+            );
+            return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
+        }
+        ExtensionChange::Update(_) => super::alter_table::notice(
+            context,
+            format!("version \"{version}\" of extension \"{name}\" is already installed"),
+        ),
+        ExtensionChange::Schema(to) => {
+            names::hold_schema(context, &to.text).await?;
+            new.schema.clone_from(&to.text);
+        }
+        ExtensionChange::Dependent(.., depends) => {
+            new.dependents
+                .retain(|own| Some(*own) != object && declared(&catalog, database, *own).is_some());
+            new.dependents.extend(object.filter(|_| *depends));
+        }
+    }
+    rows::replace(&context.open.txn, &locked, &new).await?;
+    context.open.catalog_changed();
+    Ok(())
+}
+
+/// Returns the OID of the object in DEPENDS ON EXTENSION. The role must own it.
+fn owned(
+    object: &CommentTarget,
+    catalog: &Catalog,
+    context: &ExecContext,
+) -> Result<u32, SqlError> {
+    let relation =
+        |name| names::find(context, catalog, name)?.ok_or_else(|| names::undefined(name));
+    let oid = match object {
+        CommentTarget::Routine(name) => super::routine::find(name, context, catalog)?.oid,
+        CommentTarget::Trigger(name, on) => {
+            let table =
+                catalog.table_or_view(relation(on)?.oid()).ok_or_else(|| names::undefined(on))?;
+            table.triggers[super::trigger::find(table, name)?].oid
+        }
+        CommentTarget::Object(kind, name) => match (relation(name)?, super::drop::word(*kind)) {
+            // A foreign key could need it.
+            (own, _) if own.index().is_some_and(|index| index.is_key()) => {
+                return Err(SqlError::unsupported("DEPENDS ON EXTENSION for a unique index"));
+            }
+            (own, word) if names::kind_of(own) == word => own.oid(),
+            (own, word) => return Err(super::drop::wrong_kind(word, own)),
+        },
+        _ => return Err(SqlError::unsupported("DEPENDS ON EXTENSION for this object")), // not parsed
+    };
+    permit::authorize_comment(context, catalog, object, oid).map(|()| oid)
+}
+
+/// Returns an object with DEPENDS ON EXTENSION, if it exists. The copy in a partition stays as long as its original.
+pub(super) fn declared(catalog: &Catalog, database: u32, oid: u32) -> Option<Object> {
+    let table = match catalog.relation_by_oid(oid) {
+        Some(Relation::Index(table, _)) => table,
+        Some(_) => return Some(Object::Relation(oid)),
+        None if catalog.routine(oid).is_some() => return Some(Object::Routine(oid)),
+        None => catalog.table_of_part(database, oid)?,
+    };
+    table.original_of(oid).is_none().then_some(Object::Part(table.oid, oid))
 }
 
 /// Returns the objects whose definitions name a type, a function or a kind of index of an extension.
@@ -81,17 +169,18 @@ pub(super) fn dependents(catalog: &Catalog, extension: &ExtensionDescriptor) -> 
     });
     all.extend(routines.map(|own| Object::Routine(own.oid)));
     for own in catalog.types(database).map(|own| &own.descriptor) {
-let whole = |ty: &DataType| members.has(ty.oid()).then_some(Object::Type(own.definition.oid));
-match &own.shape {
-TypeShape::Domain(domain) => all.extend(whole(&domain.base)),
-TypeShape::Range(range) => all.extend(whole(&range.bound)),
-TypeShape::Composite(fields) => {
-let used = fields.iter().zip(0..).filter(|((_, ty), _)| members.has(ty.oid()));
-all.extend(used.map(|(_, at)| Object::Field(own.definition.oid, at)));
-}
-TypeShape::Enum => {}
-}
-}
+        let whole =
+            |ty: &DataType| members.has(ty.oid()).then_some(Object::Type(own.definition.oid));
+        match &own.shape {
+            TypeShape::Domain(domain) => all.extend(whole(&domain.base)),
+            TypeShape::Range(range) => all.extend(whole(&range.bound)),
+            TypeShape::Composite(fields) => {
+                let used = fields.iter().zip(0..).filter(|((_, ty), _)| members.has(ty.oid()));
+                all.extend(used.map(|(_, at)| Object::Field(own.definition.oid, at)));
+            }
+            TypeShape::Enum => {}
+        }
+    }
     all
 }
 

@@ -13,8 +13,8 @@ use shardforge_base::auth::privilege;
 use shardforge_base::auth::privilege::Rights;
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::{
-    AlterTableAction, CommentTarget, CreateRole, Drop, GrantTarget, MemberChange, Name,
-    ObjectChange, ObjectKind, ObjectName, ObjectStatement, RenamedPart, RoutineName,
+    AlterTableAction, CommentTarget, CreateRole, Drop, ExtensionChange, GrantTarget, MemberChange,
+    Name, ObjectChange, ObjectKind, ObjectName, ObjectStatement, RenamedPart, RoutineName,
     SecurityStatement, SequenceOptions, Statement,
 };
 use shardforge_planner::catalog::authorize::{Authority, Operation, Reach};
@@ -163,18 +163,7 @@ impl Permit<'_> {
                     Operation::Own,
                 )
             }),
-            ObjectStatement::CreateTrigger(create) => {
-                for table in [&create.table].into_iter().chain(&create.referenced) {
-                    self.relation(table, Operation::Whole(privilege::TRIGGER))?;
-                }
-                let mut found = pg_catalog::scope(self.context, self.catalog)
-                    .routines(&create.function)
-                    .into_iter()
-                    .filter(|own| own.signature().next().is_none());
-                found.try_for_each(|own| {
-                    self.need(Some(own.oid), Operation::Whole(privilege::EXECUTE))
-                })
-            }
+            ObjectStatement::CreateTrigger(create) => self.trigger(create),
             ObjectStatement::DropTrigger(_, table, _)
             | ObjectStatement::RenameTrigger(_, table, _)
             | ObjectStatement::Refresh { name: table, .. } => self.own(table),
@@ -193,7 +182,12 @@ impl Permit<'_> {
             ObjectStatement::Do(_)
             | ObjectStatement::DropAbsent(_)
             | ObjectStatement::MoveAll(..) => Ok(()),
-            ObjectStatement::Statistics(_) => Ok(()), // authorized when its table is found
+            // These are authorized when their object is found.
+            ObjectStatement::Statistics(_)
+            | ObjectStatement::Extension(_, ExtensionChange::Dependent(..)) => Ok(()),
+            ObjectStatement::Extension(..) => {
+                self.need(Some(self.context.facts.database.oid), Operation::Own)
+            }
             ObjectStatement::Cluster(table, _) => table.iter().try_for_each(|name| self.own(name)),
             ObjectStatement::Reindex {
                 kind: ObjectKind::Table | ObjectKind::Index, name, ..
@@ -201,6 +195,17 @@ impl Permit<'_> {
             ObjectStatement::Reindex { kind, name, .. } => self.own_object(*kind, name),
             ObjectStatement::Security(statement) => self.security(statement),
         }
+    }
+
+    fn trigger(&self, create: &shardforge_parser::ast::CreateTrigger) -> Permitted {
+        for table in [&create.table].into_iter().chain(&create.referenced) {
+            self.relation(table, Operation::Whole(privilege::TRIGGER))?;
+        }
+        let mut found = pg_catalog::scope(self.context, self.catalog)
+            .routines(&create.function)
+            .into_iter()
+            .filter(|own| own.signature().next().is_none());
+        found.try_for_each(|own| self.need(Some(own.oid), Operation::Whole(privilege::EXECUTE)))
     }
 
     fn security(&self, statement: &SecurityStatement) -> Permitted {

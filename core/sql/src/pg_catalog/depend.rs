@@ -69,6 +69,15 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
     }
     for extension in catalog.extensions(database) {
         edges.in_schema((EXTENSION, extension.oid, 0), &extension.schema);
+        for oid in extension.dependents.iter().copied() {
+            let routine = catalog.routine(oid).map(|own| own.form.class());
+            let trigger = catalog.table_of_part(database, oid).map(|_| TRIGGER);
+            if let Some(class) =
+                routine.or(trigger).or(catalog.relation_by_oid(oid).map(|_| RELATION))
+            {
+                edges.add((class, oid, 0), (EXTENSION, extension.oid, 0), "x");
+            }
+        }
         let all = TYPES.iter().map(|ty| (TYPE, ty.oid)).chain(super::vectors::members()).chain(
             TextDictionary::built_in()
                 .flat_map(|own| [(DICTIONARY, own.oid), (TEMPLATE, own.template)]),

@@ -194,12 +194,7 @@ fn action(cursor: &mut Cursor) -> Result<AlterTableAction, SqlError> {
         let name = cursor.name()?;
         return Ok(AlterTableAction::AlterColumn { name, change: column_change(cursor)? });
     }
-    if ["disable", "enable", "force", "no", "depends", "options"]
-        .iter()
-        .any(|word| cursor.at_word(word))
-    {
-        return Err(unknown(cursor, "ALTER TABLE"));
-    }
+    cursor.refuse(&["OPTIONS"])?;
     Err(cursor.unexpected())
 }
 

@@ -6,6 +6,7 @@ mod alter_type;
 mod comment;
 mod create_table;
 mod define;
+mod extension;
 mod index;
 mod like;
 mod linguistic;

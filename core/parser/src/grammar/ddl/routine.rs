@@ -337,7 +337,7 @@ fn alter(cursor: &mut Cursor, word: &str) -> Result<ObjectStatement, SqlError> {
     if matches!(word, "aggregate" | "operator")
         || matches!(
             (cursor.keyword(), cursor.keyword_at(1)),
-            ("rename" | "owner" | "depends" | "no", _) | ("set", "schema")
+            ("rename" | "owner", _) | ("set", "schema")
         )
     {
         return Ok(ObjectStatement::AlterRoutine(name, object::change(cursor, ObjectKind::View)?));

@@ -34,7 +34,6 @@ pub(super) fn rename(cursor: &mut Cursor) -> Result<ObjectStatement, SqlError> {
     let name = cursor.name()?;
     cursor.expect("on")?;
     let table = cursor.object_name()?;
-    cursor.refuse(&["DEPENDS", "NO DEPENDS"])?;
     cursor.expect("rename")?;
     cursor.expect("to")?;
     Ok(ObjectStatement::RenameTrigger(name, table, cursor.name()?))

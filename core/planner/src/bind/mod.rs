@@ -44,6 +44,7 @@ mod merge;
 mod names;
 mod operator;
 mod output;
+mod parentheses;
 mod polymorphic;
 mod predicate;
 pub mod print;

@@ -32,29 +32,6 @@ use crate::context::wire::{self, Formats};
 use crate::protocol::ClientReply;
 use shardforge_parser::ast::{Runner, Statement};
 
-impl Prepared {
-    /// Creates a statement that has not been planned yet.
-    pub(super) fn raw(text: Rc<str>, statement: Rc<Statement>) -> Self {
-        let work = match statement.properties().runner {
-            Runner::Plan => Work::Planned(RefCell::new(None)),
-            Runner::Block | Runner::Session | Runner::Utility | Runner::Schema => Work::Utility,
-        };
-        let (parameters, fields) = (Vec::new(), None);
-        Self {
-            text,
-            statement: Some(statement),
-            work,
-            parameters,
-            literals: None,
-            rules: Vec::new(),
-            fields,
-            line: None,
-            memory: RefCell::default(),
-            counters: RefCell::default(),
-        }
-    }
-}
-
 impl Session {
     /// Completes a message of an extended batch. After an error, all messages up to Sync are skipped.
     pub(super) async fn in_batch(&mut self, result: Result<(), SqlError>) -> Flow {

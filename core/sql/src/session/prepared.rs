@@ -12,7 +12,7 @@ use crate::execute::cursor::Cursor;
 use crate::execute::planned::Planned;
 use crate::execute::planned::same_types;
 use crate::protocol::FieldDescription;
-use shardforge_parser::ast::Statement;
+use shardforge_parser::ast::{Runner, Statement};
 use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_planner::plan::Field;
 use shardforge_value::datum::Datum;
@@ -55,6 +55,27 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
+    /// Creates a statement that has not been planned yet.
+    pub(super) fn raw(text: Rc<str>, statement: Rc<Statement>) -> Self {
+        let work = match statement.properties().runner {
+            Runner::Plan => Work::Planned(RefCell::new(None)),
+            Runner::Block | Runner::Session | Runner::Utility | Runner::Schema => Work::Utility,
+        };
+        let (parameters, fields) = (Vec::new(), None);
+        Self {
+            text,
+            statement: Some(statement),
+            work,
+            parameters,
+            literals: None,
+            rules: Vec::new(),
+            fields,
+            line: None,
+            memory: RefCell::default(),
+            counters: RefCell::default(),
+        }
+    }
+
     /// Whether a new plan has the same result columns, and gives the literals the same types.
     pub(super) fn fits(&self, plan: &Planned) -> bool {
         (self.literals.is_none() || self.parameters == plan.parameters)

@@ -51,6 +51,11 @@ pub(super) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
         (_, [own @ (AlterTableAction::Attach(..) | AlterTableAction::Detach { .. })]) => {
             return Box::pin(super::partition::alter(&alter.name, own, context)).await;
         }
+        (Some(Relation::Table(own)), actions)
+            if super::trigger::switches_nothing(actions, own, &*context.catalog()?) =>
+        {
+            return check_no_cursor(context, own, "ALTER TABLE");
+        }
         _ => {} // a table
     }
     if let [AlterTableAction::Schema(to)] = alter.actions.as_slice() {

@@ -517,7 +517,12 @@ impl<'a> TableChange<'a> {
         if rewrites {
             settle_table(self.new.oid, context).await?;
         }
-        lock::fence(context, &self.old).await?;
+        if rewrites || !super::trigger::admits_old_writers(&self.old.value, &self.new, context) {
+            lock::fence(context, &self.old).await?;
+        } else if !context.open.is_new(self.new.id) {
+            // After a later fence, a rollback must publish this descriptor.
+            context.open.note_fence(&self.old);
+        }
         self.new.version += 1;
         if rewrites {
             store_under_key(&mut self.new);

@@ -5,7 +5,8 @@ use super::{definition, lock, names, routine};
 use crate::context::execution::ExecContext;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{
-    CreateTrigger, Name, ObjectName, RoutineKind, RoutineName, TriggerChoice, TriggerKind,
+    AlterTableAction, CreateTrigger, Name, ObjectName, RoutineKind, RoutineName, TriggerChoice,
+    TriggerKind,
 };
 use shardforge_planner::bind::StoredKind;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
@@ -203,4 +204,39 @@ pub(super) async fn enable(
         (own.enabled, own.clauses.mode) = (mode != 'D', matches!(mode, 'R' | 'A').then_some(mode));
     }
     Ok(())
+}
+
+/// Whether a statement only switches the triggers of a table that has none, also none of foreign keys. It needs no lock.
+pub(super) fn switches_nothing(
+    actions: &[AlterTableAction],
+    table: &TableDescriptor,
+    catalog: &Catalog,
+) -> bool {
+    matches!(
+        actions,
+        [AlterTableAction::EnableTrigger(TriggerChoice::All | TriggerChoice::User, _)]
+    ) && table.triggers.is_empty()
+        && table.foreign_keys.is_empty()
+        && !table.skips_references
+        && table.parent.is_none()
+        && table.partitioning.is_none()
+        && table.materialized.is_none()
+        && catalog.references_to(table.oid).is_empty()
+}
+
+/// Whether a change only switches foreign keys on or off, and no other transaction has a descriptor with fewer checks than the
+/// new one. The shards need not refuse such writers.
+pub(super) fn admits_old_writers(
+    old: &TableDescriptor,
+    new: &TableDescriptor,
+    context: &ExecContext,
+) -> bool {
+    let is_checked_by_others = || {
+        let committed = context.services.catalog.at(context.open.txn.catalog_version());
+        committed
+            .is_some_and(|all| all.table_by_oid(old.oid).is_some_and(|own| !own.skips_references))
+    };
+    old.skips_references != new.skips_references
+        && (new.skips_references || is_checked_by_others())
+        && *old == TableDescriptor { skips_references: old.skips_references, ..new.clone() }
 }

@@ -102,6 +102,11 @@ pub enum ClientRequest {
         /// From `BackendKeyData`.
         secret: u32,
     },
+    /// A Query or Parse whose text is not UTF-8. It fails with 22021, and the session continues.
+    InvalidText {
+        /// Whether it was a Parse.
+        is_batched: bool,
+    },
     /// The client has violated the protocol. The session replies with 08P01 and ends.
     ProtocolViolation(String),
     /// The client ends the session.

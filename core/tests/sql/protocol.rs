@@ -216,6 +216,19 @@ fn answers_of_a_batch_wait_for_its_end_or_a_flush() {
 }
 
 #[test]
+fn an_invalid_text_fails_only_its_statement_or_batch() {
+    let mut world = World::new();
+    let client = world.client();
+    for is_batched in [false, true, true] {
+        client.send(ClientRequest::InvalidText { is_batched });
+    }
+    client.send(ClientRequest::Sync);
+    world.run();
+    assert_eq!(render(&client.take()).matches("ERROR 22021").count(), 2);
+    assert_eq!(world.query(&client, "select 1"), "1\nSELECT 1\n");
+}
+
+#[test]
 fn a_protocol_violation_ends_the_session() {
     let mut world = World::new();
     let client = world.client();

@@ -207,7 +207,15 @@ fn decode_message(
             ClientRequest::CopyData(message)
         }
         _ => {
-            let request = plain_message(kind, Reader::new(&buffer[5..len]))?;
+            let request = match plain_message(kind, Reader::new(&buffer[5..len])) {
+                Err(error)
+                    if error.state == sqlstate::CHARACTER_NOT_IN_REPERTOIRE
+                        && matches!(kind, b'Q' | b'P') =>
+                {
+                    ClientRequest::InvalidText { is_batched: kind == b'P' }
+                }
+                other => other?,
+            };
             buffer.advance(len);
             request
         }

@@ -264,7 +264,7 @@ fn malformed_bodies_are_refused() {
     let bad: [(u8, &[u8]); 8] = [
         (b'Q', b"select 1"),
         (b'Q', b"select 1\0\0"),
-        (b'Q', b"\xff\0"),
+        (b'D', b"S\xff\0"),
         (b'D', b"X\0"),
         (b'C', b""),
         (b'S', b"x"),
@@ -284,5 +284,16 @@ fn zero_and_negative_limits_mean_all_rows() {
         let execute = ClientRequest::Execute { portal: String::new(), rows_max: 0 };
         let read = ready().decode(&mut frame(b'E', &body));
         assert_eq!(read, Ok(Some(Frontend::Request(execute))));
+    }
+}
+
+#[test]
+fn a_statement_that_is_not_utf8_is_no_violation() {
+    let mut decoder = Decoder::default();
+    decoder.authenticated();
+    let mut buffer = BytesMut::from(&b"Q\0\0\0\x06\xff\0P\0\0\0\x09\0\xff\0\0\0"[..]);
+    for is_batched in [false, true] {
+        let expected = Frontend::Request(ClientRequest::InvalidText { is_batched });
+        assert_eq!(decoder.decode(&mut buffer), Ok(Some(expected)));
     }
 }

@@ -304,14 +304,8 @@ impl Session {
                 let result = self.execute_portal(&portal, rows_max).await;
                 self.in_batch(result).await
             }
-            ClientRequest::CloseStatement(name) => {
-                self.statements.remove(&name);
-                self.replies.push(ClientReply::CloseComplete);
-                Ok(())
-            }
-            ClientRequest::ClosePortal(name) => {
-                self.portals.remove(&name);
-                self.replies.push(ClientReply::CloseComplete);
+            ClientRequest::CloseStatement(_) | ClientRequest::ClosePortal(_) => {
+                self.close_named(&request);
                 Ok(())
             }
             ClientRequest::Flush => {
@@ -319,6 +313,9 @@ impl Session {
                 Ok(())
             }
             ClientRequest::Sync => self.sync().await,
+            ClientRequest::InvalidText { is_batched } => {
+                Box::pin(self.refuse_text(is_batched)).await
+            }
             ClientRequest::FunctionCall { .. } => Box::pin(self.call_function(request)).await,
             // Messages of a COPY that has failed. PostgreSQL ignores them too.
             ClientRequest::CopyData(_) | ClientRequest::CopyDone | ClientRequest::CopyFail(_) => {
@@ -330,6 +327,23 @@ impl Session {
             | ClientRequest::AuthenticationFailed => Err(violation("unexpected start-up message")),
             ClientRequest::ProtocolViolation(what) => Err(violation(&what)),
         }
+    }
+
+    /// Closes a prepared statement or a portal, if it exists.
+    fn close_named(&mut self, request: &ClientRequest) {
+        if let ClientRequest::CloseStatement(name) = request {
+            self.statements.remove(name);
+        } else if let ClientRequest::ClosePortal(name) = request {
+            self.portals.remove(name);
+        }
+        self.replies.push(ClientReply::CloseComplete);
+    }
+
+    async fn refuse_text(&mut self, is_batched: bool) -> Flow {
+        let message = "invalid byte sequence for encoding \"UTF8\"";
+        self.begin_running("");
+        self.in_batch(Err(SqlError::new(sqlstate::CHARACTER_NOT_IN_REPERTOIRE, message))).await?;
+        if is_batched { Ok(()) } else { self.sync().await }
     }
 
     /// Runs a part of a statement. Fails if the client cancels it or disconnects, or if the timeout expires.
@@ -480,6 +494,7 @@ fn is_batched(request: &ClientRequest) -> bool {
     matches!(
         request,
         ClientRequest::Parse { .. }
+            | ClientRequest::InvalidText { is_batched: true }
             | ClientRequest::Bind { .. }
             | ClientRequest::DescribeStatement(_)
             | ClientRequest::DescribePortal(_)

@@ -9,7 +9,7 @@ set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cache=${CLIENTS_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/shardforge/clients}
 export PGHOST=${PGHOST:-127.0.0.1} PGPORT=${PGPORT:-5432} PGUSER=${PGUSER:-postgres} PYTHONDONTWRITEBYTECODE=1
-applications=(airflow dbt synapse prefect pg-boss graphile-worker pgcli pgloader pgtap postgres_fdw postgres_exporter activerecord redmine)
+applications=(airflow dbt synapse prefect pg-boss graphile-worker pgcli pgloader pgtap postgres_fdw postgres_exporter activerecord redmine lemmy)
 applications+=(kinto alerta roundup trac mailman dbos pgqueuer optuna unleash message-db)
 applications+=(pgvector-python pgvector-node langchain)
 work=$(mktemp -d)

@@ -16,6 +16,7 @@ Minitest::SummaryReporter.prepend(Module.new do
   define_method(:record) do |test|
     result = { "." => "passed", "S" => "skipped" }.fetch(test.result_code, "failed")
     results.puts [result, labels[test.klass], "#{test.klass}##{test.name}"].join("\t")
+    warn test.to_s if result == "failed"
     super(test)
   end
 end)

@@ -1,5 +1,5 @@
 # Active Record's tests are in Debian's source package `rails`. They run with the libraries of Debian 12, in version 6.1.7.10.
-ruby -e '%w[activerecord activejob pg sqlite3 bcrypt].each { gem _1 }' || { echo "Debian has them in: ruby-"{activerecord,activejob,pg,sqlite3,bcrypt}; exit 1; }
+ruby -e '%w[activerecord activejob pg sqlite3 bcrypt byebug].each { gem _1 }' || { echo "Debian has them in: ruby-"{activerecord,activejob,pg,sqlite3,bcrypt,byebug}; exit 1; }
 "$here/../../scripts/debian-source.sh" rails "$packages" '*/activerecord' '*/tools'
 cd "$packages/activerecord"
 cat >test/config.yml <<'END'

@@ -157,6 +157,7 @@ pub(super) async fn store(
 }
 
 async fn insert(new: &RoutineDescriptor, context: &ExecContext) -> Result<(), SqlError> {
+    context.open.change_catalog()?;
     let (catalog, mut new) = (context.open.catalog().await?, new.clone());
     let others = Vec::from_iter(
         catalog.routines(new.database).filter(|own| own.name == new.name && own.oid != new.oid),

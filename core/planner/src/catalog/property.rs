@@ -26,6 +26,7 @@ const RELEASED_NAMES: [(ClusterVersion, &[&str]); 2] = [
     (ClusterVersion::COLLATIONS, &[
         "collation", "collations", "compound partition key", "declared key", "field rules", "index collation", "linguistic",
         "newest types", "omits weights", "range type", "referenced table", "revised again", "statistics expressions", "vector index",
+        "SQL/JSON or SQL/XML",
     ]),
 ];
 

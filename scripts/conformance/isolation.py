@@ -9,7 +9,9 @@ PGHOST, PGPORT and PGUSER name the server. Only --update runs all specs.
 
 import argparse
 import difflib
+import fnmatch
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -33,6 +35,14 @@ def differences(folder, name, timeout):
     return min((list(difflib.unified_diff(file.read_text().splitlines(), actual.splitlines(), n=1, lineterm=""))[2:] for file in files), key=len)
 
 
+def misdescribed(folder):
+    """Returns the specs that pass although SQL.md lists a difference, or that fail although it lists none."""
+    table = (HERE / "../../docs/SQL.md").read_text().split("| difference | specs |")[1].split("\n\n")[0]
+    patterns, passing = re.findall("`(.+?)`", table), PASSING.read_text().split()
+    names = sorted(path.stem for path in folder.glob("specs/*.spec"))
+    return [name for name in names if (name in passing) == any(fnmatch.fnmatch(name, pattern) for pattern in patterns)]
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("names", nargs="*")
@@ -50,6 +60,8 @@ def main():
     print(f"{len(passed)} of {len(names)} specs pass")
     if options.update:
         PASSING.write_text("".join(f"{name}\n" for name in passed))
+    if wrong := misdescribed(folder):
+        return f"correct the table of isolation specs in docs/SQL.md for {wrong}"
     return int(not options.update and passed != names)
 
 

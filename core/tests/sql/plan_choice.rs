@@ -161,7 +161,7 @@ fn explain_analyze_counts_each_node() {
         ),
         (
             "select email from orders o join users u on u.id = buyer where o.id < 4",
-            &["users (actual rows=1 loops=3)"],
+            &["users u (actual rows=1 loops=3)"],
         ),
         ("select from users order by country limit 2", &["Sort (actual rows=2 "]),
         ("select from users order by country limit 2 for update", &["LockRows (actual rows=2 "]),
@@ -234,4 +234,11 @@ fn only_policies_search_the_computed_values_of_hidden_rows() {
     }
     let plan = shop.ask("reset role; alter policy own on users using (upper(email) = 'U7'); set role ann; explain select * from users");
     assert!(plan.contains("users_upper_idx"), "{plan}");
+}
+
+#[test]
+fn buffers_are_counted_without_times() {
+    let plan =
+        Shop::new().ask("explain (analyze, buffers, timing off) select from users for update");
+    assert!(plan.contains("Buffers: shared hit=") && !plan.contains("time="), "{plan}");
 }

@@ -77,6 +77,8 @@ macro_rules! scripts {
 scripts! {
     basic: "basic.slt",
     system_relations_and_parameters_are_those_of_postgresql: "system_catalog.slt",
+    catalogs_describe_every_kind_of_object: "every_feature.slt",
+    built_in_objects_have_privileges_and_can_be_hidden: "built_in_objects.slt",
     keys_of_system_views_lose_no_rows: "catalog_keys.slt",
     rare_statements_of_frameworks: "frameworks.slt",
     the_standard_views_list_what_a_view_uses: "view_usage.slt",

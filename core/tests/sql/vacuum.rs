@@ -93,3 +93,12 @@ fn rows_of_dropped_tables_and_indexes_are_removed() {
     assert_eq!(world.query(&client, "select count(*) from fresh"), "2\nSELECT 1\n");
     assert_eq!(world.row_versions(), 3);
 }
+
+#[test]
+fn skip_locked_warns_only_of_named_tables() {
+    let mut world = World::new();
+    let (holder, other) = (filled(&mut world), world.client());
+    world.query(&holder, "begin; lock t in share mode");
+    assert!(world.query(&other, "vacuum (skip_locked) t").contains("lock not available"));
+    assert_eq!(world.query(&other, "analyze (skip_locked)"), "ANALYZE\n");
+}

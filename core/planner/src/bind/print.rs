@@ -40,7 +40,11 @@ pub fn printed(
 type PartPrinter<'a> = &'a mut dyn FnMut(&Expr, usize) -> Option<Result<String, SqlError>>;
 
 /// Does the same for an expression whose columns and subqueries `own` prints.
-pub(super) fn printed_with(
+///
+/// # Errors
+///
+/// As [`printed`].
+pub fn printed_with(
     expr: &Expr,
     (pretty, indent): (bool, usize),
     spelling: Spelling<'_>,

@@ -231,9 +231,14 @@ impl Catalog {
         } else if let Some(own) = self.databases().find(|own| own.oid == oid) {
             found(oid, SecuredKind::Database, "database", &own.name, own.owner)
         } else if let Some(own) = functions::by_id(FunctionId(oid)) {
-            found(database, SecuredKind::Routine, "function", own.name, SUPERUSER_OID).filter(
-                |_| CatalogScope { catalog: self, database, path: &[] }.has_built_in(oid, None),
+            found(
+                database,
+                SecuredKind::Routine,
+                own.aggregate().map_or("function", |_| "aggregate"),
+                own.name,
+                SUPERUSER_OID,
             )
+            .filter(|_| CatalogScope { catalog: self, database, path: &[] }.has_built_in(oid, None))
         } else {
             self.schemas(database).find(|own| own.oid == oid).and_then(|own| {
                 found(database, SecuredKind::Schema, "schema", &own.name, own.owner)

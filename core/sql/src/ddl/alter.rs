@@ -101,7 +101,7 @@ fn indexed_table(
 }
 
 fn generated_name(create: &CreateIndex, table: &TableDescriptor, catalog: &Catalog) -> String {
-    let keys = create.columns.iter().map(|key| super::index::key_name(&key.value.expr));
+    let keys = create.columns.iter().map(|key| crate::pg_catalog::key_name(&key.value.expr));
     let names: Vec<_> =
         keys.chain(create.key.include.iter().map(|name| name.text.as_str())).collect();
     names::choose(

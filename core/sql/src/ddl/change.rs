@@ -233,7 +233,7 @@ impl<'a> TableChange<'a> {
             None => shardforge_parser::parse_expression(
                 &index.options.expressions[usize::from(key.column - FIRST_EXPRESSION)].0.text,
             )
-            .map(|expr| super::index::key_name(&expr).to_owned()),
+            .map(|expr| crate::pg_catalog::key_name(&expr).to_owned()),
         };
         let words = index.columns.iter().map(word).collect::<Result<Vec<_>, _>>()?;
         let included =

@@ -7,7 +7,7 @@ use crate::pg_catalog::index_methods;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::IndexElement;
-use shardforge_parser::ast::{CreateIndex, Expr, ExprKind, KeyOptions, SourceExpr};
+use shardforge_parser::ast::{CreateIndex, KeyOptions, SourceExpr};
 use shardforge_planner::bind::StoredKind;
 use shardforge_planner::bind::key_collation;
 use shardforge_planner::catalog::collation::DEFAULT_COLLATION;
@@ -251,17 +251,6 @@ pub(super) fn key_options(
         deferred: key.deferred,
         ..IndexOptions::default()
     })
-}
-
-/// Returns the word for a key in the generated name of an index.
-pub(super) fn key_name(expr: &Expr) -> &str {
-    match &expr.kind {
-        ExprKind::Column(names) => names.last().map_or("expr", |name| &name.text),
-        kind if let Some(call) = kind.call() => &call.name.name().text,
-        ExprKind::Cast { operand, .. } | ExprKind::Collate { operand, .. } => key_name(operand),
-
-        _ => "expr",
-    }
 }
 
 pub(super) fn check_count(keys: usize) -> Result<(), SqlError> {

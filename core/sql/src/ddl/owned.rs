@@ -17,6 +17,7 @@ use shardforge_planner::catalog::authorize::{Operation, Reach};
 use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
 use shardforge_planner::catalog::security::{Protection, Secured};
 use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_value::functions::{FunctionId, by_id};
 
 async fn replace<D: Lockable + Clone>(
     context: &ExecContext,
@@ -170,14 +171,14 @@ pub(super) fn check_unused(catalog: &Catalog, role: &Principal) -> Result<(), Sq
         .databases()
         .flat_map(|own| catalog.all_secured(own.oid))
         .filter(|object| object.owner == role.oid)
-        .map(|object| format!("owner of {} {}", object.word, object.name));
+        .map(|object| format!("owner of {}", described(catalog, &object)));
     let granted =
         catalog.security.protections.values().filter(|own| mentions(own, role.oid)).filter_map(
             |own| match own.of {
                 (_, _, Some(_)) => Some("default privileges".to_owned()),
                 (database, oid, None) => catalog
                     .secured(database, oid)
-                    .map(|object| format!("privileges for {} {}", object.word, object.name)),
+                    .map(|object| format!("privileges for {}", described(catalog, &object))),
             },
         );
     let statistics = catalog
@@ -187,6 +188,19 @@ pub(super) fn check_unused(catalog: &Catalog, role: &Principal) -> Result<(), Sq
     let owned =
         owned.chain(statistics.map(|own| format!("owner of statistics object {}", own.1.name)));
     refuse_drop(role, &Vec::from_iter(owned.chain(granted).take(100)))
+}
+
+/// Returns the kind and the name of an object. A function has the types of its parameters.
+fn described(catalog: &Catalog, object: &Secured) -> String {
+    let oids: Vec<u32> = match (catalog.routine(object.of.1), by_id(FunctionId(object.of.1))) {
+        (Some(own), _) if own.form.is_callable() => own.declared_oids().collect(),
+        (_, Some(own)) => own.args.to_vec(),
+        _ => return format!("{} {}", object.word, object.name),
+    };
+    let types = oids
+        .into_iter()
+        .filter_map(|oid| Some(catalog.data_type(oid, -1)?.base_name().into_owned()));
+    format!("function {}({})", object.name, Vec::from_iter(types).join(","))
 }
 
 /// Fails with 2BP01 if there are descriptions of objects that depend on a role.

@@ -147,10 +147,26 @@ pub(super) fn trigger_condition(
     context: &ExecContext,
     table: &TableDescriptor,
     stored: &StoredSql,
+    pretty: bool,
 ) -> String {
     let Ok(catalog) = context.catalog() else { return stored.text.clone() };
-    spelling(context, &catalog).shown(stored, &BTreeMap::new(), |name| {
-        Some(format!("{}.{}", name.schema()?, stored.column_name(name, table)?))
+    let (spelling, width) = (spelling(context, &catalog), table.columns.len());
+    let bound = catalog
+        .table_or_view(table.oid)
+        .filter(|_| !stored.names_collation())
+        .and_then(|own| bind_stored(stored, StoredKind::Trigger(own), &spelling.scope).ok());
+    let printed = bound.and_then(|(expr, _)| {
+        print::printed_with(&expr, (pretty, 0), spelling, &mut |part, _| {
+            let shardforge_value::expr::Expr::Column(at) = part else { return None };
+            let (row, at) = at.checked_sub(width).map_or(("old", *at), |own| ("new", own));
+            Some(Ok(format!("{row}.{}", identifier(&table.columns.get(at)?.name))))
+        })
+        .ok()
+    });
+    printed.unwrap_or_else(|| {
+        spelling.shown(stored, &BTreeMap::new(), |name| {
+            Some(format!("{}.{}", name.schema()?, stored.column_name(name, table)?))
+        })
     })
 }
 

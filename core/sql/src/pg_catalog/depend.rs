@@ -11,6 +11,7 @@ use shardforge_planner::catalog::objects::{TypeDescriptor, TypeShape, ViewDescri
 use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_value::datum::Row;
 use shardforge_value::search::dictionary::TextDictionary;
+use shardforge_value::types::DataType;
 use shardforge_value::types::type_table::TYPES;
 use std::collections::BTreeSet;
 
@@ -151,13 +152,22 @@ impl Edges<'_> {
             Relation::Sequence(sequence) => self.of_sequence(sequence),
             Relation::Table(table) => self.of_table(table),
             Relation::View(view) => {
-                self.add((TYPE, view.oid, 0), own, "i");
+                self.of_row_type(view.oid);
                 if let Some(table) = self.source.catalog.table_or_view(view.oid) {
                     self.of_defaults_and_triggers(table);
                 }
             }
         }
         self.in_schema(own, relation.schema());
+    }
+
+    fn of_row_type(&mut self, oid: u32) {
+        if self.source.wants("refobjid", oid)
+            && let Some(ty) = self.source.catalog.row_type(oid)
+        {
+            self.add((TYPE, oid, 0), (RELATION, oid, 0), "i");
+            self.add((TYPE, DataType::array_of(ty).oid(), 0), (TYPE, oid, 0), "i");
+        }
     }
 
     fn of_sequence(&mut self, sequence: &SequenceDescriptor) {
@@ -169,7 +179,7 @@ impl Edges<'_> {
 
     fn of_table(&mut self, table: &TableDescriptor) {
         let (oid, own) = (table.oid, (RELATION, table.oid, 0));
-        self.add((TYPE, oid, 0), own, "i");
+        self.of_row_type(oid);
         self.uses(own, table.inheritance.parents.iter().copied().chain(table.of_type));
         if let Some(parent) = self.source.catalog.parent_of(table) {
             self.add(own, (RELATION, parent.oid, 0), "a");
@@ -223,6 +233,7 @@ impl Edges<'_> {
             );
             if own.clauses.is_constraint {
                 self.add((CONSTRAINT, own.oid, 0), user, "i");
+                self.add((CONSTRAINT, own.oid, 0), (RELATION, table.oid, 0), "a");
             }
         }
     }

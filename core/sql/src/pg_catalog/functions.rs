@@ -310,6 +310,15 @@ fn constraint_definition(context: &ExecContext, oid: u32, pretty: Option<bool>) 
     {
         return Ok(Datum::text(&definition::check(context, table, check, pretty)));
     }
+    let mut triggers =
+        catalog.table_of_part(database, oid).into_iter().flat_map(|table| &table.triggers);
+    if let Some(own) = triggers.find(|own| own.oid == oid && own.clauses.is_constraint) {
+        return Ok(Datum::text(match own.clauses.deferred {
+            None => "TRIGGER",
+            Some(false) => "TRIGGER DEFERRABLE",
+            Some(true) => "TRIGGER DEFERRABLE INITIALLY DEFERRED",
+        }));
+    }
     match catalog.relation_by_oid(oid) {
         Some(Relation::Index(table, at)) if table.indexes[*at].constraint => {
             Ok(Datum::text(&definition::constraint(context, table, &table.indexes[*at], pretty)))

@@ -103,7 +103,12 @@ pub(crate) fn name_of(context: &ExecContext, ty: &DataType, oid: u32) -> Option<
         DataType::Regclass => match catalog.relation_by_oid(oid) {
             Some(relation) => Some(relation_name(context, &catalog, relation)),
             None if is_composite(&catalog, oid) => defined_name(context, &catalog, oid),
-            None => views::by_oid(oid).map(|view| view.name.to_owned()),
+            None => views::by_oid(oid).map(|view| {
+                match views::find_view(scope(context, &catalog), None, view.name) {
+                    Some(_) => view.name.to_owned(),
+                    None => format!("{}.{}", view.schema, view.name),
+                }
+            }),
         },
         DataType::Regtype => {
             if let Some(name) = defined_name(context, &catalog, oid) {

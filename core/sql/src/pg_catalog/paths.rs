@@ -2,7 +2,7 @@
 
 use super::functions::Outcome;
 use crate::context::execution::ExecContext;
-use crate::context::temporary::is_temporary;
+use crate::context::temporary::{implicit_schemas, is_temporary};
 use shardforge_base::error::{SqlError, SqlState};
 use shardforge_parser::ast::{Setting, SettingScope};
 use shardforge_planner::catalog::snapshot::PG_CATALOG;
@@ -20,10 +20,11 @@ pub(super) fn current_schema(context: &ExecContext) -> Outcome {
 
 pub(super) fn current_schemas(context: &ExecContext, with_implicit: bool) -> Outcome {
     let mut path = existing_path(context)?;
+    let has_temporary = path.first().is_some_and(|schema| is_temporary(schema));
+    let at = implicit_schemas(&context.facts.search_path).min(has_temporary.into());
     if !with_implicit {
-        path.retain(|schema| !is_temporary(schema));
+        path.drain(..at);
     } else if !path.iter().any(|schema| schema == PG_CATALOG) {
-        let at = usize::from(path.first().is_some_and(|schema| is_temporary(schema)));
         path.insert(at, PG_CATALOG.to_owned());
     }
     let names = path.iter().map(|schema| Datum::text(schema)).collect();

@@ -185,8 +185,17 @@ fn index_attributes(
     table: &TableDescriptor,
     index: &IndexDescriptor,
 ) -> Vec<Row> {
+    let parsed = Vec::from_iter(
+        index
+            .options
+            .expressions
+            .iter()
+            .map(|(own, _)| shardforge_parser::parse_expression(&own.text)),
+    );
+    let mut words = parsed.iter().map(|own| own.as_ref().map_or("expr", super::tuning::key_name));
     let keys = index.columns.iter().enumerate().map(|(at, key)| {
-        let name = table.columns.get(usize::from(key.column)).map_or("expr", |own| &own.name);
+        let column = table.columns.get(usize::from(key.column));
+        let name = column.map(|own| own.name.as_str()).or_else(|| words.next()).unwrap_or_default();
         (name, index.key_type(table, key.column), super::tuning::of_key(table, index, at))
     });
     let included = index.options.include.iter().filter_map(|id| table.column_by_id(*id));

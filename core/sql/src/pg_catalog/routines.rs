@@ -204,8 +204,8 @@ fn condition(source: &Source<'_>, table: &TableDescriptor, trigger: &TriggerDesc
     let text = trigger
         .condition
         .as_ref()
-        .map(|own| super::definition::trigger_condition(source.context, table, own));
-    text.map_or(Datum::Null, |own| Datum::text(&format!("({own})")))
+        .map(|own| super::definition::trigger_condition(source.context, table, own, false));
+    text.map_or(Datum::Null, |own| Datum::text(&own))
 }
 
 fn transition(trigger: &TriggerDescriptor, side: usize) -> Datum {
@@ -286,6 +286,7 @@ fn trigger_definition(
     scope: CatalogScope<'_>,
     table: &TableDescriptor,
     own: &TriggerDescriptor,
+    pretty: bool,
 ) -> String {
     let columns: Vec<_> = own
         .columns
@@ -305,7 +306,10 @@ fn trigger_definition(
         .condition
         .as_ref()
         .map(|text| {
-            format!(" WHEN ({})", super::definition::trigger_condition(context, table, text))
+            format!(
+                " WHEN ({})",
+                super::definition::trigger_condition(context, table, text, pretty)
+            )
         })
         .unwrap_or_default();
     let (name, on) = (identifier(&own.name), scope.qualified(&table.schema, &table.name));
@@ -432,7 +436,8 @@ pub(super) fn trigger_text(context: &ExecContext, oid: u32, pretty: Option<bool>
     let table = catalog.table_of_part(scope.database, oid);
     let found =
         table.and_then(|table| Some((table, table.triggers.iter().find(|own| own.oid == oid)?)));
-    let text = found.map(|(table, own)| trigger_definition(context, scope, table, own));
+    let text = found
+        .map(|(table, own)| trigger_definition(context, scope, table, own, pretty == Some(true)));
     Ok(text.as_deref().map_or(Datum::Null, Datum::text))
 }
 

@@ -6,6 +6,7 @@ use super::rows::Source;
 use super::types::layout;
 use crate::context::execution::ExecContext;
 use shardforge_base::error::SqlError;
+use shardforge_parser::ast::{Expr, ExprKind};
 use shardforge_planner::bind::deparse::{identifier, quoted};
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -207,5 +208,16 @@ impl Line {
             Some(oid) => self.oid("attcollation", oid),
             None => self,
         }
+    }
+}
+
+/// Returns the word for a key in the generated name of an index.
+pub(crate) fn key_name(expr: &Expr) -> &str {
+    match &expr.kind {
+        ExprKind::Column(names) => names.last().map_or("expr", |name| &name.text),
+        kind if let Some(call) = kind.call() => &call.name.name().text,
+        ExprKind::Cast { operand, .. } | ExprKind::Collate { operand, .. } => key_name(operand),
+
+        _ => "expr",
     }
 }

@@ -7,7 +7,7 @@ use super::collated::KeyUse;
 use super::collated_call::representative;
 use super::grouping::{GroupKeys, grouping_value};
 use super::registry::Candidate;
-use super::scope::Scope;
+use super::scope::{ColumnOrigin, Scope};
 use crate::plan::{Aggregate, LogicalPlan, SortKey};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{FunctionCall, OrderItem};
@@ -326,10 +326,12 @@ fn add_dependent_columns(scope: &Scope, keys: &mut Vec<Expr>, used: &[usize]) ->
             continue;
         }
         for column in scope.columns.iter().filter(|c| c.table.as_deref() == Some(&table)) {
-            let key = Expr::Column(column.index);
-            if used.contains(&column.index) && !keys.contains(&key) {
-                keys.push(key);
-                tables.push(column.table_oid);
+            let row_id = if let ColumnOrigin::Scan(id) = column.origin { id } else { None };
+            for at in [column.index].into_iter().chain(row_id) {
+                if used.contains(&at) && !keys.contains(&Expr::Column(at)) {
+                    keys.push(Expr::Column(at));
+                    tables.push(column.table_oid);
+                }
             }
         }
     }

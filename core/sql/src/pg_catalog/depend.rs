@@ -140,8 +140,6 @@ impl Edges<'_> {
         }
         if let TypeShape::Domain(domain) = &ty.shape {
             domain.checks.iter().for_each(|check| self.add((CONSTRAINT, check.oid, 0), own, "a"));
-        } else if let TypeShape::Composite(_) = ty.shape {
-            self.add((RELATION, own.1, 0), own, "i");
         }
     }
 
@@ -161,11 +159,11 @@ impl Edges<'_> {
         self.in_schema(own, relation.schema());
     }
 
+    /// A relation and its row type have one OID. No row connects them, because many queries of tools ignore the classes.
     fn of_row_type(&mut self, oid: u32) {
         if self.source.wants("refobjid", oid)
             && let Some(ty) = self.source.catalog.row_type(oid)
         {
-            self.add((TYPE, oid, 0), (RELATION, oid, 0), "i");
             self.add((TYPE, DataType::array_of(ty).oid(), 0), (TYPE, oid, 0), "i");
         }
     }

@@ -136,10 +136,20 @@ impl Expr {
         self.varies(false)
     }
 
+    /// Whether it calls a routine.
+    pub fn calls_routine(&self) -> bool {
+        match self {
+            Self::Call { function, .. } if function.is_routine() => true,
+            Self::Quantified { test, .. } if test.calls_routine() => true,
+            _ => self.each_child().any(Self::calls_routine),
+        }
+    }
+
     fn varies(&self, is_in_body: bool) -> bool {
         match self {
             Self::Local(_) => !is_in_body,
             Self::Deferred { is_volatile: true, .. } => true,
+            Self::Quantified { test, .. } if test.varies(true) => true,
             Self::Let { values, body } => {
                 values.iter().any(|value| value.varies(is_in_body)) || body.varies(true)
             }

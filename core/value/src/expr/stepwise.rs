@@ -77,6 +77,7 @@ impl<'a> Stepwise<'a> {
     pub fn resume(&mut self, context: &EvalContext<'_>) -> Result<EvalStep, SqlError> {
         loop {
             let next = match self.open.last_mut() {
+                Some(OpenNode { expr: Expr::Quantified { .. }, next: 2.., .. }) => self.next_test(),
                 Some(node) => node.next_operand(&self.values[node.start..]),
                 None => self.roots.next(),
             };
@@ -107,10 +108,34 @@ impl<'a> Stepwise<'a> {
         self.held_bytes
     }
 
+    /// Returns the test of ANY or ALL for the next element, unless the result is known. The values of the node are
+    /// the left operand, that element, the array, and the result so far.
+    fn next_test(&mut self) -> Option<&'a Expr> {
+        let node = self.open.last_mut()?;
+        let (expr, start) = (node.expr, node.start);
+        let Expr::Quantified { test, all, .. } = expr else { return None };
+        let last = self.values.pop()?;
+        self.completed.resize(start + 4, expr);
+        if node.next == 2 {
+            let result = if last.is_null() { Datum::Null } else { Datum::Bool(*all) };
+            self.values.extend([Datum::Null, last, result]);
+        } else if last.as_bool() != Some(*all) {
+            self.values[start + 3] = last;
+        }
+        let is_open = self.values[start + 3].as_bool() != Some(!*all);
+        self.values[start + 1] =
+            self.values[start + 2].listed().get(node.next - 2).filter(|_| is_open)?.clone();
+        work::charge(work::EXPRESSION);
+        node.next += 1;
+        self.tries_whole = true;
+        Some(test)
+    }
+
     /// Evaluates an operand as a whole, or else opens it.
     fn begin(&mut self, expr: &'a Expr, context: &EvalContext<'_>) -> Result<(), SqlError> {
         let locals = self.open.last().map_or(0, |parent| match parent.expr {
             Expr::Let { values, .. } if values.len() < parent.next => parent.start,
+            Expr::Quantified { .. } if 2 < parent.next => parent.start,
             _ => parent.locals, // the operand is not the body of a `Let`
         });
         let is_leaf =
@@ -155,7 +180,7 @@ impl<'a> Stepwise<'a> {
             Some(EvalStep::Subquery(*number, self.values.split_off(start)))
         } else {
             let value = match (expr, values) {
-                (Expr::Let { .. }, [.., body]) => body.clone(),
+                (Expr::Let { .. } | Expr::Quantified { .. }, [.., body]) => body.clone(),
                 _ => Evaluation::node(expr, (operands, values), self.row, context)?,
             };
             self.values.truncate(start);

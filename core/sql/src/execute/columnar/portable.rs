@@ -44,6 +44,7 @@ fn dependence(expr: &Expr, depth: usize) -> Option<Dependence> {
         Expr::Column(_) => return Some(Dependence::Row),
         Expr::Deferred { .. } | Expr::Local(_) => return None,
         Expr::Cast { from, to, .. } => is_self_contained(from) && is_self_contained(to),
+        Expr::Quantified { test, .. } if test.calls_routine() => return None,
         Expr::Quantified { test, .. } => test.is_indexable(),
         Expr::Call { function, args, .. } => {
             let def = functions::by_id(*function)

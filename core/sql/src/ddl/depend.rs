@@ -210,8 +210,8 @@ impl Search<'_> {
                     .collect()
             }
             Object::Routine(oid) => [self.users_of(oid), self.columns_of(oid, false)].concat(),
+            Object::Part(table, oid) => self.keys_on(table, oid),
             Object::Field(..)
-            | Object::Part(..)
             | Object::Column(..)
             | Object::Default(..)
             | Object::ForeignKey(..) => Vec::new(),
@@ -224,6 +224,18 @@ impl Search<'_> {
         let mut triggers =
             self.catalog.table_by_oid(table).into_iter().flat_map(|own| &own.triggers);
         triggers.any(|own| own.oid == oid && own.clauses.referenced == Some(from))
+    }
+
+    /// Returns the foreign keys that need an index of a table.
+    fn keys_on(&self, table: u32, index: u32) -> Vec<(Object, bool)> {
+        let keys = self
+            .catalog
+            .references_to(table)
+            .iter()
+            .map(|(own, at)| (own.oid, &own.foreign_keys[*at]));
+        keys.filter(|own| own.1.index == index)
+            .map(|(own, key)| (Object::ForeignKey(own, key.oid), false))
+            .collect()
     }
 
     fn of_extension(&self, oid: u32) -> Vec<(Object, bool)> {
@@ -419,7 +431,9 @@ pub(super) fn describe(context: &ExecContext, catalog: &Catalog, object: Object)
             .table_or_view(table)
             .and_then(|table| table.parts().find(|part| part.0 == oid))
         {
-            Some((_, kind @ "statistics object", own, _)) => format!("{kind} {own}"),
+            Some((_, "statistics object", ..)) => {
+                super::statistics::shown(crate::pg_catalog::scope(context, catalog), oid)
+            }
             Some((_, kind, own, _)) if kind != "index" => {
                 format!("{kind} {own} on {} {}", word(table), name(&DataType::Regclass, table))
             }

@@ -126,9 +126,10 @@ fn owned(
             table.triggers[super::trigger::find(table, name)?].oid
         }
         CommentTarget::Object(kind, name) => match (relation(name)?, super::drop::word(*kind)) {
-            // A foreign key could need it.
-            (own, _) if own.index().is_some_and(|index| index.is_key()) => {
-                return Err(SqlError::unsupported("DEPENDS ON EXTENSION for a unique index"));
+            (own, _) if own.index().is_some_and(|index| index.constraint) => {
+                return Err(SqlError::unsupported(
+                    "DEPENDS ON EXTENSION for the index of a constraint",
+                ));
             }
             (own, word) if names::kind_of(own) == word => own.oid(),
             (own, word) => return Err(super::drop::wrong_kind(word, own)),

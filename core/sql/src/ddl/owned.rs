@@ -185,8 +185,9 @@ pub(super) fn check_unused(catalog: &Catalog, role: &Principal) -> Result<(), Sq
         .databases()
         .flat_map(|own| catalog.statistics_objects(own.oid))
         .filter(|own| own.1.owner == Some(role.oid));
-    let owned =
-        owned.chain(statistics.map(|own| format!("owner of statistics object {}", own.1.name)));
+    let owned = owned.chain(statistics.map(|(table, own)| {
+        format!("owner of statistics object {}.{}", own.schema_in(table, catalog), own.name)
+    }));
     refuse_drop(role, &Vec::from_iter(owned.chain(granted).take(100)))
 }
 

@@ -57,7 +57,8 @@ pub(super) fn key(
         );
         let is_hash = *strategy == PartitionStrategy::Hash;
         if is_hash && !ty.has_hash() {
-            return Err(super::index::no_default_class(ty, "hash"));
+            let hint = "You must specify a hash operator class or define a default hash operator class for the data type.";
+            return Err(super::index::no_default_class(ty, "hash").hint(hint));
         } else if has_parts && (ty.user_oid().is_some() || is_hash) {
             super::names::check_version(
                 context,

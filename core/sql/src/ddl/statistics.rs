@@ -14,6 +14,7 @@ use shardforge_parser::ast::{
 use shardforge_planner::bind::StoredKind;
 use shardforge_planner::catalog::authorize::{Operation, Reach};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::lookup::CatalogScope;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_planner::catalog::tuning::{STATISTICS_KINDS, StatisticsObject};
@@ -285,4 +286,12 @@ pub(super) async fn name_copies(
         });
     }
     Ok(())
+}
+
+/// Returns the description of a statistics object in messages.
+pub(super) fn shown(scope: CatalogScope<'_>, oid: u32) -> String {
+    let found = scope.catalog.statistics_objects(scope.database).find(|own| own.1.oid == oid);
+    let name =
+        found.map(|(table, own)| scope.qualified(&own.schema_in(table, scope.catalog), &own.name));
+    format!("statistics object {}", name.unwrap_or_default())
 }

@@ -25,6 +25,36 @@ fn a_descriptor_with_properties_needs_the_cluster_version() {
 }
 
 #[test]
+fn definitions_that_version_11_would_misread_wait_for_the_upgrade() {
+    let mut world = World::with(CoreConfig {
+        version_max: ClusterVersion::COLLATIONS,
+        ..CoreConfig::default()
+    });
+    let client = world.client();
+    world.query(
+        &client,
+        "create type pair as (a int, b int); create table t (k real unique, p pair)",
+    );
+    world.query(
+        &client,
+        "create function same(pair, pair) returns bool language sql as 'select true'",
+    );
+    world.query(&client, "create operator = (function = same, leftarg = pair, rightarg = pair)");
+    for sql in [
+        "create table u (a interval day)",
+        "create table u (a t)",
+        "create table u (a int references t (k))",
+        "create table u (a int[]) partition by hash (a)",
+        "create table u (a box, exclude using gist (a with &&))",
+        "create view v as select p in (p) from t",
+        "create cast (int as date) without function",
+        "alter type pair drop attribute a",
+    ] {
+        assert!(world.query(&client, sql).contains("0A000"), "{sql}");
+    }
+}
+
+#[test]
 fn settings_without_effect_do_not_fail_during_an_upgrade() {
     let mut world =
         World::with(CoreConfig { version_max: ClusterVersion::JOBS, ..CoreConfig::default() });

@@ -31,6 +31,7 @@ use shardforge_value::types::type_table::oid;
 use shardforge_value::types::{CastContext, DataType, cast_context};
 
 pub(super) async fn create(define: &DefineRoutine, context: &ExecContext) -> Result<(), SqlError> {
+    context.open.change_catalog()?;
     let schema = match define.kind {
         RoutineKind::Cast => PG_CATALOG.to_owned(),
         _ => routine::schema_for(&define.routine, context).await?,

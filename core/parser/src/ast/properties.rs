@@ -76,15 +76,7 @@ impl Statement {
                 Properties::new("CREATE INDEX CONCURRENTLY", Schema).outside_blocks()
             }
             Self::CreateIndex(_) => Properties::new("CREATE INDEX", Schema),
-            Self::AlterTable(alter)
-                if matches!(
-                    alter.actions[..],
-                    [super::AlterTableAction::Detach { concurrently: true, .. }]
-                ) =>
-            {
-                Properties::new("ALTER TABLE ... DETACH CONCURRENTLY", Schema).outside_blocks()
-            }
-            Self::AlterTable(alter) => altering(alter.kind),
+            Self::AlterTable(alter) => altering_table(alter),
             Self::AlterSequence(_) => Properties::new("ALTER SEQUENCE", Schema),
             Self::Rename(rename) => altering(rename.kind),
             Self::CreateDatabase(_) => Properties::new("CREATE DATABASE", Schema).outside_blocks(),
@@ -152,6 +144,14 @@ fn of_object(statement: &ObjectStatement) -> Properties {
 fn finishing(commit: bool) -> Properties {
     let tag = if commit { "COMMIT PREPARED" } else { "ROLLBACK PREPARED" };
     Properties::new(tag, Runner::Utility).outside_blocks()
+}
+
+fn altering_table(alter: &super::AlterTable) -> Properties {
+    if let [super::AlterTableAction::Detach { concurrently: true, .. }] = alter.actions[..] {
+        return Properties::new("ALTER TABLE ... DETACH CONCURRENTLY", Runner::Schema)
+            .outside_blocks();
+    }
+    altering(alter.kind)
 }
 
 fn altering(kind: ObjectKind) -> Properties {

@@ -267,7 +267,11 @@ impl Printer<'_> {
             }
             _ => {} // a function
         }
-        let name = functions::by_id(*function).map_or("?", |def| def.name);
+        self.named_call(*function, args)
+    }
+
+    fn named_call(&mut self, function: FunctionId, args: &[Expr]) -> Result<(), SqlError> {
+        let name = functions::by_id(function).map_or("?", |def| def.name);
         if let ("extract", [Expr::Const(field, _), from]) = (name, args) {
             let field = field.as_str().unwrap_or_default();
             self.out.push_str(&format!("EXTRACT({field} FROM "));
@@ -283,7 +287,7 @@ impl Printer<'_> {
             self.out.push(')');
             return Ok(());
         }
-        let member = spelling.extension_member(function.0, name);
+        let member = self.spelling.extension_member(function.0, name);
         self.listed(&member.unwrap_or_else(|| quote_ident(name)), args)
     }
 

@@ -77,17 +77,15 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
         (Some(ty), _) if name.array => Ok(DataType::array_of(ty)),
         (Some(ty), _) => Ok(ty),
         (None, Some(error)) => error,
-        (None, None) => {
-            let schema = schema.unwrap_or_default();
-            let error = if names.has_schema(schema) {
-                let message = format!("type \"{}\" does not exist", name.name);
-                SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
-            } else {
-                let message = format!("schema \"{schema}\" does not exist");
-                SqlError::new(sqlstate::INVALID_SCHEMA_NAME, message)
-            };
-            Err(error.at(name.position))
-        }
+        (None, None) => Err(missing(name, schema.unwrap_or_default(), names).at(name.position)),
+    }
+}
+
+fn missing(name: &TypeName, schema: &str, names: &dyn Names) -> SqlError {
+    if names.has_schema(schema) {
+        SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("type \"{}\" does not exist", name.name))
+    } else {
+        SqlError::new(sqlstate::INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist"))
     }
 }
 

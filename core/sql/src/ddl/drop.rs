@@ -306,14 +306,12 @@ async fn lock_targets(
 ) -> Result<Option<Vec<Held>>, SqlError> {
     let is_target = |oid| targets.iter().any(|target| target.object == Object::Relation(oid));
     let is_view = |oid| catalog.view_by_oid(oid).is_some();
+    let field = |oid, at| depend::field_name(catalog, oid, at).map(Held::Field);
     let (database, mut held) = (context.facts.database.oid, Vec::with_capacity(targets.len()));
     for target in targets {
         let locked = match target.object {
             Object::ArrayOf(_) | Object::RowOf(_) => continue,
-            Object::Field(oid, at) => lock::user_type(context, oid)
-                .await?
-                .and(depend::field_name(catalog, oid, at))
-                .map(Held::Field),
+            Object::Field(oid, at) => lock::user_type(context, oid).await?.and(field(oid, at)),
             Object::Column(table, _) | Object::Default(table, _) | Object::ForeignKey(table, _)
                 if is_target(table) =>
             {

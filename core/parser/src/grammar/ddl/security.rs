@@ -67,16 +67,7 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<SecurityStatement>
         && (cursor.keyword_at(1) == "tablespace" && cursor.eat("set")
             || !matches!(cursor.keyword(), "set" | "reset"))
     {
-        Some(if cursor.eat_all(&["owner", "to"]) {
-            SecurityStatement::DatabaseOwner(name, role(cursor)?)
-        } else if cursor.eat_all(&["refresh", "collation", "version"]) {
-            let refresh = StorageOption { name: Name::new("refresh", true, 0), value: None };
-            SecurityStatement::AlterDatabase(name, None, vec![refresh])
-        } else if cursor.eat_all(&["rename", "to"]) {
-            SecurityStatement::AlterDatabase(name, Some(cursor.name()?), Vec::new())
-        } else {
-            SecurityStatement::AlterDatabase(name, None, database_options(cursor)?)
-        })
+        Some(database(cursor, name)?)
     } else {
         None
     };
@@ -84,6 +75,20 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<SecurityStatement>
         cursor.seek(start);
     }
     Ok(found)
+}
+
+/// Parses the rest of ALTER DATABASE.
+fn database(cursor: &mut Cursor, name: Name) -> Result<SecurityStatement, SqlError> {
+    Ok(if cursor.eat_all(&["owner", "to"]) {
+        SecurityStatement::DatabaseOwner(name, role(cursor)?)
+    } else if cursor.eat_all(&["refresh", "collation", "version"]) {
+        let refresh = StorageOption { name: Name::new("refresh", true, 0), value: None };
+        SecurityStatement::AlterDatabase(name, None, vec![refresh])
+    } else if cursor.eat_all(&["rename", "to"]) {
+        SecurityStatement::AlterDatabase(name, Some(cursor.name()?), Vec::new())
+    } else {
+        SecurityStatement::AlterDatabase(name, None, database_options(cursor)?)
+    })
 }
 
 /// Parses the options of CREATE DATABASE or ALTER DATABASE.

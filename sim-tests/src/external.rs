@@ -60,7 +60,7 @@ pub trait Scheduler {
 /// violation.
 pub fn machines(seed: u64, faults: Faults) -> Rc<Machines> {
     let named = Run { named: Some(Named::default()), ..Run::plain(seed, Depth::Everything) };
-    let cluster = Cluster { faults, ..scenario::make(&named).0 };
+    let cluster = Cluster { faults, ..crate::setup::make(&named).0 };
     let mut watch = Watch::new(Judge::default(), 0);
     let observer = move |hosts: &BTreeMap<NodeId, Host>, id| {
         // Both schedulers report a panic only by its text.

@@ -14,6 +14,7 @@ pub mod planted;
 mod retry;
 pub mod scale;
 pub mod scenario;
+mod setup;
 pub mod simulator;
 pub mod speed;
 pub mod workload;

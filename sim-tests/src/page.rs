@@ -8,7 +8,8 @@ use shardforge_io_sim::recording::Recording;
 
 use crate::finding::Checker;
 use crate::scenario;
-use crate::scenario::{Report, Run, make};
+use crate::scenario::{Report, Run};
+use crate::setup::make;
 
 /// Most runs that the search for a smaller schedule makes.
 const RUNS_MAX: usize = 60;

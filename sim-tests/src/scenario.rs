@@ -7,14 +7,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
-use shardforge_core::base::buggify::Faults;
-use shardforge_core::base::id::NodeId;
 use shardforge_core::base::limit;
-use shardforge_core::base::rng::Rng;
 use shardforge_core::base::time::Mono;
 use shardforge_io_sim::recording::Recording;
 use shardforge_io_sim::trace::Trace;
-use shardforge_io_sim::{ClientScript, Cluster, FaultClass, FaultPlan, Rows, World};
+use shardforge_io_sim::{ClientScript, FaultClass, FaultPlan, Rows, World};
 
 use crate::application::{Application, Experience};
 use crate::checker::watch::Watch;
@@ -24,22 +21,24 @@ use crate::history::History;
 use crate::named::Named;
 use crate::optional_workloads::{Extra, Extras, Setting};
 use crate::retry::{retry, wait};
+use crate::setup::{changes_topology, make};
 use crate::simulator::Simulator;
-use crate::workload::api::{self, OverApi};
+use crate::workload::api::OverApi;
 use crate::workload::bank::BankClient;
 
 use crate::workload::list_append::ListAppendClient;
 use crate::workload::slots::SlotsClient;
 use crate::workload::splits;
 use crate::workload::two_phase::TwoPhaseClient;
-use crate::workload::{analytics, backups, bank as bank_work, list_append, slots, topology};
+use crate::workload::{backups, bank as bank_work, list_append, slots, topology};
 
 /// The number of clients of the standard workloads.
 pub const CLIENTS: usize = 8;
 /// How many of them run the bank and the slots workload. The others append to lists.
 const TELLERS: usize = 2;
 const BOOKERS: usize = 2;
-const SAFETY_PHASE: Duration = Duration::from_secs(20);
+/// How long faults are injected.
+pub(crate) const SAFETY_PHASE: Duration = Duration::from_secs(20);
 /// How long the workload continues after the faults have ended.
 pub(crate) const AFTER_HEAL: Duration = Duration::from_secs(5);
 
@@ -193,121 +192,6 @@ pub(crate) fn violation(thrown: &(dyn Any + Send)) -> Violation {
     let text = thrown.downcast_ref::<String>().cloned();
     let text = text.or_else(|| thrown.downcast_ref::<&str>().map(|s| (*s).to_owned()));
     Violation::new(Checker::NoPanic, text.unwrap_or_else(|| "a panic without a message".to_owned()))
-}
-
-pub(crate) fn make(run: &Run) -> (Cluster, FaultPlan) {
-    let mut rng = Rng::stream(run.seed, "scenario");
-    let nodes = run.nodes.unwrap_or(3 + 2 * u32::from(rng.chance(0.15)));
-    let faults = Faults::with_bug(run.bug);
-    let mut cluster = Cluster { faults, ..Cluster::of(nodes) };
-    cluster.config.lease_reads = rng.chance(0.8);
-    // The row cache would hide most planted bugs: they need reads that wait for the store.
-    if run.bug.is_some() || Rng::stream(run.seed, "row cache").chance(0.5) {
-        cluster.config.row_cache_bytes = 0;
-    } else if Rng::stream(run.seed, "small row cache").chance(0.3) {
-        cluster.config.row_cache_bytes = 64 << 10;
-    }
-    // With a short log, a node that was down for a while needs a snapshot.
-    let mut log = Rng::stream(run.seed, "log");
-    cluster.config.log_keep_entries = [5, 50, 1_000][log.below(3) as usize];
-    cluster.config.tuning.log_flush_entries = [50, 500, 100_000][log.below(3) as usize];
-    cluster.config.tuning.sql.prepared_transactions_max = 20_000;
-    cluster.config.tuning.sql.api_idle_timeout = api::idle_timeout(run.seed);
-    cluster.config.tuning.sql.traced_per_million =
-        Rng::stream(run.seed, "traces").chance(0.2).then_some(100_000);
-    // In some runs, old row versions are removed soon.
-    let mut versions = Rng::stream(run.seed, "old versions");
-    if versions.chance(0.4) {
-        cluster.config.versions_ttl =
-            Duration::from_millis([0, 300, 3_000][versions.below(3) as usize]);
-        cluster.config.versions_min = versions.between(1, 50);
-    }
-    let spare = if changes_topology(run) { topology::SPARE_MACHINES - 1 } else { 0 };
-    let ids: Vec<NodeId> = (1..=nodes + spare).map(NodeId::machine).collect();
-    let mut plan = FaultPlan::draw(&mut rng, &ids, SAFETY_PHASE);
-    if run.extras != Extras::None {
-        add_extras(run, &ids, &mut cluster, &mut plan);
-    }
-    adapt(run, &ids, &mut cluster, &mut plan);
-    (cluster, plan)
-}
-
-/// Whether an operator changes the cluster. A run with a given number of nodes keeps it.
-fn changes_topology(run: &Run) -> bool {
-    let is_free = run.nodes.is_none() && run.named.is_none() && run.application.is_none();
-    is_free && run.extras.of(run.seed).contains(&Extra::Topology)
-}
-
-/// Adds the settings and faults of the extra workloads.
-fn add_extras(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut FaultPlan) {
-    let extras = run.extras.of(run.seed);
-    cluster.real_times = true;
-    if changes_topology(run) {
-        // An old version cannot create partitions, vector indexes or large objects.
-        let is_new = [Extra::Routines, Extra::Partitions, Extra::Vectors, Extra::Blobs]
-            .iter()
-            .any(|own| extras.contains(own));
-        topology::plan(run.seed, cluster, plan, SAFETY_PHASE, !is_new);
-    }
-    if extras.contains(&Extra::Shards) {
-        let count = Rng::stream(run.seed, "shard count").below(10);
-        cluster.config.initial_shard_count = [2, 4, 4, 4, 4, 4, 4, 7, 7, 16][count as usize];
-    }
-    if extras.contains(&Extra::Splits) {
-        splits::plan(run.seed, cluster, plan, SAFETY_PHASE);
-    }
-    if extras.contains(&Extra::Analytics) {
-        analytics::configure(run.seed, extras.contains(&Extra::Heavy), &mut cluster.config);
-    }
-    if extras.contains(&Extra::Spills) {
-        let size = Rng::stream(run.seed, "spill size").below(3);
-        cluster.config.spill_bytes = [200, 500, 5_000][size as usize];
-    }
-    if [Extra::Shards, Extra::Spills, Extra::TwoPhase].iter().any(|extra| extras.contains(extra)) {
-        plan.add_commit_faults(run.seed, SAFETY_PHASE);
-    }
-    plan.add_extra(
-        run.seed,
-        ids,
-        SAFETY_PHASE,
-        [Extra::Schema, Extra::Online].iter().any(|own| extras.contains(own)),
-    );
-    if extras.contains(&Extra::Large) {
-        // Even a follower that was down for a moment needs a snapshot.
-        let config = &mut cluster.config;
-        config.log_keep_entries = config.log_keep_entries.min(50);
-        config.tuning.log_flush_entries = config.tuning.log_flush_entries.min(500);
-        // Snapshots of large rows consist of many chunks.
-        plan.store_times.install /= 40;
-    }
-}
-
-/// Applies the parts of a run that are not drawn.
-fn adapt(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut FaultPlan) {
-    if let Some(named) = &run.named {
-        (*cluster, *plan) = (
-            Cluster {
-                faults: cluster.faults.clone(),
-                real_times: true,
-                ..Cluster::of(run.nodes.unwrap_or(3))
-            },
-            named.plan(run.nodes.unwrap_or(3) as usize),
-        );
-        cluster.config.initial_shard_count = 2;
-    } else if run.application.is_some() {
-        cluster.real_times = true;
-        plan.add_degradations(run.seed, ids, SAFETY_PHASE);
-    }
-    if run.application.is_some() {
-        // An application gets the level of a new cluster.
-        cluster.config.tuning.sql.default_isolation = None;
-    }
-    if plan.classes.contains(&FaultClass::DamagedStore) {
-        cluster.config.tuning.scrub_every = Duration::from_secs(2);
-    }
-    plan.events.sort_by_key(|(at, _)| *at);
-    let mut positions = 0..;
-    plan.events.retain(|_| positions.next().is_some_and(|at| !run.skipped.contains(&at)));
 }
 
 fn add_clients(world: &mut World, setting: &Setting, extras: &BTreeSet<Extra>, is_standard: bool) {

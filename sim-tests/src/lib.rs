@@ -15,6 +15,7 @@ mod retry;
 pub mod scale;
 pub mod scenario;
 mod setup;
+pub mod shrink;
 pub mod simulator;
 pub mod speed;
 pub mod workload;

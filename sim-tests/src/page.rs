@@ -10,9 +10,7 @@ use crate::finding::Checker;
 use crate::scenario;
 use crate::scenario::{Report, Run};
 use crate::setup::make;
-
-/// Most runs that the search for a smaller schedule makes.
-const RUNS_MAX: usize = 60;
+use crate::shrink::shrink;
 
 /// The result of a run. For a failure it is the run with the fewest faults that fails in the same way.
 pub struct Shown {
@@ -27,26 +25,6 @@ pub struct Shown {
     /// The faults, with their times after the start of the clients, which is shortly after that of the run.
     pub schedule: Vec<String>,
     recording: Recording,
-}
-
-/// Leaves out ever smaller groups of faults, as long as the same checker fails (delta debugging).
-fn shrink(mut run: Run, checker: Checker) -> Run {
-    let count = make(&run).1.events.len();
-    let (mut size, mut runs) = (count, 0);
-    // A contract fails without its faults too.
-    while 0 < size && checker != Checker::Contract {
-        let kept: Vec<usize> = (0..count).filter(|at| !run.skipped.contains(at)).collect();
-        for group in kept.chunks(size).take(RUNS_MAX - runs) {
-            let mut smaller = run.clone();
-            smaller.skipped.extend(group);
-            runs += 1;
-            if scenario::run(&smaller).is_err_and(|finding| finding.violation.checker == checker) {
-                run = smaller;
-            }
-        }
-        size /= 2;
-    }
-    run
 }
 
 /// Returns a line of the trace as the page shows it. Faults have a list of their own, and single calls are left out.
@@ -92,8 +70,14 @@ impl Shown {
     pub fn of_failure(run: &Run, checker: Checker) -> Self {
         let run = Run { recording: true, ..shrink(run.clone(), checker) };
         let finding = scenario::run(&run).expect_err("the same seed gives the same run");
+        Self::of_finding(&run, *finding)
+    }
+
+    /// Shows a run that has failed.
+    pub fn of_finding(run: &Run, finding: scenario::Finding) -> Self {
+        let checker = finding.violation.checker;
         let (at, dropped) = (finding.at.0 as f64 / 1e9, run.skipped.len());
-        let summary = vec![match make(&run).1.events.len() {
+        let summary = vec![match make(run).1.events.len() {
             0 => format!("Found after {at:.3} s. It needs no scheduled fault."),
             _ => format!("Found after {at:.3} s. {dropped} other faults were not needed for it."),
         }];
@@ -106,7 +90,7 @@ impl Shown {
         Self {
             failure: Some(failure),
             ..Self::of_report(
-                &run,
+                run,
                 Report { summary, recording: finding.recording, ..Report::default() },
             )
         }

@@ -47,6 +47,8 @@ pub(crate) const AFTER_HEAL: Duration = Duration::from_secs(5);
 pub struct Run {
     /// The seed.
     pub seed: u64,
+    /// Another number than 0 keeps the configuration and the faults of the seed, and draws other delays.
+    pub variant: u32,
     /// The number of the planted bug that is switched on.
     pub bug: Option<u16>,
     /// Whether the trace keeps its lines.
@@ -75,6 +77,7 @@ impl Run {
         let (muted, extras) = (BTreeSet::new(), Extras::Drawn);
         Self {
             seed,
+            variant: 0,
             bug: None,
             record: false,
             depth,
@@ -156,7 +159,7 @@ pub fn run(run: &Run) -> Result<Report, Box<Finding>> {
     let judge = Judge::muting(run.muted.clone());
     let (cluster, plan) = make(run);
     let mut world = World::new(
-        run.seed,
+        run.seed ^ u64::from(run.variant) << 32,
         &cluster,
         &plan,
         if run.record { Trace::recording() } else { Trace::default() },

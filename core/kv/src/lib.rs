@@ -45,6 +45,8 @@
 #![forbid(unsafe_code)]
 
 pub mod mvcc;
+#[cfg(feature = "planted")]
+pub mod probe;
 pub mod raft;
 pub mod recovery;
 pub mod replica;

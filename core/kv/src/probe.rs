@@ -1,0 +1,41 @@
+//! Records which code a simulated run reaches, and switches one mutant on.
+//!
+//! Only an instrumented copy of the sources calls these functions: see `docs/simulation/campaigns.md`. The state belongs to
+//! the process, so a process makes one run.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
+
+const PROBES: usize = 1 << u16::BITS;
+
+static REACHED: [AtomicBool; PROBES] = [const { AtomicBool::new(false) }; PROBES];
+static MUTANT: AtomicU32 = AtomicU32::new(u32::MAX);
+
+/// Switches on the mutant of this probe.
+pub fn mutate(probe: u16) {
+    MUTANT.store(probe.into(), Relaxed);
+}
+
+/// Returns the probes that were reached, in ascending order. The probe of a mutant is reached when the mutant would act.
+pub fn reached() -> impl Iterator<Item = u16> {
+    (0..=u16::MAX).filter(|probe| REACHED[usize::from(*probe)].load(Relaxed))
+}
+
+/// Records that a probe is reached.
+#[inline(always)]
+pub fn reach(probe: u16) {
+    REACHED[probe as usize].store(true, Relaxed);
+}
+
+/// Returns whether the statement of this probe runs. Its mutant drops it.
+#[inline(always)]
+pub fn keeps(probe: u16) -> bool {
+    reach(probe);
+    MUTANT.load(Relaxed) != probe as u32
+}
+
+/// Returns `value`. The mutant `probe` makes it always true, and the next one always false.
+#[inline(always)]
+pub fn condition(probe: u16, value: bool) -> bool {
+    value == keeps(probe.wrapping_add(value as u16))
+}

@@ -1,0 +1,231 @@
+//! Inserts calls of `core/kv/src/probe.rs` into one source file. All lines keep their numbers.
+
+use std::collections::BTreeMap;
+
+use proc_macro2::Span;
+use syn::punctuated::Punctuated;
+use syn::spanned::Spanned;
+use syn::visit::{self, Visit};
+use syn::{Attribute, BinOp, Expr, Stmt, Token};
+
+/// A place in the code, or a mutant of it.
+pub(crate) struct Probe {
+    /// `lines`, or the change of a mutant: `true`, `false` or `drop`.
+    kind: &'static str,
+    function: String,
+    /// The lines that are covered when the probe is reached. For a mutant its first line.
+    lines: Vec<usize>,
+    text: String,
+}
+
+impl Probe {
+    pub(crate) fn row(&self, file: &str) -> String {
+        let Self { kind, function, lines, text } = self;
+        let lines = Vec::from_iter(lines.iter().map(usize::to_string)).join(",");
+        format!("{kind}\t{file}\t{function}\t{lines}\t{text}\n")
+    }
+}
+
+#[derive(Default)]
+struct Rewriter<'s> {
+    source: &'s str,
+    first: usize,
+    function: String,
+    probes: Vec<Probe>,
+    /// The position in `probes` of the innermost probe of each line.
+    owners: BTreeMap<usize, usize>,
+    /// Byte offsets, and the text to insert there.
+    insertions: Vec<(usize, String)>,
+}
+
+/// Returns the instrumented text and its probes, whose numbers begin at `first`.
+pub(crate) fn instrument(source: &str, first: usize) -> syn::Result<(String, Vec<Probe>)> {
+    let mut rewriter = Rewriter { source, first, ..Rewriter::default() };
+    rewriter.visit_file(&syn::parse_file(source)?);
+    let Rewriter { mut probes, owners, mut insertions, .. } = rewriter;
+    for (number, line) in (1..).zip(source.lines().map(str::trim)) {
+        let is_code =
+            !line.starts_with("//") && line.replace("else", "").contains(char::is_alphanumeric);
+        if let Some(owner) = owners.get(&number).filter(|_| is_code) {
+            probes[*owner].lines.push(number);
+        }
+    }
+    // The sort is stable, so insertions at one offset stay nested.
+    insertions.sort_by_key(|(offset, _)| *offset);
+    let (mut text, mut copied) = (String::new(), 0);
+    for (offset, insertion) in insertions {
+        text.extend([&source[copied..offset], &insertion]);
+        copied = offset;
+    }
+    Ok((text + &source[copied..], probes))
+}
+
+/// Whether an item exists only in some builds, as tests and checks do.
+fn is_conditional(attributes: &[Attribute]) -> bool {
+    attributes.iter().any(|attribute| attribute.path().is_ident("cfg"))
+}
+
+/// Whether the program still compiles if this statement becomes conditional.
+fn can_drop(statement: &Expr) -> bool {
+    match statement {
+        // `drop` ends a borrow, and an assignment to a variable may initialise it.
+        Expr::Call(call) => !matches!(&*call.func, Expr::Path(name) if name.path.is_ident("drop")),
+        Expr::Assign(assign) => {
+            matches!(*assign.left, Expr::Field(_) | Expr::Unary(_) | Expr::Index(_))
+        }
+        Expr::MethodCall(_) | Expr::Await(_) | Expr::Try(_) | Expr::Binary(_) => true,
+        _ => false,
+    }
+}
+
+impl Rewriter<'_> {
+    fn add(&mut self, kind: &'static str, lines: Vec<usize>, text: String) -> usize {
+        self.probes.push(Probe { kind, function: self.function.clone(), lines, text });
+        self.first + self.probes.len() - 1
+    }
+
+    fn mutant(&mut self, kind: &'static str, span: Span) -> usize {
+        let words = Vec::from_iter(self.source[span.byte_range()].split_whitespace());
+        let text: String = words.join(" ").chars().take(80).collect();
+        self.add(kind, vec![span.start().line], text.trim_end().to_owned())
+    }
+
+    /// Returns the call of a new probe for the lines of `span`. A line that begins with other code stays with that code.
+    fn cover(&mut self, span: Span) -> String {
+        let before = self.source[..span.byte_range().start].trim_end_matches(' ');
+        let first = span.start().line + usize::from(!before.ends_with('\n'));
+        self.owners.extend((first..=span.end().line).map(|line| (line, self.probes.len())));
+        format!("crate::probe::reach({}); ", self.add("lines", Vec::new(), String::new()))
+    }
+
+    fn wrap(&mut self, span: Span, open: String, close: &str, inside: impl FnOnce(&mut Self)) {
+        self.insertions.push((span.byte_range().start, open));
+        inside(self);
+        self.insertions.push((span.byte_range().end, close.to_owned()));
+    }
+
+    /// Gives each operand of a Boolean expression two mutants.
+    fn condition(&mut self, expr: &Expr) {
+        match expr {
+            Expr::Binary(both) if matches!(both.op, BinOp::And(_) | BinOp::Or(_)) => {
+                self.condition(&both.left);
+                self.condition(&both.right);
+            }
+            Expr::Paren(inner) => self.condition(&inner.expr),
+            Expr::Let(_) => self.visit_expr(expr),
+            _ => {
+                let open =
+                    format!("crate::probe::condition({}, ", self.mutant("true", expr.span()));
+                self.mutant("false", expr.span());
+                self.wrap(expr.span(), open, ")", |own| visit::visit_expr(own, expr));
+            }
+        }
+    }
+
+    fn function(&mut self, attributes: &[Attribute], head: &syn::Signature, body: &syn::Block) {
+        if head.constness.is_none() && !is_conditional(attributes) {
+            let outer = std::mem::replace(&mut self.function, head.ident.to_string());
+            self.visit_block(body);
+            self.function = outer;
+        }
+    }
+}
+
+impl Visit<'_> for Rewriter<'_> {
+    fn visit_item(&mut self, item: &syn::Item) {
+        match item {
+            syn::Item::Fn(own) => self.function(&own.attrs, &own.sig, &own.block),
+            syn::Item::Impl(own) if !is_conditional(&own.attrs) => self.visit_item_impl(own),
+            syn::Item::Mod(own) if !is_conditional(&own.attrs) => self.visit_item_mod(own),
+            _ => {}
+        }
+    }
+
+    fn visit_impl_item(&mut self, item: &syn::ImplItem) {
+        if let syn::ImplItem::Fn(own) = item {
+            self.function(&own.attrs, &own.sig, &own.block);
+        }
+    }
+
+    fn visit_stmt(&mut self, statement: &Stmt) {
+        let span = statement.span();
+        let text = &self.source[span.byte_range()];
+        if text.starts_with("#[cfg") || text.starts_with("if cfg!") {
+            return;
+        }
+        let call = self.cover(span);
+        match statement {
+            Stmt::Expr(expr, Some(_)) if can_drop(expr) => {
+                let open =
+                    format!("{call}if crate::probe::keeps({}) {{ ", self.mutant("drop", span));
+                self.wrap(span, open, " }", |own| own.visit_expr(expr));
+            }
+            _ => self.wrap(span, call, "", |own| visit::visit_stmt(own, statement)),
+        }
+    }
+
+    fn visit_arm(&mut self, arm: &syn::Arm) {
+        let open = format!("{{ {}", self.cover(arm.span()));
+        arm.guard.iter().for_each(|(_, guard)| self.condition(guard));
+        self.wrap(arm.body.span(), open, " }", |own| own.visit_expr(&arm.body));
+    }
+
+    fn visit_expr(&mut self, expr: &Expr) {
+        use BinOp::{And, Eq, Ge, Gt, Le, Lt, Ne, Or};
+        match expr {
+            Expr::Binary(syn::ExprBinary {
+                op: And(_) | Or(_) | Eq(_) | Ne(_) | Lt(_) | Le(_) | Gt(_) | Ge(_),
+                ..
+            }) => self.condition(expr),
+            Expr::If(own) => {
+                self.condition(&own.cond);
+                self.visit_block(&own.then_branch);
+                own.else_branch.iter().for_each(|(_, other)| self.visit_expr(other));
+            }
+            Expr::While(own) => {
+                self.condition(&own.cond);
+                self.visit_block(&own.body);
+            }
+            Expr::Const(_) => {}
+            _ => visit::visit_expr(self, expr),
+        }
+    }
+
+    /// The last argument of `bug!` is the right code. Other macros get no probes.
+    fn visit_macro(&mut self, call: &syn::Macro) {
+        if call.path.segments.last().is_some_and(|name| name.ident == "bug")
+            && let Ok(all) = call.parse_body_with(Punctuated::<Expr, Token![,]>::parse_terminated)
+        {
+            all.last().into_iter().for_each(|right| self.visit_expr(right));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_operand_and_each_effect_has_mutants() {
+        let source = "fn f() {\n if let A = a && b < c {\n // Why.\n v.clear();\n drop(g);\n }\n}";
+        let (text, probes) = instrument(source, 10).unwrap();
+        assert_eq!(
+            text.replace("crate::probe::", ""),
+            "fn f() {\n reach(10); if let A = a && condition(11, b < c) {\n // Why.\n \
+             reach(13); if keeps(14) { v.clear(); }\n reach(15); drop(g);\n }\n}"
+        );
+        let rows = Vec::from_iter(probes.iter().map(|own| format!("{} {:?}", own.kind, own.lines)));
+        assert_eq!(
+            rows,
+            ["lines [2]", "true [2]", "false [2]", "lines [4]", "drop [4]", "lines [5]"]
+        );
+    }
+
+    #[test]
+    fn tests_constants_and_planted_bugs_have_no_mutants() {
+        let source = "#[cfg(test)] mod t { fn f() { a(); } } const fn g() -> bool { 1 < 2 }
+            fn h() -> bool { bug!(faults, 7, a < b, a <= b) }";
+        let (_, probes) = instrument(source, 0).unwrap();
+        assert_eq!(Vec::from_iter(probes.iter().map(|own| &*own.text)), ["", "a <= b", "a <= b"]);
+    }
+}

@@ -1,0 +1,203 @@
+//! One run: its arguments, its outcome, and the command `replay`, which makes it in this process.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::time::{ClockId, clock_gettime};
+use serde::{Deserialize, Serialize};
+use shardforge_core::probe;
+use sim_tests::finding::Checker;
+use sim_tests::optional_workloads::Extras;
+use sim_tests::page::Shown;
+use sim_tests::scenario::{self, Depth, Run};
+use sim_tests::shrink::shrink;
+
+use crate::Fallible;
+use crate::probes::ProbeSet;
+
+/// The memory of a run of a campaign. A mutant can allocate without end.
+const MEMORY_BYTES_MAX: u64 = 8 << 30;
+
+/// All that decides a run.
+#[derive(Clone, Debug, Default, PartialEq, clap::Parser)]
+pub(crate) struct Case {
+    pub(crate) seed: u64,
+    /// The workloads, such as `light,splits`. Without it the seed draws them.
+    #[arg(long, value_parser = workload_names)]
+    pub(crate) extras: Option<String>,
+    /// Keeps the configuration and the faults of the seed, and draws other delays.
+    #[arg(long)]
+    pub(crate) variant: Option<u32>,
+    /// The positions of faults to leave out.
+    #[arg(long, value_delimiter = ',')]
+    pub(crate) skip: Vec<usize>,
+    /// Checkers that do not end the run.
+    #[arg(long, value_delimiter = ',', value_parser = checker)]
+    pub(crate) mute: Vec<Checker>,
+    /// A planted bug, such as B07.
+    #[arg(long, value_parser = crate::hunt::bug_number)]
+    pub(crate) bug: Option<u16>,
+    /// The number of a mutant in this build.
+    #[arg(long)]
+    pub(crate) mutant: Option<u16>,
+}
+
+pub(crate) fn workload_names(text: &str) -> Result<String, &'static str> {
+    Extras::parse(text).map(|_| text.to_owned()).ok_or("docs/SIMULATION.md lists the workloads")
+}
+
+fn checker(name: &str) -> Result<Checker, &'static str> {
+    Checker::ALL.into_iter().find(|own| own.to_string() == name).ok_or("no checker has this name")
+}
+
+pub(crate) fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
+    Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(",")
+}
+
+impl Case {
+    /// Returns the arguments of `replay`, separated by blanks.
+    pub(crate) fn arguments(&self) -> String {
+        let flags = [
+            ("extras", list(&self.extras)),
+            ("variant", list(self.variant)),
+            ("skip", list(&self.skip)),
+            ("mute", list(&self.mute)),
+            ("bug", list(self.bug)),
+            ("mutant", list(self.mutant)),
+        ];
+        let given = flags.iter().filter(|(_, value)| !value.is_empty());
+        given.fold(self.seed.to_string(), |text, (name, value)| format!("{text} --{name} {value}"))
+    }
+
+    /// Returns the command that repeats the run.
+    pub(crate) fn command(&self) -> String {
+        let build = if self.mutant.is_some() { " --probes" } else { "" };
+        format!("scripts/campaign.sh{build} replay {}", self.arguments())
+    }
+
+    fn to_run(&self) -> Run {
+        Run {
+            extras: self.extras.as_deref().and_then(Extras::parse).unwrap_or(Extras::Drawn),
+            variant: self.variant.unwrap_or(0),
+            skipped: self.skip.iter().copied().collect(),
+            muted: self.mute.iter().copied().collect(),
+            bug: self.bug,
+            ..Run::of(self.seed, Depth::Everything)
+        }
+    }
+
+    fn shrunk_to(&self, run: &Run) -> Self {
+        let extras = match &run.extras {
+            Extras::These(own) => {
+                Some(list(own.iter().map(|own| format!("{own:?}").to_lowercase())))
+            }
+            Extras::None | Extras::Drawn => self.extras.clone(),
+        };
+        Self { extras, skip: run.skipped.iter().copied().collect(), ..self.clone() }
+    }
+}
+
+/// The result of a run.
+#[derive(Debug, Default, Deserialize, Serialize)]
+pub(crate) struct Outcome {
+    /// The checker and its message.
+    pub(crate) failure: Option<String>,
+    pub(crate) processor_s: f64,
+    pub(crate) simulated_s: f64,
+    pub(crate) committed: usize,
+    pub(crate) trace_hash: u64,
+    pub(crate) marks: BTreeSet<String>,
+    pub(crate) probes: ProbeSet,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Replay {
+    #[command(flatten)]
+    case: Case,
+    /// Reduces a failed run to the workloads, limits and faults that it needs.
+    #[arg(long)]
+    shrink: bool,
+    /// Writes a page that shows the run.
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
+    /// Writes the trace.
+    #[arg(long, value_name = "FILE")]
+    trace: Option<PathBuf>,
+    /// Ends the process after this much processor time, and limits its memory.
+    #[arg(long, value_name = "SECONDS")]
+    limit: Option<u64>,
+    /// Prints the outcome as JSON.
+    #[arg(long, conflicts_with_all = ["shrink", "html", "trace"])]
+    json: bool,
+}
+
+fn limit_process(seconds: u64) -> Fallible<()> {
+    for (resource, most) in
+        [(Resource::Cpu, seconds), (Resource::Data, MEMORY_BYTES_MAX), (Resource::Core, 0)]
+    {
+        let old = getrlimit(resource);
+        setrlimit(
+            resource,
+            Rlimit { current: Some(old.current.unwrap_or(most).min(most)), ..old },
+        )?;
+    }
+    Ok(())
+}
+
+impl Replay {
+    fn outcome(&self) -> Outcome {
+        let mut outcome = match scenario::run(&self.case.to_run()) {
+            Ok(report) => Outcome {
+                simulated_s: report.simulated_s,
+                committed: report.committed,
+                trace_hash: report.trace.0,
+                marks: BTreeSet::new(),
+                ..Outcome::default()
+            },
+            Err(finding) => {
+                let failure = finding.violation.to_string().chars().take(300).collect::<String>();
+                Outcome { failure: Some(failure.replace('\n', " ")), ..Outcome::default() }
+            }
+        };
+        if self.case.mutant.is_none() && self.case.bug.is_none() {
+            outcome.probes = probe::reached().collect();
+        }
+        let time = clock_gettime(ClockId::ProcessCPUTime);
+        Outcome { processor_s: time.tv_sec as f64 + time.tv_nsec as f64 / 1e9, ..outcome }
+    }
+
+    pub(crate) fn run(self) -> Fallible<bool> {
+        self.limit.map(limit_process).transpose()?;
+        if let Some(mutant) = self.case.mutant {
+            crate::probes::required()?;
+            probe::mutate(mutant);
+        }
+        if self.json {
+            let outcome = self.outcome();
+            println!("{}", serde_json::to_string(&outcome)?);
+            return Ok(outcome.failure.is_none());
+        }
+        let mut run = self.case.to_run();
+        if self.shrink
+            && let Err(finding) = scenario::run(&run)
+        {
+            run = shrink(run, finding.violation.checker);
+        }
+        (run.record, run.recording) = (self.trace.is_some(), self.html.is_some());
+        let result = scenario::run(&run);
+        if let Some(path) = &self.trace {
+            let lines =
+                result.as_ref().map_or_else(|finding| &finding.lines, |report| &report.lines);
+            std::fs::write(path, lines.join("\n"))?;
+        }
+        let mut shown = match result {
+            Ok(report) => Shown::of_report(&run, report),
+            Err(finding) => Shown::of_finding(&run, *finding),
+        };
+        shown.replay = Some(self.case.shrunk_to(&run).command());
+        self.html.map(|path| std::fs::write(path, shown.html())).transpose()?;
+        print!("{shown}");
+        Ok(shown.failure.is_none())
+    }
+}

@@ -1,0 +1,131 @@
+//! Makes each run in a process of its own, and keeps the outcomes in a journal.
+//!
+//! A run that loops or overflows its stack ends only its process. A command that is started again reads the outcomes from the
+//! journal, so it reaches the place of its interruption at once.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Seek, Write};
+use std::num::NonZero;
+use std::os::unix::fs::FileExt;
+use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use rustix::process::Signal;
+use shardforge_core::base::map::stable_hash;
+
+use crate::Fallible;
+use crate::case::{Case, Outcome};
+
+/// The processor seconds after which a run counts as endless.
+const RUN_SECONDS_MAX: u64 = 300;
+
+pub(crate) struct Runner {
+    /// A copy of this program. A build may replace the original during a campaign.
+    program: PathBuf,
+    jobs: NonZero<usize>,
+    /// Each line has the arguments of a run, a tab, and its outcome.
+    journal: File,
+    /// The offsets and lengths of the outcomes in the journal.
+    known: Mutex<BTreeMap<String, (u64, usize)>>,
+}
+
+impl Runner {
+    /// Opens the journal of this build in `folder`.
+    pub(crate) fn open(folder: &Path, jobs: NonZero<usize>) -> Fallible<Self> {
+        let original = std::env::current_exe()?;
+        let build = folder.join(format!("build-{:016x}", stable_hash(&fs::read(&original)?)));
+        fs::create_dir_all(&build).map_err(|error| format!("{}: {error}", folder.display()))?;
+        let program = build.join("campaign");
+        if !program.exists() {
+            let copy = build.join(std::process::id().to_string());
+            fs::copy(original, &copy)?;
+            fs::rename(copy, &program)?;
+        }
+        let journal =
+            File::options().create(true).read(true).append(true).open(build.join("runs.tsv"))?;
+        let (mut known, mut offset) = (BTreeMap::new(), 0);
+        for line in BufReader::new(&journal).split(b'\n') {
+            let line = line?;
+            if let Some((arguments, outcome)) = str::from_utf8(&line).unwrap_or("").split_once('\t')
+            {
+                known.insert(
+                    arguments.to_owned(),
+                    (offset + arguments.len() as u64 + 1, outcome.len()),
+                );
+            }
+            offset += line.len() as u64 + 1;
+        }
+        Ok(Self { program, jobs, journal, known: Mutex::new(known) })
+    }
+
+    fn recorded(&self, arguments: &str) -> Option<Outcome> {
+        let (offset, length) = *self.known.lock().ok()?.get(arguments)?;
+        let mut bytes = vec![0; length];
+        self.journal.read_exact_at(&mut bytes, offset).ok()?;
+        serde_json::from_slice(&bytes).ok()
+    }
+
+    /// Returns the command that makes a run within so many processor seconds.
+    pub(crate) fn replay(&self, case: &Case, seconds: u64) -> Command {
+        let mut command = Command::new(&self.program);
+        command.args(format!("replay {} --limit {seconds}", case.arguments()).split(' '));
+        command.stderr(Stdio::null());
+        command
+    }
+
+    pub(crate) fn run(&self, case: &Case) -> Fallible<Outcome> {
+        self.run_within(case, RUN_SECONDS_MAX)
+    }
+
+    pub(crate) fn run_within(&self, case: &Case, seconds: u64) -> Fallible<Outcome> {
+        let arguments = case.arguments();
+        if let Some(outcome) = self.recorded(&arguments) {
+            return Ok(outcome);
+        }
+        let output = self.replay(case, seconds).arg("--json").output()?;
+        let failed = |what: String| Outcome { failure: Some(what), ..Outcome::default() };
+        let outcome = match output.status.signal().and_then(Signal::from_named_raw) {
+            Some(Signal::XCPU) => Outcome {
+                processor_s: seconds as f64,
+                ..failed(format!("Process: no end within {seconds} processor seconds"))
+            },
+            Some(Signal::INT | Signal::TERM | Signal::KILL | Signal::HUP) => {
+                return Err(format!("the run {arguments} was stopped from outside").into());
+            }
+            _ => serde_json::from_slice(&output.stdout)
+                .unwrap_or_else(|_| failed(format!("Process: ended with {}", output.status))),
+        };
+        // The line break comes first, so that a torn line does not damage the next one.
+        let (json, mut journal) = (serde_json::to_string(&outcome)?, &self.journal);
+        let mut known = self.known.lock().map_err(|_| "a thread has panicked")?;
+        journal.write_all(format!("\n{arguments}\t{json}").as_bytes())?;
+        known.insert(arguments, (journal.stream_position()? - json.len() as u64, json.len()));
+        Ok(outcome)
+    }
+
+    /// Calls `work` for all items, on several threads. The results have the order of the items.
+    pub(crate) fn each<T: Sync, R: Send>(
+        &self,
+        items: &[T],
+        work: impl Fn(&T) -> Fallible<R> + Sync,
+    ) -> Fallible<Vec<R>> {
+        let next = AtomicUsize::new(0);
+        let worker = || -> Fallible<Vec<(usize, R)>> {
+            let positions = std::iter::repeat_with(|| next.fetch_add(1, Relaxed));
+            let stop = |_: &_| next.store(items.len(), Relaxed);
+            let own = positions.take_while(|at| *at < items.len());
+            own.map(|at| Ok((at, work(&items[at]).inspect_err(stop)?))).collect()
+        };
+        std::thread::scope(|scope| {
+            let mut results = BTreeMap::new();
+            for thread in Vec::from_iter((0..self.jobs.get()).map(|_| scope.spawn(worker))) {
+                results.extend(thread.join().map_err(|_| "a thread has panicked")??);
+            }
+            Ok(results.into_values().collect())
+        })
+    }
+}

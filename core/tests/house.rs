@@ -41,6 +41,7 @@ const CRATES: &[(&str, Layers)] = &[
 ];
 
 const KV_LAYERS: Layers = &[
+    ("knob", 0),
     ("step", 1),
     ("storage", 1),
     ("raft", 2),

@@ -14,6 +14,7 @@ pub mod degradation;
 pub mod disk;
 pub mod fault;
 pub mod host;
+pub mod limits;
 pub mod machines;
 pub mod net;
 mod optional_faults;

@@ -20,6 +20,7 @@ use shardforge_core::sql::protocol::{ClientReply, ClientRequest};
 use shardforge_core::storage::port::{ReadReply, StorageEvent};
 
 use crate::host::{Host, Turn};
+use crate::limits::MachineLimits;
 use crate::world::{Event, World};
 
 /// The time of one unit on the fastest machine.
@@ -59,6 +60,7 @@ impl World {
             host.backlog.push_back(input);
             return;
         }
+        let _knobs = MachineLimits::of(&self.limits, id).map(|own| own.knobs.enter());
         let (mut next, mut ready) = (Some(input), VecDeque::new());
         let mut effects = std::mem::take(&mut self.effects);
         while let Some(input) = next.take().or_else(|| ready.pop_front()) {

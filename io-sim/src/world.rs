@@ -29,6 +29,7 @@ use crate::clock::SkewedClock;
 use crate::degradation::Degradation;
 use crate::fault::{Fault, FaultPlan};
 use crate::host::{Host, SYNC_TIME};
+use crate::limits::MachineLimits;
 use crate::net::Net;
 use crate::orders::Orders;
 use crate::recording::Recording;
@@ -53,6 +54,8 @@ pub struct Cluster {
     /// began, and a crashed node stays down for as long as its fault specifies. Without it, computing takes no
     /// time, a flush covers everything written before it ended, and every node restarts after at most a second.
     pub real_times: bool,
+    /// Limits that the machines take in turns. If there are none, they have those of production.
+    pub limits: Vec<MachineLimits>,
 }
 
 impl Cluster {
@@ -60,7 +63,7 @@ impl Cluster {
     pub fn of(nodes: u32) -> Self {
         let mut config = CoreConfig { segment_bytes: 1 << 20, ..CoreConfig::default() };
         config.tuning.sql.default_isolation = Some("serializable".to_owned());
-        Self { nodes, config, faults: Faults::default(), real_times: false }
+        Self { nodes, config, faults: Faults::default(), real_times: false, limits: Vec::new() }
     }
 }
 
@@ -158,6 +161,7 @@ pub struct World {
     pub(crate) packet_rng: Option<Rng>,
     /// See [`Cluster::real_times`].
     pub(crate) real_times: bool,
+    pub(crate) limits: Vec<MachineLimits>,
     /// Whether a panic in a node only ends its process, as in the server. Otherwise it ends the run.
     pub panics_are_crashes: bool,
     /// The number of inputs that nodes handled.
@@ -219,6 +223,7 @@ impl World {
             orders: Orders::new(),
             packet_rng: None,
             real_times: cluster.real_times,
+            limits: cluster.limits.clone(),
             panics_are_crashes: false,
             handled: 0,
             recording: None,
@@ -503,6 +508,10 @@ impl World {
         if host.is_up() || self.now < host.down_until || is_retired {
             return;
         }
+        let _knobs = MachineLimits::of(&self.limits, id).map(|own| {
+            own.settings.iter().for_each(|(set, value)| set(&mut host.config, *value));
+            own.knobs.enter()
+        });
         let image = host.start(self.now, seed);
         let life = host.life;
         self.note(format_args!("{id} starts, incarnation {life}"));

@@ -72,6 +72,8 @@ pub enum Extra {
     Vectors,
     /// Large objects.
     Blobs,
+    /// No clients of its own. Timeouts and sizes differ from those of production.
+    Limits,
 }
 
 /// The extra workloads and faults of a run.
@@ -153,6 +155,7 @@ impl Extra {
         Self::Tpcc,
         Self::Vectors,
         Self::Blobs,
+        Self::Limits,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -183,6 +186,7 @@ impl Extra {
             Self::Online => Some("online builds"),
             Self::Partitions => Some("partitioned tables"),
             Self::Tpcc => Some("tpcc"),
+            Self::Limits => Some("limits"),
             Self::Vectors => Some("vector indexes"),
         }
     }
@@ -193,6 +197,7 @@ impl Extra {
             Self::Schema | Self::Shards => 0.5,
             Self::Topology | Self::Light | Self::Dependents | Self::Operators | Self::Online => 0.2,
             Self::Blobs => 0.1,
+            Self::Limits => 0.75,
             Self::Splits | Self::Stale | Self::Api => 0.3,
             Self::Partitions | Self::Tpcc => 0.2,
             Self::Vectors => 0.1,

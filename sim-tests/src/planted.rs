@@ -120,6 +120,8 @@ pub const BUGS: &[Bug] = &[
     may(120, "a locked row gets the large value of an older version"),
     may(121, "a deleted row stays in its column block"),
     may(130, "an old reader of a vector index uses the points of newer rows"),
+    may(170, "a refresh does not search the spans beyond its limit"),
+    may(171, "a shortened list of the catalog's changes counts as complete"),
     may(15, "a read after a pause does not look at the lease again"),
     may(21, "scanned ranges are not validated"),
     may(22, "some write-write conflicts are ignored"),

@@ -69,6 +69,8 @@ pub struct Run {
     pub nodes: Option<u32>,
     /// Positions of the faults that are left out.
     pub skipped: BTreeSet<usize>,
+    /// The names of the limits that are not drawn. [`crate::limits::drawn_limits`] lists the others.
+    pub default_limits: BTreeSet<String>,
 }
 
 impl Run {
@@ -88,6 +90,7 @@ impl Run {
             application: None,
             nodes: None,
             skipped: BTreeSet::new(),
+            default_limits: BTreeSet::new(),
         }
     }
 
@@ -177,7 +180,7 @@ pub fn run(run: &Run) -> Result<Report, Box<Finding>> {
             ..report
         }),
         Err(violation) => Err(Box::new(Finding {
-            violation,
+            violation: crate::limits::reported(run, violation),
             classes: plan.classes,
             heard: judge.heard(),
             at: world.now(),

@@ -18,8 +18,8 @@ pub(crate) fn make(run: &Run) -> (Cluster, FaultPlan) {
     let faults = Faults::with_bug(run.bug);
     let mut cluster = Cluster { faults, ..Cluster::of(nodes) };
     cluster.config.lease_reads = rng.chance(0.8);
-    // The row cache would hide most planted bugs: they need reads that wait for the store.
-    if run.bug.is_some() || Rng::stream(run.seed, "row cache").chance(0.5) {
+    // The row cache hides the bugs that need a read which waits for the store.
+    if Rng::stream(run.seed, "row cache").chance(0.5) {
         cluster.config.row_cache_bytes = 0;
     } else if Rng::stream(run.seed, "small row cache").chance(0.3) {
         cluster.config.row_cache_bytes = 64 << 10;
@@ -46,6 +46,7 @@ pub(crate) fn make(run: &Run) -> (Cluster, FaultPlan) {
         add_extras(run, &ids, &mut cluster, &mut plan);
     }
     adapt(run, &ids, &mut cluster, &mut plan);
+    crate::limits::apply(run, &mut cluster, &mut plan);
     (cluster, plan)
 }
 

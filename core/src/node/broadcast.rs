@@ -2,15 +2,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use super::message::PeerMessage;
 use super::shared::Shared;
 use shardforge_base::id::NodeId;
+use shardforge_kv::knob;
 use shardforge_kv::step::channel::oneshot;
-
-/// How long to wait for the other nodes.
-const PEERS_WAIT: Duration = Duration::from_millis(500);
 
 /// The questions of one kind that are not answered yet.
 #[derive(Default)]
@@ -38,7 +35,7 @@ impl<T> Questions<T> {
             shared.send(*node, &question(id));
             receivers.push(receiver);
         }
-        let (until, mut answers) = (shared.step.now().mono + PEERS_WAIT, Vec::new());
+        let (until, mut answers) = (shared.step.now().mono + knob::broadcast_wait(), Vec::new());
         for receiver in receivers {
             answers.extend(shared.step.timeout_at(until, receiver).await.ok().and_then(Result::ok));
         }

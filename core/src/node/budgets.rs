@@ -5,19 +5,11 @@
 
 use std::cmp::Reverse;
 use std::rc::Rc;
-use std::time::Duration;
 
 use super::host::ShardHost;
 use super::shared::Shared;
+use shardforge_kv::knob;
 use shardforge_kv::raft::LogBudget;
-
-const CHECK_EVERY: Duration = Duration::from_millis(200);
-/// All logs of a node together may be as large as those of so many groups at their limits.
-const FULL_LOGS_MAX: usize = 4;
-/// A replica may grow by this factor between two checks.
-const GROWTH: usize = 4;
-/// What an empty cache or log needs, in bytes.
-const NEED_BYTES_MIN: usize = 256 << 10;
 
 /// Divides `total` among needs. What remains beyond all needs is divided evenly.
 fn fair_shares(total: usize, needs: &[usize]) -> Vec<usize> {
@@ -32,14 +24,17 @@ fn fair_shares(total: usize, needs: &[usize]) -> Vec<usize> {
 }
 
 fn needs(hosts: &[Rc<ShardHost>], used: impl Fn(&ShardHost) -> usize) -> Vec<usize> {
-    hosts.iter().map(|host| (GROWTH * used(host)).max(NEED_BYTES_MIN)).collect()
+    hosts
+        .iter()
+        .map(|host| (knob::budget_growth() * used(host)).max(knob::budget_need_bytes_min()))
+        .collect()
 }
 
 /// Runs until the node halts.
 pub(super) async fn enforce(shared: Rc<Shared>) {
     let mut last = shared.step.now().mono;
     loop {
-        shared.step.sleep(CHECK_EVERY).await;
+        shared.step.sleep(knob::budget_check_every()).await;
         let is_due = shared.tuning.borrow().flush_every <= shared.step.now().mono.since(last);
         if is_due {
             last = shared.step.now().mono;
@@ -62,8 +57,8 @@ fn divide_logs(shared: &Shared, hosts: &[Rc<ShardHost>]) {
     let config = &shared.config;
     let sending = hosts.iter().filter(|host| host.group.has_transfers()).count();
     let needs = needs(hosts, |host| host.group.log_bytes());
-    let kept = fair_shares(FULL_LOGS_MAX * config.log_keep_bytes, &needs);
-    let held = fair_shares(FULL_LOGS_MAX * config.log_memory_bytes, &needs);
+    let kept = fair_shares(knob::budget_full_logs_max() * config.log_keep_bytes, &needs);
+    let held = fair_shares(knob::budget_full_logs_max() * config.log_memory_bytes, &needs);
     for ((host, kept), held) in hosts.iter().zip(kept).zip(held) {
         host.group.set_budget(LogBudget {
             keep_bytes: kept.min(config.log_keep_bytes),
@@ -78,13 +73,13 @@ fn divide_logs(shared: &Shared, hosts: &[Rc<ShardHost>]) {
 fn flush(shared: &Shared, mut hosts: Vec<Rc<ShardHost>>, is_due: bool) {
     let bytes_max = shared.config.log_flush_bytes;
     let mut all_bytes: usize = hosts.iter().map(|host| host.unflushed_bytes()).sum();
-    if FULL_LOGS_MAX * bytes_max < all_bytes {
+    if knob::budget_full_logs_max() * bytes_max < all_bytes {
         hosts.sort_by_cached_key(|host| Reverse(host.unflushed_bytes()));
     }
     for host in hosts {
         let (entries, bytes) = (host.unflushed_entries(), host.unflushed_bytes());
         let is_long = bytes_max < bytes
-            || FULL_LOGS_MAX * bytes_max < all_bytes
+            || knob::budget_full_logs_max() * bytes_max < all_bytes
             || shared.tuning.borrow().log_flush_entries < entries;
         if is_long {
             all_bytes -= bytes;

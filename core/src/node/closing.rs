@@ -9,15 +9,16 @@ use super::message::{ClosedReport, PeerMessage};
 use super::shared::Shared;
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::NodeId;
+use shardforge_kv::knob;
 use shardforge_kv::replica::error::ReplicaError;
 use shardforge_kv::replica::request::{ShardRequest, ShardResponse};
 use shardforge_kv::txn::source::TxnSource;
-use shardforge_kv::txn::stale::{CLOSE_EVERY, ReadableShards};
+use shardforge_kv::txn::stale::ReadableShards;
 
 /// Runs until the node halts. The only node of a cluster closes nothing, because it always has a majority.
 pub(super) async fn run(shared: Rc<Shared>) {
     loop {
-        shared.step.sleep(CLOSE_EVERY).await;
+        shared.step.sleep(knob::close_every()).await;
         let peers: Vec<NodeId> = shared.membership.borrow().peers.keys().copied().collect();
         let Some(source) = shared.txns.borrow().clone() else { continue };
         if !peers.is_empty() && ClusterVersion::SPLITS <= shared.topology().version {

@@ -9,7 +9,6 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -19,16 +18,13 @@ use shardforge_base::id::{IndexId, SYSTEM_SHARD, ShardId, TableId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
+use shardforge_kv::knob;
 use shardforge_kv::replica::ports::StoreHandle;
 use shardforge_kv::replica::spill::MARKERS;
 use shardforge_kv::storage::port::{Family, ReadReply, ReadRequest, StorageError};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::store::large_object::LARGE_OBJECT_TABLES;
-
-/// Longest interval between two comparisons.
-const EVERY_MAX: Duration = Duration::from_secs(60);
-const EVERY_MIN: Duration = Duration::from_secs(1);
 
 /// A table or index in a shard.
 type Place = (ShardId, TableId, IndexId);
@@ -51,9 +47,9 @@ impl MissingPlaces {
     pub(super) async fn check(&self, shared: &Shared, expired: Timestamp) -> Result<(), TxnError> {
         let now = shared.step.now().mono;
         let every = if shared.recovery.needs_space.get() {
-            EVERY_MIN
+            knob::dropped_every_min()
         } else {
-            shared.config.versions_ttl.clamp(EVERY_MIN, EVERY_MAX)
+            shared.config.versions_ttl.clamp(knob::dropped_every_min(), knob::dropped_every_max())
         };
         if now.since(self.last.get()) < every || !shared.serving.get() {
             return Ok(());

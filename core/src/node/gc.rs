@@ -5,23 +5,17 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use super::dropped_tables::MissingPlaces;
 use super::host::ShardHost;
 use super::shared::Shared;
 use shardforge_base::key::{HashRange, Key, Span};
+use shardforge_kv::knob;
 use shardforge_kv::replica::ports::StoreHandle;
 use shardforge_kv::replica::request::Horizon;
 use shardforge_kv::storage::port::{Collected, Family};
 use shardforge_kv::storage::port::{Collection, StorageEffect, StorageEvent};
 use shardforge_kv::txn::error::TxnError;
-
-/// Pause between two steps, so that flushes and snapshots do not wait.
-const PAUSE: Duration = Duration::from_millis(5);
-
-/// VACUUM writes a store anew if the removed versions are larger than this part of the others.
-const GARBAGE_SHARE: u64 = 4;
 
 /// Starts the periodic work. At most one report and one removal for each store are in progress.
 #[derive(Default)]
@@ -99,7 +93,8 @@ async fn clean(shared: Rc<Shared>, host: Rc<ShardHost>, first: Collection) {
     }
     let condition = &host.store.condition;
     condition.has_garbage.set(true);
-    if store_bytes.is_some_and(|kept| kept / GARBAGE_SHARE < condition.removed_bytes.get())
+    if store_bytes
+        .is_some_and(|kept| kept / knob::gc_garbage_share() < condition.removed_bytes.get())
         && host.store.perform(StorageEffect::Compact).await.is_ok()
     {
         condition.removed_bytes.set(0);
@@ -163,6 +158,6 @@ async fn remove(shared: &Shared, host: &ShardHost, mut task: Collection) -> Opti
             Some(rest) => task.span = rest,
             None => return Some(all),
         }
-        shared.step.sleep(PAUSE).await;
+        shared.step.sleep(knob::gc_pause()).await;
     }
 }

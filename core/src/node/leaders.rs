@@ -6,7 +6,6 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use super::effect::LogLevel;
 use super::host::ShardHost;
@@ -15,15 +14,13 @@ use super::moves::is_fit;
 use super::shared::Shared;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_base::time::Mono;
+use shardforge_kv::knob;
 use shardforge_kv::recovery::health::{HealthReport, SpaceLevel};
 
-/// Leaders move to a node that has been the right one for so long.
-const PATIENCE: Duration = Duration::from_secs(3);
 /// Another node must begin so many times the transactions of the leader's node.
 const RATE_FACTOR: u64 = 2;
 /// It must also begin so many more in a second. Background tasks begin some, too.
 const RATE_MARGIN: u64 = 20;
-const RATE_WINDOW: Duration = Duration::from_secs(1);
 
 /// What this node has found out about leaders and load.
 #[derive(Default)]
@@ -71,7 +68,7 @@ pub(super) fn check(shared: &Rc<Shared>) {
     let Some(source) = shared.txns.borrow().clone() else { return };
     let (now, leaders) = (shared.step.now().mono, &shared.leaders);
     let (began, before) = leaders.window.get();
-    if RATE_WINDOW <= now.since(began) {
+    if knob::leader_rate_window() <= now.since(began) {
         let ms = u64::try_from(now.since(began).as_millis()).unwrap_or(u64::MAX);
         leaders.rate.set((source.begun() - before).saturating_mul(1_000) / ms);
         leaders.window.set((now, source.begun()));
@@ -80,7 +77,9 @@ pub(super) fn check(shared: &Rc<Shared>) {
     let home = shared.host(SYSTEM_SHARD).filter(|_| is_on).and_then(|system| home(shared, &system));
     let since = leaders.home.get().filter(|(known, _)| Some(*known) == home).map(|(_, at)| at);
     leaders.home.set(home.map(|home| (home, since.unwrap_or(now))));
-    let Some(home) = home.filter(|_| since.is_some_and(|at| PATIENCE <= now.since(at))) else {
+    let Some(home) =
+        home.filter(|_| since.is_some_and(|at| knob::leader_move_after() <= now.since(at)))
+    else {
         return;
     };
     for host in shared.all_hosts() {

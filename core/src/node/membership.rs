@@ -21,8 +21,8 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{ClusterId, NodeId};
 use shardforge_base::time::Mono;
+use shardforge_kv::knob;
 use shardforge_kv::recovery::breaker::CircuitBreaker;
-use shardforge_kv::shard::placement::LIVE_SILENCE_MAX;
 use shardforge_kv::shard::topology::{FACTOR_MAX, Member, NodeState, Topology};
 use shardforge_kv::storage::log::LogRecord;
 use shardforge_sql::protocol::ScramVerifier;
@@ -153,7 +153,8 @@ impl Membership {
 
     /// Returns the nodes that should get a `Hello`.
     pub(super) fn to_greet(&self, now: Mono) -> Vec<NodeId> {
-        let is_alone = self.peers.values().all(|peer| LIVE_SILENCE_MAX <= peer.silence(now));
+        let is_alone =
+            self.peers.values().all(|peer| knob::live_silence_max() <= peer.silence(now));
         let is_due = |hello: &Hello| if self.cluster.is_some() { is_alone } else { !hello.empty };
         let due = self.peers.iter().filter(|(_, peer)| peer.hello.as_ref().is_none_or(is_due));
         due.map(|(id, _)| *id).collect()

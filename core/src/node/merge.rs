@@ -9,7 +9,6 @@
 //! durable state, so it is repeated after any failure.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use super::effect::LogLevel;
 use super::host::ShardHost;
@@ -19,8 +18,8 @@ use super::wiring::store::OutboxStore;
 use super::{leaders, moves, new_shards, replicas, topology};
 use shardforge_base::bug;
 use shardforge_base::key::{HashRange, Key, Span};
-use shardforge_base::limit;
 use shardforge_base::time::Mono;
+use shardforge_kv::knob;
 use shardforge_kv::replica::machine::{Freeze, Machine};
 use shardforge_kv::replica::ports::StoreHandle;
 use shardforge_kv::shard::merge::Merge;
@@ -29,14 +28,6 @@ use shardforge_kv::storage::garbage::belongs_to;
 use shardforge_kv::storage::port::{
     Family, ReadReply, ReadRequest, StorageError, WriteBatch, WriteOp,
 };
-
-const POLL_EVERY: Duration = Duration::from_millis(10);
-/// The pause after a failure.
-const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// How long a merge may wait for its preconditions. Its shards serve meanwhile.
-const PREPARATION_MAX: Duration = Duration::from_secs(15);
-/// How long a shard may be frozen without a decision. Other nodes than the leader wait so much longer for the preconditions.
-const FREEZE_MAX: Duration = Duration::from_secs(1);
 
 /// The obstacle of a shard for which [`Machine::has_spills`] holds.
 pub(super) const HAS_SPILLS: &str = "a large or prepared transaction has written there; its record remains for `storage.gc_ttl_sec` after its end, or until VACUUM";
@@ -78,7 +69,7 @@ pub(super) fn check(shared: &Rc<Shared>) {
             for merge in merges {
                 advance(&shared, merge, &mut waiting).await;
             }
-            shared.step.sleep(POLL_EVERY).await;
+            shared.step.sleep(knob::merge_poll_every()).await;
         }
         shared.replicas.is_merging.set(false);
     });
@@ -136,7 +127,7 @@ async fn advance(shared: &Rc<Shared>, merge: Merge, waiting: &mut Option<Waiting
     } else if topology.merges.is_cancelled(merge) {
         for host in own().filter(|host| freeze_of(host, merge).is_some()) {
             // The next round tries again.
-            let _ = shared.step.timeout(RETRY_AFTER, host.replica.thaw(merge)).await;
+            let _ = shared.step.timeout(knob::merge_retry_after(), host.replica.thaw(merge)).await;
         }
     }
 }
@@ -148,14 +139,14 @@ fn prepare(
     waiting: &Waiting,
 ) -> Option<Result<(), &'static str>> {
     let (merge, now) = (waiting.merge, shared.step.now().mono);
-    let mut patience = PREPARATION_MAX + FREEZE_MAX;
+    let mut patience = knob::merge_preparation_max() + knob::merge_freeze_max();
     let is_settled = |id| topology.shards.get(&id).is_some_and(|record| record.moving.is_none());
     let obstacle = match parents(shared, merge) {
         _ if !merge.ids().into_iter().all(is_settled) => {
             "their replicas have not moved to the same nodes in time"
         }
         Some(parents) if parents.iter().all(|parent| parent.group.leads().is_some()) => {
-            patience = PREPARATION_MAX;
+            patience = knob::merge_preparation_max();
             match freeze(shared, &parents, merge) {
                 Readiness::Ready => return Some(Ok(())),
                 Readiness::Impossible(obstacle) => return Some(Err(obstacle)),
@@ -168,7 +159,7 @@ fn prepare(
         }
     };
     let is_late = patience <= now.since(waiting.since)
-        || waiting.frozen_since.is_some_and(|since| FREEZE_MAX <= now.since(since));
+        || waiting.frozen_since.is_some_and(|since| knob::merge_freeze_max() <= now.since(since));
     is_late.then_some(Err(obstacle))
 }
 
@@ -227,7 +218,7 @@ async fn conclude(shared: &Rc<Shared>, merge: Merge, outcome: Result<(), &str>) 
         Ok(())
     };
     if topology::edit(shared, change).await.is_err() {
-        return shared.step.sleep(RETRY_AFTER).await;
+        return shared.step.sleep(knob::merge_retry_after()).await;
     }
     let (topology, [low, high]) = (shared.topology(), merge.ids());
     if let Err(obstacle) = outcome
@@ -264,7 +255,7 @@ async fn create_child(shared: &Rc<Shared>, merge: Merge) {
         shared
             .log(LogLevel::Warn, format!("{child}: cannot copy the rows of its parents: {error}"));
         replicas::drop_store(shared, child).await;
-        shared.step.sleep(RETRY_AFTER).await;
+        shared.step.sleep(knob::merge_retry_after()).await;
     } else if let Some((host, term)) = new_shards::open(shared, child, members).await {
         host.replica.succeed(parents.each_ref().map(|parent| &*parent.replica), term);
         if parents[0].group.leads().is_some() {
@@ -310,7 +301,7 @@ async fn copy_versions(
     let mut next = Some(Key::MIN);
     while let Some(start) = next {
         let span = Span { start, end: Key::from(vec![0xff; 8]) };
-        let (rows_max, bytes_max) = (limit::SCAN_ROWS_MAX, limit::SCAN_BYTES_MAX);
+        let (rows_max, bytes_max) = (knob::scan_rows_max(), knob::scan_bytes_max());
         let reply = from.read(ReadRequest::Scan { family, span, rows_max, bytes_max }).await?;
         let ReadReply::Pairs { pairs, resume } = reply else { return Err(StorageError::Missing) };
         let own = pairs.into_iter().filter(|(key, value)| belongs_to(hashes, key, value));

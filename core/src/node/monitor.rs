@@ -16,18 +16,14 @@ use shardforge_base::bug;
 use shardforge_base::id::NodeId;
 use shardforge_base::id::SYSTEM_SHARD;
 use shardforge_base::time::Mono;
+use shardforge_kv::knob;
 use shardforge_kv::recovery::coordinator::{RecoveryAction, RecoveryCoordinator};
 use shardforge_kv::recovery::error::{Problem, RecoveryStrategy};
-use shardforge_kv::recovery::health::{HEALTH_EVERY, HealthChecker, HealthReport, SpaceLevel};
+use shardforge_kv::recovery::health::{HealthChecker, HealthReport, SpaceLevel};
 use shardforge_kv::shard::topology::Topology;
 use shardforge_kv::step::Mutex;
 use shardforge_kv::storage::port::{StorageEffect, StorageError, StorageEvent};
 use shardforge_sql::session::majority::no_majority;
-
-/// A follower that lacks more committed entries does not get the leadership.
-const LAG_MAX: u64 = 64;
-/// For so long after a disk was full, space is freed at once until all disks are below the first watermark.
-const SPACE_RECOVERY: Duration = Duration::from_secs(60);
 
 /// The alarm lasts so long after the last panic of a statement.
 const PANIC_ALARM: std::time::Duration = std::time::Duration::from_secs(600);
@@ -178,7 +174,7 @@ fn update_service(shared: &Shared, lacks_majority: bool) {
 fn examine_peers(shared: &Shared, topology: &Topology, problems: &mut Problems) {
     let now = shared.step.now().mono;
     for (id, peer) in &mut shared.membership.borrow_mut().peers {
-        if peer.heard.is_none_or(|at| 2 * HEALTH_EVERY < now.since(at)) {
+        if peer.heard.is_none_or(|at| 2 * knob::health_every() < now.since(at)) {
             peer.breaker.failed(now);
         }
         let address = &peer.member.peer_addr;
@@ -262,7 +258,7 @@ fn examine_disks(shared: &Shared, topology: &Topology, problems: &mut Problems) 
     );
     let (now, recovers_until) = (shared.step.now().mono, &shared.recovery.recovers_until);
     if !full.is_empty() {
-        recovers_until.set(now + SPACE_RECOVERY);
+        recovers_until.set(now + knob::space_recovery());
     }
     let is_low = !full.is_empty() || others.iter().any(|(_, level)| *level == SpaceLevel::Low);
     shared.recovery.needs_space.set(is_low && now < recovers_until.get());
@@ -332,7 +328,7 @@ fn better_leader(shared: &Shared, host: &ShardHost) -> Option<(NodeId, &'static 
         };
         let status = host.group.status();
         let matched = status.matching.get(&id).copied().flatten().filter(|at| at.term == term)?;
-        (status.committed?.index <= matched.index + LAG_MAX).then_some((
+        (status.committed?.index <= matched.index + knob::successor_lag_max()).then_some((
             (peer.space, peer.was_slow),
             id,
             reason,

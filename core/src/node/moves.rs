@@ -12,15 +12,11 @@ use super::message::{PeerMessage, ReplicaOrder};
 use super::shared::Shared;
 use super::{leaders, topology};
 use shardforge_base::id::{NodeId, SYSTEM_SHARD};
+use shardforge_kv::knob;
 use shardforge_kv::raft::Progress;
 use shardforge_kv::recovery::health::SpaceLevel;
-use shardforge_kv::shard::placement::{LIVE_SILENCE_MAX, NodeReports, decide};
+use shardforge_kv::shard::placement::{NodeReports, decide};
 use shardforge_kv::shard::topology::{ShardRecord, Topology};
-
-/// Time limit of one change of the members. The leader may have lost its majority.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Steps without a wait. A move has at most seven.
-const STEPS_MAX: usize = 16;
 
 /// Returns what this node and the others have reported.
 pub(super) fn reports(shared: &Shared) -> NodeReports {
@@ -28,7 +24,7 @@ pub(super) fn reports(shared: &Shared) -> NodeReports {
     let mut reports = NodeReports::default();
     for (id, peer) in &shared.membership.borrow().peers {
         let silence = peer.silence(now);
-        if peer.heard.is_some() || LIVE_SILENCE_MAX <= silence {
+        if peer.heard.is_some() || knob::live_silence_max() <= silence {
             reports.silence.insert(*id, silence);
         }
     }
@@ -74,7 +70,7 @@ pub(super) fn check(shared: &Rc<Shared>) {
         if is_due && !host.moving.replace(true) {
             let shared = Rc::clone(shared);
             shared.step.clone().spawn_detached(async move {
-                for _ in 0..STEPS_MAX {
+                for _ in 0..knob::move_steps_max() {
                     // The next check tries again.
                     let Some(()) = step(&shared, &host).await else { break };
                 }
@@ -132,7 +128,7 @@ async fn step(shared: &Rc<Shared>, host: &Rc<ShardHost>) -> Option<()> {
         }
         Progress::Change(change) => {
             let changed = host.group.change_members((term, host.group.members().position), change);
-            shared.step.timeout(CHANGE_TIMEOUT, changed).await.ok()?.ok()?;
+            shared.step.timeout(knob::move_change_timeout(), changed).await.ok()?.ok()?;
             send_orders(shared, host);
             Some(())
         }

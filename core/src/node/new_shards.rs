@@ -11,13 +11,10 @@ use super::host::{self, ShardHost};
 use super::shared::Shared;
 use shardforge_base::bug;
 use shardforge_base::id::{NodeId, ShardId};
+use shardforge_kv::knob;
 use shardforge_kv::raft::{Ballot, Membership, RecoveredLog, ReplicaRecord, StoredMembership};
 use shardforge_kv::storage::log::LogRecord;
 
-/// Election timeouts for which only the leader of the parent tries to lead a child, because it has the locks.
-const HEAD_START: u32 = 5;
-/// How long the leader waits for a minority that has not created the children yet.
-const MINORITY_WAIT: Duration = Duration::from_secs(3);
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
 /// Opens a child whose store is durable. Its log continues after the position of `members`. Returns the replica and its term,
@@ -39,7 +36,8 @@ pub(super) async fn open(
     shared.persist(child, vec![LogRecord::Vote(record.with_vote(vote))]).await;
     let log =
         RecoveredLog { vote: Some(vote), purged: Some(at), record, ..RecoveredLog::default() };
-    let head_start = Duration::from_millis(shared.config.election_timeout_ms) * HEAD_START;
+    let head_start =
+        Duration::from_millis(shared.config.election_timeout_ms) * knob::child_head_start();
     let opened = host::open(shared, child, log, Some(head_start)).await;
     Some((opened.map_err(|reason| shared.halt(reason)).ok()?, vote.term))
 }
@@ -50,7 +48,7 @@ pub(super) async fn await_majority(
     members: &Membership,
     children: &[ShardId],
 ) -> bool {
-    let until = shared.step.now().mono + MINORITY_WAIT;
+    let until = shared.step.now().mono + knob::child_minority_wait();
     loop {
         let (done, awaited): (Vec<NodeId>, Vec<NodeId>) =
             members.members.keys().partition(|node| has_all(shared, **node, children));

@@ -23,9 +23,9 @@ use crate::api::server::ApiServer;
 use shardforge_base::id::SYSTEM_SHARD;
 use shardforge_base::id::{NodeId, SessionId, ShardId};
 use shardforge_base::key::HashRange;
-use shardforge_base::limit;
 use shardforge_base::rng::Rng;
 use shardforge_base::time::{Deadline, Mono, Now};
+use shardforge_kv::knob;
 use shardforge_kv::raft::RaftStatus;
 use shardforge_kv::replica::replica::Replica;
 use shardforge_kv::shard::topology::Topology;
@@ -114,8 +114,8 @@ impl Node {
             let in_background = matches!(input, Input::BackgroundTurn);
             self.route(now, input);
             let outcome = match in_background {
-                true => self.stepper.run_background(now, limit::STEP_POLLS_MAX),
-                false => self.stepper.run_until_stalled(now, limit::STEP_POLLS_MAX),
+                true => self.stepper.run_background(now, knob::step_polls_max()),
+                false => self.stepper.run_until_stalled(now, knob::step_polls_max()),
             };
             self.more = outcome.more;
             self.flush(now);

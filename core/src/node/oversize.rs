@@ -1,7 +1,6 @@
 //! Begins the split of a shard that has too many bytes or commits. Its leader chooses the border.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use super::admin::refused;
 use super::effect::LogLevel;
@@ -12,13 +11,11 @@ use shardforge_base::error::SqlError;
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::HashRange;
+use shardforge_kv::knob;
 use shardforge_kv::shard::map::DATA_SHARDS_MAX;
 use shardforge_kv::shard::split::{Split, even_border};
 use shardforge_kv::shard::topology::{NodeState, Topology};
 
-const CHECK_EVERY: Duration = Duration::from_secs(2);
-/// The commits of so many checks decide.
-const LOAD_CHECKS: u64 = 5;
 /// The borders of a shard without one are searched again when it has grown by one part in so many.
 const GROWTH_SHARE: u64 = 4;
 
@@ -26,9 +23,9 @@ const GROWTH_SHARE: u64 = 4;
 pub(super) async fn watch(shared: Rc<Shared>) {
     let mut since = shared.step.now().mono;
     for round in 1_u64.. {
-        shared.step.sleep(CHECK_EVERY).await;
+        shared.step.sleep(knob::split_check_every()).await;
         let hosts = shared.all_hosts();
-        if round.is_multiple_of(LOAD_CHECKS) {
+        if round.is_multiple_of(knob::split_load_checks()) {
             let now = shared.step.now().mono;
             let seconds = now.since(std::mem::replace(&mut since, now)).as_secs();
             for (shard, border) in busy_shards(&shared, &hosts, seconds) {

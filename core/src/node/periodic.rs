@@ -1,7 +1,6 @@
 //! Periodic tasks of a node: introduce itself to other nodes, send heartbeats, flush stores.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use super::effect::LogLevel;
 use super::gc::Collector;
@@ -10,9 +9,7 @@ use super::shared::Shared;
 use super::{budgets, fences, join, leaders, monitor, moves, topology};
 use super::{closing, merge, oversize, quiet, split, undersize};
 use shardforge_base::id::NodeId;
-use shardforge_kv::recovery::health::HEALTH_EVERY;
-
-const HELLO_EVERY: Duration = Duration::from_millis(200);
+use shardforge_kv::knob;
 
 /// Starts the tasks. They run until the node halts.
 pub(super) fn start(shared: &Rc<Shared>) {
@@ -38,7 +35,7 @@ async fn send_hellos(shared: Rc<Shared>) {
         addresses.iter().for_each(|address| shared.probe(address, &hello));
         silent.into_iter().for_each(|node| shared.send(node, &hello));
         join::apply(&shared);
-        shared.step.sleep(HELLO_EVERY).await;
+        shared.step.sleep(knob::hello_every()).await;
     }
 }
 
@@ -64,7 +61,7 @@ async fn send_heartbeats(shared: Rc<Shared>) {
             moves::check(&shared);
             leaders::check(&shared);
         }
-        shared.step.sleep(HEALTH_EVERY).await;
+        shared.step.sleep(knob::health_every()).await;
     }
 }
 

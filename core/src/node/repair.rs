@@ -24,17 +24,13 @@ use super::wiring::snapshot::Sink;
 use shardforge_base::bug;
 use shardforge_base::id::{Incarnation, NodeId, ShardId};
 use shardforge_base::time::Mono;
+use shardforge_kv::knob;
 use shardforge_kv::raft::{SnapshotError, SnapshotMeta, StateMachine};
 use shardforge_kv::step::channel::{oneshot, watch};
 
-const ASK_AGAIN: Duration = Duration::from_millis(300);
-const ASKS_FIRST: u32 = 10;
 /// Each timeout doubles the wait for a chunk, because the source may limit its rate. The longest wait is 192 seconds.
 const DOUBLINGS_MAX: u32 = 6;
-/// Time for which a source keeps an unused snapshot, and in which the own log must reach the copy.
-const WAIT_MAX: Duration = Duration::from_secs(10);
 const POLL_EVERY: Duration = Duration::from_millis(10);
-const REPLAY_BYTES: usize = 64 << 10;
 
 /// Identifies a chunk of a copy.
 #[derive(
@@ -92,7 +88,7 @@ async fn send_copy(
         );
         while *requests.borrow_and_update() == at {
             shared.send(to, &message);
-            shared.step.timeout(WAIT_MAX, requests.changed()).await.ok()?.ok()?;
+            shared.step.timeout(knob::repair_wait_max(), requests.changed()).await.ok()?.ok()?;
         }
         at.number += 1;
     }
@@ -143,11 +139,11 @@ async fn fetch(
     at: CopyPosition,
 ) -> Result<CopyChunk, SnapshotError> {
     let awaited = &shared.recovery.repairs.awaited;
-    for _ in 0..ASKS_FIRST << host.repair_timeouts.get().min(DOUBLINGS_MAX) {
+    for _ in 0..knob::repair_asks_first() << host.repair_timeouts.get().min(DOUBLINGS_MAX) {
         let (sender, chunk) = oneshot::channel();
         awaited.borrow_mut().insert(at, sender);
         shared.send(source, &PeerMessage::CopyWanted(at));
-        if let Ok(Ok(chunk)) = shared.step.timeout(ASK_AGAIN, chunk).await {
+        if let Ok(Ok(chunk)) = shared.step.timeout(knob::repair_ask_again(), chunk).await {
             return Ok(chunk);
         }
     }
@@ -182,7 +178,7 @@ async fn repair(shared: &Shared, host: &ShardHost, source: NodeId) -> Result<(),
         at.number += 1;
         chunk = fetch(shared, host, source, at).await?.1;
     }
-    let until = shared.step.now().mono + WAIT_MAX;
+    let until = shared.step.now().mono + knob::repair_wait_max();
     while host.flushing.get() || host.group.applied().min(host.group.persisted()) < last {
         require(shared.step.now().mono < until, "the own log is behind it")?;
         shared.step.sleep(POLL_EVERY).await;
@@ -197,7 +193,9 @@ async fn repair(shared: &Shared, host: &ShardHost, source: NodeId) -> Result<(),
         if let Some(end) = machine.busy() {
             let _ = end.await;
         }
-        let entries = host.group.applied_after(machine.machine.applied().position, REPLAY_BYTES);
+        let entries = host
+            .group
+            .applied_after(machine.machine.applied().position, knob::repair_replay_bytes());
         require(!entries.is_empty(), "the entries after it are purged")?;
         machine.write(&entries);
     }

@@ -24,6 +24,7 @@ use shardforge_base::id::{NodeId, ShardId, Token};
 use shardforge_base::key::HashRange;
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
+use shardforge_kv::knob;
 use shardforge_kv::recovery::health::{HealthChecker, ReplicaHealth};
 use shardforge_kv::replica::command::ScrubOrder;
 use shardforge_kv::replica::request::RequestBody;
@@ -32,11 +33,6 @@ use shardforge_kv::storage::garbage::RowChecksum;
 use shardforge_kv::storage::port::{StorageEffect, StorageEvent};
 use shardforge_kv::txn::source::TxnSource;
 
-/// A node reads one chunk in each pause, for all shards together: 2.5 MB/s.
-const CHUNK_BYTES: usize = 64 << 10;
-const PAUSE: Duration = Duration::from_millis(25);
-/// The first scrub after a start, so that a node that restarts daily has one too.
-const FIRST_AFTER: Duration = Duration::from_hours(1);
 /// Time for a replica to begin a scrub that an operator waits for.
 const BEGIN_WAIT: Duration = Duration::from_secs(5);
 /// How often the check of a shard that moves or splits is repeated.
@@ -121,12 +117,12 @@ impl Scrubber {
         loop {
             if !is_urgent {
                 let _turn = self.pace.lock().await;
-                self.step.sleep(PAUSE).await;
+                self.step.sleep(knob::scrub_pause()).await;
             }
             let asked = store.outbox.ask(|token| StorageEffect::ReadSnapshotChunk {
                 token,
                 snapshot: pin.1,
-                bytes_max: CHUNK_BYTES,
+                bytes_max: knob::scrub_chunk_bytes(),
             });
             let Ok(StorageEvent::SnapshotChunk(_, Ok(pairs))) = asked.await else { return None };
             if pairs.is_empty() {
@@ -151,8 +147,10 @@ pub(super) fn schedule(shared: &Shared, host: &ShardHost) {
     if scrubber.is_running() {
         scrubber.last.set(Some(now));
     }
-    let due =
-        scrubber.last.get().map_or(scrubber.opened + every.min(FIRST_AFTER), |last| last + every);
+    let due = scrubber
+        .last
+        .get()
+        .map_or(scrubber.opened + every.min(knob::scrub_first_after()), |last| last + every);
     if every.is_zero() || now < due || !host.replica.is_serving() {
         return;
     }
@@ -268,6 +266,6 @@ async fn result_of(
             }
             _ => {}
         }
-        shared.step.sleep(PAUSE).await;
+        shared.step.sleep(knob::scrub_pause()).await;
     }
 }

@@ -12,7 +12,6 @@
 //! * A node never copies a store over a child that it has, or has had.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 
@@ -24,14 +23,12 @@ use super::{new_shards, replicas, topology};
 use shardforge_base::bug;
 use shardforge_base::id::ShardId;
 use shardforge_base::key::HashRange;
+use shardforge_kv::knob;
 use shardforge_kv::replica::machine::Retirement;
 use shardforge_kv::replica::ports::StoreHandle;
 use shardforge_kv::shard::map::Succession;
 use shardforge_kv::shard::topology::Topology;
 use shardforge_kv::storage::port::{StorageEffect, StorageError};
-
-/// A leader that was cut off never gets an answer if the others have split the shard and removed their replicas.
-const RETIRE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Continues the split of a replica as soon as it has applied the retirement.
 pub(super) fn watch(shared: &Rc<Shared>, host: &ShardHost) {
@@ -68,7 +65,7 @@ async fn advance(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
         if host.group.leads().is_some() && !host.store.condition.is_damaged() {
             host.flush().await;
             let retired = host.replica.retire(split, shared.me());
-            let _ = shared.step.timeout(RETIRE_TIMEOUT, retired).await;
+            let _ = shared.step.timeout(knob::split_retire_timeout(), retired).await;
         } else {
             host.flush_wanted.set(true);
         }

@@ -17,6 +17,7 @@ use super::{moves, replicas};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::SYSTEM_SHARD;
+use shardforge_kv::knob;
 use shardforge_kv::replica::request::{RequestBody, ShardResponse};
 use shardforge_kv::shard::topology::{NodeState, Topology};
 use shardforge_kv::step::TaskHandle;
@@ -25,9 +26,6 @@ use shardforge_kv::txn::error::TxnError;
 
 /// Attempts of one change. Each one fails only if another change succeeds.
 const TRIES_MAX: usize = 256;
-const MAINTAIN_EVERY: Duration = Duration::from_millis(500);
-/// The stores that have changed are measured once in so many rounds.
-const MEASURE_ROUNDS: u64 = 4;
 const RETRY: Duration = Duration::from_millis(50);
 
 /// Checks that this program supports a cluster version. The error is a sentence for the operator.
@@ -188,9 +186,9 @@ pub(super) async fn maintain(shared: Rc<Shared>) {
     let mut change = None::<TaskHandle<()>>;
     for round in 0_u64.. {
         let earlier = shared.topology().revision;
-        shared.step.sleep(MAINTAIN_EVERY).await;
-        if round % MEASURE_ROUNDS == 0 {
-            replicas::measure(&shared, round % (16 * MEASURE_ROUNDS) == 0).await;
+        shared.step.sleep(knob::topology_round_every()).await;
+        if round % knob::topology_measure_rounds() == 0 {
+            replicas::measure(&shared, round % (16 * knob::topology_measure_rounds()) == 0).await;
         }
         let topology = shared.topology();
         for (node, _) in

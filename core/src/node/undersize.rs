@@ -14,7 +14,8 @@ use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::HashRange;
 use shardforge_base::time::Mono;
-use shardforge_kv::shard::merge::{MERGED_BYTES_MAX, MERGES_MAX, Merge};
+use shardforge_kv::knob;
+use shardforge_kv::shard::merge::{MERGES_MAX, Merge};
 use shardforge_kv::shard::placement::NodeReports;
 use shardforge_kv::shard::topology::Topology;
 
@@ -49,7 +50,7 @@ pub(super) async fn watch(shared: Rc<Shared>) {
 }
 
 fn bytes_max(shared: &Shared) -> u64 {
-    MERGED_BYTES_MAX.min(shared.tuning.borrow().placement.shard_bytes_max / LIMIT_SHARE)
+    knob::merge_bytes_max().min(shared.tuning.borrow().placement.shard_bytes_max / LIMIT_SHARE)
 }
 
 fn measure(shared: &Shared, before: &Calm) -> Calm {
@@ -169,11 +170,11 @@ fn mergeable(
         }
         (Some([one, other]), _) => format!("{one} and {other} are merging"),
         (None, None) => "their size is not measured yet".to_owned(),
-        (None, Some(bytes)) if MERGED_BYTES_MAX < bytes => {
+        (None, Some(bytes)) if knob::merge_bytes_max() < bytes => {
             format!(
                 "they have {} MiB, and the limit is {} MiB",
                 bytes.div_ceil(1 << 20),
-                MERGED_BYTES_MAX >> 20
+                knob::merge_bytes_max() >> 20
             )
         }
         (None, Some(_)) => return Ok(parents),

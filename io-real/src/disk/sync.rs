@@ -207,8 +207,8 @@ mod tests {
     use shardforge_core::base::id::ShardId;
     use shardforge_core::base::time::Mono;
     use shardforge_core::storage::log::{
-        AppendPlan, EntryKind, LogConfig, LogEntry, LogPosition, LogRecord, LogWriter, SEAL_AFTER,
-        Trust, Verdict, recover,
+        AppendPlan, EntryKind, LogConfig, LogEntry, LogPosition, LogRecord, LogWriter, Trust,
+        Verdict, recover,
     };
 
     use super::super::files::tests::TempDir;
@@ -257,7 +257,7 @@ mod tests {
                 let ticket = hand_in(writer.append(entry(run * 20 + index)));
                 writer.persisted(Mono::ZERO, ticket);
             }
-            let seal = writer.seal(Mono::ZERO + SEAL_AFTER).unwrap();
+            let seal = writer.seal(Mono::ZERO + shardforge_core::knob::log_seal_after()).unwrap();
             hand_in(seal);
             log.close();
         }

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use crate::knob;
 use crate::storage::garbage::belongs_to;
 use crate::storage::packed::{PackedPairs, Packer};
 use crate::storage::port::{Family, ReadReply, ReadRequest, Version};
 use shardforge_base::id::IndexId;
 use shardforge_base::key::HashRange;
 use shardforge_base::key::{Key, Span};
-use shardforge_base::limit;
 use shardforge_base::timestamp::Timestamp;
 
 /// Returns the family that stores the versions of an index. Index 0 is the table's own rows.
@@ -32,8 +32,8 @@ pub fn scan_at(
     reverse: bool,
     rows_max: usize,
 ) -> ReadRequest {
-    let rows_max = rows_max.clamp(1, limit::SCAN_ROWS_MAX);
-    let bytes_max = limit::SCAN_BYTES_MAX;
+    let rows_max = rows_max.clamp(1, knob::scan_rows_max());
+    let bytes_max = knob::scan_bytes_max();
     ReadRequest::ScanVersions { family, span, at, reverse, rows_max, bytes_max }
 }
 

@@ -22,11 +22,11 @@ use super::message::{Ballot, StoredMembership};
 use super::ports::{Durable, LogSink, RecoveredLog, Waiting};
 use super::record::ReplicaRecord;
 use super::types::{Entry, LogId, Payload, TypeConfig, Vote};
+use crate::knob;
 use crate::storage::log::{LogPosition, LogRecord};
 use shardforge_base::bug;
 use shardforge_base::buggify::Faults;
 use shardforge_base::id::ShardId;
-use shardforge_base::limit;
 
 /// Handle to the log, shared by openraft's core, its replication tasks and the group.
 #[derive(Clone)]
@@ -391,8 +391,8 @@ impl RaftLogReader<TypeConfig> for LogHandle {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        let end = end.min(start.saturating_add(limit::APPEND_ENTRIES_MAX as u64));
-        Ok(self.read(start, end, limit::APPEND_BYTES_MAX))
+        let end = end.min(start.saturating_add(knob::append_entries_max() as u64));
+        Ok(self.read(start, end, knob::append_bytes_max()))
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

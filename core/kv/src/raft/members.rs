@@ -24,12 +24,10 @@ use super::error::ChangeError;
 use super::group::RaftGroup;
 use super::message::{Ballot, MemberInfo, Membership, StoredMembership};
 use super::types::CommittedLeader;
+use crate::knob;
 use crate::storage::log::LogPosition;
 use shardforge_base::bug;
 use shardforge_base::id::NodeId;
-
-/// A member that lacks more committed entries is not up to date.
-const LAG_MAX: u64 = 64;
 
 /// One change of the members.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -120,7 +118,7 @@ impl RaftGroup {
         let matched = matching.and_then(|at| convert::positions(at.as_ref()));
         matched.is_some_and(|at| Some(at.term) == self.leads())
             && index(self.members().position) <= index(matched)
-            && index(self.applied()) <= index(matched) + LAG_MAX
+            && index(self.applied()) <= index(matched) + knob::member_lag_max()
     }
 
     /// Changes the members, if this node still leads `term` and the newest membership is still the one at `after`.

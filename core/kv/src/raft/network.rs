@@ -33,6 +33,7 @@ use super::message::{LogEnd, MemberInfo, RaftMessage, RaftReply, RaftRequest, Re
 use super::ports::{StateMachine, Transport};
 use super::transfer::Transfers;
 use super::types::{CommittedLeader, TypeConfig, Vote};
+use crate::knob;
 use crate::step::StepHandle;
 use crate::step::channel::{oneshot, watch};
 use shardforge_base::bug;
@@ -195,8 +196,6 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
 /// Slowest network and disk for which timeouts are sufficient, in bytes per millisecond.
 const BYTES_A_MS: usize = 4 << 10;
-/// Appends with more bytes than this are sent to a silent peer only after it has replied to a probe.
-const LARGE_BYTES: usize = 64 << 10;
 
 /// Sends openraft's requests to one peer.
 pub(super) struct Client {
@@ -291,7 +290,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         let wait = option.hard_ttl().max(self.peers.reply_timeout);
         let bytes: usize = rpc.entries.iter().map(convert::entry_bytes).sum();
         // Without a probe, a peer that does not reply would be sent the same megabytes again and again.
-        if self.silent && LARGE_BYTES < bytes {
+        if self.silent && knob::append_large_bytes() < bytes {
             let probe = RaftRequest::Append {
                 ballot: convert::ballot(&rpc.vote),
                 previous: convert::positions(rpc.prev_log_id.as_ref()),

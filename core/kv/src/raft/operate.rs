@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::errors::{InitializeError, RaftError as OpenraftError};
@@ -14,11 +13,9 @@ use super::message::{MemberInfo, StoredMembership};
 use super::ports::ApplyEntry;
 use super::status::{Changes, RaftStatus, Role};
 use super::types::RaftStoredMembership;
+use crate::knob;
 use crate::storage::log::{LogEntry, LogPosition};
 use shardforge_base::id::NodeId;
-
-/// Pause between two pre-votes of [`RaftGroup::campaign`].
-const CAMPAIGN_EVERY: Duration = Duration::from_millis(15);
 
 impl RaftGroup {
     /// Creates the group with these members, as its first log entry. The group must not have any state. Each of
@@ -67,7 +64,7 @@ impl RaftGroup {
                 && group.raft().trigger().elect(true).await.is_ok()
             {
                 drop(group);
-                step.sleep(CAMPAIGN_EVERY).await;
+                step.sleep(knob::campaign_every()).await;
             }
         });
     }

@@ -11,12 +11,10 @@ use std::time::Duration;
 use super::convert;
 use super::group::RaftGroup;
 use super::status::TransferStatus;
-use super::transfer::SILENCE_MAX;
+use crate::knob;
 use crate::storage::log::LogPosition;
 use shardforge_base::id::NodeId;
 
-/// Polling interval for durable entries. These waits are rare and long.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long to wait until openraft has recorded a snapshot. It does so at once, unless it has stopped.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -79,7 +77,7 @@ impl RaftGroup {
     /// Waits until the entry at `place` is durable in this node's log, or purged. The entry must be committed.
     pub async fn until_persisted(&self, place: Option<LogPosition>) {
         while self.persisted() < place {
-            self.inner().step.sleep(POLL_INTERVAL).await;
+            self.inner().step.sleep(knob::durable_poll_every()).await;
         }
     }
 
@@ -94,7 +92,7 @@ impl RaftGroup {
             self.budget().memory_bytes < log.bytes_after(log.persisted())
         };
         while is_full() && self.leads() == Some(term) {
-            self.inner().step.sleep(POLL_INTERVAL).await;
+            self.inner().step.sleep(knob::durable_poll_every()).await;
         }
     }
 
@@ -111,7 +109,8 @@ impl RaftGroup {
             if transfer.after < matching(node) {
                 (transfer.after, *last_progress) = (matching(node), now);
             }
-            transfer.after < Some(flushed) && now.since(*last_progress) < SILENCE_MAX
+            transfer.after < Some(flushed)
+                && now.since(*last_progress) < knob::transfer_silence_max()
         });
         let bytes_max = self.budget().transfer_bytes;
         let kept =

@@ -15,16 +15,10 @@ use std::time::Duration;
 
 use super::group::RaftGroup;
 use super::message::Ballot;
+use crate::knob;
 use crate::step::channel::watch;
 use shardforge_base::id::NodeId;
 use shardforge_base::time::Mono;
-
-/// A group becomes quiet after so long without a request.
-const QUIET_AFTER: Duration = Duration::from_secs(1);
-/// A quiet leader wakes up if no quorum has replied for so long. Its node closes a timestamp every second, which takes a round.
-const CONFIRMATION_AGE_MAX: Duration = Duration::from_secs(2);
-/// A leader without a quorum pauses for so many leases, and then sends for as long.
-const PAUSE_LEASES: u32 = 3;
 
 /// Whether a replica is in use.
 pub(super) struct GroupActivity {
@@ -71,9 +65,11 @@ impl RaftGroup {
         let now = self.0.step.now().mono;
         let is_confirmed = || match self.is_sole_voter() {
             true => self.members().membership.members.len() == 1, // its learners would get no round
-            false => self.confirmed_at().is_some_and(|at| now.since(at) < CONFIRMATION_AGE_MAX),
+            false => self
+                .confirmed_at()
+                .is_some_and(|at| now.since(at) < knob::quiet_confirmation_age_max()),
         };
-        let is_idle = is_allowed && QUIET_AFTER <= now.since(self.0.activity.used.get());
+        let is_idle = is_allowed && knob::quiet_after() <= now.since(self.0.activity.used.get());
         let term = self
             .leads()
             .filter(|term| is_idle && self.0.void_term.get() != Some(*term) && is_confirmed());
@@ -125,7 +121,7 @@ impl RaftGroup {
         let lease = self.config().lease();
         let late = now.since(since).checked_sub(lease);
         late.is_some_and(|late| {
-            (late.as_nanos() / (PAUSE_LEASES * lease).as_nanos()).is_multiple_of(2)
+            (late.as_nanos() / (knob::pause_leases() * lease).as_nanos()).is_multiple_of(2)
         })
     }
 

@@ -18,17 +18,11 @@ use super::network::{Client, Peers, Silence};
 use super::ports::SnapshotError;
 use super::status::TransferStatus;
 use super::types::{TypeConfig, Vote};
+use crate::knob;
 use crate::storage::log::LogPosition;
 use shardforge_base::id::NodeId;
 use shardforge_base::limit;
 use shardforge_base::time::Mono;
-
-/// A transfer fails after this time without a reply. The follower gets a new snapshot later.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Timeout of the first request of a transfer. Until the follower replies, no snapshot is opened.
-const ABSENCE: Duration = Duration::from_secs(1);
-/// Longest time between two copies of a request.
-const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 type Sent<T> = Result<T, StreamingError<TypeConfig>>;
 
@@ -88,20 +82,30 @@ impl Client {
         wait: Duration,
     ) -> Sent<SnapshotResponse<TypeConfig>> {
         let peers = &self.peers;
-        self.ask_on((peers.next_id(), RaftRequest::LogEnd), wait, ABSENCE, |_| ()).await?;
+        self.ask_on(
+            (peers.next_id(), RaftRequest::LogEnd),
+            wait,
+            knob::transfer_first_timeout(),
+            |_| (),
+        )
+        .await?;
         let sending = Sending::begin(peers, self.target, after);
         let mut open = peers.machine.open_snapshot().await.map_err(local_error)?;
         let transfer = peers.next_id();
         let begin =
             RaftRequest::SnapshotBegin { ballot: convert::ballot(&vote), meta: open.meta.clone() };
-        self.expect_taken(self.ask_on((transfer, begin), wait, SILENCE_MAX, |_| ()).await?)?;
+        self.expect_taken(
+            self.ask_on((transfer, begin), wait, knob::transfer_silence_max(), |_| ()).await?,
+        )?;
         let mut chunks = 0;
         while let Some(bytes) = open.source.next_chunk().await.map_err(local_error)? {
             assert!(bytes.len() <= limit::SNAPSHOT_CHUNK_BYTES, "a chunk exceeds its maximum size");
             let sent = bytes.len() as u64;
             let chunk = RaftRequest::SnapshotChunk { transfer, number: chunks, bytes };
             let asked = (peers.next_id(), chunk);
-            self.expect_taken(self.ask_on(asked, wait, SILENCE_MAX, |_| ()).await?)?;
+            self.expect_taken(
+                self.ask_on(asked, wait, knob::transfer_silence_max(), |_| ()).await?,
+            )?;
             sending.note(|transfer| transfer.status.sent_bytes += sent);
             chunks += 1;
         }
@@ -110,7 +114,7 @@ impl Client {
         let end = (peers.next_id(), RaftRequest::SnapshotEnd { transfer, chunks });
         sending.note(|transfer| transfer.status.left_bytes = Some(transfer.status.sent_bytes));
         let progress = |left| sending.note(|transfer| transfer.status.left_bytes = Some(left));
-        match self.ask_on(end, wait, SILENCE_MAX, progress).await? {
+        match self.ask_on(end, wait, knob::transfer_silence_max(), progress).await? {
             RaftReply::SnapshotInstalled(ballot) => {
                 let now = peers.step.now().mono;
                 sending.note(|transfer| transfer.following = Some(now));
@@ -147,7 +151,7 @@ impl Client {
                 Err(Silence::Unreachable) => peers.step.sleep(pause).await,
                 Err(Silence::Timeout(_)) => {}
             }
-            pause = (2 * pause).min(PAUSE_MAX);
+            pause = (2 * pause).min(knob::transfer_pause_max());
         }
     }
 

@@ -2,14 +2,8 @@
 //!
 //! A call that is not sent has a definite outcome, and its caller does not wait for a timeout.
 
-use std::time::Duration;
-
+use crate::knob;
 use shardforge_base::time::Mono;
-
-/// Consecutive failures that open the breaker.
-const FAILURES_MAX: u32 = 3;
-/// An open breaker lets one call pass in this time.
-const PROBE_EVERY: Duration = Duration::from_secs(1);
 
 /// Closed while a node answers, open after several failures.
 #[derive(Clone, Debug, Default)]
@@ -28,13 +22,13 @@ impl CircuitBreaker {
     pub fn failed(&mut self, now: Mono) {
         if !self.is_open() {
             self.failures += 1;
-            self.next_probe = now + PROBE_EVERY;
+            self.next_probe = now + knob::breaker_probe_every();
         }
     }
 
     /// Whether calls are stopped.
     pub fn is_open(&self) -> bool {
-        FAILURES_MAX <= self.failures
+        knob::breaker_failures_max() <= self.failures
     }
 
     /// Whether a call may be sent. If the breaker is open, that call is its probe.
@@ -44,7 +38,7 @@ impl CircuitBreaker {
         }
         let is_due = self.next_probe <= now;
         if is_due {
-            self.next_probe = now + PROBE_EVERY;
+            self.next_probe = now + knob::breaker_probe_every();
         }
         is_due
     }
@@ -56,8 +50,9 @@ mod tests {
 
     #[test]
     fn an_open_breaker_passes_one_probe_and_closes_with_an_answer() {
-        let (mut breaker, later) = (CircuitBreaker::default(), Mono::ZERO + PROBE_EVERY);
-        for _ in 0..FAILURES_MAX {
+        let (mut breaker, later) =
+            (CircuitBreaker::default(), Mono::ZERO + knob::breaker_probe_every());
+        for _ in 0..knob::breaker_failures_max() {
             assert!(breaker.allows(Mono::ZERO));
             breaker.failed(Mono::ZERO);
         }

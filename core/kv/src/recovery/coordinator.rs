@@ -4,11 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::error::{DatabaseError, Problem, RecoveryStrategy};
+use crate::knob;
 use shardforge_base::time::Mono;
-
-/// The pause between two attempts doubles between these bounds.
-const PAUSE_MIN: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// A step that the node performs, logs and counts.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -48,13 +45,17 @@ impl RecoveryCoordinator {
             let error = DatabaseError { problem, context };
             let incident = self.incidents.entry(problem).or_insert_with(|| {
                 actions.push(RecoveryAction::Raise(error.clone()));
-                Incident { error: error.clone(), next_attempt: now, pause: PAUSE_MIN }
+                Incident {
+                    error: error.clone(),
+                    next_attempt: now,
+                    pause: knob::recovery_pause_min(),
+                }
             });
             if incident.next_attempt <= now {
                 actions.push(RecoveryAction::Apply(error.recovery_strategy()));
                 incident.next_attempt =
                     if error.should_retry() { now + incident.pause } else { Mono::MAX };
-                incident.pause = PAUSE_MAX.min(2 * incident.pause);
+                incident.pause = knob::recovery_pause_max().min(2 * incident.pause);
             }
             incident.error = error;
         }
@@ -77,7 +78,9 @@ mod tests {
         let problems =
             || [Problem::DiskFull, Problem::NoQuorum].map(|it| (it, String::new())).into();
         let counts: Vec<_> = (0..8)
-            .map(|n| coordinator.update(Mono::ZERO + n * PAUSE_MIN, problems()).len())
+            .map(|n| {
+                coordinator.update(Mono::ZERO + n * knob::recovery_pause_min(), problems()).len()
+            })
             .collect();
         assert_eq!(counts, [4, 1, 0, 1, 0, 0, 0, 1]);
         let last = coordinator.update(Mono::MAX, BTreeMap::new());

@@ -7,12 +7,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::knob;
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{NodeId, ShardId};
 use shardforge_base::time::Mono;
 
-/// Time between two calls of [`HealthChecker::tick`].
-pub const HEALTH_EVERY: Duration = Duration::from_millis(250);
 /// A store that has met a full disk continues only when this much is free: twice a write buffer of RocksDB.
 pub const RESUME_BYTES: u64 = 64 << 20;
 /// A disk with so many free bytes is not full, however large it is.
@@ -21,13 +20,6 @@ const AMPLE_BYTES: u64 = 8 << 30;
 const TICKS: usize = 7;
 /// So many ticks without a sync repeat the duration of the last one. A slow node starts few syncs, and would seem fast.
 const REPEATED_TICKS: u32 = 3;
-const SLOW_MIN: Duration = Duration::from_millis(50);
-const SLOW_FACTOR: u32 = 5;
-/// A slow node gets no leadership back for so long. The load itself may be what makes a leader slow.
-const SLOW_PENALTY: Duration = Duration::from_secs(30);
-/// Ticks without a completed sync after which the disk counts as failed: 20 s.
-const STALL_TICKS: u32 = 80;
-const REPORT_TTL: Duration = Duration::from_secs(1);
 
 /// The file system of the data directory, in bytes.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -162,7 +154,7 @@ impl HealthChecker {
         let late = self
             .last_tick
             .replace(now)
-            .map_or(Duration::ZERO, |last| now.since(last + HEALTH_EVERY));
+            .map_or(Duration::ZERO, |last| now.since(last + knob::health_every()));
         let waiting = self.timed.map_or(Duration::ZERO, |(_, began)| now.since(began));
         let (count, sum) = std::mem::take(&mut self.syncs);
         let (last, age) = self.last_sync;
@@ -171,9 +163,9 @@ impl HealthChecker {
         self.delays.rotate_left(1);
         self.delays[TICKS - 1] = late.max(waiting).max(sum.checked_div(count).unwrap_or(repeated));
         self.stalled_ticks += u32::from(self.timed.is_some() && space < SpaceLevel::Full);
-        self.peers.retain(|_, (at, _)| now.since(*at) < REPORT_TTL + late);
+        self.peers.retain(|_, (at, _)| now.since(*at) < knob::health_report_ttl() + late);
         if self.is_slow() {
-            self.penalty_until = now + SLOW_PENALTY;
+            self.penalty_until = now + knob::slow_penalty();
         }
     }
 
@@ -186,7 +178,7 @@ impl HealthChecker {
 
     /// Whether this node is much slower than a peer.
     pub fn is_slower_than(&self, peer: &HealthReport) -> bool {
-        SLOW_MIN.max(peer.delay.saturating_mul(SLOW_FACTOR)) <= self.delay()
+        knob::slow_delay_min().max(peer.delay.saturating_mul(knob::slow_factor())) <= self.delay()
     }
 
     /// Whether a peer with replicas is much faster.
@@ -201,7 +193,7 @@ impl HealthChecker {
 
     /// Whether the disk has stopped working.
     pub fn is_stalled(&self) -> bool {
-        STALL_TICKS <= self.stalled_ticks
+        knob::stall_ticks() <= self.stalled_ticks
     }
 
     /// The recent reports of other nodes.
@@ -243,7 +235,7 @@ mod tests {
     fn rare_slow_syncs_are_slowness_until_they_end() {
         let (mut checker, peer) = (HealthChecker::default(), HealthReport::default());
         for tick in 1..=24_u32 {
-            let now = Mono::ZERO + tick * HEALTH_EVERY;
+            let now = Mono::ZERO + tick * knob::health_every();
             checker.tick(now, SpaceLevel::Normal);
             assert!(tick != 12 || checker.is_slower_than(&peer));
             if tick < 12 && tick.is_multiple_of(3) {
@@ -257,7 +249,7 @@ mod tests {
     #[test]
     fn one_pause_is_not_slowness_but_a_waiting_sync_is() {
         let (mut checker, peer) = (HealthChecker::default(), HealthReport::default());
-        let at = |tick: u32| Mono::ZERO + tick * HEALTH_EVERY;
+        let at = |tick: u32| Mono::ZERO + tick * knob::health_every();
         checker.appended(at(0), 1);
         checker.tick(at(0), SpaceLevel::Normal);
         checker.tick(at(1_000), SpaceLevel::Normal);

@@ -16,6 +16,7 @@ use super::error::ReplicaError;
 use super::lock::{Acquired, LOCKS_MAX, LockTable};
 use super::replica::Replica;
 use super::request::{LockMode, ShardResponse, TxnRef, Wait};
+use crate::knob;
 use shardforge_base::bug;
 use shardforge_base::id::{NodeId, TxnId};
 use shardforge_base::key::Key;
@@ -24,12 +25,8 @@ use shardforge_base::time::Mono;
 /// The beginning of the key of each advisory lock. No table has such keys.
 pub const ADVISORY_PREFIX: &[u8] = b"\0\0\0\0\0\0\0\0advisory";
 
-/// How long a new leader waits for the reports of all nodes.
-const GRACE: Duration = Duration::from_millis(2_000);
 /// How often a waiting request checks whether all nodes have reported.
 const CHECK_EVERY: Duration = Duration::from_millis(20);
-/// How long a request that must not wait for locks waits for the reports. It is then repeated.
-const REPORT_WAIT: Duration = Duration::from_millis(1_000);
 
 /// A session's advisory locks and a change of one of them.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -260,7 +257,7 @@ impl Replica {
     /// Waits until the reports of all nodes are complete. Returns `false` if the request should be repeated.
     async fn await_reports(&self, term: u64, wait: Wait) -> Result<bool, ReplicaError> {
         let slice = match wait {
-            Wait::No => REPORT_WAIT,
+            Wait::No => knob::advisory_report_wait(),
             Wait::Slice { slice_ms } | Wait::Last { slice_ms } => {
                 Duration::from_millis(u64::from(slice_ms))
             }
@@ -288,7 +285,7 @@ impl Replica {
             if state.is_open {
                 return true;
             }
-            (state.reported.clone(), GRACE <= now.since(state.began))
+            (state.reported.clone(), knob::advisory_grace() <= now.since(state.began))
         };
         let has_stopped = |node: &NodeId| {
             let incarnation = self.lives.borrow().get(node).map(|(incarnation, _)| *incarnation);

@@ -8,13 +8,11 @@ use std::collections::VecDeque;
 use super::error::ReplicaError;
 use super::replica::Replica;
 use super::request::{CommitBody, ShardResponse};
+use crate::knob;
+use shardforge_base::bug;
 use shardforge_base::id::SYSTEM_SHARD;
 use shardforge_base::key::Key;
-use shardforge_base::limit;
 use shardforge_base::timestamp::Timestamp;
-
-/// Keys that a leader keeps.
-const KEYS_MAX: usize = 4_096;
 
 /// The changes that the leader of the system shard has proposed, oldest first.
 #[derive(Debug, Default)]
@@ -34,7 +32,7 @@ impl CatalogWrites {
         for write in &body.writes {
             // A copy, because the key may be a slice of a large message.
             self.keys.push_back((body.at, Key::from(write.key.0.to_vec())));
-            if KEYS_MAX < self.keys.len()
+            if knob::catalog_writes_max() < self.keys.len()
                 && let Some((at, _)) = self.keys.pop_front()
             {
                 self.dropped = self.dropped.max(at);
@@ -56,8 +54,10 @@ impl Replica {
         let leader = self.leader.borrow();
         let CatalogWrites { keys, dropped } = &leader.catalog_writes;
         let [first, end] = [after, up_to].map(|to| keys.partition_point(|(at, _)| *at <= to));
-        let is_known = leader.began.max(*dropped) <= after
-            && (first..=first + limit::CATALOG_KEYS_MAX).contains(&end);
+        // B171: the list counts as complete although keys were dropped.
+        let dropped = bug!(self.config.faults, 171, Timestamp::ZERO, *dropped);
+        let is_known = leader.began.max(dropped) <= after
+            && (first..=first + knob::catalog_keys_max()).contains(&end);
         let written = || keys.range(first..end).map(|(_, key)| key.clone()).collect();
         Ok(ShardResponse::Keys(is_known.then(written)))
     }

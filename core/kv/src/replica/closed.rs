@@ -15,6 +15,7 @@
 use std::ops::RangeInclusive;
 
 use super::error::ReplicaError;
+use crate::knob;
 
 use super::read::stored;
 use super::replica::Replica;
@@ -28,7 +29,6 @@ use crate::storage::provisional::{BatchReader, FilteredRead};
 use shardforge_base::bug;
 use shardforge_base::id::TxnId;
 use shardforge_base::key::{Key, Span};
-use shardforge_base::limit;
 use shardforge_base::timestamp::Timestamp;
 
 /// Closed timestamps, each with the index that a replica must have applied.
@@ -116,7 +116,7 @@ impl Replica {
 
     async fn get_stale(&self, body: &GetBody) -> Result<ShardResponse, ReplicaError> {
         let mut versions = Vec::with_capacity(body.keys.len());
-        for keys in body.keys.chunks(limit::KEYS_READ_MAX) {
+        for keys in body.keys.chunks(knob::keys_read_max()) {
             let request = versions_at(family_of(body.index_ref.index), keys, body.at);
             let reply = self.read_committed(request, &keys[0], body.at).await?;
             versions.extend(

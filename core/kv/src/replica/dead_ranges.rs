@@ -10,17 +10,12 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use crate::knob;
 use crate::mvcc::version::is_tombstone;
 use crate::storage::port::Version;
 use bytes::Bytes;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::timestamp::Timestamp;
-
-/// A span with fewer tombstones is extended by its next neighbour, and is dropped first.
-const TOMBSTONES_MIN: usize = 64;
-/// The last neighbours of a series stay apart, so that a slightly older reader can still skip the others.
-const RECENT_MAX: usize = 8;
-const SPANS_MAX: usize = 512;
 
 #[derive(Clone, Debug)]
 struct DeadRange {
@@ -113,11 +108,11 @@ impl DeadRanges {
             };
             let is_small = self
                 .around(&border, is_end)
-                .is_some_and(|(_, own)| own.tombstones < TOMBSTONES_MIN);
+                .is_some_and(|(_, own)| own.tombstones < knob::dead_range_tombstones_min());
             let border = std::iter::successors(Some(border), next).nth(if is_small {
                 0
             } else {
-                RECENT_MAX
+                knob::dead_ranges_recent_max()
             });
             border.into_iter().for_each(|border| self.join_at(&border));
         }
@@ -146,10 +141,10 @@ impl DeadRanges {
 
     /// Keeps the larger half of too many spans.
     fn limit(&mut self) {
-        if SPANS_MAX < self.0.len() {
+        if knob::dead_ranges_max() < self.0.len() {
             let mut all: Vec<_> = std::mem::take(&mut self.0).into_iter().collect();
             all.sort_by_key(|(_, own)| own.tombstones);
-            self.0.extend(all.split_off(SPANS_MAX / 2));
+            self.0.extend(all.split_off(knob::dead_ranges_max() / 2));
         }
     }
 }

@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 
 use super::command::Part;
 use super::error::ReplicaError;
-use super::lock::KEEP;
 use super::proposer::Tail;
 use super::replica::{Leader, Replica};
 use super::request::{FenceBody, ShardResponse};
+use crate::knob;
 use shardforge_base::bug;
 use shardforge_base::id::{TableId, TxnId};
 use shardforge_base::routing::IndexRef;
@@ -119,7 +119,8 @@ impl Replica {
                 *known = (owner, Some(now));
             }
             // A live coordinator reports its transactions every second, to a new leader too.
-            self.is_over(owner) || known.1.is_none_or(|last_report| KEEP <= now.since(last_report))
+            self.is_over(owner)
+                || known.1.is_none_or(|last_report| knob::lock_keep() <= now.since(last_report))
         });
         fences.into_iter().map(|(table, version, _)| (table, version)).collect()
     }

@@ -13,22 +13,15 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 use super::recent_writes::RecentWrites;
+use crate::knob;
 use crate::storage::port::{Collection, Family};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::timestamp::Timestamp;
 
 /// Writes of a table after which it may be cleaned, however small it is.
 pub const DEAD_MIN: u64 = 1_000;
-/// One part in so many of a table's versions must be old.
-const DEAD_SHARE: u64 = 5;
-/// Tables and indexes that are counted. Only `VACUUM` cleans further ones.
-const PLACES_MAX: usize = 65_536;
 /// Length of the table and index identifiers at the start of a key.
 const PLACE_BYTES: usize = 8;
-/// Parts of a table whose writes are recorded separately.
-const PARTS_MAX: usize = 8_192;
-/// The first key of a part is cut to this length.
-const PART_KEY_BYTES: usize = 128;
 
 /// The writes of one table or index since it was cleaned.
 #[derive(Debug, Default)]
@@ -58,7 +51,7 @@ impl Place {
     }
 
     fn schedule(&mut self, dead_min: u64) {
-        let enough = dead_min.max(self.kept / DEAD_SHARE) <= self.counted;
+        let enough = dead_min.max(self.kept / knob::gc_dead_share()) <= self.counted;
         self.due = enough.then_some(self.newest);
     }
 
@@ -141,7 +134,7 @@ impl DeadVersions {
             } else if let Some(newest) = known.part(key) {
                 *newest = at.max(*newest);
             }
-        } else if places.len() < PLACES_MAX {
+        } else if places.len() < knob::gc_places_max() {
             places.entry(place).or_default().written(at, count, self.dead_min.get());
         } else {
             self.is_incomplete.set(true);
@@ -197,13 +190,13 @@ impl DeadVersions {
     /// Records the writes to a table before and from a key on separately.
     pub(super) fn divide(&self, Key(key): &Key) {
         let mut places = self.places.borrow_mut();
-        let Some(head) = key.first_chunk().filter(|_| places.len() < PLACES_MAX) else {
+        let Some(head) = key.first_chunk().filter(|_| places.len() < knob::gc_places_max()) else {
             return;
         };
         let place = places.entry((Family::Data, u64::from_be_bytes(*head))).or_default();
         place.parts.entry(Vec::new()).or_insert(place.newest);
-        let key = &key[..key.len().min(PART_KEY_BYTES)];
-        if place.parts.len() < PARTS_MAX
+        let key = &key[..key.len().min(knob::gc_part_key_bytes())];
+        if place.parts.len() < knob::gc_parts_max()
             && let Some(&mut newest) = place.part(key)
         {
             place.parts.insert(key.to_vec(), newest);

@@ -14,11 +14,10 @@ use std::time::Duration;
 use super::advisory::ADVISORY_PREFIX;
 use super::lock::{GrantedLocks, LockTable};
 use super::replica::Replica;
+use crate::knob;
 use shardforge_base::bug;
 use shardforge_base::id::NodeId;
 
-/// How long a leader waits for its proposals. After that its locks are lost.
-const PROPOSALS_WAIT: Duration = Duration::from_millis(200);
 const POLL_EVERY: Duration = Duration::from_millis(1);
 
 /// The state of a replica that gives the leadership away, or is about to get it.
@@ -54,7 +53,7 @@ impl Replica {
         let term = self.led_term().filter(|_| self.is_serving())?;
         self.handover.given.set((term, successor));
         self.propose_queued();
-        let until = self.ports.clock.now().mono + PROPOSALS_WAIT;
+        let until = self.ports.clock.now().mono + knob::handover_wait();
         while !self.proposer.borrow().is_idle() && self.ports.clock.now().mono < until {
             self.ports.clock.sleep(POLL_EVERY).await;
         }

@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use super::command::Part;
 use super::error::ReplicaError;
-use super::liveness::SILENCE_MAX;
 use super::proposer::Tail;
 use super::replica::Replica;
 use super::request::{Horizon, HorizonBody, ShardResponse};
 use super::row_cache::NewestVersion;
+use crate::knob;
 use crate::storage::provisional::{OWN_VERSION, commit_timestamp};
 use shardforge_base::id::{IndexId, NodeId, TableId};
 use shardforge_base::time::Mono;
@@ -55,7 +55,7 @@ impl Reports {
 
     /// Whether every running node has had the time to report to this leader.
     fn are_complete(&self, now: Mono) -> bool {
-        self.since.is_some_and(|since| SILENCE_MAX <= now.since(since))
+        self.since.is_some_and(|since| knob::node_silence_max() <= now.since(since))
     }
 }
 
@@ -191,7 +191,7 @@ mod tests {
         reports.add(node, Timestamp(9), Mono(5));
         reports.add(node, Timestamp(0), Mono(6));
         assert_eq!(reports.by_node[&node], Timestamp(9));
-        let silence = u64::try_from(SILENCE_MAX.as_nanos()).unwrap();
+        let silence = u64::try_from(knob::node_silence_max().as_nanos()).unwrap();
         assert!(
             reports.are_complete(Mono(5 + silence)) && !reports.are_complete(Mono(4 + silence))
         );

@@ -12,18 +12,13 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use crate::knob;
 use crate::mvcc::version::is_tombstone;
 use crate::storage::port::Version;
 use shardforge_base::timestamp::Timestamp;
 
-/// Rows of a leaf. Inserting a row moves the entries of all later rows, so the number is small.
-pub(super) const ROWS_MAX: usize = 256;
-/// Bytes of a leaf's rows. Compacting copies them all.
-pub(super) const BYTES_MAX: usize = 128 << 10;
 /// Approximate memory of a leaf beyond its rows: its entry in the tree and the allocator's overhead.
 const LEAF_BYTES: usize = 192;
-/// Least free space in a block that has grown.
-const SLACK_BYTES: usize = 256;
 
 /// All live rows from the leaf's start key, which the tree stores, up to `end`.
 #[derive(Debug, Default)]
@@ -118,12 +113,14 @@ impl Leaf {
 
     /// Whether the leaf should be split.
     pub(super) fn is_large(&self) -> bool {
-        1 < self.rows.len() && (ROWS_MAX < self.rows.len() || BYTES_MAX < self.live)
+        1 < self.rows.len()
+            && (knob::leaf_rows_max() < self.rows.len() || knob::leaf_bytes_max() < self.live)
     }
 
     /// Whether both leaves together are small enough for one leaf.
     pub(super) fn fits(&self, other: &Self) -> bool {
-        self.rows.len() + other.rows.len() <= ROWS_MAX && self.live + other.live <= BYTES_MAX
+        self.rows.len() + other.rows.len() <= knob::leaf_rows_max()
+            && self.live + other.live <= knob::leaf_bytes_max()
     }
 
     /// Returns the memory it uses, in bytes.
@@ -180,7 +177,7 @@ impl Leaf {
     fn append(&mut self, key: &[u8], at: Timestamp, value: &[u8]) -> Row {
         let len = key.len() + value.len();
         if self.block.capacity() < self.block.len() + len {
-            self.compact(len + self.live / 8 + SLACK_BYTES);
+            self.compact(len + self.live / 8 + knob::leaf_slack_bytes());
         }
         // A leaf has few and short rows, so positions fit in 32 bits.
         let start = self.block.len() as u32;

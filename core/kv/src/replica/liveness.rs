@@ -4,15 +4,11 @@
 //! incarnation: its locks are released. If the node sends heartbeats again, it counts as alive.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
+use crate::knob;
 use shardforge_base::id::{Incarnation, NodeId};
 use shardforge_base::time::Mono;
 
-/// Interval of the heartbeats of each node.
-pub const BEAT_EVERY: Duration = Duration::from_millis(250);
-/// A node is declared dead if no heartbeat arrived for this time.
-pub const SILENCE_MAX: Duration = Duration::from_millis(1_000);
 /// Nodes that are watched.
 const NODES_MAX: usize = 1_024;
 
@@ -47,7 +43,7 @@ impl Liveness {
     }
 
     /// Starts to watch a node when this replica has become the leader. The silence counts from `last_heartbeat`, the
-    /// last one that this replica has received, but from at most half of [`SILENCE_MAX`] ago. So the node has time to
+    /// last one that this replica has received, but from at most half of [`knob::node_silence_max`] ago. So the node has time to
     /// send one to the new leader.
     pub fn expect(
         &mut self,
@@ -56,7 +52,7 @@ impl Liveness {
         last_heartbeat: Mono,
         now: Mono,
     ) {
-        let grace_ns = u64::try_from(SILENCE_MAX.as_nanos() / 2).unwrap_or(u64::MAX);
+        let grace_ns = u64::try_from(knob::node_silence_max().as_nanos() / 2).unwrap_or(u64::MAX);
         let at = last_heartbeat.max(Mono(now.0.saturating_sub(grace_ns)));
         if self.heartbeats.len() < NODES_MAX {
             self.heartbeats.entry(node).or_insert(Heartbeat { incarnation, at, reported: false });
@@ -68,7 +64,9 @@ impl Liveness {
     pub fn judge(&mut self, now: Mono, judge: Option<NodeId>) -> Vec<(NodeId, Incarnation)> {
         let mut dead = Vec::new();
         for (node, heartbeat) in &mut self.heartbeats {
-            if Some(*node) != judge && !heartbeat.reported && SILENCE_MAX <= now.since(heartbeat.at)
+            if Some(*node) != judge
+                && !heartbeat.reported
+                && knob::node_silence_max() <= now.since(heartbeat.at)
             {
                 heartbeat.reported = true;
                 dead.push((*node, heartbeat.incarnation));

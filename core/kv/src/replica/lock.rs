@@ -17,12 +17,12 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Write as _;
-use std::time::Duration;
 
 use smallvec::SmallVec;
 
 use super::error::ReplicaError;
 use super::request::{LockMode, LockToken, TxnRef};
+use crate::knob;
 use crate::step::channel::oneshot;
 use shardforge_base::border::PanicSite;
 use shardforge_base::bug;
@@ -35,11 +35,6 @@ use shardforge_base::time::Mono;
 
 /// Keys that are locked or waited for at one leader.
 pub const LOCKS_MAX: usize = 1_000_000;
-/// If the coordinator of a transaction has not reported it for this time, its locks may be released when other
-/// transactions wait for them.
-pub const KEEP: Duration = Duration::from_secs(5);
-/// Ended transactions that are kept, to refuse their late requests. Also the limit of `victims`.
-const ENDED_MAX: usize = 4_096;
 
 /// The result of waiting for a lock.
 pub type LockResult = Result<LockToken, ReplicaError>;
@@ -334,7 +329,7 @@ impl LockTable {
         self.victims.remove(&txn);
         if self.ended.insert(txn) {
             self.ended_order.push_back(txn);
-            if ENDED_MAX < self.ended_order.len()
+            if knob::lock_ended_max() < self.ended_order.len()
                 && let Some(oldest) = self.ended_order.pop_front()
             {
                 self.ended.remove(&oldest);
@@ -371,12 +366,14 @@ impl LockTable {
     }
 
     /// Releases the locks of transactions that `txn` waits for, if their coordinators have not reported them for
-    /// [`KEEP`]. Such a lock comes from a request that arrived after the end of its transaction.
+    /// [`knob::lock_keep`]. Such a lock comes from a request that arrived after the end of its transaction.
     pub fn expire_blockers(&mut self, txn: TxnId, now: Mono) {
         self.now = self.now.max(now);
         for blocker in self.blockers_of(txn) {
-            let silent =
-                self.held.get(&blocker).is_some_and(|held| KEEP <= self.now.since(held.at));
+            let silent = self
+                .held
+                .get(&blocker)
+                .is_some_and(|held| knob::lock_keep() <= self.now.since(held.at));
             if silent {
                 self.release_keys(blocker);
             }
@@ -496,7 +493,7 @@ impl LockTable {
                 sender.send(Err(ReplicaError::Deadlock(description.clone()))).is_ok()
             }),
         };
-        if !notified && self.victims.len() < ENDED_MAX {
+        if !notified && self.victims.len() < knob::lock_ended_max() {
             self.victims.insert(victim, description);
         }
     }

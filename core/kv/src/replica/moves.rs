@@ -6,15 +6,13 @@
 use super::error::ReplicaError;
 use super::replica::Replica;
 use super::request::GetBody;
+use crate::knob;
 use crate::mvcc::read::{expect_versions, family_of, versions_at};
 use crate::mvcc::version::{is_moved, mark_moved};
 use crate::storage::port::Version;
 use crate::storage::provisional::{BatchReader, BatchState};
 use shardforge_base::key::Key;
 use shardforge_base::timestamp::Timestamp;
-
-/// Versions of one key that are searched. A key with more counts as moved, so its reader reads again.
-const SEARCHED_MAX: usize = 256;
 
 impl Replica {
     /// Whether a row of the keys' table may have got another key after `at`.
@@ -58,7 +56,7 @@ impl Replica {
         let seen = self.read_at(term, request(body.at), (key, reader, body.at)).await?;
         let Some(seen) = found(seen) else { return Ok(false) };
         let mut above = newest;
-        for _ in 0..SEARCHED_MAX {
+        for _ in 0..knob::moved_versions_max() {
             // This read also finds the earlier batches of a spilled transaction.
             let older = found(self.pinned(term, request(above.previous())).await?);
             let Some(older) = older.filter(|older| seen.timestamp < older.timestamp) else {

@@ -9,23 +9,15 @@
 //! * Every granted timestamp is above all earlier ones, and at or below the replicated limit.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
+use crate::knob;
 use shardforge_base::id::{NodeId, TxnId};
 use shardforge_base::time::{Mono, Now, Wall};
 use shardforge_base::timestamp::Timestamp;
 
-/// How far the replicated limit is ahead of the clock, in milliseconds.
-pub const AHEAD_MS: u64 = 500;
-/// How far the time may pass the limit before a request waits for a new limit, in milliseconds.
-const STALE_MS: u64 = 500;
 /// How far above the limit a requested timestamp may be, in milliseconds. A larger distance means that a clock or a
 /// node is defective, and the request is refused.
 pub const AT_LEAST_MAX_MS: u64 = 10_000;
-/// How long a transaction that changes the catalog may delay the timestamps of others.
-pub const HOLD: Duration = Duration::from_millis(50);
-/// Wall clocks received longer ago than this are ignored.
-const WALL_FRESH: Duration = Duration::from_secs(5);
 /// Nodes whose wall clocks are stored.
 const WALLS_MAX: usize = 1_024;
 
@@ -63,7 +55,7 @@ impl Oracle {
 
     /// Returns the limit to replicate before the first grant.
     pub fn first_limit(&self) -> Timestamp {
-        Timestamp::from_unix_ms(self.physical_us / 1_000 + AHEAD_MS)
+        Timestamp::from_unix_ms(self.physical_us / 1_000 + knob::oracle_ahead_ms())
     }
 
     /// Records that `limit` is replicated.
@@ -80,8 +72,8 @@ impl Oracle {
     /// would be much older than its time, and AS OF SYSTEM TIME would find it too early.
     pub fn limit_after_pause(&self, now: Mono) -> Option<Timestamp> {
         let physical_ms = self.physical_us / 1_000 + now.since(self.at).as_millis() as u64;
-        (self.limit.unix_ms() + STALE_MS < physical_ms)
-            .then(|| Timestamp::from_unix_ms(physical_ms + AHEAD_MS))
+        (self.limit.unix_ms() + knob::oracle_stale_ms() < physical_ms)
+            .then(|| Timestamp::from_unix_ms(physical_ms + knob::oracle_ahead_ms()))
     }
 
     /// Records a node's wall clock, received at `now`.
@@ -94,7 +86,7 @@ impl Oracle {
     fn median_us(&self, now: Now) -> i64 {
         let fresh = |(wall, at): &(Wall, Mono)| {
             let age = now.mono.since(*at);
-            (age < WALL_FRESH).then(|| wall.0.saturating_add(age.as_micros() as i64))
+            (age < knob::oracle_wall_fresh()).then(|| wall.0.saturating_add(age.as_micros() as i64))
         };
         let mut walls: Vec<i64> = self.walls.values().filter_map(fresh).collect();
         if walls.is_empty() {
@@ -119,7 +111,7 @@ impl Oracle {
     }
 
     /// Grants `count` consecutive timestamps, all at or above `at_least`. With `hold`, other requests wait until
-    /// [`Self::release`], for at most [`HOLD`].
+    /// [`Self::release`], for at most [`knob::oracle_hold`].
     ///
     /// If the clock has passed the limit after a period without requests, the oracle still grants timestamps below
     /// the limit. Their physical part lags until the limit is raised; [`Self::wants_extension`] requests this.
@@ -147,10 +139,10 @@ impl Oracle {
         }
         if self.limit.0 < first.0.saturating_add(span) {
             let needed = first.unix_ms().max(physical.unix_ms()) + (span >> 18);
-            return Granting::Extend(Timestamp::from_unix_ms(needed + AHEAD_MS));
+            return Granting::Extend(Timestamp::from_unix_ms(needed + knob::oracle_ahead_ms()));
         }
         self.last = Timestamp(first.0 + span);
-        self.hold = hold.map(|txn| (txn, now.mono + HOLD));
+        self.hold = hold.map(|txn| (txn, now.mono + knob::oracle_hold()));
         Granting::Granted(first)
     }
 
@@ -161,11 +153,11 @@ impl Oracle {
         }
     }
 
-    /// Returns a new limit to replicate, if less than half of [`AHEAD_MS`] is left.
+    /// Returns a new limit to replicate, if less than half of [`knob::oracle_ahead_ms`] is left.
     pub fn wants_extension(&mut self, now: Now) -> Option<Timestamp> {
         let physical = self.physical_ms(now);
-        (self.limit.unix_ms() < physical + AHEAD_MS / 2)
-            .then(|| Timestamp::from_unix_ms(physical + AHEAD_MS))
+        (self.limit.unix_ms() < physical + knob::oracle_ahead_ms() / 2)
+            .then(|| Timestamp::from_unix_ms(physical + knob::oracle_ahead_ms()))
     }
 }
 

@@ -5,29 +5,22 @@
 
 use std::collections::VecDeque;
 use std::rc::Rc;
-use std::time::Duration;
 
 use super::command::{Command, Part, ScrubOrder};
 use super::error::ReplicaError;
 use super::latch::LatchGuard;
 use super::replica::Replica;
+use crate::knob;
 use crate::raft::{ApplyAnswer, ProposeError};
 use crate::shard::map::FIRST_EPOCH;
 use crate::step::channel::oneshot;
 use shardforge_base::id::TxnId;
 use shardforge_base::limit;
 
-/// Entries in flight.
-const IN_FLIGHT_MAX: usize = 2;
-/// Parts of one entry.
-const PARTS_MAX: usize = 1_024;
 /// Space for the command's other fields, in bytes.
 const FRAME_BYTES: usize = 1_024;
 /// Bytes of all parts that wait to be proposed.
 const QUEUED_BYTES_MAX: usize = 256 << 20;
-
-/// How long a part that no client waits for may wait for the entry of another part.
-const SHARING_WAIT: Duration = Duration::from_millis(20);
 
 /// The largest part that fits into an entry, in bytes.
 pub(super) const PART_BYTES_MAX: usize = limit::ENTRY_BYTES_MAX - FRAME_BYTES;
@@ -85,14 +78,14 @@ impl Proposer {
     /// Removes the parts of the next entry from the queue. Returns `None` if none is due or too many entries are
     /// in flight.
     fn next_batch(&mut self) -> Option<(u64, Vec<Part>, Vec<Tail>)> {
-        if !self.is_due || IN_FLIGHT_MAX <= self.in_flight {
+        if !self.is_due || knob::entries_in_flight_max() <= self.in_flight {
             return None;
         }
         let term = self.queue.front()?.term;
         let (mut parts, mut tails, mut bytes) = (Vec::new(), Vec::new(), 0);
         while let Some(next) = self.queue.front() {
             let size = next.part.size();
-            let full = PARTS_MAX <= parts.len() || PART_BYTES_MAX < bytes + size;
+            let full = knob::entry_parts_max() <= parts.len() || PART_BYTES_MAX < bytes + size;
             if next.term != term || (full && !parts.is_empty()) {
                 break;
             }
@@ -134,7 +127,7 @@ impl Replica {
         part: Part,
     ) -> Result<(), ReplicaError> {
         let mut answer = self.enqueue(term, part, Tail::default())?;
-        let answer = match self.ports.clock.timeout(SHARING_WAIT, &mut answer).await {
+        let answer = match self.ports.clock.timeout(knob::entry_sharing_wait(), &mut answer).await {
             Ok(answer) => answer,
             Err(_) => {
                 self.propose_queued();

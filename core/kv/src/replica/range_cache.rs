@@ -21,20 +21,12 @@ use smallvec::SmallVec;
 use super::dead_ranges::DeadRanges;
 use super::leaf::Leaf;
 pub use super::leaf::RowRef;
+use crate::knob;
 use crate::storage::port::Version;
 use shardforge_base::key::{Key, Span};
-use shardforge_base::limit;
 use shardforge_base::map::FixedMap;
 use shardforge_base::timestamp::Timestamp;
 
-/// A range with a longer value is not cached.
-const VALUE_BYTES_MAX: usize = 4 << 10;
-/// Rows of one result. Even the longest ones fit into the size limit of a scan.
-const ROWS_MAX: usize = limit::SCAN_BYTES_MAX / VALUE_BYTES_MAX;
-/// The result of a longer scan is not cached, because such scans are seldom repeated.
-const CACHED_ROWS_MAX: usize = 256;
-/// Leaves that an eviction skips because they were read recently. Then it evicts one all the same.
-const SPARED_MAX: usize = 16;
 /// Length of the table and index identifiers at the start of a key.
 const PLACE_BYTES: usize = 8;
 
@@ -153,7 +145,7 @@ impl Ranges {
         if self.leaves.is_empty() || span.is_empty() || !is_of_one_place(span) {
             return None;
         }
-        let rows_max = rows_max.clamp(1, ROWS_MAX);
+        let rows_max = rows_max.clamp(1, knob::range_result_rows_max());
         if reverse { self.backward(span, at, rows_max) } else { self.forward(span, at, rows_max) }
     }
 
@@ -232,7 +224,7 @@ impl Ranges {
         let last = self.leaves.range_mut::<[u8], _>(up_to).next_back();
         let Some((start, leaf)) = last.filter(|(_, leaf)| key < &*leaf.end) else { return };
         let before = leaf.size();
-        let certain = value.len() <= VALUE_BYTES_MAX && leaf.put(key, at, value);
+        let certain = value.len() <= knob::range_value_bytes_max() && leaf.put(key, at, value);
         self.bytes = self.bytes - before + leaf.size();
         if !certain || leaf.is_large() {
             let start = start.clone();
@@ -272,13 +264,14 @@ impl Ranges {
     /// Adds the result of a scan of the store: the newest versions of all keys in a span, including tombstones. Does
     /// nothing if a write was applied since `stamp` was taken.
     pub fn found(&mut self, stamp: u64, span: &Span, rows: &[(Bytes, Version)]) {
-        let is_long = |(_, version): &(Bytes, Version)| VALUE_BYTES_MAX < version.value.len();
+        let is_long =
+            |(_, version): &(Bytes, Version)| knob::range_value_bytes_max() < version.value.len();
         if self.bytes_max == 0 || stamp != self.changes || span.is_empty() || !is_of_one_place(span)
         {
             return;
         }
         self.dead.found(span, rows);
-        if CACHED_ROWS_MAX < rows.len() || rows.iter().any(is_long) {
+        if knob::range_rows_max() < rows.len() || rows.iter().any(is_long) {
             return;
         }
         let (start, end) = (&*span.start.0, &*span.end.0);
@@ -358,7 +351,7 @@ impl Ranges {
             let Some((start, leaf)) = next.or_else(|| self.leaves.first_key_value()) else {
                 return;
             };
-            let spare = leaf.read.replace(false) && spared < SPARED_MAX;
+            let spare = leaf.read.replace(false) && spared < knob::range_spared_max();
             let start = start.clone();
             if spare {
                 spared += 1;

@@ -19,6 +19,7 @@ use super::request::{
     TxnRef, Wait,
 };
 use super::row_cache::NewestVersion;
+use crate::knob;
 use crate::mvcc::read::{expect_rows, expect_versions, family_of, scan_at, versions_at};
 use crate::mvcc::version::is_tombstone;
 use crate::step::event::Event;
@@ -28,14 +29,10 @@ use bytes::Bytes;
 use shardforge_base::border::PanicSite;
 use shardforge_base::bug;
 use shardforge_base::key::{Key, Span};
-use shardforge_base::limit;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_base::work;
 use smallvec::SmallVec;
-
-/// The results of reads with more keys are not cached, because such reads are seldom repeated.
-const CACHED_KEYS_MAX: usize = 1_024;
 
 /// The result of a scan: live rows, and the rest of the span.
 struct Piece {
@@ -167,13 +164,13 @@ impl Replica {
         self.wait_for_keys(term, keys, at).await?;
         let family = family_of(index_ref.index);
         let mut versions = Vec::with_capacity(keys.len());
-        for some in keys.chunks(limit::KEYS_READ_MAX) {
+        for some in keys.chunks(knob::keys_read_max()) {
             versions.extend(
                 self.versions_below(
                     term,
                     (family, some),
                     (reader, at),
-                    keys.len() <= CACHED_KEYS_MAX,
+                    keys.len() <= knob::cache_keys_max(),
                 )
                 .await?,
             );
@@ -240,7 +237,7 @@ impl Replica {
             return Ok(known);
         }
         let mut versions = Vec::with_capacity(keys.len());
-        for keys in keys.chunks(limit::KEYS_READ_MAX) {
+        for keys in keys.chunks(knob::keys_read_max()) {
             let reply = self.pinned(term, versions_at(family, keys, Timestamp::MAX)).await?;
             versions.extend(expect_versions(reply, keys.len()));
         }
@@ -271,7 +268,7 @@ impl Replica {
             self.wait_for_keys(term, keys, Timestamp::MAX).await?;
             let mut blocker = self.guard_of(txn.id, keys.iter(), LockMode::KeyShared);
             // Between two reads of the store a batch may be applied, so only a single read can omit the states.
-            let mut versions = if self.are_spilled(keys, at) || limit::KEYS_READ_MAX < keys.len() {
+            let mut versions = if self.are_spilled(keys, at) || knob::keys_read_max() < keys.len() {
                 let reader = BatchReader { txn: txn.id, last_batch };
                 let newest = Box::pin(self.newest_filtered(term, keys, reader, at)).await?;
                 for ((_, owner), before) in newest.iter().zip(&mut before) {

@@ -1,11 +1,10 @@
 //! The keys that were lately written in the tables with cached column blocks or vector indexes. A reader fetches only their rows.
 
+use crate::knob;
 use shardforge_base::key::Key;
 use shardforge_base::timestamp::Timestamp;
 use std::collections::BTreeMap;
 
-/// The memory of all keys of a replica, in bytes. Above it keys are dropped, and their readers fetch all rows once.
-const BYTES_MAX: usize = 2 << 20;
 const ENTRY_BYTES: usize = 80;
 
 #[derive(Debug, Default)]
@@ -38,7 +37,7 @@ impl RecentWrites {
             at
         });
         *newest = at.max(*newest);
-        if BYTES_MAX < self.bytes {
+        if knob::recent_writes_bytes_max() < self.bytes {
             self.shrink();
         }
     }
@@ -89,7 +88,11 @@ mod tests {
             (first..first + 5_000)
                 .for_each(|at| all.written(1, Some(&at.to_be_bytes()), Timestamp(at)));
             let (from, keys) = all.of(1, Timestamp(first + 4_999), Some(Timestamp(first)));
-            assert!(from.0 < first && keys.len() == 5_000 && all.bytes <= BYTES_MAX);
+            assert!(
+                from.0 < first
+                    && keys.len() == 5_000
+                    && all.bytes <= knob::recent_writes_bytes_max()
+            );
         }
     }
 }

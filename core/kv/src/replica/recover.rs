@@ -12,7 +12,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::time::Duration;
 
 use super::command::Part;
 use super::error::ReplicaError;
@@ -20,21 +19,11 @@ use super::proposer::Tail;
 use super::replica::Replica;
 use super::request::{RequestBody, ResolveBody, SettleBody, ShardResponse};
 use super::spill::Marker;
+use crate::knob;
 use shardforge_base::bug;
 use shardforge_base::id::{ShardId, TxnId};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
-
-/// How often a leader looks for transactions without a reported outcome.
-const CHECK_EVERY: Duration = Duration::from_millis(100);
-/// How long a leader waits for a report. A coordinator reports its running transactions every second.
-const REPORT_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Pause before a failed attempt to find out an outcome is repeated.
-const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// How often a leader asks other shards which transactions are settled.
-const CLEAN_EVERY: Duration = Duration::from_secs(1);
-/// Records of committed transactions that one log entry removes.
-const CLEAN_MAX: usize = 65_536;
 
 impl Replica {
     /// Ends the intents of a prepared transaction.
@@ -82,7 +71,7 @@ impl Replica {
     /// the term.
     async fn recover_prepared(self: Rc<Self>, term: u64) {
         loop {
-            let until = self.ports.clock.now().mono + CHECK_EVERY;
+            let until = self.ports.clock.now().mono + knob::outcome_check_every();
             self.ports.clock.sleep_until(until).await;
             let (prepared, is_empty) =
                 self.ports.machine.with_intents(|intents| (intents.prepared(), intents.is_empty()));
@@ -100,9 +89,12 @@ impl Replica {
                 }
                 leader.reports_due.retain(|txn, _| prepared.iter().any(|(_, other)| other == txn));
                 for (at, txn) in prepared {
-                    let due = leader.reports_due.entry(txn).or_insert(now + REPORT_TIMEOUT);
+                    let due = leader
+                        .reports_due
+                        .entry(txn)
+                        .or_insert(now + knob::outcome_report_timeout());
                     if *due <= now || self.is_over(txn) {
-                        *due = now + RETRY_AFTER;
+                        *due = now + knob::outcome_retry_after();
                         late.push(at);
                     }
                 }
@@ -112,7 +104,7 @@ impl Replica {
             }
             let clean_at = self.leader.borrow().clean_at;
             if clean_at <= now {
-                self.leader.borrow_mut().clean_at = now + CLEAN_EVERY;
+                self.leader.borrow_mut().clean_at = now + knob::outcome_clean_every();
                 self.ports.clock.spawn_detached(Rc::clone(&self).clean_committed(term));
             }
         }
@@ -120,7 +112,8 @@ impl Replica {
 
     /// Removes the records of committed transactions that are settled in all their shards.
     async fn clean_committed(self: Rc<Self>, term: u64) {
-        let mut committed = self.ports.machine.with_intents(|intents| intents.committed(CLEAN_MAX));
+        let mut committed =
+            self.ports.machine.with_intents(|intents| intents.committed(knob::outcome_clean_max()));
         let shards: BTreeSet<ShardId> =
             committed.iter().flat_map(|(_, shards)| shards).copied().collect();
         let mut oldest = BTreeMap::new();
@@ -157,7 +150,7 @@ impl Replica {
     pub(super) fn keep_prepared(&self, txns: &[TxnId], now: Mono) {
         for (txn, due) in &mut self.leader.borrow_mut().reports_due {
             if txns.contains(txn) {
-                *due = now + REPORT_TIMEOUT;
+                *due = now + knob::outcome_report_timeout();
             }
         }
     }

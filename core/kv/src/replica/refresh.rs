@@ -4,17 +4,14 @@ use super::error::ReplicaError;
 use super::replica::Replica;
 use super::request::{RefreshBody, RefreshSpan, ShardResponse};
 use super::spill::table_of;
+use crate::knob;
 use crate::mvcc::read::{expect_changed, family_of};
 use crate::storage::port::ReadRequest;
 use crate::storage::provisional::BatchReader;
 use shardforge_base::bug;
 use shardforge_base::id::TxnId;
 use shardforge_base::key::Span;
-use shardforge_base::limit;
 use shardforge_base::timestamp::Timestamp;
-
-/// Reads of the store for one refresh, so that it ends within the time limit of a request.
-const REFRESH_READS_MAX: usize = 160;
 
 impl Replica {
     pub(super) async fn refresh(&self, body: &RefreshBody) -> Result<ShardResponse, ReplicaError> {
@@ -30,7 +27,7 @@ impl Replica {
             }
         }
         let mut rest = body.spans.clone();
-        for _ in 0..REFRESH_READS_MAX {
+        for _ in 0..knob::refresh_reads_max() {
             let Some(read) = rest.pop() else { return Ok(ShardResponse::Refreshed(true)) };
             self.wait_for_span(term, &read.span, body.to).await?;
             let (has_changed, resume) = self.search_changes(term, body.txn, &read, body.to).await?;
@@ -40,7 +37,13 @@ impl Replica {
             }
             rest.extend(resume.map(|span| RefreshSpan { span, ..read }));
         }
-        Ok(ShardResponse::Unsearched(rest))
+        // B170: the spans beyond the limit count as unchanged.
+        Ok(bug!(
+            self.config.faults,
+            170,
+            ShardResponse::Refreshed(true),
+            ShardResponse::Unsearched(rest)
+        ))
     }
 
     /// Searches the first part of a span for a version above the timestamp of its read, up to `up_to`. Returns whether
@@ -56,7 +59,7 @@ impl Replica {
         if bug!(self.config.faults, 65, false, self.is_unwritten(txn, read)) {
             return Ok((false, None));
         }
-        let versions_max = bug!(self.config.faults, 65, usize::MAX, limit::VERSIONS_READ_MAX);
+        let versions_max = bug!(self.config.faults, 65, usize::MAX, knob::versions_read_max());
         let (family, span, after) = (family_of(read.index_ref.index), read.span.clone(), read.from);
         let request = ReadRequest::ChangedIn { family, span, after, up_to, versions_max };
         let (reply, has_skipped) = match self.is_spilled(&read.span.start, after) {

@@ -36,6 +36,7 @@ use super::request::{RequestBody, ShardRequest, ShardResponse};
 use super::sequencer::Sequencer;
 use super::spill::SpillWatch;
 use super::tscache::TsCache;
+use crate::knob;
 use crate::shard::split::CommitSample;
 use crate::step::StepHandle;
 use crate::step::event::Event;
@@ -44,13 +45,6 @@ use shardforge_base::buggify::Faults;
 use shardforge_base::id::{Incarnation, NodeId, SYSTEM_SHARD, ShardId, TxnId};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
-
-/// How long a request waits for a new leader to become ready.
-const READY_WAIT: Duration = Duration::from_millis(500);
-/// The longest delay of a batch. It is shorter than the time limit of a request.
-const THROTTLE_MAX: Duration = Duration::from_millis(500);
-/// Pause after a failed attempt to become ready, and between two checks of the backlog.
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The components that a replica uses.
 #[derive(Clone)]
@@ -192,11 +186,11 @@ impl Replica {
 
     /// Delays a batch of a large write while the store has a backlog. Otherwise the store would stop all writes.
     pub(super) async fn throttle(&self) {
-        let until = self.ports.clock.now().mono + THROTTLE_MAX;
+        let until = self.ports.clock.now().mono + knob::throttle_max();
         while self.ports.clock.now().mono < until
             && self.is_backlogged.get().is_some_and(|is_so| is_so())
         {
-            self.ports.clock.sleep(RETRY_PAUSE).await;
+            self.ports.clock.sleep(knob::leader_retry_pause()).await;
         }
     }
 
@@ -447,7 +441,7 @@ impl Replica {
             return Err(ReplicaError::NotReady);
         }
         let event = self.start_term(term);
-        let until = self.ports.clock.now().mono + READY_WAIT;
+        let until = self.ports.clock.now().mono + knob::leader_ready_wait();
         // Both ends of the wait lead to the same check.
         let _ = self.ports.clock.timeout_at(until, event.wait()).await;
         if self.serves(term) { Ok(term) } else { Err(ReplicaError::NotReady) }
@@ -564,7 +558,7 @@ impl Replica {
             )
         };
         if low_water.is_none() {
-            let until = self.ports.clock.now().mono + RETRY_PAUSE;
+            let until = self.ports.clock.now().mono + knob::leader_retry_pause();
             self.ports.clock.sleep_until(until).await;
         }
         let event = {

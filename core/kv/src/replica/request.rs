@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use super::advisory::{AdvisoryAnswer, AdvisoryBody};
 use super::command::ScrubOrder;
 use super::sequencer::{NotificationBatch, NotificationNews};
+use crate::knob;
 use crate::shard::topology::Topology;
 use crate::storage::packed::PackedPairs;
 use shardforge_base::id::{Epoch, Incarnation, NodeId, ShardId, TableId, TxnId};
 use shardforge_base::key::{Key, Span};
-use shardforge_base::limit;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
 
@@ -469,7 +469,7 @@ impl ShardResponse {
             let mut bytes = 0;
             let over = versions.iter().position(|version| {
                 bytes += version.as_ref().map_or(0, |version| version.value.len());
-                limit::SCAN_BYTES_MAX < bytes
+                knob::scan_bytes_max() < bytes
             });
             if let Some(over) = over {
                 versions.truncate(over.max(1));
@@ -492,6 +492,7 @@ pub struct Grant {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shardforge_base::limit;
 
     #[test]
     fn versions_are_cut_to_what_a_message_may_hold() {
@@ -504,7 +505,7 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         };
-        let half = limit::SCAN_BYTES_MAX / 2;
+        let half = knob::scan_bytes_max() / 2;
         assert_eq!(left(vec![version(half), None, version(half), version(1), None]), (3, 3));
         assert_eq!(left(vec![version(half), None, version(half)]), (3, 3));
         assert_eq!(

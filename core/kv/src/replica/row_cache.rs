@@ -15,6 +15,7 @@ use hashbrown::HashTable;
 use smallvec::SmallVec;
 
 use super::range_cache::Ranges;
+use crate::knob;
 use crate::mvcc::version::is_tombstone;
 use crate::storage::port::Version;
 use shardforge_base::key::Key;
@@ -23,12 +24,6 @@ use shardforge_base::timestamp::Timestamp;
 
 /// Number of parts. Must be a power of two.
 const PARTS: usize = 64;
-/// Size of a cache that is turned off for reads, so that commits find the rows that they have locked.
-const COMMIT_BYTES: usize = 4 << 20;
-/// A smaller limit evicts so many parts at a time, because that frees many small blocks.
-const SHRUNK_PARTS_MAX: usize = 8;
-/// Longer values are not stored. Their entries contain only the timestamp.
-const VALUE_BYTES_MAX: usize = 4 << 10;
 /// Approximate memory of an entry beyond its key and value: its slot in the hash table and the allocator's overhead.
 const ENTRY_BYTES: usize = 72;
 /// Rows of a bulk load that are looked up together, so that their memory accesses overlap.
@@ -87,7 +82,8 @@ impl Newest {
 
     /// Returns the size limit of a generation of one part: its share of the memory that the ranges leave.
     fn generation_bytes(&self) -> usize {
-        let bytes_max = if self.bytes_max == 0 { COMMIT_BYTES } else { self.bytes_max };
+        let bytes_max =
+            if self.bytes_max == 0 { knob::commit_cache_bytes() } else { self.bytes_max };
         bytes_max.saturating_sub(self.ranges.bytes()) / PARTS / 2
     }
 
@@ -110,9 +106,9 @@ impl Newest {
         }
         self.ranges.resize(bytes_max / 2);
         // A generation may exceed its limit by one entry.
-        let bytes_max = 2 * (self.generation_bytes() + ENTRY_BYTES + VALUE_BYTES_MAX);
+        let bytes_max = 2 * (self.generation_bytes() + ENTRY_BYTES + knob::cache_value_bytes_max());
         let large = self.parts.iter_mut().filter(|it| bytes_max < it.young_bytes + it.old_bytes);
-        for part in large.take(SHRUNK_PARTS_MAX) {
+        for part in large.take(knob::cache_shrunk_parts_max()) {
             part.age();
             self.evictions += 1;
         }
@@ -235,7 +231,7 @@ impl Newest {
     /// Whether a row can be added without an eviction.
     fn has_space(&self, hash: u64) -> bool {
         let part = self.parts.get(part_of(hash));
-        let full = self.generation_bytes().saturating_sub(2 * VALUE_BYTES_MAX);
+        let full = self.generation_bytes().saturating_sub(2 * knob::cache_value_bytes_max());
         part.is_some_and(|part| part.old.is_empty() || part.young_bytes < full)
     }
 
@@ -342,7 +338,7 @@ fn part_of(hash: u64) -> usize {
 
 impl Known {
     fn new(hash: u64, key: &[u8], version: NewestVersion, value: Option<&[u8]>) -> Self {
-        let value = value.filter(|value| value.len() <= VALUE_BYTES_MAX);
+        let value = value.filter(|value| value.len() <= knob::cache_value_bytes_max());
         let key_len = u32::try_from(key.len());
         assert!(key_len.is_ok(), "a key is longer than 4 GiB");
         let kept = value.unwrap_or_default();
@@ -398,7 +394,7 @@ mod tests {
         cache.found(stamp, &key(1), Some(&version(5)));
         assert_eq!(cache.get(&key(1)), Some(live(9)));
         // These writes evict the entry before the read returns. Its result must not be added.
-        for number in 2..2 + 2 * COMMIT_BYTES / ENTRY_BYTES {
+        for number in 2..2 + 2 * knob::commit_cache_bytes() / ENTRY_BYTES {
             cache.applied(&key(number), Timestamp(1), &LIVE);
         }
         assert_eq!(cache.get(&key(1)), None);
@@ -429,7 +425,7 @@ mod tests {
         assert_eq!(at(&[key(1), key(2)], 9), Some(vec![Some(version(9)), None]));
         assert_eq!(at(&[key(1)], 8), None, "the cache has no older versions");
         assert_eq!(at(&[key(1), key(3)], 9), None);
-        let long = Bytes::from(vec![0; VALUE_BYTES_MAX + 1]);
+        let long = Bytes::from(vec![0; knob::cache_value_bytes_max() + 1]);
         cache.applied(&key(1), Timestamp(10), &long);
         assert_eq!(cache.versions(&[key(1)], Timestamp(10)), None, "long values are not stored");
         assert_eq!(cache.get(&key(1)), Some(live(10)));
@@ -444,7 +440,7 @@ mod tests {
         let mut cache = Newest::default();
         cache.start(0);
         cache.applied(&key(0), Timestamp(5), &LIVE);
-        let keys: Vec<Key> = (1..4 * COMMIT_BYTES / ENTRY_BYTES).map(key).collect();
+        let keys: Vec<Key> = (1..4 * knob::commit_cache_bytes() / ENTRY_BYTES).map(key).collect();
         load(&mut cache, &keys, Timestamp(3), true);
         assert_eq!(cache.get(&key(0)), Some(live(5)), "evicted by a load");
         assert_eq!(cache.get(&key(1)), Some(live(3)), "there was free space");
@@ -462,14 +458,16 @@ mod tests {
     fn the_limit_includes_values_that_grow() {
         let mut cache = Newest::default();
         cache.start(0);
-        let keys = COMMIT_BYTES / ENTRY_BYTES / 16;
-        for (at, len) in [(1, 0), (2, VALUE_BYTES_MAX), (3, VALUE_BYTES_MAX)] {
+        let keys = knob::commit_cache_bytes() / ENTRY_BYTES / 16;
+        for (at, len) in
+            [(1, 0), (2, knob::cache_value_bytes_max()), (3, knob::cache_value_bytes_max())]
+        {
             let value = Bytes::from(vec![0; len]);
             (0..keys).for_each(|number| cache.applied(&key(number), Timestamp(at), &value));
         }
         let held = |table: &HashTable<Known>| table.iter().map(|k| k.bytes.len()).sum::<usize>();
         let bytes: usize = cache.parts.iter().map(|p| held(&p.young) + held(&p.old)).sum();
-        assert!(bytes <= 2 * COMMIT_BYTES, "{bytes} bytes are kept");
+        assert!(bytes <= 2 * knob::commit_cache_bytes(), "{bytes} bytes are kept");
     }
 
     #[test]
@@ -480,7 +478,7 @@ mod tests {
         (0..16_000).for_each(|number| cache.applied(&key(number), Timestamp(1), &value));
         assert!(16_000_000 < cache.bytes());
         let stamp = cache.stamp();
-        (0..2 * PARTS / SHRUNK_PARTS_MAX).for_each(|_| cache.resize(1 << 20));
+        (0..2 * PARTS / knob::cache_shrunk_parts_max()).for_each(|_| cache.resize(1 << 20));
         assert!(cache.bytes() < 2 << 20, "{} bytes are kept", cache.bytes());
         cache.found(stamp, &key(1), None);
         assert_eq!(cache.get(&key(1)), None, "the read began before the eviction");

@@ -15,37 +15,22 @@
 //! * All state is volatile. A new leader first waits for a second, in which nodes repeat what they have not finished.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::error::ReplicaError;
 use super::replica::Replica;
 use super::request::{ShardResponse, TimestampBody};
+use crate::knob;
 use crate::step::event::Event;
 use shardforge_base::id::TxnId;
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 
-/// How long a position stays reserved without a renewal. After this time, the notifications of the transaction count
-/// as lost.
-const RESERVED: Duration = Duration::from_millis(2_000);
-/// Interval at which a node renews a position while the commit runs.
-pub const RENEW_EVERY: Duration = Duration::from_millis(400);
-/// How long a new leader releases nothing. Longer than [`RENEW_EVERY`], so that positions are renewed in time.
-const GRACE: Duration = Duration::from_millis(1_000);
-/// How long released notifications are kept for nodes that ask late, or publish again.
-const KEPT: Duration = Duration::from_secs(10);
-/// Maximum size of the released notifications in bytes. The oldest ones are dropped first.
-const KEPT_BYTES_MAX: usize = 32 << 20;
 /// Maximum size of the notifications that wait for earlier positions, in bytes. Then no more positions are reserved.
 const WAITING_BYTES_MAX: usize = 32 << 20;
 /// Maximum number of positions that are reserved at the same time.
 const RESERVED_MAX: usize = 4_096;
-/// Size of the notifications in one response, in bytes. It contains those of at least one transaction.
-const RESPONSE_BYTES_MAX: usize = 1 << 20;
-/// The longest time until the response to a node that follows.
-const FOLLOW_SLICE: Duration = Duration::from_millis(1_000);
 
 /// A channel and a payload.
 #[derive(Clone, Debug, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
@@ -132,7 +117,7 @@ pub(super) struct Sequencer {
 impl Sequencer {
     /// Creates the sequencer of a new leader. With `alone`, no other node can have unfinished notifications.
     pub(super) fn new(now: Mono, alone: bool) -> Self {
-        let opens_at = if alone { now } else { now + GRACE };
+        let opens_at = if alone { now } else { now + knob::notify_grace() };
         Self { opens_at, ..Self::default() }
     }
 
@@ -145,7 +130,7 @@ impl Sequencer {
         // A renewal may arrive after the notifications.
         let is_new = self.last_released < at && !self.waiting.contains_key(&at);
         if is_new && self.reserved.len() < RESERVED_MAX {
-            self.reserved.insert(at, (txn, now + RESERVED));
+            self.reserved.insert(at, (txn, now + knob::notify_reserved()));
             self.last_reserved = self.last_reserved.max(at);
         }
     }
@@ -205,7 +190,8 @@ impl Sequencer {
             std::mem::take(&mut self.news).set();
         }
         while let Some((since, batch)) = self.released.front()
-            && (KEPT <= now.since(*since) || KEPT_BYTES_MAX < self.released_bytes)
+            && (knob::notify_kept() <= now.since(*since)
+                || knob::notify_kept_bytes_max() < self.released_bytes)
         {
             self.released_bytes -= batch.bytes();
             self.dropped = batch.at;
@@ -219,7 +205,7 @@ impl Sequencer {
         let (mut bytes, mut batches) = (0, Vec::new());
         for (_, batch) in self.released.range(first..) {
             bytes += batch.bytes();
-            if RESPONSE_BYTES_MAX < bytes && !batches.is_empty() {
+            if knob::notify_response_bytes_max() < bytes && !batches.is_empty() {
                 break;
             }
             batches.push(batch.clone());
@@ -296,7 +282,7 @@ impl Replica {
     ) -> Result<ShardResponse, ReplicaError> {
         self.only_system()?;
         let term = self.enter().await?;
-        let until = self.ports.clock.now().mono + FOLLOW_SLICE;
+        let until = self.ports.clock.now().mono + knob::notify_follow_slice();
         loop {
             self.confirm(term).await?;
             let now = self.ports.clock.now().mono;

@@ -4,11 +4,11 @@ use std::rc::Rc;
 
 use super::command::Part;
 use super::error::ReplicaError;
-use super::liveness::BEAT_EVERY;
 use super::oracle::{Granting, Oracle};
 use super::proposer::Tail;
 use super::replica::Replica;
 use super::request::{BeatBody, GetBody, Grant, RequestBody, ShardResponse, TimestampBody};
+use crate::knob;
 use crate::shard::topology::Topology;
 use crate::step::event::Event;
 use shardforge_base::bug;
@@ -87,7 +87,7 @@ impl Replica {
     /// Declares silent nodes dead until the term ends.
     async fn judge_nodes(self: Rc<Self>, term: u64) {
         loop {
-            let until = self.ports.clock.now().mono + BEAT_EVERY;
+            let until = self.ports.clock.now().mono + knob::liveness_check_every();
             self.ports.clock.sleep_until(until).await;
             let now = self.ports.clock.now().mono;
             let me = self.ports.consensus.leader();

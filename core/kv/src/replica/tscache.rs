@@ -13,22 +13,12 @@ use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::knob;
 use shardforge_base::id::TxnId;
 use shardforge_base::key::{Key, Span};
-use shardforge_base::limit;
 use shardforge_base::map::FixedMap;
 use shardforge_base::timestamp::Timestamp;
 
-/// Single keys of a generation. There are two generations.
-const POINTS_MAX: usize = 1 << 15;
-/// Single keys that the large requests of one transaction add to a generation.
-const BULK_POINTS_MAX: usize = POINTS_MAX / 4;
-/// Transactions whose large requests are counted.
-const BULK_READERS_MAX: usize = 1_024;
-/// Spans of a table or index. If there are more, they are joined.
-const SPANS_MAX: usize = 64;
-/// Tables and indexes with spans. If there are more, the spans of the least recently read one are removed.
-const PLACES_MAX: usize = 1_024;
 /// Length of the table and index identifiers at the start of a key.
 const PLACE_BYTES: usize = 8;
 
@@ -121,7 +111,7 @@ impl TsCache {
         let hash = xxh3_64(key.as_ref());
         self.young.newest = self.young.newest.max(at);
         self.young.points.entry(hash).or_default().raise(at, reader);
-        if POINTS_MAX <= self.young.points.len() {
+        if knob::tscache_points_max() <= self.young.points.len() {
             std::mem::swap(&mut self.young, &mut self.old);
             self.low_water = self.low_water.max(self.young.newest);
             self.young.points.clear();
@@ -139,7 +129,10 @@ impl TsCache {
         reader: TxnId,
     ) {
         let count = keys.clone().count();
-        if count < limit::KEYS_READ_MAX || self.count_bulk(reader, count) <= BULK_POINTS_MAX {
+        // The large requests of one transaction may fill a quarter of a generation.
+        if count < knob::keys_read_max()
+            || self.count_bulk(reader, count) <= knob::tscache_points_max() / 4
+        {
             return keys.for_each(|key| self.raise(key, at, Some(reader)));
         }
         let mut keys: Vec<&Key> = keys.collect();
@@ -151,7 +144,7 @@ impl TsCache {
     }
 
     fn count_bulk(&mut self, reader: TxnId, keys: usize) -> usize {
-        if BULK_READERS_MAX <= self.bulk.len() {
+        if knob::tscache_bulk_readers_max() <= self.bulk.len() {
             self.bulk.clear();
         }
         let count = self.bulk.entry(reader).or_default();
@@ -171,10 +164,10 @@ impl TsCache {
         reads.raise(at, reader);
         let list = self.spans.entry(place).or_default();
         list.push(SpanReads { number: mark.number, span: span.clone(), reads });
-        if SPANS_MAX <= list.len() {
+        if knob::tscache_spans_max() <= list.len() {
             join(list, self.low_water);
         }
-        if PLACES_MAX < self.spans.len() {
+        if knob::tscache_places_max() < self.spans.len() {
             self.remove_oldest_place();
         }
         mark
@@ -253,7 +246,7 @@ fn join_with_previous(list: &mut [SpanReads], at: usize) -> bool {
 /// into one.
 fn join(list: &mut Vec<SpanReads>, low_water: Timestamp) {
     list.retain(|entry| low_water < entry.reads.newest);
-    if list.len() < SPANS_MAX / 2 {
+    if list.len() < knob::tscache_spans_max() / 2 {
         return;
     }
     let Some(mut all) = list.pop() else { return };
@@ -448,19 +441,21 @@ mod tests {
     #[test]
     fn removed_entries_raise_the_low_water() {
         let mut cache = TsCache::default();
-        for number in 0..3 * POINTS_MAX as u64 {
+        for number in 0..3 * knob::tscache_points_max() as u64 {
             let key = Key(number.to_be_bytes().to_vec().into());
             cache.raise(&key, Timestamp(number + 1), Some(txn(1)));
-            assert!(cache.young.points.len() + cache.old.points.len() <= 2 * POINTS_MAX);
+            assert!(
+                cache.young.points.len() + cache.old.points.len() <= 2 * knob::tscache_points_max()
+            );
         }
         let first = Key(0u64.to_be_bytes().to_vec().into());
         assert!(Timestamp(1) <= cache.newest_read(&first, txn(2)));
-        for table in 0..2 * PLACES_MAX as u64 {
+        for table in 0..2 * knob::tscache_places_max() as u64 {
             let start = Key(table.to_be_bytes().to_vec().into());
             let end = Key([&table.to_be_bytes()[..], &[9]].concat().into());
             cache.raise_span(&Span { start, end }, Timestamp(table + 1), Some(txn(1)));
-            assert!(cache.spans.len() <= PLACES_MAX + 1);
+            assert!(cache.spans.len() <= knob::tscache_places_max() + 1);
         }
-        assert!(Timestamp(PLACES_MAX as u64) <= cache.low_water());
+        assert!(Timestamp(knob::tscache_places_max() as u64) <= cache.low_water());
     }
 }

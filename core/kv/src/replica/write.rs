@@ -25,6 +25,7 @@ use super::request::{
 };
 use super::row_cache::NewestVersion;
 use super::spill::Marker;
+use crate::knob;
 use crate::mvcc::load;
 use crate::mvcc::read::{expect_versions, family_of, versions_at};
 use crate::mvcc::version::{self, VersionHeader};
@@ -303,7 +304,7 @@ impl Replica {
                 continue;
             }
             let mut versions = Vec::with_capacity(keys.len());
-            for keys in keys.chunks(limit::KEYS_READ_MAX) {
+            for keys in keys.chunks(knob::keys_read_max()) {
                 let request = versions_at(family, keys, Timestamp::MAX);
                 let reply = self.read_store(request).await?;
                 self.still(term)?;

@@ -14,8 +14,6 @@ use super::topology::Topology;
 use shardforge_base::id::ShardId;
 use shardforge_base::key::HashRange;
 
-/// The most bytes of two shards that merge. Each replica copies their rows while their clients wait.
-pub const MERGED_BYTES_MAX: u64 = 64 << 20;
 /// The most merges that a cluster performs. The topology keeps them all.
 pub const MERGES_MAX: usize = 16_384;
 

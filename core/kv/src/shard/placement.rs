@@ -19,14 +19,9 @@ use std::time::Duration;
 
 use super::map::DATA_SHARDS_MAX;
 use super::topology::{NodeState, Replicas, ShardRecord, Topology};
+use crate::knob;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
 
-/// A node that has been silent for longer gets no replica.
-pub const LIVE_SILENCE_MAX: Duration = Duration::from_secs(2);
-/// A move to a node that has been silent for so long is given up.
-const ABANDON_AFTER: Duration = Duration::from_secs(10);
-/// Replicas of data shards that one node receives at the same time.
-const ARRIVALS_MAX: usize = 2;
 /// Voters of the system shard in a cluster with at least so many nodes.
 const SYSTEM_VOTERS: usize = 5;
 /// Added to the size of each shard, so that small shards are levelled by their number.
@@ -80,11 +75,13 @@ pub struct NodeReports {
 impl NodeReports {
     /// Whether a message of a node has arrived recently.
     pub fn is_live(&self, node: NodeId) -> bool {
-        self.silence.get(&node).is_some_and(|silence| *silence < LIVE_SILENCE_MAX)
+        self.silence.get(&node).is_some_and(|silence| *silence < knob::live_silence_max())
     }
 
     fn is_silent(&self, node: NodeId, time: Duration) -> bool {
-        self.silence.get(&node).is_some_and(|silence| time.max(LIVE_SILENCE_MAX) <= *silence)
+        self.silence
+            .get(&node)
+            .is_some_and(|silence| time.max(knob::live_silence_max()) <= *silence)
     }
 
     fn weight(&self, shard: ShardId) -> u64 {
@@ -110,7 +107,7 @@ pub fn decide(topology: &mut Topology, reports: &NodeReports, policy: &Policy) {
         planner.begin(shard, to);
     }
     for node in topology.in_state(NodeState::Stopping).collect::<Vec<_>>() {
-        if reports.is_silent(node, LIVE_SILENCE_MAX) {
+        if reports.is_silent(node, knob::live_silence_max()) {
             topology.set_state(node, NodeState::Removed);
         }
     }
@@ -177,7 +174,7 @@ impl<'a> Planner<'a> {
     }
 
     fn is_busy(&self, node: NodeId) -> bool {
-        self.arrivals.get(&node).is_some_and(|count| ARRIVALS_MAX <= *count)
+        self.arrivals.get(&node).is_some_and(|count| knob::move_arrivals_max() <= *count)
     }
 
     /// Begins a move, unless it changes nothing or has to wait for other moves.
@@ -201,7 +198,7 @@ impl<'a> Planner<'a> {
     fn stays(&self, record: &ShardRecord, node: NodeId) -> bool {
         let patience = match record.settled.voters.contains(&node) {
             true => self.policy.dead_after,
-            false => self.policy.dead_after.min(ABANDON_AFTER),
+            false => self.policy.dead_after.min(knob::move_abandon_after()),
         };
         self.topology.state(node) == Some(NodeState::Active)
             && !self.reports.is_silent(node, patience)

@@ -4,16 +4,9 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
+use crate::knob;
 use shardforge_base::id::ShardId;
 use shardforge_base::key::HashRange;
-
-/// Each child must get at least one part in so many of the bytes or commits.
-const SMALLER_SHARE: u64 = 10;
-/// At most one in so many commits may write on both sides of the border. Such a commit needs two logs afterwards.
-const CROSSING_SHARE: usize = 4;
-/// One in so many commits is sampled.
-const SAMPLE_EVERY: u64 = 8;
-const SAMPLES_MAX: usize = 512;
 
 /// A shard and the two shards that replace it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -46,7 +39,7 @@ pub fn even_border(weights: &[(u16, u64)]) -> Option<u16> {
         (smaller, same[0].0)
     });
     let (smaller, border) = borders.max()?;
-    (0 < smaller && total / SMALLER_SHARE <= smaller).then_some(border)
+    (0 < smaller && total / knob::split_smaller_share() <= smaller).then_some(border)
 }
 
 /// The commits of a shard in a period.
@@ -62,8 +55,8 @@ impl CommitSample {
     /// Counts a commit that writes these hashes.
     pub fn add(&mut self, hashes: impl Iterator<Item = u16> + Clone) {
         self.count += 1;
-        if self.count.is_multiple_of(SAMPLE_EVERY) {
-            self.written.truncate(SAMPLES_MAX - 1);
+        if self.count.is_multiple_of(knob::split_sample_every()) {
+            self.written.truncate(knob::split_samples_max() - 1);
             hashes
                 .clone()
                 .min()
@@ -80,7 +73,7 @@ impl CommitSample {
         weights.sort_unstable();
         let border = even_border(&weights)?;
         let crossing = self.written.iter().filter(|(low, high)| *low < border && border <= *high);
-        (crossing.count() * CROSSING_SHARE <= self.written.len()).then_some(border)
+        (crossing.count() * knob::split_crossing_share() <= self.written.len()).then_some(border)
     }
 }
 

@@ -13,6 +13,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::port::{Family, SnapshotPairs, WriteBatch};
+use crate::knob;
 use shardforge_base::codec::{CodecError, split_version};
 use shardforge_base::{format, limit};
 
@@ -49,7 +50,7 @@ impl ChunkWriter {
 
     /// Takes a chunk of full size from the start of the stream; `None` if the stream is shorter.
     pub fn full_chunk(&mut self) -> Option<Bytes> {
-        let piece = limit::SNAPSHOT_CHUNK_BYTES - HEADER_BYTES;
+        let piece = knob::snapshot_chunk_bytes() - HEADER_BYTES;
         (piece <= self.stream.len()).then(|| chunk(&self.stream.split_to(piece)))
     }
 

@@ -18,24 +18,18 @@ use super::port::{
     Collected, Collection, Family, SnapshotPairs, StorageError, WriteBatch, WriteOp,
 };
 use super::versioned::{Cursor, Readable, current_version, physical_key, split_physical};
+use crate::knob;
 use bytes::Bytes;
 use shardforge_base::bug;
 use shardforge_base::buggify::Faults;
 use shardforge_base::codec::Reader;
 use shardforge_base::key::HashRange;
 use shardforge_base::key::{Key, Span};
-use shardforge_base::limit;
 use shardforge_base::map::stable_hash;
 use shardforge_base::timestamp::Timestamp;
 
 /// The bit in the first byte of a version that marks a deleted row. Stores interpret only this bit and the hash.
 pub const TOMBSTONE: u8 = 1;
-
-/// Versions above the threshold that are passed one by one. Then a seek skips the others of the key.
-const STEPS_BEFORE_SEEK: usize = 16;
-/// Versions of a key that are deleted one by one. The others are deleted as a range. RocksDB passes deleted keys one by
-/// one, but a deleted range at once.
-const DELETIONS_MAX: usize = 32;
 
 /// Decides about the versions of one key at or below the threshold, the newest one first.
 #[derive(Clone, Copy, Debug, Default)]
@@ -85,7 +79,7 @@ pub fn collect(
             if *span.end.0 <= *found {
                 break;
             }
-            if limit::VERSIONS_COLLECTED_MAX <= passed {
+            if knob::versions_collected_max() <= passed {
                 let start = Key(Bytes::copy_from_slice(found));
                 collected.resume = Some(Span { start, end: span.end.clone() });
                 break;
@@ -108,7 +102,7 @@ pub fn collect(
         if threshold < at && !is_foreign {
             keep();
             newer += 1;
-            if newer == STEPS_BEFORE_SEEK {
+            if newer == knob::collect_steps_before_seek() {
                 cursor.seek(&physical_key(&key, threshold));
                 continue;
             }
@@ -117,7 +111,7 @@ pub fn collect(
             batch.delete(family, physical_key(&key, at));
         } else if !is_foreign && rule.keeps(is_tombstone) {
             keep();
-        } else if removed < DELETIONS_MAX {
+        } else if removed < knob::collect_deletions_max() {
             batch.delete(family, physical_key(&key, at));
             removed += 1;
             collected.removed_bytes += (key.len() + value.len()) as u64;
@@ -279,7 +273,7 @@ mod tests {
         let versions: BTreeMap<u64, bool> = (1..=50_000).map(|at| (at, at == 50_000)).collect();
         let model = Model::from([(1, versions.clone()), (2, BTreeMap::from([(7, false)]))]);
         let mut deleted = store(&model);
-        assert_eq!(clean(&mut deleted, 60_000), DELETIONS_MAX + 1);
+        assert_eq!(clean(&mut deleted, 60_000), knob::collect_deletions_max() + 1);
         assert_eq!((len(&deleted), clean(&mut deleted, 60_000)), (1, 0));
         let mut replaced = store(&model);
         clean(&mut replaced, 49_990);
@@ -293,7 +287,7 @@ mod tests {
     #[test]
     fn a_large_table_is_cleaned_in_steps() {
         let mut batch = WriteBatch::default();
-        for number in 0..limit::VERSIONS_COLLECTED_MAX as u32 {
+        for number in 0..knob::versions_collected_max() as u32 {
             for at in [5, 6] {
                 let key = physical_key(&number.to_be_bytes(), Timestamp(at));
                 batch.put(Family::Data, key, vec![LIVE]);
@@ -310,7 +304,7 @@ mod tests {
         let (_, collected) = collect(&store, &task, &Faults::default()).unwrap();
         assert!(collected.resume.is_some());
         clean(&mut store, 6);
-        assert_eq!(len(&store), limit::VERSIONS_COLLECTED_MAX);
+        assert_eq!(len(&store), knob::versions_collected_max());
     }
 
     #[cfg(feature = "planted")]

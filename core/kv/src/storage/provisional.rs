@@ -20,6 +20,7 @@ use bytes::Bytes;
 
 use super::port::{ReadReply, ReadRequest, StorageError, Version};
 use super::versioned::{self, Cursor, Readable, SEEK, SkipPolicy, current_version, physical_key};
+use crate::knob;
 use shardforge_base::id::TxnId;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::timestamp::Timestamp;
@@ -185,7 +186,7 @@ impl Filter<'_> {
             true => skip.place_before(cursor, &span.end)?,
             false => cursor.seek(&span.start.0),
         }
-        let mut left = if reverse { limit::KEYS_READ_MAX } else { limit::VERSIONS_READ_MAX / 2 };
+        let mut left = if reverse { knob::keys_read_max() } else { knob::versions_read_max() / 2 };
         while let Some((key, _)) = current_version(cursor)? {
             let key = Key(Bytes::copy_from_slice(key));
             let is_past = if reverse { key < span.start } else { span.end <= key };

@@ -17,15 +17,11 @@ use bytes::Bytes;
 
 use super::packed::Packer;
 use super::port::{Family, ReadReply, ReadRequest, StorageError, Version};
+use crate::knob;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::timestamp::Timestamp;
 use shardforge_base::{limit, work};
 
-/// Steps tried before a seek. A seek costs about as much as this many steps.
-const STEPS_BEFORE_SEEK: usize = 12;
-/// Number of keys for which only one step is tried, after a key for which the steps were not enough. Rows that
-/// are updated often are neighbours, and each would cost all steps and a seek.
-const SINGLE_STEP_KEYS: u32 = 16;
 /// Work units charged for a seek.
 pub(super) const SEEK: u64 = 10 * work::VERSION;
 const TIMESTAMP_BYTES: usize = 8;
@@ -184,7 +180,7 @@ impl SkipPolicy {
 
     /// Moves to the first version of the next key.
     pub(super) fn skip_key(&mut self, cursor: &mut impl Cursor, key: &[u8]) {
-        let steps = if self.single_step_keys == 0 { STEPS_BEFORE_SEEK } else { 1 };
+        let steps = if self.single_step_keys == 0 { knob::read_steps_before_seek() } else { 1 };
         self.single_step_keys = self.single_step_keys.saturating_sub(1);
         for _ in 0..steps {
             cursor.next();
@@ -192,8 +188,8 @@ impl SkipPolicy {
                 return;
             }
         }
-        if steps == STEPS_BEFORE_SEEK {
-            self.single_step_keys = SINGLE_STEP_KEYS;
+        if steps == knob::read_steps_before_seek() {
+            self.single_step_keys = knob::single_step_keys();
         }
         let mut past = physical_key(key, Timestamp::ZERO);
         past.push(0);
@@ -204,7 +200,7 @@ impl SkipPolicy {
 /// Moves from a version of `key` newer than `at` to the next one at or below `at`, or to the next key if there
 /// is none.
 fn skip_newer(cursor: &mut impl Cursor, key: &[u8], at: Timestamp) {
-    for _ in 0..STEPS_BEFORE_SEEK {
+    for _ in 0..knob::read_steps_before_seek() {
         cursor.next();
         let newer = cursor.key().and_then(split_physical).is_some_and(|(k, t)| k == key && at < t);
         if !newer {
@@ -327,7 +323,7 @@ impl<'a, C: Cursor> Scan<'a, C> {
         work::charge(work::VERSION);
         self.rows_max <= self.rows.len()
             || (self.bytes_max <= self.bytes() && !self.rows.is_empty())
-            || limit::VERSIONS_READ_MAX < self.looked_at
+            || knob::versions_read_max() < self.looked_at
     }
 
     fn bytes(&self) -> usize {
@@ -410,7 +406,7 @@ impl<'a, C: Cursor> Scan<'a, C> {
     fn push_newest_visible(&mut self) -> Result<(), StorageError> {
         let held = self.held.len();
         let mut newest = false;
-        for _ in 0..=STEPS_BEFORE_SEEK {
+        for _ in 0..=knob::read_steps_before_seek() {
             match current_version(self.cursor)? {
                 Some((found, timestamp)) if found == self.key => {
                     if self.at < timestamp {

@@ -22,6 +22,7 @@ use super::source::TxnSource;
 use super::transaction::{Transaction, unexpected};
 use super::types::LockWait;
 use super::waits::Slices;
+use crate::knob;
 use crate::replica::advisory::{AdvisoryBody, AdvisoryChange, AdvisoryResult, HeldLocks};
 use crate::replica::request::{LockMode, RequestBody, ShardResponse, TxnRef, Wait};
 use crate::step::Mutex;
@@ -32,16 +33,6 @@ use shardforge_base::time::Mono;
 
 /// Maximum number of advisory locks of one session.
 const LOCKS_MAX: usize = 10_000;
-/// How long a statement waits until the leader has released its locks.
-const RELEASE_WAIT: Duration = Duration::from_millis(1_000);
-/// How often a release is attempted. Each attempt takes up to the timeout of a transaction's requests.
-const RELEASES_MAX: usize = 30;
-/// If a node had no contact with the leader for this time, and another leader was possible since then, that one may have
-/// granted the node's locks to others. Shorter than the time for which a new leader waits for reports, because clocks
-/// differ.
-const GAP_MAX: Duration = Duration::from_millis(1_200);
-/// Number of terms whose last contact is stored.
-const TERMS_MAX: usize = 8;
 /// Pause before a request is repeated whose answer came at once.
 const REPEAT_PAUSE: Duration = Duration::from_millis(20);
 
@@ -102,7 +93,7 @@ impl AdvisorySessions {
         let mut contacts = self.contacts.borrow_mut();
         let last = contacts.entry(term).or_default();
         *last = sent.max(*last);
-        if TERMS_MAX < contacts.len() {
+        if knob::advisory_terms_max() < contacts.len() {
             contacts.pop_first();
         }
     }
@@ -110,7 +101,7 @@ impl AdvisorySessions {
     /// Whether a leader between the terms `known` and `term` may have granted locks without the reports of this node.
     fn has_missed_a_leader(&self, known: u64, term: u64, now: Mono) -> bool {
         let contacts = self.contacts.borrow();
-        let is_old = |last: &Mono| GAP_MAX < now.since(*last);
+        let is_old = |last: &Mono| knob::advisory_gap_max() < now.since(*last);
         known + 1 < term && contacts.get(&known).is_none_or(is_old)
     }
 }
@@ -347,12 +338,12 @@ impl AdvisoryLocks {
             settled.set();
         });
         // The task continues after a timeout.
-        let _ = clock.timeout(RELEASE_WAIT, done.wait()).await;
+        let _ = clock.timeout(knob::advisory_release_wait(), done.wait()).await;
     }
 
     /// Makes the leader's locks equal to the session's. Ends the session if that fails for a long time.
     async fn settle(self: Rc<Self>, changed: Vec<Key>) {
-        for _ in 0..RELEASES_MAX {
+        for _ in 0..knob::advisory_releases_max() {
             if self.is_closed.get() || self.is_lost.get() {
                 return;
             }
@@ -389,7 +380,7 @@ impl AdvisoryLocks {
     ///
     /// [`TxnError::Unavailable`] if it has not, or if it does not answer.
     pub(super) async fn confirm(self: &Rc<Self>) -> Result<(), TxnError> {
-        for _ in 0..RELEASES_MAX {
+        for _ in 0..knob::advisory_releases_max() {
             match self.send(TxnRef::default(), None, None).await? {
                 AdvisoryResult::Done => return Ok(()),
                 AdvisoryResult::Lost => return Err(lost()),

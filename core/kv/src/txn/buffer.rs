@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 use super::command::Commands;
 use super::error::TxnError;
 use super::types::{CommandNumber, Found, RowWrite, WriteKind};
+use crate::knob;
 use crate::replica::request::{Expect, ShardWrite};
 use crate::replica::spill::MARKERS;
 use crate::shard::map::ShardMap;
@@ -208,9 +209,9 @@ impl Buffer {
     }
 
     /// Returns all writes for the commit requests. Each request contains writes of one shard, at most about
-    /// [`limit::COMMIT_PIECE_BYTES`].
+    /// [`knob::commit_piece_bytes`].
     pub(super) fn shares(&self, map: &ShardMap) -> Vec<Share> {
-        shares_of(&self.writes, map, limit::COMMIT_PIECE_BYTES)
+        shares_of(&self.writes, map, knob::commit_piece_bytes())
     }
 
     /// Returns the table of each write.

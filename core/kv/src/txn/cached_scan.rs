@@ -8,15 +8,13 @@ use super::merged_scan::share;
 use super::scan::after;
 use super::transaction::{Phase, Transaction};
 use super::types::{CommandNumber, ScanRequest};
+use crate::knob;
 use crate::mvcc::version;
 use crate::replica::range_cache::RowRef;
 use crate::replica::request::SpanRead;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::timestamp::Timestamp;
 use shardforge_base::work;
-
-/// The rows of several shards may take so many bytes. A larger batch is left to `merged_scan`.
-const GATHERED_BYTES_MAX: usize = 1 << 20;
 
 /// Reads up to so many rows of a span in the shard at a position, and returns the unread rest. `None` if it would have to wait.
 type ReadShard<'a> =
@@ -58,7 +56,7 @@ fn gather(
             bytes.extend_from_slice(row.value);
             rows.push(GatheredRow { head: head(row.key, common), key, value_end: bytes.len() });
         })?;
-        if GATHERED_BYTES_MAX < bytes.len() {
+        if knob::gathered_bytes_max() < bytes.len() {
             return None;
         } else if rest.is_some() {
             known = known.scanned(rest.as_ref(), reverse);

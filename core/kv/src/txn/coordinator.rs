@@ -10,12 +10,12 @@
 //! The module `distributed` commits larger transactions and those that have written in several shards.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use super::buffer::Share;
 use super::error::{READ_CHANGED, TxnError};
 use super::references::Purpose;
-use super::router::{Repeat, SLICE, SendError};
+use super::router::{Repeat, SendError};
+use crate::knob;
 
 use super::successors::rerouted;
 use super::transaction::{Locked, Phase, State, Transaction, unexpected};
@@ -33,19 +33,6 @@ use shardforge_base::key::{Key, Span};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_base::work;
-
-/// Maximum number of attempts for one commit.
-pub(super) const TRIES_MAX: usize = 64;
-
-/// Minimum time to find out whether a failed commit has really not happened.
-const RESOLVE_TIME_MIN: Duration = Duration::from_millis(1_000);
-
-/// How long the commit of a single statement waits for a lock that the statement has not taken. This wait cannot be
-/// interrupted. After it the transaction locks its keys, and commits again.
-pub(super) const UNLOCKED_WAIT: Duration = Duration::from_millis(20);
-
-/// A transaction with more locks checks them before its commit, in requests of this size.
-pub(super) const LOCKS_IN_COMMIT_MAX: usize = 1_024;
 
 /// A commit in progress.
 struct Attempt {
@@ -189,7 +176,7 @@ impl Transaction {
         } else if !self.holds_until(attempt.at).await? {
             return Err(TxnError::Serialization(READ_CHANGED));
         }
-        for _ in 0..TRIES_MAX {
+        for _ in 0..knob::commit_tries_max() {
             attempt.deadline = self.commit_deadline();
             let outcome = match self.try_commit(&attempt).await {
                 Ok(Tried::Outcome(outcome)) => outcome,
@@ -277,8 +264,8 @@ impl Transaction {
     /// How long one commit request waits for locks of other transactions.
     fn commit_wait(&self) -> Wait {
         match self.is_unlocked() {
-            true => Wait::Last { slice_ms: UNLOCKED_WAIT.as_millis() as u32 },
-            false => Wait::Slice { slice_ms: SLICE.as_millis() as u32 },
+            true => Wait::Last { slice_ms: knob::commit_unlocked_wait().as_millis() as u32 },
+            false => Wait::Slice { slice_ms: knob::lock_slice().as_millis() as u32 },
         }
     }
 
@@ -346,7 +333,8 @@ impl Transaction {
             prepared: false,
         });
         let router = &self.source.router;
-        let deadline = attempt.deadline.max(router.clock().now().mono + RESOLVE_TIME_MIN);
+        let deadline =
+            attempt.deadline.max(router.clock().now().mono + knob::commit_resolve_time_min());
         match router.send(attempt.share.shard, body, Repeat::Freely, deadline).await {
             Ok(ShardResponse::Resolved(at)) => Ok(at),
             Ok(_) | Err(_) => Err(TxnError::Unknown),
@@ -476,7 +464,7 @@ impl Transaction {
             }
         }
         for (shard, spans) in others {
-            for spans in spans.chunks(LOCKS_IN_COMMIT_MAX) {
+            for spans in spans.chunks(knob::commit_locks_max()) {
                 if !self.refresh_spans(shard, spans.to_vec(), to).await? {
                     return Ok(false);
                 }
@@ -489,7 +477,7 @@ impl Transaction {
     /// Call this between the requests of a long check. Other tasks run, and readers of spilled rows stay delayed.
     pub(super) async fn count_checked_keys(&self, count: usize) -> Result<(), TxnError> {
         work::charge(work::WRITE * count as u64);
-        if count < LOCKS_IN_COMMIT_MAX {
+        if count < knob::commit_locks_max() {
             return Ok(()); // the last request
         }
         let clock = self.source.router.clock();
@@ -504,7 +492,7 @@ impl Transaction {
 impl State {
     /// Whether the commit sends its locks in a shard with its writes, so that the shard checks both at once.
     pub(super) fn sends_locks_to(&self, shard: ShardId) -> bool {
-        self.locked.len() <= LOCKS_IN_COMMIT_MAX && self.commit_shards.contains(&shard)
+        self.locked.len() <= knob::commit_locks_max() && self.commit_shards.contains(&shard)
     }
 }
 

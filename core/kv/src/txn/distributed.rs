@@ -25,12 +25,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::buffer::Share;
-use super::coordinator::{TRIES_MAX, UNLOCKED_WAIT, duplicate, pushed_too_often};
+use super::coordinator::{duplicate, pushed_too_often};
 use super::error::{READ_CHANGED, TxnError};
 use super::router::{BYTES_PER_MS, Repeat, SendError};
 use super::source::TxnSource;
 use super::transaction::{Transaction, unexpected};
 use super::types::LockWait;
+use crate::knob;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{
     CommitBody, CommitOutcome, Participant, RequestBody, ResolveBody, SettleBody, ShardResponse,
@@ -40,9 +41,6 @@ use shardforge_base::bug;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId, TxnId};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
-
-/// Parts that are sent at the same time. Other commits are replicated between them.
-const PARTS_AT_ONCE: usize = 8;
 
 /// A commit in progress.
 struct Attempt {
@@ -87,7 +85,7 @@ impl Transaction {
         } else if !self.holds_until(attempt.at).await? {
             return Err(TxnError::Serialization(READ_CHANGED));
         }
-        for _ in 0..TRIES_MAX {
+        for _ in 0..knob::commit_tries_max() {
             let refusals = self.prepare(&mut attempt).await?;
             if refusals.is_empty() {
                 self.report(&attempt, true);
@@ -128,8 +126,8 @@ impl Transaction {
     /// [`TxnError::Unknown`] if a shard does not answer, so that the transaction may be committed.
     async fn prepare(&self, attempt: &mut Attempt) -> Result<Vec<(usize, Refusal)>, TxnError> {
         let count = attempt.shares.len();
-        for first in (0..count).step_by(PARTS_AT_ONCE) {
-            let end = count.min(first + PARTS_AT_ONCE);
+        for first in (0..count).step_by(knob::commit_parts_at_once()) {
+            let end = count.min(first + knob::commit_parts_at_once());
             let writes = attempt.shares[first..end].iter().flat_map(|share| &share.writes);
             let bytes = writes.map(write_bytes).sum::<usize>();
             attempt.deadline =
@@ -258,7 +256,7 @@ impl Transaction {
     /// Waits for the locks of other transactions on the keys of a part, and takes them.
     async fn await_locks(&self, attempt: &Attempt, piece: usize) -> Result<(), TxnError> {
         let left = attempt.deadline.since(self.source.router.clock().now().mono);
-        let left = if self.is_unlocked() { left.min(UNLOCKED_WAIT) } else { left };
+        let left = if self.is_unlocked() { left.min(knob::commit_unlocked_wait()) } else { left };
         self.lock_share(&attempt.shares[piece], LockWait::Timeout(left)).await
     }
 

@@ -13,6 +13,7 @@ use super::scan::longer;
 use super::successors::rerouted;
 use super::transaction::{Transaction, unexpected};
 use super::types::LockWait;
+use crate::knob;
 use crate::mvcc::version;
 use crate::replica::request::StoredVersion;
 use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse};
@@ -24,9 +25,6 @@ use shardforge_base::key::{HashRange, Key, Span};
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_base::{format, limit};
-
-/// A block ends with the row that reaches this size.
-pub const BLOCK_BYTES: usize = 1 << 20;
 
 /// Builds a block.
 #[derive(Debug)]
@@ -54,7 +52,7 @@ impl BlockWriter {
 
     /// Whether the block should end.
     pub fn is_full(&self) -> bool {
-        BLOCK_BYTES <= self.0.len()
+        knob::export_block_bytes() <= self.0.len()
     }
 }
 

@@ -7,12 +7,11 @@ use std::time::Duration;
 use super::error::TxnError;
 use super::source::TxnSource;
 use super::transaction::{Transaction, unexpected};
+use crate::knob;
 use crate::replica::request::{Horizon, HorizonBody, RequestBody, ShardResponse};
 use shardforge_base::id::{SYSTEM_SHARD, ShardId, TxnId};
 use shardforge_base::timestamp::Timestamp;
 
-/// How long `VACUUM` waits for the reports of all nodes. If an older transaction is running, it waits in vain.
-const REPORTS_WAIT: Duration = Duration::from_millis(1_000);
 const REPORTS_PAUSE: Duration = Duration::from_millis(50);
 
 /// The lowest timestamps of a node's running transactions.
@@ -92,7 +91,7 @@ impl Transaction {
     pub async fn vacuum(&self) -> Result<(), TxnError> {
         self.timestamp().await?;
         let clock = self.source.router.clock();
-        let until = clock.now().mono + REPORTS_WAIT;
+        let until = clock.now().mono + knob::vacuum_reports_wait();
         let up_to = loop {
             let Horizon { unused, .. } = self.source.report_horizon().await?;
             if self.start().previous() <= unused || until <= clock.now().mono {

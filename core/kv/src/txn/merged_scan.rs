@@ -16,16 +16,12 @@ use super::error::TxnError;
 use super::scan::{after, longer};
 use super::transaction::{State, Transaction};
 use super::types::{CommandNumber, Found, ScanBatch, ScanRequest};
+use crate::knob;
 use shardforge_base::bug;
 use shardforge_base::id::ShardId;
 use shardforge_base::key::Span;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_base::work;
-
-/// Unfinished scans whose cursors a transaction keeps.
-const CURSORS_MAX: usize = 4;
-/// A cursor with more bytes of rows is dropped, and its rows are read again.
-const CURSOR_BYTES_MAX: usize = 4 << 20;
 
 /// The rows that a scan has received and not returned yet.
 pub(super) struct ScanCursor {
@@ -142,9 +138,9 @@ impl Transaction {
         let mut state = self.state.borrow_mut();
         if let Some(rest) = batch.resume.clone()
             && state.may_use_cursors()
-            && cursor.bytes() <= CURSOR_BYTES_MAX
+            && cursor.bytes() <= knob::scan_cursor_bytes_max()
         {
-            state.cursors.truncate(CURSORS_MAX - 1);
+            state.cursors.truncate(knob::scan_cursors_max() - 1);
             state.cursors.insert(0, ScanCursor { rest, ..cursor });
         }
         Ok(batch)

@@ -19,10 +19,9 @@ use super::error::TxnError;
 use super::republish::Republisher;
 use super::source::TxnSource;
 use super::transaction::unexpected;
+use crate::knob;
 use crate::replica::request::{RequestBody, ShardResponse};
-use crate::replica::sequencer::{
-    ListenStart, Notification, NotificationBatch, NotificationNews, RENEW_EVERY,
-};
+use crate::replica::sequencer::{ListenStart, Notification, NotificationBatch, NotificationNews};
 use crate::step::event::Event;
 use shardforge_base::id::{SYSTEM_SHARD, TxnId};
 use shardforge_base::timestamp::Timestamp;
@@ -31,8 +30,6 @@ use shardforge_base::timestamp::Timestamp;
 const QUEUED_MAX: usize = 1 << 16;
 /// Maximum size of the notifications that wait for one session, in bytes.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
-/// Pause after a failed request to the leader.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum number of reports that wait for the log.
 const REPORTS_MAX: usize = 100;
 
@@ -204,7 +201,9 @@ impl Notifier {
             let body = RequestBody::FollowNotifications { after: Some(after) };
             match self.source.ask(SYSTEM_SHARD, body).await {
                 Ok(ShardResponse::Notifications(news)) => self.deliver(after, news),
-                Ok(_) | Err(_) => self.source.router().clock().sleep(RETRY_PAUSE).await,
+                Ok(_) | Err(_) => {
+                    self.source.router().clock().sleep(knob::notify_retry_pause()).await
+                }
             }
         }
     }
@@ -334,7 +333,7 @@ impl Drop for Reservation {
 /// Renews a position until the outcome of its transaction is reported.
 async fn renew(source: Rc<TxnSource>, txn: TxnId, at: Timestamp, is_over: Rc<Cell<bool>>) {
     loop {
-        source.router().clock().sleep(RENEW_EVERY).await;
+        source.router().clock().sleep(knob::notify_renew_every()).await;
         if is_over.get() {
             return;
         }

@@ -7,27 +7,18 @@ use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
-use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 
 use super::error::TxnError;
 use super::router::{Repeat, Router, SendError};
+use crate::knob;
 use crate::replica::ports::OtherShards;
 use crate::replica::request::{Grant, RequestBody, ShardResponse, TimestampBody};
 use crate::step::channel::oneshot;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId, TxnId};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
-
-/// Maximum number of timestamps in one request.
-const BATCH_MAX: usize = 4_096;
-/// Time limit for one request.
-const REQUEST_TIMEOUT: Duration = Duration::from_millis(5_000);
-/// Time limit for the first timestamp of a new leader.
-const NEW_LEADER_TIMEOUT: Duration = Duration::from_millis(400);
-/// How long the catalog version of a grant counts as the newest one, from the time of its request.
-const CATALOG_LEASE: Duration = Duration::from_millis(20);
 
 type Granted = Result<Grant, TxnError>;
 /// Waiting callers, each with its lowest acceptable timestamp.
@@ -124,7 +115,7 @@ impl OracleClient {
     }
 
     async fn request_many(self: Rc<Self>, count: u32, at_least: Timestamp) -> Granted {
-        let deadline = self.router.clock().now().mono + REQUEST_TIMEOUT;
+        let deadline = self.router.clock().now().mono + knob::timestamp_timeout();
         self.request(TimestampBody { count, at_least, hold: None }, deadline).await
     }
 
@@ -146,7 +137,7 @@ impl OracleClient {
             batch = {
                 let mut state = self.state.borrow_mut();
                 state.waiting.retain(|(_, sender)| !sender.is_closed());
-                let len = state.waiting.len().min(BATCH_MAX);
+                let len = state.waiting.len().min(knob::timestamp_batch_max());
                 if len == 0 {
                     state.is_requesting = false;
                     return;
@@ -164,7 +155,7 @@ impl OracleClient {
     /// Returns the newest catalog version, or `None` if the last grant is too old to show it.
     pub fn leased_catalog_version(&self) -> Option<u64> {
         let (version, asked) = self.catalog.get();
-        (self.router.clock().now().mono.since(asked) < CATALOG_LEASE).then_some(version)
+        (self.router.clock().now().mono.since(asked) < knob::catalog_lease()).then_some(version)
     }
 
     /// Returns a catalog version that contains every change for which [`Self::await_catalog_leases`] has returned.
@@ -178,7 +169,7 @@ impl OracleClient {
     /// Waits until no node takes a catalog version from before this call for the newest one.
     pub async fn await_catalog_leases(&self) {
         if !self.router.is_alone() || self.try_grant(Timestamp::ZERO).is_none() {
-            self.router.clock().sleep(CATALOG_LEASE).await;
+            self.router.clock().sleep(knob::catalog_lease()).await;
         }
     }
 
@@ -199,7 +190,7 @@ impl OtherShards for OracleClient {
         let me = self.me.upgrade();
         Box::pin(async move {
             let me = me.ok_or(())?;
-            let deadline = me.router.clock().now().mono + NEW_LEADER_TIMEOUT;
+            let deadline = me.router.clock().now().mono + knob::timestamp_first_timeout();
             let granted = me.grant(Timestamp::ZERO, deadline).await;
             granted.map(|grant| grant.first).map_err(|_| ())
         })
@@ -212,7 +203,7 @@ impl OtherShards for OracleClient {
     ) -> LocalBoxFuture<'static, Result<ShardResponse, ()>> {
         let router = Rc::clone(&self.router);
         Box::pin(async move {
-            let deadline = router.clock().now().mono + REQUEST_TIMEOUT;
+            let deadline = router.clock().now().mono + knob::timestamp_timeout();
             router.send(shard, body, Repeat::Freely, deadline).await.map_err(|_| ())
         })
     }

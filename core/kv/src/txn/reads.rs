@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::knob;
 use crate::replica::request::{LockToken, RefreshSpan};
 use shardforge_base::id::{ShardId, TableId};
 use shardforge_base::key::Span;
@@ -13,9 +14,6 @@ use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
 
 use super::types::ReadMark;
-
-/// Maximum number of pieces. If there are more, those of each table or index are joined.
-const PIECES_MAX: usize = 8_192;
 
 #[derive(Clone, Debug, Eq, PartialEq)]
 struct Piece {
@@ -48,7 +46,7 @@ impl Reads {
     /// Returns a mark that separates earlier reads from later ones.
     pub(super) fn mark(&mut self) -> ReadMark {
         self.marked = self.pieces.len();
-        // There are at most `PIECES_MAX`.
+        // There are at most `knob::read_pieces_max`.
         ReadMark { era: self.era, pieces: u32::try_from(self.marked).unwrap_or(u32::MAX) }
     }
 
@@ -109,7 +107,7 @@ impl Reads {
             }
         }
         self.pieces.push(Piece { shard, index_ref, span, valid_to });
-        if PIECES_MAX < self.pieces.len() {
+        if knob::read_pieces_max() < self.pieces.len() {
             self.join();
         }
     }
@@ -272,10 +270,10 @@ mod tests {
     #[test]
     fn too_many_pieces_are_joined_and_none_is_lost() {
         let mut reads = Reads::default();
-        for n in 0..2 * PIECES_MAX as u16 {
+        for n in 0..2 * knob::read_pieces_max() as u16 {
             let at = Timestamp(10 + u64::from(n % 7));
             reads.note(ShardId(1), IndexRef::default(), span(2 * n, 2 * n + 1), at);
-            assert!(reads.pieces.len() <= PIECES_MAX);
+            assert!(reads.pieces.len() <= knob::read_pieces_max());
         }
         let stale = reads.stale(Timestamp(11), |_, _| false);
         let first = &stale[&ShardId(1)][0];

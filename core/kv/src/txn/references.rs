@@ -22,7 +22,6 @@
 
 use std::collections::BTreeMap;
 
-use super::coordinator::LOCKS_IN_COMMIT_MAX;
 use super::error::TxnError;
 use super::keys::RoutedKey;
 use super::reads::Reads;
@@ -31,6 +30,7 @@ use super::successors::rerouted;
 use super::transaction::Locked;
 use super::transaction::{Transaction, unexpected};
 use super::types::{CommandNumber, Found, Isolation, LockWait};
+use crate::knob;
 use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, Wait};
 use shardforge_base::id::ShardId;
 use shardforge_base::key::Key;
@@ -190,7 +190,7 @@ impl Transaction {
             }
         }
         for ((shard, ..), (index_ref, keys)) in others {
-            for keys in keys.chunks(LOCKS_IN_COMMIT_MAX) {
+            for keys in keys.chunks(knob::commit_locks_max()) {
                 if !self.exist_at(shard, index_ref, keys, to).await? {
                     return Ok(false);
                 }

@@ -6,20 +6,13 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
-use std::time::Duration;
 
 use super::source::TxnSource;
+use crate::knob;
 use crate::replica::request::RequestBody;
 use crate::replica::sequencer::NotificationBatch;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD};
 use shardforge_base::time::Mono;
-
-/// Interval at which the leader is compared with the one that has acknowledged the notifications.
-const CHECK_EVERY: Duration = Duration::from_millis(300);
-/// How long acknowledged notifications are kept. All nodes that can reach the leader have them long before.
-const KEPT: Duration = Duration::from_millis(1_500);
-/// Maximum size of the kept notifications in bytes. The oldest ones are dropped first.
-const KEPT_BYTES_MAX: usize = 8 << 20;
 
 struct Published {
     at: Mono,
@@ -60,7 +53,8 @@ impl Republisher {
     fn drop_old(&self, now: Mono) {
         let mut published = self.published.borrow_mut();
         while let Some(oldest) = published.front()
-            && (KEPT <= now.since(oldest.at) || KEPT_BYTES_MAX < self.bytes.get())
+            && (knob::republish_kept() <= now.since(oldest.at)
+                || knob::republish_kept_bytes_max() < self.bytes.get())
         {
             self.bytes.set(self.bytes.get() - oldest.batch.bytes());
             published.pop_front();
@@ -71,7 +65,7 @@ impl Republisher {
     async fn check(self: Rc<Self>) {
         let clock = self.source.router().clock();
         loop {
-            clock.sleep(CHECK_EVERY).await;
+            clock.sleep(knob::republish_check_every()).await;
             self.drop_old(clock.now().mono);
             let leader = self.leader();
             let mut published = self.published.borrow_mut();

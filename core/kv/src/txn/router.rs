@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::ports::{CallError, ShardCalls};
+use crate::knob;
 use crate::replica::error::{Disposition, ReplicaError};
 use crate::replica::range_cache::RowRef;
 use crate::replica::request::{
@@ -26,21 +27,9 @@ use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_base::trace::{StepLog, TracedStep};
 
-/// Time limit for one attempt. Longer than [`SLICE`], so that a request can wait for a lock.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Time limit for one attempt if no leader is cached. The chosen node may be down.
-const GUESS_TIMEOUT: Duration = Duration::from_millis(200);
-/// After this number of failures, about half a second, a leader that is still not ready is removed from the cache. It
-/// may be cut off from a majority that has elected another leader.
-const UNREADY_MAX: u32 = 8;
 /// Throughput of the slowest supported connection, in bytes per millisecond. Attempts with large requests get more
 /// time accordingly.
 pub(super) const BYTES_PER_MS: usize = 4 << 10;
-const BACKOFF_MIN: Duration = Duration::from_millis(2);
-const BACKOFF_DOUBLINGS_MAX: u32 = 6;
-
-/// How long one request waits for a lock. The request is then sent again.
-pub(super) const SLICE: Duration = Duration::from_millis(1_000);
 
 /// Why a request was not executed.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -153,7 +142,9 @@ impl Router {
                 call.await
             } else {
                 let guessed = repeat == Repeat::Freely && self.must_guess(shard);
-                let until = now + if guessed { GUESS_TIMEOUT } else { ATTEMPT_TIMEOUT } + travel;
+                let until = now
+                    + if guessed { knob::attempt_guess_timeout() } else { knob::attempt_timeout() }
+                    + travel;
                 self.clock
                     .timeout_at(until.min(deadline), call)
                     .await
@@ -177,7 +168,8 @@ impl Router {
                     continue;
                 }
                 Err(CallError::Refused(error)) => {
-                    if error == ReplicaError::NotReady && (failures + 1).is_multiple_of(UNREADY_MAX)
+                    if error == ReplicaError::NotReady
+                        && (failures + 1).is_multiple_of(knob::attempts_unready_max())
                     {
                         self.cache.forget_leader(shard, to);
                     }
@@ -191,8 +183,8 @@ impl Router {
             // Follow a redirect at once, but only twice, because nodes may redirect to each other.
             let hinted = self.cache.leader(shard).is_some_and(|leader| leader != to);
             if !hinted || 2 < failures {
-                let doublings = failures.min(BACKOFF_DOUBLINGS_MAX);
-                let pause = self.clock.now().mono + BACKOFF_MIN * (1 << doublings);
+                let doublings = failures.min(knob::backoff_doublings_max());
+                let pause = self.clock.now().mono + knob::backoff_min() * (1 << doublings);
                 self.clock.sleep_until(pause.min(deadline)).await;
             }
         }
@@ -245,7 +237,7 @@ impl Router {
             if deadline <= self.clock.now().mono {
                 return Err(SendError::Unavailable);
             }
-            self.clock.sleep(BACKOFF_MIN * (1 << BACKOFF_DOUBLINGS_MAX)).await;
+            self.clock.sleep(knob::backoff_min() * (1 << knob::backoff_doublings_max())).await;
         }
         Ok(())
     }
@@ -259,7 +251,10 @@ impl Router {
     ) -> Option<Result<ShardResponse, ReplicaError>> {
         match self
             .clock
-            .timeout(ATTEMPT_TIMEOUT, self.calls.call(node, Rc::new(request_to(shard, body))))
+            .timeout(
+                knob::attempt_timeout(),
+                self.calls.call(node, Rc::new(request_to(shard, body))),
+            )
             .await
             .ok()?
         {
@@ -285,14 +280,14 @@ impl Router {
             // Skip a node that has stopped sending messages.
             while self.calls.nodes().contains(&node) {
                 let request = request_to(SYSTEM_SHARD, body());
-                let until = self.clock.now().mono + ATTEMPT_TIMEOUT;
+                let until = self.clock.now().mono + knob::attempt_timeout();
                 let call = self.calls.call(node, Rc::new(request));
                 let is_last = match self.clock.timeout_at(until, call).await.ok() {
                     Some(Ok(response)) => judge(response).await?,
                     None => false,
                     Some(Err(_)) => {
-                        let pause =
-                            self.clock.now().mono + BACKOFF_MIN * (1 << BACKOFF_DOUBLINGS_MAX);
+                        let pause = self.clock.now().mono
+                            + knob::backoff_min() * (1 << knob::backoff_doublings_max());
                         self.clock.sleep_until(pause).await;
                         false
                     }

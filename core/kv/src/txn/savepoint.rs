@@ -3,19 +3,16 @@
 //! Reads since a savepoint stay in the read set, because the client has received their results.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use super::error::TxnError;
 use super::router::Repeat;
 use super::transaction::{Locked, State, Transaction};
+use crate::knob;
 use crate::replica::request::{LockToken, RequestBody};
 use crate::shard::map::ShardMap;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::Key;
 use shardforge_base::timestamp::Timestamp;
-
-/// How long to wait for a shard that releases locks. If it does not answer, they are kept until the transaction ends.
-const RELEASE_TIME: Duration = Duration::from_millis(1_000);
 
 /// The last lock in each shard.
 type LastLocks = BTreeMap<ShardId, LockToken>;
@@ -193,7 +190,7 @@ impl Transaction {
             self.successors(&*lock_shards).iter().map(|shard| (*shard, last(shard))).collect()
         };
         let router = &self.source.router;
-        let deadline = router.clock().now().mono + RELEASE_TIME;
+        let deadline = router.clock().now().mono + knob::savepoint_release_time();
         for (shard, since) in requests {
             let body = RequestBody::ReleaseSince { txn: self.id, since };
             // Ignore a failure. The locks are released at the end of the transaction.

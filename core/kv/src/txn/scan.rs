@@ -3,10 +3,11 @@
 use super::buffer::overlay;
 use super::command::ReadPoint;
 use super::error::TxnError;
-use super::statement::{MOVES_MAX, live_row};
+use super::statement::live_row;
 use super::successors::rerouted;
 use super::transaction::{Locked, Transaction, unexpected};
 use super::types::{CommandNumber, Found, ScanBatch, ScanRequest};
+use crate::knob;
 use shardforge_base::id::ShardId;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
@@ -143,7 +144,7 @@ impl Transaction {
         command: CommandNumber,
     ) -> Result<ShardRows, TxnError> {
         let ScanRequest { index_ref, reverse, lock, wait, .. } = *request;
-        for _ in 0..MOVES_MAX {
+        for _ in 0..knob::statement_moves_max() {
             let ReadPoint { at, last_batch } = self.read_point(command).await?;
             let txn = self.as_ref();
             let rows_max = u32::try_from(rows_max).unwrap_or(u32::MAX);

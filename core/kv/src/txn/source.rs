@@ -9,19 +9,17 @@ use super::advisory::AdvisorySessions;
 use super::error::TxnError;
 use super::horizon::ReadTimes;
 use super::oracle::OracleClient;
-use super::router::{Repeat, Router, SLICE, SendError};
+use super::router::{Repeat, Router, SendError};
 use super::stale::StaleReads;
 use super::transaction::{Transaction, clean_up};
 use super::types::TxnOptions;
 use super::uses::TableUses;
+use crate::knob;
 use crate::replica::request::{CloseBody, RequestBody, ShardResponse};
 use shardforge_base::buggify::Faults;
 use shardforge_base::id::{Incarnation, NodeId, SYSTEM_SHARD, ShardId, TxnId};
 use shardforge_base::limit;
 use shardforge_base::time::Mono;
-
-/// How often the open transactions are reported to the shards, which would otherwise release their locks.
-const RENEW_INTERVAL: Duration = Duration::from_millis(1_000);
 
 /// Settings of transactions.
 #[derive(Clone, Debug)]
@@ -39,8 +37,8 @@ pub struct TxnConfig {
 impl Default for TxnConfig {
     fn default() -> Self {
         Self {
-            patience: Duration::from_secs(10),
-            commit_patience: Duration::from_secs(10),
+            patience: knob::request_timeout(),
+            commit_patience: knob::commit_timeout(),
             spill_bytes: limit::SPILL_BYTES,
             faults: Faults::default(),
         }
@@ -150,7 +148,8 @@ impl TxnSource {
     pub async fn close_table(self: Rc<Self>, body: CloseBody) -> ShardResponse {
         let CloseBody { table, from, txn, slice_ms } = body;
         let clock = self.router.clock();
-        let until = clock.now().mono + Duration::from_millis(u64::from(slice_ms)).min(SLICE);
+        let until =
+            clock.now().mono + Duration::from_millis(u64::from(slice_ms)).min(knob::lock_slice());
         ShardResponse::Users(self.uses.close(clock, table, from, txn, until).await)
     }
 
@@ -177,7 +176,7 @@ impl TxnSource {
     /// Renews the locks of open transactions until none is left.
     async fn keep_locks(self: Rc<Self>) {
         loop {
-            let until = self.router.clock().now().mono + RENEW_INTERVAL;
+            let until = self.router.clock().now().mono + knob::lock_renew_every();
             self.router.clock().sleep_until(until).await;
             let mut shards: BTreeMap<ShardId, Vec<TxnId>> = BTreeMap::new();
             for (txn, locked) in &*self.live.borrow() {
@@ -191,7 +190,7 @@ impl TxnSource {
             }
             for (shard, txns) in shards {
                 let body = RequestBody::Keep { txns };
-                let deadline = self.router.clock().now().mono + RENEW_INTERVAL;
+                let deadline = self.router.clock().now().mono + knob::lock_renew_every();
                 // Ignore a failure. The next round repeats the report.
                 let _ = self.router.send(shard, body, Repeat::Freely, deadline).await;
             }

@@ -12,11 +12,12 @@
 use std::collections::BTreeSet;
 
 use super::buffer::{Layer, Share};
-use super::coordinator::{TRIES_MAX, duplicate, pushed_too_often};
+use super::coordinator::{duplicate, pushed_too_often};
 use super::error::TxnError;
 use super::references::Purpose;
 use super::transaction::{State, Transaction, covered, unexpected};
 use super::types::{RowWrite, WriteKind};
+use crate::knob;
 use crate::mvcc::load::LoadPacker;
 use crate::replica::request::{
     CommitBody, CommitOutcome, LockMode, LockedKey, RequestBody, ShardResponse, SpillBody,
@@ -63,7 +64,7 @@ impl Transaction {
                 // The shards compare these versions, and no other transaction can replace them afterwards.
                 reads.remove(|span, valid_to| covered(buffer, span, valid_to));
             }
-            buffer.take_layers(&self.source.router.cache().map(), limit::SPILL_BATCH_BYTES)
+            buffer.take_layers(&self.source.router.cache().map(), knob::spill_batch_bytes())
         };
         for (layer, share) in layers {
             self.state.borrow_mut().spill.incomplete = Some(layer.level);
@@ -85,7 +86,7 @@ impl Transaction {
             };
             match self.write_batch(layer.level, &share, at).await {
                 Ok(true) => {}
-                Ok(false) if pushes < TRIES_MAX => {
+                Ok(false) if pushes < knob::commit_tries_max() => {
                     pushes += 1;
                     rest.push((share, None));
                 }

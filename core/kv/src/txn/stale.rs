@@ -14,25 +14,13 @@ use super::error::TxnError;
 use super::source::TxnSource;
 use super::transaction::Transaction;
 use super::types::{Isolation, TxnOptions};
+use crate::knob;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{Grant, RequestBody, ShardResponse, StaleRead};
 use shardforge_base::id::{NodeId, ShardId};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 
-/// The time between two closed timestamps.
-pub const CLOSE_EVERY: Duration = Duration::from_secs(1);
-/// A timestamp is closed at this age. An older transaction must move to a new timestamp for its commit.
-const CLOSE_AFTER: Duration = Duration::from_secs(3);
-/// The report of another node counts for this time.
-const REPORT_TTL: Duration = Duration::from_millis(2_500);
-/// A replica of this node is preferred unless it lags behind another one by more milliseconds.
-const OWN_LAG_MAX_MS: u64 = 2_500;
-/// For this time after a stale transaction, the versions for the next one are kept, also by VACUUM.
-const KEEP_FOR: Duration = Duration::from_mins(10);
-/// While no closed timestamp is new enough, the leaders serve a timestamp of this node up to this age.
-const UNCLOSED_AGE_MAX: Duration = Duration::from_secs(8);
-const GRANTS_MAX: usize = 32;
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
 /// The timestamps at which the replicas of a node serve stale reads.
@@ -81,13 +69,13 @@ impl TxnSource {
     /// Gets a timestamp for later. Returns an earlier one that is due to be closed.
     pub async fn next_closed(&self) -> Option<Timestamp> {
         let asked = self.router.clock().now().mono;
-        let grant = self.oracle.grant(Timestamp::ZERO, asked + CLOSE_EVERY).await.ok()?;
+        let grant = self.oracle.grant(Timestamp::ZERO, asked + knob::close_every()).await.ok()?;
         let mut grants = self.stale.grants.borrow_mut();
-        grants.truncate(GRANTS_MAX - 1);
+        grants.truncate(knob::stale_grants_max() - 1);
         grants.push_front((grant, asked));
         grants
             .iter()
-            .find(|(_, then)| CLOSE_AFTER <= asked.since(*then))
+            .find(|(_, then)| knob::close_after() <= asked.since(*then))
             .map(|(grant, _)| grant.first)
     }
 
@@ -95,7 +83,9 @@ impl TxnSource {
     pub fn note_readable(&self, node: NodeId, readable: ReadableShards) {
         let (now, mut reports) = (self.router.clock().now().mono, self.stale.reports.borrow_mut());
         reports.insert(node, (now, readable));
-        reports.retain(|other, (at, _)| *other == self.node || now.since(*at) < REPORT_TTL);
+        reports.retain(|other, (at, _)| {
+            *other == self.node || now.since(*at) < knob::stale_report_ttl()
+        });
     }
 
     /// Chooses the timestamp of the next stale transactions.
@@ -106,7 +96,8 @@ impl TxnSource {
                 let ranges = reports
                     .iter()
                     .filter_map(|(node, (_, readable))| Some((*node, readable.get(&shard.id)?)));
-                let lead = |node: NodeId| if node == self.node { OWN_LAG_MAX_MS } else { 0 };
+                let lead =
+                    |node: NodeId| if node == self.node { knob::stale_own_lag_max_ms() } else { 0 };
                 let (_, best) =
                     ranges.max_by_key(|(node, range)| range.end().unix_ms() + lead(*node))?;
                 Some(*all.start().max(best.start())..=*all.end().min(best.end()))
@@ -139,7 +130,8 @@ impl TxnSource {
         let unclosed = || {
             let last = grants.iter().find(|(_, asked)| *asked == floor);
             let mut candidates = last.into_iter().chain(grants.front()).copied();
-            candidates.find(|(_, asked)| is_within(*asked, age_max.min(UNCLOSED_AGE_MAX)))
+            candidates
+                .find(|(_, asked)| is_within(*asked, age_max.min(knob::stale_unclosed_age_max())))
         };
         let taken = closed.or_else(unclosed);
         let above_all = || grants.front().map(|(_, asked)| *asked + Duration::from_nanos(1));
@@ -156,7 +148,7 @@ impl TxnSource {
 
     /// Begins a read-only transaction at an earlier timestamp. Returns `None` if each one is older than `age_max`.
     pub fn begin_stale(self: &Rc<Self>, age_max: Duration) -> Option<Transaction> {
-        self.stale.kept_until.set(self.router.clock().now().mono + KEEP_FOR);
+        self.stale.kept_until.set(self.router.clock().now().mono + knob::stale_keep_for());
         let grant = self.take_snapshot(age_max)?;
         let options = TxnOptions {
             isolation: Isolation::RepeatableRead,

@@ -54,9 +54,6 @@ impl Others {
     }
 }
 
-/// How often a statement moves to a later timestamp because the rows it locks keep changing.
-pub(super) const MOVES_MAX: usize = 32;
-
 /// Returns the row of a version, or `None` for a tombstone.
 pub(super) fn live_row(version: StoredVersion) -> Result<Option<Bytes>, TxnError> {
     let StoredVersion { at, value } = version;

@@ -11,11 +11,11 @@
 
 use super::error::TxnError;
 use super::reads::{DefinitionLock, LockedTables, Reads};
-use super::router::SLICE;
 use super::source::TxnSource;
 use super::transaction::{State, Transaction, covered, unexpected};
 use super::types::{Isolation, LockWait};
 use super::waits::Slices;
+use crate::knob;
 use crate::replica::request::{
     CloseBody, FenceBody, GetBody, Grant, LockMode, LockToken, RefreshSpan, RequestBody,
     ShardResponse, TableUse, Wait,
@@ -355,7 +355,7 @@ impl Transaction {
         let left = || until.since(router.clock().now().mono);
         let (txn, mut named) = (self.id, false);
         let close = || {
-            let slice_ms = SLICE.min(left()).as_micros().div_ceil(1_000);
+            let slice_ms = knob::lock_slice().min(left()).as_micros().div_ceil(1_000);
             let slice_ms = u32::try_from(slice_ms).unwrap_or(u32::MAX);
             RequestBody::CloseTable(CloseBody { table, from, txn, slice_ms })
         };

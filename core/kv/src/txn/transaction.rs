@@ -17,6 +17,7 @@ use futures_util::future::{LocalBoxFuture, try_join_all};
 use smallvec::{SmallVec, smallvec};
 
 use super::ahead::ReadAhead;
+use crate::knob;
 
 use super::buffer::Buffer;
 use super::edits::RowEdit;
@@ -40,7 +41,6 @@ use shardforge_base::border::critical;
 use shardforge_base::error::SqlError;
 use shardforge_base::id::{ShardId, TableId, TxnId};
 use shardforge_base::key::{Key, Span};
-use shardforge_base::limit;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::time::{Mono, Wall};
 use shardforge_base::timestamp::Timestamp;
@@ -447,7 +447,7 @@ impl Transaction {
         let mut shards: SmallVec<[_; 1]> = smallvec![(shard, spans)];
         while let Some((shard, mut rest)) = shards.pop() {
             while !rest.is_empty() {
-                let first = rest.len().saturating_sub(limit::KEYS_READ_MAX);
+                let first = rest.len().saturating_sub(knob::keys_read_max());
                 let body = RequestBody::Refresh(RefreshBody {
                     txn: self.id,
                     spans: rest[first..].to_vec(),

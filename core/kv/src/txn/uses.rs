@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
+use crate::knob;
 use crate::replica::request::TableUse;
 use crate::step::StepHandle;
 use crate::step::event::Event;
@@ -23,9 +24,6 @@ use shardforge_base::border::PanicSite;
 use shardforge_base::id::{TableId, TxnId};
 use shardforge_base::map::FixedMap;
 use shardforge_base::time::Mono;
-
-/// Maximum number of closed tables. Uses of further ones are not delayed; only the fences at the shards protect them.
-const CLOSED_MAX: usize = 10_000;
 
 /// A table that is closed by a schema change.
 #[derive(Clone, Copy, Debug)]
@@ -130,7 +128,7 @@ impl TableUses {
     ) -> Vec<TxnId> {
         {
             let mut closed = self.closed.borrow_mut();
-            if closed.len() < CLOSED_MAX || closed.contains_key(&table) {
+            if closed.len() < knob::closed_tables_max() || closed.contains_key(&table) {
                 closed.insert(table, Closed { by, from });
             }
         }

@@ -5,24 +5,19 @@
 //! several shards. Such a cycle may contain transactions whose locks are all in one shard, so these report too.
 
 use std::pin::pin;
-use std::time::Duration;
 
 use futures_util::future::{Either, select};
 
 use super::buffer::Share;
 use super::error::TxnError;
-use super::router::SLICE;
 use super::transaction::Transaction;
 use super::types::LockWait;
+use crate::knob;
 use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, Wait};
 use shardforge_base::error::SqlError;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId};
-use shardforge_base::limit;
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
-
-/// How long a request waits if the transaction may be part of a deadlock over several shards.
-const REPORT_EVERY: Duration = Duration::from_millis(100);
 
 /// Divides a wait for a lock into requests.
 pub(super) struct Slices {
@@ -42,7 +37,8 @@ impl Slices {
 
     /// Returns how long the next request waits. `is_reported` means that a report follows it.
     pub(super) fn next(&self, now: Mono, is_reported: bool) -> Wait {
-        let slice_max = if is_reported { REPORT_EVERY } else { SLICE };
+        let slice_max =
+            if is_reported { knob::deadlock_report_every() } else { knob::lock_slice() };
         let slice = slice_max.min(self.deadline.since(now));
         // Rounded up, so that the wait is never shorter than requested.
         let slice_ms = u32::try_from(slice.as_micros().div_ceil(1_000)).unwrap_or(u32::MAX);
@@ -95,7 +91,7 @@ impl Transaction {
         self.source.keep(self.id, share.shard);
         let (txn, at, lock) = (self.as_ref(), self.read_timestamp(), LockMode::Exclusive);
         let places = share.writes.chunk_by(|one, other| one.index_ref == other.index_ref);
-        for writes in places.flat_map(|writes| writes.chunks(limit::KEYS_READ_MAX)) {
+        for writes in places.flat_map(|writes| writes.chunks(knob::keys_read_max())) {
             let body = |wait| {
                 let keys = writes.iter().map(|write| write.key.clone()).collect();
                 let (index_ref, last_batch) = (writes[0].index_ref, Timestamp::MAX);

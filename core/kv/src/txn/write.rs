@@ -8,12 +8,12 @@ use super::statement::live_row;
 use super::successors::rerouted;
 use super::transaction::{State, Transaction};
 use super::types::{BulkRow, CommandNumber, Isolation, RowWrite, WriteKind};
+use crate::knob;
 use crate::mvcc::load::{self, LoadPacker};
 use crate::replica::request::{Expect, IngestBody, LockMode, RequestBody};
 use crate::storage::provisional::OWN_VERSION;
 use shardforge_base::id::{IndexId, ShardId};
 use shardforge_base::key::Key;
-use shardforge_base::limit;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
 
@@ -94,7 +94,7 @@ impl Transaction {
         }
         self.check_inserts_at_once();
         let inserts = self.state.borrow().buffer.unchecked_inserts();
-        for inserts in inserts.chunks(limit::KEYS_READ_MAX) {
+        for inserts in inserts.chunks(knob::keys_read_max()) {
             rerouted(async || self.check_free(inserts.iter().collect()).await).await?;
         }
         Ok(())
@@ -118,7 +118,7 @@ impl Transaction {
             // Only SERIALIZABLE must move past the deletion of a key that is used again. It needs no record of the read
             // either, unless a rollback can remove the write. Many such records would be joined and cause conflicts.
             let is_large =
-                limit::KEYS_READ_MAX <= keys.len() && self.state.borrow().savepoints.is_empty();
+                knob::keys_read_max() <= keys.len() && self.state.borrow().savepoints.is_empty();
             let is_serializable = self.options.isolation == Isolation::Serializable;
             let versions = match !index_ref.is_system() && (is_large || !is_serializable) {
                 true => {
@@ -172,7 +172,7 @@ impl Transaction {
             let index = index_ref.index != IndexId(0);
             let packer = packers.entry((shard, index)).or_insert_with(|| LoadPacker::new(at));
             packer.put(&key.0, index_ref.version, hash, &row);
-            if limit::BULK_BATCH_BYTES <= packer.len() {
+            if knob::bulk_batch_bytes() <= packer.len() {
                 let rows = packer.take();
                 self.ingest_batch(
                     shard,

@@ -4,14 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use shardforge_base::key::Key;
+use shardforge_kv::knob;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::foreign_key::ForeignKeyDescriptor;
 use shardforge_value::codec::encode_key_column;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::are_identical;
-
-/// Number of new values from which on they are checked before the end of the statement, if that is possible.
-const CHECKED_EARLY: usize = 10_000;
 
 /// Identifies a foreign key: the number of its table, and its own.
 pub(crate) type ForeignKeyId = (u32, u32);
@@ -105,7 +103,7 @@ impl PendingReferences {
         table: &TableDescriptor,
         is_written: impl Fn(u32) -> bool,
     ) -> BTreeMap<ForeignKeyId, KeyValues> {
-        if self.count < CHECKED_EARLY {
+        if self.count < knob::references_checked_early() {
             return BTreeMap::new();
         }
         self.count = 0;

@@ -5,22 +5,17 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::time::Duration;
 
 use shardforge_base::id::{IndexId, TableId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
+use shardforge_kv::knob;
 use shardforge_kv::step::{Mutex, StepHandle};
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
 
 use super::vector_graph::{GraphSize, VectorGraph};
-
-/// A graph that was not searched for this time gives its memory to others. One that did not fit is tried again after it.
-const IDLE_AFTER: Duration = Duration::from_secs(300);
-/// A graph is built again if it has twice as many points as rows, and so many more.
-const SPARE_POINTS: usize = 64;
 
 /// The storage of a table, and the OID and id of its index. TRUNCATE changes the first, and REINDEX the last.
 type GraphName = (TableId, u32, IndexId);
@@ -78,9 +73,12 @@ impl VectorCache {
     ) -> Option<Rc<CachedGraph>> {
         let (name, now) = ((table.id, index.oid, index.id), clock.now().mono);
         let (mut graphs, mut refused) = (self.graphs.borrow_mut(), self.refused.borrow_mut());
-        refused.retain(|_, (at, bytes)| now.since(*at) < IDLE_AFTER && bytes_max <= *bytes);
+        refused.retain(|_, (at, bytes)| {
+            now.since(*at) < knob::vector_idle_after() && bytes_max <= *bytes
+        });
         if let Some(own) = graphs.get(&name)
-            && own.graph.size.get().points <= 2 * own.graph.size.get().rows + SPARE_POINTS
+            && own.graph.size.get().points
+                <= 2 * own.graph.size.get().rows + knob::vector_spare_points()
         {
             own.used.set(now);
             return Some(Rc::clone(own));
@@ -107,7 +105,7 @@ impl VectorCache {
                 return true;
             }
             let oldest = graphs.values().map(|own| (own.used.get(), own.name)).min();
-            let idle = oldest.filter(|(used, _)| IDLE_AFTER <= now.since(*used));
+            let idle = oldest.filter(|(used, _)| knob::vector_idle_after() <= now.since(*used));
             graphs.remove(&idle.map_or(grown.name, |(_, name)| name));
             self.refused
                 .borrow_mut()

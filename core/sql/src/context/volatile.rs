@@ -3,8 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Numbers that a transaction can draw and still be repeated.
-const DRAWS_MAX: usize = 4_096;
+use shardforge_kv::knob;
 
 /// The last values that a session has taken from sequences, for `currval` and `lastval`.
 #[derive(Debug, Default)]
@@ -49,7 +48,7 @@ impl VolatileEffects {
         let current = memory.values.borrow_mut().insert(sequence, value);
         let last = memory.last.replace(Some((sequence, value)));
         let mut draws = self.draws.borrow_mut();
-        if draws.len() < DRAWS_MAX {
+        if draws.len() < knob::replay_draws_max() {
             draws.push(Draw { sequence, value, current, last });
         } else {
             self.forbid_repeat();

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::sample::RowSample;
 use crate::context::execution::ExecContext;
@@ -20,6 +19,7 @@ use crate::store::statistics::{load_statistics, save_statistics};
 use crate::store::table_access::{TableAccess, corrupted};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::IndexId;
+use shardforge_kv::knob;
 use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{CommandNumber, LockWait, TxnOptions};
@@ -37,9 +37,6 @@ use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
 use shardforge_value::vector::batch::VECTOR_ROWS;
 
-const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The stored statistics are read at every so many checks.
-const CHECKS_PER_LOAD: u64 = 5;
 /// Further expressions of a table get no statistics.
 const EXPRESSIONS_MAX: usize = 32;
 
@@ -294,10 +291,10 @@ async fn synchronize(services: &Services) -> Result<(), SqlError> {
 /// Runs as long as the node. A step that fails is repeated at a later check.
 pub(crate) async fn keep_statistics(services: Rc<Services>) {
     for check in 0.. {
-        if check % CHECKS_PER_LOAD == 0 {
+        if check % knob::analyze_checks_per_load() == 0 {
             let _ = services.contained(pin!(synchronize(&services))).await;
         }
-        services.clock.sleep(CHECK_EVERY).await;
+        services.clock.sleep(knob::analyze_check_every()).await;
         let now = services.clock.now().mono;
         while services.analytic().analyzes
             && let Some(oid) = services.statistics.take_due(now)

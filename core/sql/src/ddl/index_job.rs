@@ -29,6 +29,7 @@ use shardforge_base::routing::IndexRef;
 use shardforge_base::routing::Route;
 use shardforge_base::time::Mono;
 use shardforge_base::time::Wall;
+use shardforge_kv::knob;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::error::TxnError;
@@ -44,9 +45,6 @@ use shardforge_planner::catalog::system_table::SystemTable;
 /// The first and the longest pause before the job looks again at what it waits for.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
-/// The rows of the first batch and of the largest one. Their writers wait for its commit.
-const FIRST_ROWS: usize = 8;
-const ROWS_MAX: usize = 1_000;
 /// How often a unique index is filled, if writers keep removing duplicates.
 const FILLS_MAX: u32 = 4;
 
@@ -176,7 +174,7 @@ impl IndexJob {
             Rc::new(TableAccess::new(Rc::clone(&table))),
             (2 * std::mem::take(&mut self.pause)).clamp(PAUSE_MIN, PAUSE_MAX),
         );
-        let first_batch = || Step::Fill(access.span(IndexId(0)), FIRST_ROWS);
+        let first_batch = || Step::Fill(access.span(IndexId(0)), knob::build_first_rows());
         if matches!(self.next, Step::Fill(..) | Step::Compare)
             && !context.open.txn.use_table(table.id, TableUse::Write)
         {
@@ -210,7 +208,9 @@ impl IndexJob {
                 Ok((rows, rest)) => {
                     self.rows += rows as i64;
                     let last = if table.indexes[at].unique { Step::Compare } else { Step::Publish };
-                    rest.map_or(last, |rest| Step::Fill(rest, (2 * count).min(ROWS_MAX)))
+                    rest.map_or(last, |rest| {
+                        Step::Fill(rest, (2 * count).min(knob::build_rows_max()))
+                    })
                 }
                 Err(error) if error.state == sqlstate::LOCK_NOT_AVAILABLE => {
                     self.pause = longer * u32::from(count == 1);

@@ -34,6 +34,7 @@ use shardforge_base::key::Key;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_base::{limit, work};
+use shardforge_kv::knob;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::{CommandNumber, RowWrite, WriteKind};
@@ -43,11 +44,6 @@ use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_value::codec::has_references;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::is_identical;
-
-/// Number of bytes at which the collected writes are passed to the transaction.
-const FLUSH_BYTES: usize = 512 << 10;
-/// Number of writes at which they are passed to the transaction.
-const FLUSH_WRITES: usize = 1_024;
 
 /// Writes the rows of one table for one statement.
 pub(crate) struct TableWriter<'a> {
@@ -493,7 +489,7 @@ impl<'a> TableWriter<'a> {
 
     /// Writes the rest. Must be called at the end.
     pub(crate) async fn finish(&mut self) -> Result<(), SqlError> {
-        if self.refusals.is_some() && FLUSH_WRITES < self.unsent {
+        if self.refusals.is_some() && knob::statement_flush_writes() < self.unsent {
             Box::pin(self.append()).await?;
         }
         self.flush_bulk().await?;
@@ -542,8 +538,9 @@ impl<'a> TableWriter<'a> {
         if self.refusals.is_some() {
             return if self.is_batch_full() { Box::pin(self.append()).await } else { Ok(()) };
         }
-        let limit = if self.is_bulk { limit::BULK_BATCH_BYTES } else { FLUSH_BYTES };
-        if self.bytes < limit && self.unsent < FLUSH_WRITES {
+        let limit =
+            if self.is_bulk { knob::bulk_batch_bytes() } else { knob::statement_flush_bytes() };
+        if self.bytes < limit && self.unsent < knob::statement_flush_writes() {
             return Ok(());
         }
         self.finish().await

@@ -12,14 +12,12 @@ use super::run::Request;
 use super::session::Session;
 use shardforge_base::error::{RESULT_CHANGED, SqlError};
 use shardforge_base::map::FixedMap;
+use shardforge_kv::knob;
 use shardforge_parser::ast::{Runner, Statement};
 use shardforge_parser::{NormalizedText, TextLiteral, TextLiteralKind};
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
 use shardforge_value::types::numeric::Numeric;
-
-/// A statement with a larger plan is not cached.
-const PLAN_BYTES_MAX: usize = 256 << 10;
 
 #[derive(Debug)]
 struct Entry {
@@ -163,7 +161,7 @@ impl Session {
         prepared.statement.as_deref().map_or(Ok(()), check_for_call)?;
         if let Work::Planned(plan) = &prepared.work
             && plan.borrow().as_ref().is_some_and(|plan| plan.catalog_version == version)
-            && prepared.size_bytes() <= PLAN_BYTES_MAX
+            && prepared.size_bytes() <= knob::plan_bytes_max()
         {
             self.add_to_cache(key, Some(Rc::clone(&prepared)));
         }
@@ -180,7 +178,7 @@ impl Session {
         }
         let hints: Vec<_> = text.literals().iter().map(|literal| type_of(literal.kind)).collect();
         let plan = self.plan(&statement, &hints, self.services.catalog.newest()?).ok()?;
-        if plan.parameters.len() != hints.len() || PLAN_BYTES_MAX < plan.bytes {
+        if plan.parameters.len() != hints.len() || knob::plan_bytes_max() < plan.bytes {
             return None;
         }
         (prepared.parameters, prepared.literals) = (plan.parameters.clone(), Some(hints));

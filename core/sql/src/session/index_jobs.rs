@@ -22,20 +22,11 @@ use shardforge_base::error::SqlError;
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::identifier::quote_ident;
 use shardforge_base::time::Wall;
+use shardforge_kv::knob;
 use shardforge_parser::ast::IsolationLevel;
 use shardforge_planner::catalog::index::BuildPhase;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::revision::FunctionRevision;
-
-/// How often a step is repeated after a conflict, and the pause before each attempt.
-const ATTEMPTS_MAX: u32 = 500;
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// The longest pause between two batches on a busy node.
-const YIELD_MAX: Duration = Duration::from_millis(100);
-/// How long a session that was cancelled tries to record the end of its builds.
-const CANCEL_PATIENCE: Duration = Duration::from_secs(5);
-/// The interval at which a node looks for builds without a session.
-const CHECK_EVERY: Duration = Duration::from_secs(3);
 
 /// Whether an error comes from the state of the cluster or of the connection, and not from the rows or the user.
 fn is_transient(error: &SqlError) -> bool {
@@ -66,7 +57,8 @@ impl Session {
     fn begin_cleanup(&mut self) {
         self.inbox.begin_running();
         let now = self.services.clock.now().mono;
-        (self.statement_deadline, self.transactions.began) = (Some(now + CANCEL_PATIENCE), now);
+        (self.statement_deadline, self.transactions.began) =
+            (Some(now + knob::build_cancel_wait()), now);
     }
 
     /// Whether a statement outside of a block has to be recorded before it runs.
@@ -121,7 +113,8 @@ impl Session {
             job = next;
             // The other transactions of the node get most of its time.
             if is_shared {
-                job.pause = (self.services.clock.now().mono.since(began) * 3 / 2).min(YIELD_MAX);
+                job.pause = (self.services.clock.now().mono.since(began) * 3 / 2)
+                    .min(knob::build_yield_max());
             }
         }
     }
@@ -155,8 +148,8 @@ impl Session {
                 failed => failed,
             };
             self.transactions.abort(&services, Block::Idle).await;
-            (attempts, pause) = (attempts + 1, RETRY_PAUSE);
-            if ATTEMPTS_MAX <= attempts
+            (attempts, pause) = (attempts + 1, knob::build_retry_pause());
+            if knob::build_attempts_max() <= attempts
                 || !result.as_ref().is_err_and(|error| error.state.as_str().starts_with("40"))
             {
                 return result;
@@ -215,7 +208,7 @@ impl Instance {
         // Each owner has one task, so its slow expression delays only its own builds.
         let busy = Rc::new(RefCell::new(BTreeSet::new()));
         loop {
-            services.clock.sleep(CHECK_EVERY).await;
+            services.clock.sleep(knob::build_check_every()).await;
             let version = services.config.node_services.cluster_version();
             let Some(catalog) = services.catalog.newest().filter(|own| {
                 checked != Some((own.version(), version)) && !services.source.is_oracle_remote()

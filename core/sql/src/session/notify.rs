@@ -7,7 +7,6 @@ use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
-use std::time::Duration;
 
 use super::inbox::Signal;
 use super::session::{End, Session};
@@ -18,13 +17,11 @@ use crate::context::transaction::OpenTransaction;
 use crate::protocol::ClientRequest;
 use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_kv::knob;
 use shardforge_kv::replica::sequencer::ListenStart;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::notify::Reservation;
 use shardforge_parser::ast::Statement;
-
-/// How long COMMIT waits for notifications that the session sends to itself. They then arrive before ReadyForQuery.
-const OWN_WAIT: Duration = Duration::from_millis(500);
 
 /// What a transaction needs before it can commit with notifications.
 #[derive(Default)]
@@ -111,7 +108,7 @@ impl Session {
                 let message = "the notifications of the transaction may be lost";
                 self.warn(sqlstate::WARNING, message);
             } else if is_own {
-                services.notifier.delivered(at, OWN_WAIT).await;
+                services.notifier.delivered(at, knob::notify_own_wait()).await;
             }
         }
         Ok(())

@@ -9,7 +9,6 @@
 //! The JDBC driver of Cloud Spanner retries transactions in this way.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use super::replies::{Mark, Replies};
 use super::run::{Completion, Request};
@@ -21,13 +20,9 @@ use crate::execute::run::row_bytes;
 use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
+use shardforge_kv::knob;
 use shardforge_kv::txn::types::LockWait;
 use shardforge_parser::ast::{Runner, Statement};
-
-/// Texts and parameters of a block that can be repeated, in bytes.
-const JOURNAL_BYTES_MAX: usize = 256 << 10;
-/// How long a repeated statement waits for a lock. The client does not expect that it waits.
-const LOCK_WAIT: Duration = Duration::from_secs(1);
 
 /// The statements of the open transaction block.
 #[derive(Default)]
@@ -128,7 +123,7 @@ impl Session {
         journal.bytes +=
             size_of::<Request>() + request.prepared.text.len() + row_bytes(&request.parameters);
         match digest(&mut self.replies, mark, completion) {
-            Some(digest) if journal.bytes <= JOURNAL_BYTES_MAX => {
+            Some(digest) if journal.bytes <= knob::replay_bytes_max() => {
                 journal.statements.push((request.clone(), digest))
             }
             _ => journal.end(), // too large
@@ -222,7 +217,7 @@ impl Session {
     pub(super) fn lock_wait(&self) -> LockWait {
         match LockWait::of_timeout(self.settings.hot().lock_timeout) {
             LockWait::Forever if self.transactions.journal.is_replaying => {
-                LockWait::Timeout(LOCK_WAIT)
+                LockWait::Timeout(knob::replay_lock_wait())
             }
             wait => wait,
         }

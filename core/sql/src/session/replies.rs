@@ -9,10 +9,9 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::ports::{ReplySink, UNSENT_BYTES_MAX};
 use crate::protocol::{ClientReply, DataRows, NoticeSeverity, TransactionStatus};
 use shardforge_base::error::SqlError;
+use shardforge_kv::knob;
 use shardforge_kv::replica::sequencer::Notification;
 
-/// Size at which buffered replies are sent, in bytes.
-const BURST_BYTES_MAX: usize = 64 << 10;
 /// The estimated length of one column in a RowDescription message, in bytes.
 const FIELD_BYTES: usize = 48;
 
@@ -111,8 +110,8 @@ impl Replies {
     pub(super) fn make_room(&mut self, rows: usize) {
         let start = self.row_ends.iter().rev().nth(1).map_or(0, |end| *end as usize);
         let bytes = self.rows.len().saturating_sub(start).saturating_mul(rows);
-        self.rows.reserve(bytes.min(BURST_BYTES_MAX));
-        self.row_ends.reserve(rows.min(BURST_BYTES_MAX));
+        self.rows.reserve(bytes.min(knob::reply_burst_bytes()));
+        self.row_ends.reserve(rows.min(knob::reply_burst_bytes()));
     }
 
     /// Appends rows of COPY, each as a message of its own.
@@ -123,7 +122,7 @@ impl Replies {
 
     /// Whether the buffer is large enough to be sent.
     pub(super) fn is_burst(&self) -> bool {
-        BURST_BYTES_MAX <= self.pending_bytes
+        knob::reply_burst_bytes() <= self.pending_bytes
     }
 
     /// Sends all buffered replies.

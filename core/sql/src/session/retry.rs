@@ -19,11 +19,9 @@ use shardforge_base::error::sqlstate::{
     DEADLOCK_DETECTED, SCHEMA_RETRY, SERIALIZATION_FAILURE, STATEMENT_RETRY,
 };
 use shardforge_base::limit;
+use shardforge_kv::knob;
 use shardforge_kv::txn::types::Isolation;
 use shardforge_parser::ast::{Repeats, Statement};
-
-/// How often a statement at READ COMMITTED is repeated within its transaction.
-const STATEMENT_REPLAYS_MAX: usize = 100;
 
 /// The failed attempts of a statement since its block was last repeated.
 #[derive(Default)]
@@ -88,7 +86,8 @@ impl Session {
             let is_final = !error.state.as_str().starts_with("40") && self.has_notices;
             let may_repeat =
                 repeats != Repeats::Never && !has_effects && !is_final && self.replies.rewind(mark);
-            let is_local = error.state == STATEMENT_RETRY && failures.all <= STATEMENT_REPLAYS_MAX;
+            let is_local =
+                error.state == STATEMENT_RETRY && failures.all <= knob::statement_replays_max();
             if may_repeat && is_undone && is_local {
                 self.rewind_notifications(notifications);
             } else if may_repeat && alone {

@@ -5,7 +5,6 @@
 //! change comes first, the shards refuse its commit, and the statement is repeated.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use super::prepared::{Prepared, Work};
 use super::run::Request;
@@ -14,19 +13,12 @@ use crate::context::transaction::OpenTransaction;
 use crate::execute::planned::{self, Planned};
 use shardforge_base::error::SqlError;
 use shardforge_base::id::TableId;
+use shardforge_kv::knob;
 use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::Statement;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
-
-/// Pause before a refused statement is repeated.
-const PAUSE: Duration = Duration::from_millis(20);
-/// How often a refused statement is repeated, which takes about ten seconds. If the node of a schema change fails,
-/// the old descriptor is published again after about two seconds.
-const REFUSALS_MAX: usize = 500;
-/// How often a statement is planned while other sessions change its tables.
-const PLANS_MAX: usize = 64;
 
 impl Session {
     /// Returns the statement's plan for the catalog of its transaction. Registers the tables that it uses, so that
@@ -37,7 +29,7 @@ impl Session {
         values: &[Datum],
         open: &Rc<OpenTransaction>,
     ) -> Result<Rc<Planned>, SqlError> {
-        for _ in 0..PLANS_MAX {
+        for _ in 0..knob::statement_plans_max() {
             let planned = self.plan_in(prepared, open).await?;
             match self.use_tables(&planned, open)? {
                 None if planned.plan.needs_values => {
@@ -63,7 +55,7 @@ impl Session {
         (types, values): (&[DataType], &[Datum]),
         open: &Rc<OpenTransaction>,
     ) -> Result<Rc<Planned>, SqlError> {
-        for _ in 0..PLANS_MAX {
+        for _ in 0..knob::statement_plans_max() {
             let hints: Vec<_> = types.iter().cloned().map(Some).collect();
             let facts = self.plan_facts(open.catalog().await?).with_values(values);
             let planned = Rc::new(planned::plan(statement, &hints, &facts)?);
@@ -110,7 +102,7 @@ impl Session {
         request: &Request,
         refusals: usize,
     ) -> Result<bool, SqlError> {
-        if REFUSALS_MAX < refusals {
+        if knob::schema_refusals_max() < refusals {
             return Ok(false);
         }
         if let Work::Planned(plan) = &request.prepared.work
@@ -124,7 +116,7 @@ impl Session {
         }
         let clock = self.services.clock.clone();
         let pause = async {
-            clock.sleep_until(clock.now().mono + PAUSE).await;
+            clock.sleep_until(clock.now().mono + knob::schema_retry_pause()).await;
             Ok(true)
         };
         Self::guarded(&self.inbox, self.statement_expiry(), pause).await

@@ -19,6 +19,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
 use shardforge_base::time::Mono;
+use shardforge_kv::knob;
 use shardforge_kv::step::Mutex;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::error::from_failure;
@@ -28,17 +29,8 @@ use shardforge_kv::txn::types::{LockWait, TxnOptions};
 use shardforge_planner::catalog::descriptor::SequenceDescriptor;
 use shardforge_planner::catalog::system_table::{Described, SystemTable};
 
-/// How many object numbers a node reserves at once.
-const OBJECT_BLOCK: u64 = 32;
-/// How many sequence values a node reserves at once, in addition to the sequence's own CACHE.
-const SEQUENCE_BLOCK: i64 = 64;
-/// A block that is used up within this time is followed by one of twice its size, up to a limit.
-const SHORT_LIFE: std::time::Duration = std::time::Duration::from_millis(100);
-const SEQUENCE_BLOCK_MAX: i64 = 4_096;
 /// How many numbers and values a recovery from the loss of a majority skips.
 const SKIPPED: u64 = 1_000_000;
-/// For how many sequences a node keeps a block.
-const SEQUENCES_MAX: usize = 10_000;
 const WAIT: LockWait = LockWait::Timeout(std::time::Duration::from_secs(10));
 
 /// The blocks that a node has reserved.
@@ -83,7 +75,7 @@ impl Numbers {
                 return Ok(number);
             }
             let first = retried(IfUnknown::Repeat, || take_objects(source)).await?;
-            let block = first..first + OBJECT_BLOCK;
+            let block = first..first + knob::object_block();
             self.objects.borrow_mut().extend(block.filter_map(|n| u32::try_from(n).ok()));
         }
     }
@@ -117,15 +109,18 @@ impl Numbers {
             .filter(|last| sequence.sets <= last.sets)
         {
             Some(last) if 0 < last.left => return Ok(()),
-            Some(Block { reserved: (size, at), .. }) if now().since(*at) < SHORT_LIFE => {
+            Some(Block { reserved: (size, at), .. })
+                if now().since(*at) < knob::sequence_growth_time() =>
+            {
                 size.saturating_mul(2)
             }
-            _ => SEQUENCE_BLOCK,
+            _ => knob::sequence_block(),
         };
         // The gaps must not use up a short sequence.
         let values = sequence.max.abs_diff(sequence.min) / sequence.increment.unsigned_abs();
-        let count =
-            count.min((values >> 16).cast_signed()).clamp(SEQUENCE_BLOCK, SEQUENCE_BLOCK_MAX);
+        let count = count
+            .min((values >> 16).cast_signed())
+            .clamp(knob::sequence_block(), knob::sequence_block_max());
         let block =
             retried(IfUnknown::Repeat, || take_values(source, (sequence, count), catalog_version));
         let block = block.await?;
@@ -133,7 +128,7 @@ impl Numbers {
             return Err(exhausted(sequence));
         };
         let mut sequences = self.sequences.borrow_mut();
-        if SEQUENCES_MAX <= sequences.len() {
+        if knob::sequences_max() <= sequences.len() {
             sequences.pop_first(); // its values become a gap
         }
         sequences.insert(sequence.oid, Block { reserved: (count, now()), ..block });
@@ -333,7 +328,7 @@ async fn take_objects(source: &Rc<TxnSource>) -> Result<u64, TxnError> {
         return Err(TxnError::Corrupted("counter of objects".to_owned()));
     };
     let first = u64::from_be_bytes(bytes);
-    let next = (first + OBJECT_BLOCK).to_be_bytes().to_vec().into();
+    let next = (first + knob::object_block()).to_be_bytes().to_vec().into();
     rows::put(&txn, SystemTable::Counters, key, next, WAIT).await?;
     txn.commit().await?;
     Ok(first)

@@ -10,16 +10,13 @@ use super::call::{Reply, refused};
 use crate::node::{monitor, topology};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::time::Mono;
+use shardforge_kv::knob;
 use shardforge_kv::shard::topology::{NodeState, Topology};
 
-/// How long to wait for the end of running statements.
-const SESSIONS_WAIT: Duration = Duration::from_secs(10);
 /// Interval of the progress reports.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// Time in which a removed node answers a call for its own removal.
 const LAST_ANSWERS: Duration = Duration::from_millis(500);
-/// Time for other nodes to take over the leaderships.
-const TRANSFER_WAIT: Duration = Duration::from_millis(500);
 
 /// Stops the node. The answer is followed by [`Effect::Halt`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -101,7 +98,7 @@ async fn drain(shared: &Rc<Shared>, on_progress: impl Fn(DrainProgress)) {
     loop {
         let now = shared.step.now().mono;
         let sessions = shared.instance.borrow().as_ref().map_or(0, |it| it.session_count());
-        if sessions == 0 || began + SESSIONS_WAIT <= now {
+        if sessions == 0 || began + knob::drain_sessions_wait() <= now {
             break;
         }
         report(now, DrainProgress::Sessions(sessions));
@@ -110,7 +107,7 @@ async fn drain(shared: &Rc<Shared>, on_progress: impl Fn(DrainProgress)) {
     let hosts = shared.all_hosts();
     let mut leaving: Vec<_> =
         hosts.iter().filter(|host| monitor::fail_over(shared, host).is_some()).collect();
-    let until = shared.step.now().mono + TRANSFER_WAIT;
+    let until = shared.step.now().mono + knob::drain_transfer_wait();
     while !leaving.is_empty() && shared.step.now().mono < until {
         shared.step.sleep(Duration::from_millis(10)).await;
         leaving.retain(|host| host.group.leader().is_none_or(|leader| leader == shared.me()));

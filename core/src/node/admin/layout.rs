@@ -9,8 +9,8 @@ use super::super::shared::Shared;
 use super::call::Reply;
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{ClusterId, Incarnation, NodeId};
+use shardforge_kv::knob;
 use shardforge_kv::shard::map::ShardDescriptor;
-use shardforge_kv::shard::placement::LIVE_SILENCE_MAX;
 use shardforge_kv::shard::topology::Topology;
 
 /// Requests the identity of this node. No other node is asked.
@@ -59,7 +59,7 @@ impl GetLayout {
                 (Topology::clone(&shared.topology()), moves::reports(shared).silence);
             silence.retain(|node, time| {
                 *node != shared.me()
-                    && *time < LIVE_SILENCE_MAX
+                    && *time < knob::live_silence_max()
                     && ClusterVersion::API <= topology.version
             });
             let peers = Vec::from_iter(silence.into_keys());

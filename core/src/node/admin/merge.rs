@@ -10,13 +10,10 @@ use crate::node::shared::Shared;
 use crate::node::{moves, topology, undersize};
 use shardforge_base::error::SqlError;
 use shardforge_base::id::ShardId;
+use shardforge_kv::knob;
 use shardforge_kv::shard::merge::Merge;
 
 const CHECK_EVERY: Duration = Duration::from_millis(20);
-/// How long the call waits for the sizes of new shards.
-const MEASURE_WAIT: Duration = Duration::from_secs(5);
-/// How long the call waits in all.
-const WAIT_MAX: Duration = Duration::from_secs(25);
 
 /// Merges two shards with adjacent hashes. The answer follows when the child has replaced them.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -34,14 +31,14 @@ impl MergeShards {
         let exist = shards.iter().all(|shard| before.shards.contains_key(shard));
         while exist
             && undersize::size(&moves::reports(shared), shards).is_none()
-            && waited() < MEASURE_WAIT
+            && waited() < knob::merge_measure_wait()
         {
             shared.step.sleep(CHECK_EVERY).await;
         }
         let merge =
             topology::edit(shared, |topology| undersize::propose(shared, topology, shards)).await?;
         while shared.topology().running_merge() == Some(merge) {
-            if WAIT_MAX <= waited() {
+            if knob::merge_call_wait() <= waited() {
                 let [low, high] = merge.ids();
                 return Err(refused(format!(
                     "{low} and {high} are still merging; `shardforge status` shows their replicas"

@@ -10,11 +10,10 @@ use crate::node::shared::Shared;
 use crate::node::{oversize, topology};
 use shardforge_base::error::SqlError;
 use shardforge_base::id::ShardId;
+use shardforge_kv::knob;
 use shardforge_kv::shard::split::Split;
 
 const CHECK_EVERY: Duration = Duration::from_millis(20);
-/// How long the call waits for the end of the split.
-const WAIT_MAX: Duration = Duration::from_secs(25);
 
 /// Splits a shard. The answer follows when the children have replaced it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -42,7 +41,7 @@ impl SplitShard {
         let split =
             topology::edit(shared, |topology| oversize::begin(shared, topology, shard, border))
                 .await?;
-        let until = shared.step.now().mono + WAIT_MAX;
+        let until = shared.step.now().mono + knob::split_call_wait();
         while shared.topology().shards.contains_key(&shard) {
             if until <= shared.step.now().mono {
                 return Err(refused(format!(

@@ -8,7 +8,7 @@ use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{ClusterId, NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_base::key::HashRange;
 use shardforge_base::timestamp::Timestamp;
-use shardforge_kv::replica::oracle::AHEAD_MS;
+use shardforge_kv::knob;
 use shardforge_kv::shard::map::{DATA_SHARDS_MAX, ShardDescriptor, ShardMap, Succession};
 
 use shardforge_kv::shard::topology::{NodeState, Replicas, ShardRecord, Topology};
@@ -107,7 +107,7 @@ impl SalvagePlan {
             shards,
             topology,
             term: term.saturating_add(1),
-            at: Timestamp::from_unix_ms(newest.unix_ms() + AHEAD_MS),
+            at: Timestamp::from_unix_ms(newest.unix_ms() + knob::oracle_ahead_ms()),
         })
     }
 }

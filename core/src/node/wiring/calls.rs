@@ -8,7 +8,6 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
@@ -27,9 +26,9 @@ use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_base::key::Span;
 use shardforge_base::time::Mono;
+use shardforge_kv::knob;
 use shardforge_kv::recovery::error::DatabaseError;
 use shardforge_kv::replica::error::ReplicaError;
-use shardforge_kv::replica::liveness::SILENCE_MAX;
 use shardforge_kv::replica::range_cache::RowRef;
 use shardforge_kv::replica::request::{
     BeatBody, KeyRead, RequestBody, ShardRequest, ShardResponse, SpanRead, StoredVersion,
@@ -47,11 +46,6 @@ use shardforge_sql::context::activity::{InterruptOrder, SessionView};
 use shardforge_sql::context::server::{KeyOverrides, NodeServices, SegmentFile};
 use shardforge_sql::context::telemetry::StatementRecord;
 use shardforge_sql::session::instance::is_process_of;
-
-/// Maximum number of requests that are served at the same time. Further ones are refused as "not ready".
-const SERVED_MAX: usize = 10_000;
-/// Timeout of a heartbeat to the leader of the system shard.
-const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(500);
 
 type Answer = Result<ShardResponse, ReplicaError>;
 type Served = BTreeMap<(NodeId, u64), TaskHandle<()>>;
@@ -86,7 +80,7 @@ impl PendingCalls {
         request: ShardRequest,
     ) {
         let serving = match self.served.borrow().len() {
-            0..SERVED_MAX => begin(shared, Rc::new(request)),
+            count if count < knob::served_max() => begin(shared, Rc::new(request)),
             _ => Err(ReplicaError::NotReady), // too many
         };
         let serving = match serving {
@@ -144,7 +138,7 @@ impl PendingCalls {
         let (node, incarnation) = (shared.me(), shared.incarnation.get());
         let body = BeatBody { node, incarnation, wall_ms: shared.step.now().wall.unix_ms() };
         let now = shared.step.now().mono;
-        let deadline = now + HEARTBEAT_TIMEOUT;
+        let deadline = now + knob::heartbeat_timeout();
         let sender = Rc::clone(shared);
         shared.step.spawn_detached(async move {
             let body = RequestBody::Beat(body);
@@ -244,7 +238,8 @@ impl ShardCalls for NodeCalls {
         let Some(shared) = self.0.upgrade() else { return Vec::new() };
         let now = shared.step.now().mono;
         let membership = shared.membership.borrow();
-        let lives = |heard: Option<Mono>| heard.is_some_and(|at| now.since(at) < SILENCE_MAX);
+        let lives =
+            |heard: Option<Mono>| heard.is_some_and(|at| now.since(at) < knob::node_silence_max());
         let peers = membership.peers.iter().filter(|(_, peer)| lives(peer.heard));
         peers.map(|(id, _)| *id).chain([shared.me()]).collect()
     }

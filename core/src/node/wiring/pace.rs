@@ -4,10 +4,9 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use shardforge_base::time::Mono;
+use shardforge_kv::knob;
 use shardforge_kv::step::StepHandle;
 
-/// The bytes of so much time may be sent at once after a pause.
-const BURST: Duration = Duration::from_millis(250);
 /// Transfers take turns so often. So a small snapshot does not wait for whole chunks of others, and a new rate applies at once.
 const PARTS_PER_S: u64 = 20;
 
@@ -31,7 +30,7 @@ impl Pace {
             let (now, rate) = (self.step.now().mono, self.bytes_per_s.get().max(1));
             let part = left.min(rate.div_ceil(PARTS_PER_S));
             self.due.set(self.due.get().max(now) + Duration::from_micros(1_000_000 * part / rate));
-            if let Some(wait) = self.due.get().since(now).checked_sub(BURST) {
+            if let Some(wait) = self.due.get().since(now).checked_sub(knob::snapshot_burst()) {
                 self.step.sleep(wait).await;
             }
             left -= part;

@@ -11,7 +11,7 @@ use super::super::outbox::Outbox;
 use super::condition::StoreCondition;
 use shardforge_base::id::{ShardId, Token};
 use shardforge_base::key::{Key, Span};
-use shardforge_base::limit;
+use shardforge_kv::knob;
 use shardforge_kv::replica::ports::StoreHandle;
 use shardforge_kv::storage::port::{
     Family, ReadReply, ReadRequest, StorageEffect, StorageError, StorageEvent, WriteBatch,
@@ -100,8 +100,8 @@ impl OutboxStore {
             let request = ReadRequest::Scan {
                 family: Family::Meta,
                 span: Span { start, end: Key::from(vec![0xff]) },
-                rows_max: limit::SCAN_ROWS_MAX,
-                bytes_max: limit::SCAN_BYTES_MAX,
+                rows_max: knob::scan_rows_max(),
+                bytes_max: knob::scan_bytes_max(),
             };
             let ReadReply::Pairs { pairs: more, resume } = self.read_directly(request).await?
             else {

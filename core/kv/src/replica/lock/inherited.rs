@@ -1,13 +1,12 @@
 //! The granted locks in the form in which a leader sends them to its successor.
 
 use super::{Holder, LockTable};
+use crate::knob;
 use crate::replica::request::{LockMode, LockToken};
 use shardforge_base::id::TxnId;
 use shardforge_base::key::Key;
 use shardforge_base::time::Mono;
 
-/// Size of the locks that are handed over, in bytes. Larger tables are lost, as after a failure of the leader.
-const BYTES_MAX: usize = 4 << 20;
 /// Upper bound for the encoded size of a lock without its key.
 const LOCK_BYTES: usize = 48;
 
@@ -18,7 +17,7 @@ impl LockTable {
     /// Returns all granted locks, or none if they are too many for a message.
     pub fn export(&self) -> GrantedLocks {
         let keys = self.held.values().flat_map(|held| &held.keys);
-        if BYTES_MAX < keys.map(|key| key.0.len() + LOCK_BYTES).sum() {
+        if knob::handover_bytes_max() < keys.map(|key| key.0.len() + LOCK_BYTES).sum() {
             return Vec::new();
         }
         let of = |txn: TxnId, key: &Key| {

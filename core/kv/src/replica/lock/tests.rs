@@ -1,5 +1,7 @@
 //! Tests of the lock table: queues, deadlocks and dead coordinators.
 
+use std::time::Duration;
+
 use futures_util::FutureExt;
 use proptest::prelude::*;
 

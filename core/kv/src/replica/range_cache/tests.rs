@@ -166,7 +166,7 @@ fn any_step() -> impl Strategy<Value = Step> {
     let len = prop_oneof![
         8 => (0usize..60).prop_map(Some),
         3 => Just(None),
-        1 => Just(Some(VALUE_BYTES_MAX + 1))
+        1 => Just(Some(knob::range_value_bytes_max() + 1))
     ];
     prop_oneof![
         8 => (0u16..1_000, len, 0u64..8).prop_map(|(k, len, early)| Step::Write(k, len, early)),

@@ -1,10 +1,10 @@
 //! Reads and locks in tables that contain provisional versions.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use super::marker::Marker;
 use super::state::{family_of_key, table_of};
+use crate::knob;
 use crate::mvcc::read::{expect_filtered, expect_versions, versions_at};
 use crate::replica::error::ReplicaError;
 use crate::replica::replica::Replica;
@@ -14,11 +14,7 @@ use crate::storage::provisional::{BatchReader, BatchState, FilteredRead, commit_
 use shardforge_base::bug;
 use shardforge_base::id::{TableId, TxnId};
 use shardforge_base::key::Key;
-use shardforge_base::limit;
 use shardforge_base::timestamp::Timestamp;
-
-/// How often a waiting request checks whether a spilled transaction has ended.
-const POLL: Duration = Duration::from_millis(10);
 
 /// The newest version of a key, and its transaction if that is another one and has not ended.
 pub(in crate::replica) type NewestOrPending = (Option<Version>, Option<TxnId>);
@@ -51,7 +47,7 @@ impl Replica {
             // B73: a spilled transaction may commit below a read that has skipped its versions.
             for owner in bug!(self.config.faults, 73, BTreeSet::new(), owners) {
                 while !is_refresh && self.delays_readers(owner) {
-                    self.ports.clock.sleep(POLL).await;
+                    self.ports.clock.sleep(knob::spill_poll_every()).await;
                     self.still(term)?;
                 }
                 let marker = Marker::Commit.key(owner);
@@ -85,7 +81,7 @@ impl Replica {
         at: Timestamp,
     ) -> Result<Vec<NewestOrPending>, ReplicaError> {
         let mut all = Vec::with_capacity(keys.len());
-        for keys in keys.chunks(limit::KEYS_READ_MAX) {
+        for keys in keys.chunks(knob::keys_read_max()) {
             let request = versions_at(family_of_key(&keys[0]), keys, Timestamp::MAX);
             let states = self.ports.machine.spills().states().clone();
             let read = Box::new(FilteredRead { request, reader, states: states.clone() });
@@ -172,7 +168,7 @@ impl Replica {
                 _ if until <= now => break Err(ReplicaError::LockTimeout),
                 _ => self.leader.borrow_mut().locks.wait_elsewhere(waiter, &[owner])?,
             }
-            self.ports.clock.sleep_until(until.min(now + POLL)).await;
+            self.ports.clock.sleep_until(until.min(now + knob::spill_poll_every())).await;
             self.still(term)?;
         };
         self.leader.borrow_mut().locks.wait_elsewhere(waiter, &[])?;

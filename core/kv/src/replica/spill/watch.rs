@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use futures_util::FutureExt;
 
 use super::state::{SpillChange, SpillPhase, batch_key};
+use crate::knob;
 use crate::replica::command::Part;
 use crate::replica::error::ReplicaError;
-use crate::replica::lock::KEEP;
 use crate::replica::proposer::Tail;
 use crate::replica::replica::Replica;
 use crate::storage::port::{Family, ReadReply, ReadRequest};
@@ -18,13 +17,6 @@ use shardforge_base::format;
 use shardforge_base::id::TxnId;
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
-
-/// Pause between two rounds if there is no batch to remove.
-const CHECK_EVERY: Duration = Duration::from_millis(50);
-/// An open transaction without a report for this time is aborted, also if no other one waits for it.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
-/// How long a commit delays readers at most.
-const DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// The leader's volatile state of spilled transactions.
 #[derive(Debug, Default)]
@@ -61,7 +53,7 @@ impl Replica {
         let now = self.ports.clock.now().mono;
         let committing = &mut self.leader.borrow_mut().spills.committing;
         committing.retain(|_, until| now < *until);
-        committing.insert(txn, now + DELAY_MAX);
+        committing.insert(txn, now + knob::spill_delay_max());
     }
 
     pub(super) fn delays_readers(&self, txn: TxnId) -> bool {
@@ -103,7 +95,7 @@ impl Replica {
                 None => false,
             };
             if !has_purged {
-                self.ports.clock.sleep(CHECK_EVERY).await;
+                self.ports.clock.sleep(knob::spill_check_every()).await;
             }
         }
     }
@@ -117,7 +109,8 @@ impl Replica {
         let leader = &mut *self.leader.borrow_mut();
         leader.spills.reported.retain(|txn, _| open.contains(txn));
         open.retain(|txn| {
-            SILENCE_MAX <= now.since(*leader.spills.reported.entry(*txn).or_insert(now))
+            knob::spill_silence_max()
+                <= now.since(*leader.spills.reported.entry(*txn).or_insert(now))
                 || leader.locks.has_ended(*txn)
         });
         open
@@ -127,8 +120,13 @@ impl Replica {
     /// long load survives that its node was declared dead during a short pause.
     pub(super) fn abort_if_abandoned(&self, txn: TxnId) {
         let now = self.ports.clock.now().mono;
-        let is_silent =
-            self.leader.borrow().spills.reported.get(&txn).is_some_and(|at| KEEP <= now.since(*at));
+        let is_silent = self
+            .leader
+            .borrow()
+            .spills
+            .reported
+            .get(&txn)
+            .is_some_and(|at| knob::lock_keep() <= now.since(*at));
         if is_silent || self.is_over(txn) {
             self.abort_spill(txn);
         }

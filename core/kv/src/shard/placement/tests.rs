@@ -143,7 +143,7 @@ fn a_leaving_node_is_emptied_and_then_removed() {
     cluster.run();
     assert_eq!(cluster.topology.state(leaving), Some(NodeState::Stopping));
     assert_eq!(cluster.counts(), [6, 6, 6]);
-    cluster.silence(1, LIVE_SILENCE_MAX);
+    cluster.silence(1, knob::live_silence_max());
     cluster.run();
     assert_eq!(cluster.topology.state(leaving), Some(NodeState::Removed));
 }

@@ -42,4 +42,4 @@ pub use record::{LogRecord, NODE};
 pub use recover::{Recovered, Resume, TornTail, Verdict, recover};
 pub use replay::{RecoveredGroup, Trust};
 pub use witness::batch_records;
-pub use writer::{AppendPlan, LogConfig, LogFile, LogWrite, LogWriter, SEAL_AFTER, Straggler};
+pub use writer::{AppendPlan, LogConfig, LogFile, LogWrite, LogWriter, Straggler};

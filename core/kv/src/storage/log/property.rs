@@ -7,6 +7,7 @@ use proptest::prelude::*;
 
 use super::format::{HEADER_BYTES, Header};
 use super::*;
+use crate::knob;
 use shardforge_base::buggify::Faults;
 use shardforge_base::id::ShardId;
 use shardforge_base::rng::Rng;
@@ -150,7 +151,7 @@ impl Scene {
     }
 
     fn step(&mut self) {
-        self.now += SEAL_AFTER / 2;
+        self.now += knob::log_seal_after() / 2;
         match self.rng.below(10) {
             0..6 => {
                 let mut model = self.model();
@@ -187,7 +188,7 @@ impl Scene {
 
     fn quiesce(&mut self) {
         self.persist(self.writer.last_ticket());
-        self.now += SEAL_AFTER;
+        self.now += knob::log_seal_after();
         if let Some(plan) = self.writer.seal(self.now) {
             self.disk.take(plan);
             self.persist(self.writer.last_ticket());

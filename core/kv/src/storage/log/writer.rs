@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;
-use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -17,12 +16,10 @@ use super::record::{LogRecord, NODE};
 use super::recover::Resume;
 use super::usage::Usage;
 use super::votes::{STATE_BYTES_MAX, States, VoteCopy};
+use crate::knob;
 use shardforge_base::id::ShardId;
 use shardforge_base::limit;
 use shardforge_base::time::Mono;
-
-/// Idle time after which the log is sealed.
-pub const SEAL_AFTER: Duration = Duration::from_millis(5);
 
 /// A file of the log directory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
@@ -83,7 +80,11 @@ pub struct LogConfig {
 
 impl Default for LogConfig {
     fn default() -> Self {
-        Self { segment_bytes: limit::SEGMENT_BYTES, batch_bytes_max: 32 << 20, segments_max: 8 }
+        Self {
+            segment_bytes: limit::SEGMENT_BYTES,
+            batch_bytes_max: knob::log_batch_bytes_max(),
+            segments_max: knob::log_segments_max(),
+        }
     }
 }
 
@@ -235,7 +236,8 @@ impl LogWriter {
     /// Returns the time at which to seal the log if it stays idle. Returns `None` if no seal is needed.
     pub fn seal_due(&self) -> Option<Mono> {
         let quiet = self.in_flight.is_empty() && self.begun;
-        (quiet && !self.sealed && self.named < self.durable).then(|| self.quiet_since + SEAL_AFTER)
+        (quiet && !self.sealed && self.named < self.durable)
+            .then(|| self.quiet_since + knob::log_seal_after())
     }
 
     /// Plans the write of a seal, which makes the durable mark itself durable. Returns `None` if no seal is

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{FLUSH_WRITES, TableWriter};
+use super::TableWriter;
 use crate::context::bulk_keys::duplicate_key;
 use crate::execute::bulk::BulkEntry;
 use shardforge_base::error::SqlError;
 use shardforge_base::id::IndexId;
 use shardforge_base::key::Key;
+use shardforge_kv::knob;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::types::BulkRow;
 
@@ -46,7 +47,9 @@ impl TableWriter<'_> {
                 .entry((index.table, index.index))
                 .or_default();
             // Each appended batch waits for the disk, and a partition may get only a few of the rows.
-            if *refusals < REFUSALS_MAX && (self.routing.is_none() || FLUSH_WRITES <= own.len()) {
+            if *refusals < REFUSALS_MAX
+                && (self.routing.is_none() || knob::statement_flush_writes() <= own.len())
+            {
                 own = self
                     .context
                     .open
@@ -58,9 +61,9 @@ impl TableWriter<'_> {
             }
             let mut own = own.into_iter();
             while 0 < own.len() {
-                let writes = own.by_ref().take(FLUSH_WRITES).collect();
+                let writes = own.by_ref().take(knob::statement_flush_writes()).collect();
                 context.open.txn.write(writes).await.map_err(|error| context.write_error(error))?;
-                self.context.tick(FLUSH_WRITES).await;
+                self.context.tick(knob::statement_flush_writes()).await;
             }
         }
         Ok(())

@@ -1,0 +1,195 @@
+//! Draws the limits of a run: knobs of the core, and fields of its configuration.
+//!
+//! Each limit has a random stream of its own. So a new limit, or one that a shrinker resets, changes no other draw.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use shardforge_core::base::limit;
+use shardforge_core::base::rng::Rng;
+use shardforge_core::knob::{KNOB_BOUNDS, KNOBS, Knob, Knobs, UNIFORM_KNOBS};
+use shardforge_io_sim::limits::{ConfigSetter, MachineLimits};
+use shardforge_io_sim::{Cluster, FaultPlan};
+
+use crate::finding::Violation;
+use crate::optional_workloads::Extra;
+use crate::scenario::Run;
+
+/// The values of one limit in a run. The fourth machine has that of the first one.
+const VARIANTS: usize = 3;
+/// A seed draws one of these shares of all limits.
+const SHARES: [f64; 4] = [0.05, 0.15, 0.3, 0.6];
+/// With megabytes of rows, sizes and counts are at least this part of those in production. Smaller batches take minutes.
+const LARGE_DATA_DIVISOR: u32 = 16;
+
+const fn size(name: &'static str, production: usize, range: RangeInclusive<u32>) -> Knob {
+    Knob { name, is_time: false, production: production as u32, range }
+}
+
+const fn time(name: &'static str, production: u32, range: RangeInclusive<u32>) -> Knob {
+    Knob { name, is_time: true, production, range }
+}
+
+fn ms(value: u32) -> Duration {
+    Duration::from_millis(value.into())
+}
+
+/// The fields of the configuration. Workloads draw those of placement, of spills and of analytic queries.
+#[rustfmt::skip]
+const SETTINGS: &[(Knob, ConfigSetter)] = &[
+    (time("election_timeout_ms", 200, 150..=800), |to, n| to.election_timeout_ms = n.into()),
+    (time("heartbeat_interval_ms", 50, 25..=50), |to, n| to.heartbeat_interval_ms = n.into()),
+    (time("liveness_timeout", 1_000, 600..=3_000), |to, n| to.liveness_timeout = ms(n)),
+    (size("row_cache_bytes", 256 << 20, 4_000..=1_000_000), |to, n| to.row_cache_bytes = n as usize),
+    (size("segment_bytes", 1 << 20, 32_768..=500_000), |to, n| to.segment_bytes = n.next_multiple_of(4_096).into()),
+    (size("log_flush_bytes", 32 << 20, 1_000..=200_000), |to, n| to.log_flush_bytes = n as usize),
+    (size("log_keep_entries", 1_000, 0..=100), |to, n| to.log_keep_entries = n.into()),
+    (size("log_keep_bytes", limit::LOG_KEEP_BYTES_MAX, 100..=100_000), |to, n| to.log_keep_bytes = n as usize),
+    (size("log_memory_bytes", limit::LOG_MEMORY_BYTES_MAX, 4_000..=400_000), |to, n| to.log_memory_bytes = n as usize),
+    (size("log_transfer_bytes", limit::LOG_TRANSFER_BYTES_MAX, 20_000..=1_000_000), |to, n| to.log_transfer_bytes = n as usize),
+    (time("flush_every", 60_000, 200..=10_000), |to, n| to.tuning.flush_every = ms(n)),
+    (time("versions_ttl", 600_000, 0..=10_000), |to, n| to.versions_ttl = ms(n)),
+    (size("versions_min", 1_000, 1..=100), |to, n| to.versions_min = n.into()),
+    (size("plans_max", 4_096, 1..=32), |to, n| to.tuning.sql.plans_max = n as usize),
+    (time("staleness_max", 300_000, 500..=15_000), |to, n| to.tuning.sql.staleness_max = ms(n)),
+    (size("vector_bytes", 64 << 20, 1_000..=100_000), |to, n| to.tuning.sql.analytic.vector_bytes = n as usize),
+];
+
+/// The limits that a run changes, each with its values on the first three machines. Times are in milliseconds.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct DrawnLimits(pub BTreeMap<&'static str, [u32; VARIANTS]>);
+
+impl fmt::Display for DrawnLimits {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let each = self.0.iter().map(|(name, [a, b, c])| match a == b && b == c {
+            true => format!("{name}={a}"),
+            false => format!("{name}={a}/{b}/{c}"),
+        });
+        f.write_str(&Vec::from_iter(each).join(" "))
+    }
+}
+
+impl DrawnLimits {
+    fn values(&self, name: &str) -> [u32; VARIANTS] {
+        self.0.get(name).copied().unwrap_or_else(|| {
+            let knob = KNOBS.iter().find(|knob| knob.name == name);
+            [knob.unwrap_or_else(|| panic!("{name} is no knob")).production; VARIANTS]
+        })
+    }
+
+    fn lowest(&self, name: &str) -> u32 {
+        self.values(name).into_iter().fold(u32::MAX, u32::min)
+    }
+
+    /// Lowers the knobs that are above their bounds.
+    fn bounded(mut self) -> Self {
+        for (name, percent, other) in KNOB_BOUNDS {
+            let (values, bound) = (self.values(name), self.lowest(other) * percent / 100);
+            if values.iter().any(|value| bound < *value) {
+                self.0.insert(name, values.map(|value| value.min(bound)));
+            }
+        }
+        self
+    }
+
+    fn of_machine(&self, at: usize) -> MachineLimits {
+        let value = |knob: &Knob| self.0.get(knob.name).map(|values| values[at]);
+        MachineLimits {
+            knobs: Knobs::from_fn(|knob| value(knob).unwrap_or(knob.production)),
+            settings: SETTINGS.iter().filter_map(|(own, set)| Some((*set, value(own)?))).collect(),
+        }
+    }
+}
+
+/// Draws an end of the range, or a number within it. Each number of binary digits is equally likely.
+fn draw_value(rng: &mut Rng, range: &RangeInclusive<u32>) -> u32 {
+    let (low, high) = (*range.start(), *range.end());
+    match rng.below(8) {
+        0..=2 => low,
+        3 => high,
+        _ => {
+            let least = 1_u64 << rng.between(low.max(1).ilog2().into(), high.ilog2().into());
+            rng.between(least.max(low.into()), (2 * least - 1).min(high.into())) as u32
+        }
+    }
+}
+
+/// Returns the limits that a run changes. One of [`Run::default_limits`] is among them only if a bound lowers it.
+pub fn drawn_limits(run: &Run) -> DrawnLimits {
+    let (extras, mut drawn) = (run.extras.of(run.seed), DrawnLimits::default());
+    if !extras.contains(&Extra::Limits) || run.named.is_some() || run.application.is_some() {
+        return drawn;
+    }
+    let has_large_data = extras.contains(&Extra::Large) || extras.contains(&Extra::Heavy);
+    let share = SHARES[Rng::stream(run.seed, "share of limits").below(4) as usize];
+    for knob in KNOBS.iter().chain(SETTINGS.iter().map(|(knob, _)| knob)) {
+        let mut rng = Rng::stream(run.seed, &format!("limit {}", knob.name));
+        if !rng.chance(share) || run.default_limits.contains(knob.name) {
+            continue;
+        }
+        let is_raised = has_large_data && !knob.is_time;
+        let least = if is_raised { knob.production / LARGE_DATA_DIVISOR } else { 0 };
+        let values = [(); VARIANTS].map(|()| draw_value(&mut rng, &knob.range).max(least));
+        let is_uniform = rng.chance(0.5) || UNIFORM_KNOBS.contains(&knob.name);
+        drawn.0.insert(knob.name, if is_uniform { [values[0]; VARIANTS] } else { values });
+    }
+    // Temporary, until the shrinker has a command: `SIM_LIMITS="a=1 b=2/3/4"` replaces the draws.
+    if let Ok(text) = std::env::var("SIM_LIMITS") {
+        let pairs = text.leak().split(' ').filter_map(|pair| pair.split_once('='));
+        drawn.0 = BTreeMap::from_iter(pairs.map(|(name, values)| {
+            let mut values = values.split('/').cycle().flat_map(str::parse::<u32>);
+            (name, [(); VARIANTS].map(|()| values.next().unwrap_or(0)))
+        }));
+    }
+    drawn.bounded()
+}
+
+/// Gives the machines of a run their limits.
+pub(crate) fn apply(run: &Run, cluster: &mut Cluster, plan: &mut FaultPlan) {
+    let drawn = drawn_limits(run);
+    if !drawn.0.is_empty() {
+        cluster.limits = (0..VARIANTS).map(|at| drawn.of_machine(at)).collect();
+        // The time to install a chunk depends on its size.
+        plan.store_times.install /= limit::SNAPSHOT_CHUNK_BYTES as u32 / drawn.lowest("snapshot_chunk_bytes");
+    }
+}
+
+/// Adds the limits of a run to its violation, as a last line.
+pub(crate) fn reported(run: &Run, mut violation: Violation) -> Violation {
+    let drawn = drawn_limits(run);
+    if !drawn.0.is_empty() {
+        violation.what += &format!("\nlimits: {drawn}");
+    }
+    violation
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::Depth;
+
+    #[test]
+    fn production_and_all_draws_keep_the_relations() {
+        assert_eq!(DrawnLimits::default().bounded(), DrawnLimits::default());
+        for seed in 0..300 {
+            let drawn = drawn_limits(&Run::of(seed, Depth::Everything));
+            assert_eq!(drawn.clone().bounded(), drawn);
+            for name in UNIFORM_KNOBS {
+                assert_eq!(drawn.values(name), [drawn.lowest(name); VARIANTS]);
+            }
+        }
+    }
+
+    #[test]
+    fn a_reset_changes_no_other_limit() {
+        for seed in 0..50 {
+            let mut run = Run::of(seed, Depth::Everything);
+            let mut drawn = drawn_limits(&run);
+            drawn.0.remove("lock_keep");
+            run.default_limits.insert("lock_keep".to_owned());
+            assert_eq!(drawn_limits(&run), drawn);
+        }
+    }
+}

@@ -152,7 +152,8 @@ pub(crate) fn apply(run: &Run, cluster: &mut Cluster, plan: &mut FaultPlan) {
     if !drawn.0.is_empty() {
         cluster.limits = (0..VARIANTS).map(|at| drawn.of_machine(at)).collect();
         // The time to install a chunk depends on its size.
-        plan.store_times.install /= limit::SNAPSHOT_CHUNK_BYTES as u32 / drawn.lowest("snapshot_chunk_bytes");
+        plan.store_times.install /=
+            limit::SNAPSHOT_CHUNK_BYTES as u32 / drawn.lowest("snapshot_chunk_bytes");
     }
 }
 

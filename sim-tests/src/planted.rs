@@ -122,6 +122,7 @@ pub const BUGS: &[Bug] = &[
     may(130, "an old reader of a vector index uses the points of newer rows"),
     may(170, "a refresh does not search the spans beyond its limit"),
     may(171, "a shortened list of the catalog's changes counts as complete"),
+    may(172, "a leader assumes that all voters have its election timeout"),
     may(15, "a read after a pause does not look at the lease again"),
     may(21, "scanned ranges are not validated"),
     may(22, "some write-write conflicts are ignored"),

@@ -6,6 +6,9 @@
 //! process it does not vote for a whole `lease` either, because it may have acknowledged a leader before. The
 //! remaining quarter of the lease is the margin for clocks of different rates.
 //!
+//! Each node has its own election timeout, and a restart may change it. So a leader counts on at most [`COMMON_LEASE`],
+//! and a voter keeps at least that.
+//!
 //! # Source
 //!
 //! Ongaro 2014, section 6.4.1. The rule for restarts is our own: openraft's lease is zero after a start.
@@ -15,6 +18,9 @@ use std::time::Duration;
 
 use super::message::VoteAsk;
 use shardforge_base::time::Mono;
+
+/// The lease that all voters keep, whatever their configuration. It is that of the default election timeout.
+pub(super) const COMMON_LEASE: Duration = Duration::from_millis(300);
 
 /// Conditions under which this node may vote.
 pub(super) struct VoteGate {
@@ -31,6 +37,7 @@ impl VoteGate {
     /// Creates a gate. It stays closed for a lease if this node `may_have_promised` before its start not to
     /// vote for others.
     pub(super) fn new(now: Mono, lease: Duration, may_have_promised: bool) -> Self {
+        let lease = lease.max(COMMON_LEASE);
         let start_until = if may_have_promised { now + lease } else { Mono::ZERO };
         Self {
             lease,

@@ -16,7 +16,7 @@ use openraft::{Config, Raft, SnapshotPolicy, StepDownPolicy};
 
 use super::convert;
 use super::error::{ProposeError, RaftError, ReadError};
-use super::gate::{VoteGate, lease_end};
+use super::gate::{COMMON_LEASE, VoteGate, lease_end};
 use super::log::LogHandle;
 use super::machine::MachineAdapter;
 use super::message::StoredMembership;
@@ -493,8 +493,10 @@ impl RaftGroup {
             return true;
         }
         let acked = self.0.data.borrow().last_quorum_acked;
-        // B51: the leader's lease is longer than the time for which voters refuse other candidates.
         let lease = self.0.config.lease();
+        // B172: the leader assumes that all voters have its election timeout.
+        let lease = bug!(self.0.config.faults, 172, lease, lease.min(COMMON_LEASE));
+        // B51: the leader's lease is longer than the time for which voters refuse other candidates.
         let lease = bug!(self.0.config.faults, 51, 3 * lease, lease);
         let Some(acked) = acked else { return false };
         // B14: the lease begins when a reply arrives, not when its request was sent.

@@ -24,7 +24,7 @@ use crate::knob;
 use shardforge_base::id::TxnId;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::timestamp::Timestamp;
-use shardforge_base::{limit, work};
+use shardforge_base::work;
 
 /// The timestamp with which a transaction reads its own provisional versions. It is below all granted ones.
 pub const OWN_VERSION: Timestamp = Timestamp(1);

@@ -28,7 +28,7 @@ use shardforge_base::bug;
 use shardforge_base::id::{ShardId, TxnId};
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
-use shardforge_base::{limit, work};
+use shardforge_base::work;
 
 /// The error of a transaction whose writes are incomplete.
 pub(super) const WRITES_LOST: TxnError =

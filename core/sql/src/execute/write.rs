@@ -33,7 +33,7 @@ use shardforge_base::id::TableId;
 use shardforge_base::key::Key;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
-use shardforge_base::{limit, work};
+use shardforge_base::work;
 use shardforge_kv::knob;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;

@@ -39,6 +39,30 @@ pub enum Checker {
     InheritedLocks,
     /// No transaction can still commit at a timestamp at which a replica serves stale reads.
     ClosedTimestamps,
+    /// A replica returns exactly the committed versions at the timestamp of a read.
+    ServedReads,
+    /// No transaction commits at or below the timestamp at which another one has read the key.
+    StableReads,
+    /// A read that counts as valid at a later timestamp has not changed up to it.
+    ValidatedReads,
+    /// A write replaces the version that its transaction has seen, at a later timestamp.
+    WriteConflicts,
+    /// A transaction has one outcome and one timestamp in all its shards and at its coordinator.
+    Atomicity,
+    /// Granted timestamps rise, are used once, and have the right version of the catalog.
+    Timestamps,
+    /// A threshold passes no version that a transaction needs.
+    OldVersions,
+    /// A store has what its log entries have written, and a restart would load the state in memory.
+    StoredState,
+    /// The caches of a leader and its times of writes agree with the versions.
+    Caches,
+    /// The holders of a lock are compatible, and each waiter has to wait.
+    Locks,
+    /// The topology changes only as its rules allow, and the shards follow it.
+    Topology,
+    /// An idle cluster has no state of transactions.
+    Leftovers,
     /// Replicas that have applied the same index hold the same data.
     ReplicaChecksums,
     /// After the faults have ended, all replicas reach the same applied index.
@@ -55,7 +79,7 @@ pub enum Checker {
     Predicate,
     /// A read through an index returns the same rows as a read of the table.
     IndexAgreement,
-    /// Every table accepts writes after the faults have ended, so no schema fence remains.
+    /// No write passes a schema fence, and every table accepts writes after the faults have ended.
     Fences,
     /// A sequence returns no number twice.
     UniqueNumbers,
@@ -83,7 +107,7 @@ pub enum Checker {
 
 impl Checker {
     /// All checkers, in the order of the tables.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 47] = [
         Self::Contract,
         Self::ElectionSafety,
         Self::LeaderCompleteness,
@@ -100,6 +124,18 @@ impl Checker {
         Self::Inheritance,
         Self::InheritedLocks,
         Self::ClosedTimestamps,
+        Self::ServedReads,
+        Self::StableReads,
+        Self::ValidatedReads,
+        Self::WriteConflicts,
+        Self::Atomicity,
+        Self::Timestamps,
+        Self::OldVersions,
+        Self::StoredState,
+        Self::Caches,
+        Self::Locks,
+        Self::Topology,
+        Self::Leftovers,
         Self::ReplicaChecksums,
         Self::Convergence,
         Self::StrictSerializability,
@@ -121,10 +157,10 @@ impl Checker {
         Self::SeedSize,
     ];
 
-    /// Returns whether a planted bug counts as found if this checker reports it. Panics do not count, because
-    /// they come from assertions of the core. `SeedSize` does not count, because it does not concern the core.
+    /// Returns whether a planted bug counts as found if this checker reports it. A failed assertion of the core counts.
+    /// `SeedSize` does not, because it does not concern the core.
     pub fn counts(self) -> bool {
-        !matches!(self, Self::NoPanic | Self::SeedSize)
+        self != Self::SeedSize
     }
 }
 

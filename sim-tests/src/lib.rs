@@ -7,6 +7,7 @@ pub mod checker;
 pub mod external;
 pub mod finding;
 pub mod history;
+pub mod invariants;
 pub mod limits;
 pub mod named;
 pub mod optional_workloads;

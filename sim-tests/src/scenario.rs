@@ -26,6 +26,7 @@ use crate::simulator::Simulator;
 use crate::workload::api::OverApi;
 use crate::workload::bank::BankClient;
 
+use crate::invariants;
 use crate::workload::list_append::ListAppendClient;
 use crate::workload::slots::SlotsClient;
 use crate::workload::splits;
@@ -92,6 +93,14 @@ impl Run {
             skipped: BTreeSet::new(),
             default_limits: BTreeSet::new(),
         }
+    }
+
+    /// Whether the checks of [`invariants`] run.
+    fn is_inspected(&self) -> bool {
+        self.extras != Extras::None
+            && self.named.is_none()
+            && self.application.is_none()
+            && std::env::var_os("SIM_INSPECT").is_some()
     }
 
     /// Returns a run without extra workloads and faults.
@@ -238,6 +247,9 @@ fn attack(
     let row_bytes = if extras.contains(&Extra::Large) { limit::ROW_BYTES_MAX } else { 0 };
     let mut watch = Watch::new(judge.clone(), row_bytes);
     world.observe(Box::new(move |hosts, id| watch.look(hosts, id)));
+    if run.is_inspected() {
+        invariants::watch(world, judge);
+    }
     world.init();
     let is_standard = run.application.is_none();
     if is_standard {
@@ -271,6 +283,9 @@ fn attack(
     }
     await_convergence(world);
     judge.hear(converged::check(world))?;
+    if run.is_inspected() && answered {
+        judge.hear(invariants::idle::check(world))?;
+    }
     let summary = observers.map_or(Ok(Vec::new()), |observers| observers.check(run, world))?;
     let report = report(world, &history.borrow());
     Ok(Report { summary, ..report })

@@ -292,7 +292,11 @@ fn transactions(shared: &Rc<Shared>, map: ShardMap) -> Rc<TxnSource> {
         faults: shared.config.faults.clone(),
         ..TxnConfig::default()
     };
-    TxnSource::new(shared.me(), shared.incarnation.get(), router, oracle, config)
+    let source = TxnSource::new(shared.me(), shared.incarnation.get(), router, oracle, config);
+    if let Some(inspector) = shared.outbox.inspector.get() {
+        source.inspector.get_or_init(|| Rc::clone(inspector));
+    }
+    source
 }
 
 /// Converts a recovered log for its Raft group. A group that lost entries does not vote until it has them again.

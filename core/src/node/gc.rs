@@ -9,6 +9,7 @@ use std::rc::Rc;
 use super::dropped_tables::MissingPlaces;
 use super::host::ShardHost;
 use super::shared::Shared;
+use shardforge_base::bug;
 use shardforge_base::key::{HashRange, Key, Span};
 use shardforge_kv::knob;
 use shardforge_kv::replica::ports::StoreHandle;
@@ -147,7 +148,9 @@ async fn remove(shared: &Shared, host: &ShardHost, mut task: Collection) -> Opti
         {
             return None;
         }
-        let step = task.clone();
+        let mut step = task.clone();
+        // B146: versions up to a second above the threshold are removed.
+        step.threshold.0 += bug!(shared.config.faults, 146, 1 << 28, 0);
         let asked = shared.outbox.ask(|token| StorageEffect::Collect { token, store, task: step });
         let Ok(StorageEvent::Collected(_, Ok(collected))) = asked.await else { return None };
         all.kept += collected.kept;

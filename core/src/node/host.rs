@@ -112,6 +112,7 @@ pub(super) async fn open(
 }
 
 fn add(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
+    shared.outbox.inspect(|inspector| inspector.loaded(host.shard));
     watch_backlog(host);
     super::split::watch(shared, host);
     watch_leader(shared, host);

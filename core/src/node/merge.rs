@@ -205,7 +205,13 @@ fn freeze(shared: &Shared, parents: &Parents, merge: Merge) -> Readiness {
         // The next round tries again.
         shared.step.spawn_detached(async move { drop(replica.freeze(merge, me).await) });
     }
-    Readiness::Waits("they have not stopped in time")
+    // B153: a merge is decided as soon as its freezes are proposed.
+    bug!(
+        shared.config.faults,
+        153,
+        Readiness::Ready,
+        Readiness::Waits("they have not stopped in time")
+    )
 }
 
 /// Decides or cancels a merge. The other nodes get the topology at once, because clients wait.

@@ -32,6 +32,7 @@ use shardforge_kv::shard::topology::Topology;
 use shardforge_kv::step::Stepper;
 use shardforge_kv::storage::log::{AppendPlan, LogRecord, LogWriter};
 use shardforge_kv::storage::port::StorageEvent;
+use shardforge_kv::txn::inspector::Inspector;
 use shardforge_sql::context::telemetry::Timed;
 
 /// Segments of the log while disk space is low.
@@ -224,6 +225,28 @@ impl Node {
         self.shared.host(shard).is_some_and(|host| host.group.lease_valid(now))
     }
 
+    /// Passes the steps of this node to an inspector. Call it before the node opens its shards.
+    pub fn set_inspector(&self, inspector: Rc<dyn Inspector>) {
+        self.shared.outbox.inspector.get_or_init(|| inspector);
+    }
+
+    /// Whether a replica uses its store, for the simulator's checks. It does not while the store is detached or replaced.
+    pub fn uses_store(&self, shard: ShardId) -> bool {
+        self.shared.host(shard).is_some_and(|host| host.store.condition.generation().is_some())
+    }
+
+    /// Returns the kinds of state that a node without clients does not have, and whether this one has each.
+    pub fn leftovers(&self) -> Vec<(&'static str, bool)> {
+        let (txns, instance) = (self.shared.txns.borrow(), self.shared.instance.borrow());
+        let of_txns = txns.iter().flat_map(|source| source.leftovers());
+        of_txns.chain(instance.iter().flat_map(|it| it.services.leftovers())).collect()
+    }
+
+    /// Returns the number of tasks and of calls in progress, for the simulator's checks.
+    pub fn tasks_and_calls(&self) -> [usize; 2] {
+        [self.shared.step.task_count(), self.shared.calls.count()]
+    }
+
     /// Checks the invariants of all Raft groups.
     ///
     /// # Panics
@@ -294,6 +317,9 @@ impl Node {
         let (token, error) = event.outcome();
         if let Some(error) = error {
             self.stepper.enter(|| monitor::storage_failed(&self.shared, &event, error));
+            if let StorageEvent::WriteFailed(shard, _) = event {
+                self.shared.outbox.inspect(|inspector| inspector.write_failed(shard));
+            }
         }
         if let Some(token) = token {
             self.shared.outbox.answer(token, event);

@@ -7,7 +7,7 @@
 //!
 //! * Each token has one waiter, which is removed with the answer.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
@@ -20,6 +20,7 @@ use shardforge_base::map::FixedMap;
 use shardforge_kv::step::channel::oneshot;
 use shardforge_kv::storage::log::LogRecord;
 use shardforge_kv::storage::port::{StorageEffect, StorageEvent};
+use shardforge_kv::txn::inspector::Inspector;
 use shardforge_sql::protocol::ClientReply;
 
 /// A function that is called within the stepper as soon as an append is durable.
@@ -63,9 +64,19 @@ impl Inner {
 #[derive(Clone, Default)]
 pub(super) struct Outbox {
     inner: Rc<RefCell<Inner>>,
+    /// Set only in a simulation.
+    pub(super) inspector: Rc<OnceCell<Rc<dyn Inspector>>>,
 }
 
 impl Outbox {
+    /// Passes a step to the inspector, if there is one.
+    #[inline]
+    pub(super) fn inspect(&self, step: impl FnOnce(&dyn Inspector)) {
+        if let Some(inspector) = self.inspector.get() {
+            step(&**inspector);
+        }
+    }
+
     /// Adds an effect.
     pub(super) fn push(&self, effect: Effect) {
         self.inner.borrow_mut().effects.push_back(effect);

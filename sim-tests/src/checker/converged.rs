@@ -69,7 +69,7 @@ pub(crate) fn check_replicas(hosts: Vec<&Host>) -> Result<(), Violation> {
     })
 }
 
-pub(super) fn pairs_of(store: &MemoryStore, family: Family) -> Vec<(Bytes, Bytes)> {
+pub(crate) fn pairs_of(store: &MemoryStore, family: Family) -> Vec<(Bytes, Bytes)> {
     let span = Span { start: Key::MIN, end: Key::from(vec![0xff]) };
     match answer(
         store,

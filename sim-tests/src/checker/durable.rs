@@ -133,6 +133,18 @@ impl DurableChecker {
         });
     }
 
+    /// Checks the entry that a replica has just begun to count as durable on its own disk.
+    pub fn persisted(judge: &Judge, host: &Host, shard: ShardId, status: &RaftStatus) {
+        let Some(at) = status.persisted.filter(|at| index(status.purged) < at.index) else {
+            return;
+        };
+        judge.expect(
+            host.disk.shadow().holds(shard, at.index, at.term),
+            Checker::DurableCommit,
+            || format!("{} counts {shard} {at} as durable, and its disk lacks it", host.id),
+        );
+    }
+
     /// Checks an entry when the first node reports it as committed.
     pub fn committed(
         &self,

@@ -84,6 +84,10 @@ impl Watch {
                 }
                 Some(_) => {}
             }
+            if old.is_some_and(|(life, old)| *life == host.life && old.persisted < status.persisted)
+            {
+                DurableChecker::persisted(&self.judge, host, shard, &status);
+            }
             let news = self.raft.check(&self.judge, host, shard, old, &status);
             // The leader may have begun the next change of the members in the same step.
             let members = [&status, old.map_or(&status, |(_, old)| old)];

@@ -31,7 +31,8 @@ impl Replica {
         Ok(if self.is_spilled(&body.span.start, body.at) {
             Timestamp::MAX
         } else {
-            self.leader.borrow().began
+            // B152: the writes before the start of the node count as recorded.
+            bug!(self.config.faults, 152, Timestamp::ZERO, self.leader.borrow().began)
         })
     }
 

@@ -29,6 +29,11 @@ struct DeadRange {
 pub(super) struct DeadRanges(BTreeMap<Vec<u8>, DeadRange>);
 
 impl DeadRanges {
+    /// Returns the start and the end of each span.
+    pub(super) fn ends(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.0.iter().map(|(start, own)| (&start[..], &own.end[..]))
+    }
+
     /// Returns the span that contains a key. With `is_end`, that is the one which contains the keys just before it.
     fn around(&self, key: &[u8], is_end: bool) -> Option<(&Vec<u8>, &DeadRange)> {
         let up_to =

@@ -201,7 +201,8 @@ impl LockTable {
         }
         // A holder that requests a stronger mode goes before the waiters, because they wait for this holder.
         let free = held.is_some() || mode.is_compatible(entry.strongest_waiter());
-        if free && entry.admits(txn.id, mode) {
+        // B148: a holder gets a stronger mode although other holders exclude it.
+        if free && entry.admits(txn.id, mode) || bug!(self.faults, 148, held.is_some(), false) {
             let has_waited = self.leave_queue(txn.id).is_some();
             let token = self.grant(txn.id, key, mode);
             if has_waited {
@@ -499,6 +500,7 @@ impl LockTable {
     }
 }
 
+mod consistency;
 mod held;
 mod inherited;
 mod savepoint;

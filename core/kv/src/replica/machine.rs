@@ -39,6 +39,7 @@ use shardforge_base::key::{Key, Span};
 use shardforge_base::timestamp::Timestamp;
 
 mod cluster;
+mod comparison;
 mod merge;
 mod split;
 
@@ -395,7 +396,7 @@ impl Machine {
         }
         let mut newest = self.newest.borrow_mut();
         for (index, key) in parts.iter().flat_map(|part| &part.keys) {
-            newest.removed(key);
+            bug!(self.faults, 140, (), newest.removed(key)); // B140: it stays cached
             batch.delete(family_of(*index), version::store_key(key.as_ref(), at));
         }
     }
@@ -417,7 +418,10 @@ impl Machine {
         let mut state = self.state.borrow_mut();
         // Undecided writes become versions later, and those must be above the threshold. The versions of a committed
         // transaction show its outcome to its other shards.
-        let prepared = state.intents.oldest().map_or(Timestamp::MAX, Timestamp::previous);
+        // B145: only the undecided ones count.
+        let oldest =
+            bug!(self.faults, 145, state.intents.oldest_prepared(), state.intents.oldest());
+        let prepared = oldest.map_or(Timestamp::MAX, Timestamp::previous);
         let threshold = state.threshold.max(state.spills.allowed_threshold(up_to.min(prepared)));
         state.threshold = threshold;
         state.spills.expire(threshold, batch);

@@ -36,6 +36,7 @@ mod fence;
 pub mod gc;
 pub mod handover;
 pub mod horizon;
+mod inspection;
 pub mod intent;
 pub mod latch;
 mod leaf;

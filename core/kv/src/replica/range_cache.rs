@@ -124,6 +124,14 @@ impl Ranges {
         *self = Self { changes: self.changes + 1, ..Self::default() };
     }
 
+    /// Returns the spans of the leaves and of the deleted keys, for the simulator's checks.
+    pub fn spans(&self) -> impl Iterator<Item = Span> {
+        let leaves = self.leaves.iter().map(|(start, leaf)| (&start[..], &leaf.end[..]));
+        leaves
+            .chain(self.dead.ends())
+            .map(|(start, end)| Span { start: kept(start), end: kept(end) })
+    }
+
     /// Returns the memory in use, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes

@@ -41,7 +41,7 @@ struct Piece {
 }
 
 /// The versions that a scan has found, possibly with tombstones, and the rest of the span.
-type Scanned = (Vec<(Bytes, Version)>, Option<Span>);
+pub(super) type Scanned = (Vec<(Bytes, Version)>, Option<Span>);
 
 pub(super) fn stored(version: Version) -> StoredVersion {
     StoredVersion { at: version.timestamp, value: version.value }
@@ -407,7 +407,7 @@ impl Replica {
         let mark = self.leader.borrow_mut().tscache.raise_span(&body.span, body.at, reader);
         self.wait_for_span(term, &body.span, body.at).await?;
         let rows_max = usize::try_from(body.rows_max).unwrap_or(usize::MAX);
-        let (rows, resume) = match self.scan_memory(body, rows_max) {
+        let (rows, resume) = match self.scan_memory(&body.span, body.at, body.reverse, rows_max) {
             Ok(scanned) => scanned,
             Err(span) => self.scan_store(term, body, span, rows_max).await?,
         };
@@ -422,18 +422,24 @@ impl Replica {
     }
 
     /// Answers a scan from the cache. Otherwise returns its span without the deleted keys that it is known to meet first.
-    fn scan_memory(&self, body: &ScanBody, rows_max: usize) -> Result<Scanned, Span> {
-        if self.is_spilled(&body.span.start, body.at) {
-            return Err(body.span.clone());
+    pub(super) fn scan_memory(
+        &self,
+        span: &Span,
+        at: Timestamp,
+        reverse: bool,
+        rows_max: usize,
+    ) -> Result<Scanned, Span> {
+        if self.is_spilled(&span.start, at) {
+            return Err(span.clone());
         }
         let newest = self.ports.machine.newest().borrow();
         // B117: an old reader skips keys that were deleted after its timestamp.
-        let at = bug!(self.config.faults, 117, Timestamp::MAX, body.at);
-        let span = newest.ranges().dead.trimmed(body.span.clone(), at, body.reverse);
+        let dead_at = bug!(self.config.faults, 117, Timestamp::MAX, at);
+        let span = newest.ranges().dead.trimmed(span.clone(), dead_at, reverse);
         if span.is_empty() {
             return Ok((Vec::new(), None));
         }
-        let piece = newest.ranges().scan(&span, body.at, body.reverse, rows_max).ok_or(span)?;
+        let piece = newest.ranges().scan(&span, at, reverse, rows_max).ok_or(span)?;
         Ok((piece.to_rows(), piece.resume))
     }
 

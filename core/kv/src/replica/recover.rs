@@ -123,6 +123,8 @@ impl Replica {
                 false => self.ports.cluster.ask(shard, RequestBody::OldestPrepared).await,
             };
             if let Ok(ShardResponse::Oldest(at)) = answer {
+                // B144: the record of a commit is removed before all its shards have settled it.
+                let at = bug!(self.config.faults, 144, at.map(Timestamp::next), at);
                 oldest.insert(shard, at.unwrap_or(Timestamp::MAX));
             }
         }

@@ -23,7 +23,9 @@ impl Replica {
             let points = spans.clone().filter(|span| span.is_point()).map(|span| &span.start);
             leader.tscache.raise_keys(points, body.to, body.txn);
             for span in spans.filter(|span| !span.is_point()) {
-                leader.tscache.raise_span(span, body.to, Some(body.txn));
+                // B141: a refresh does not protect its spans.
+                let to = bug!(self.config.faults, 141, Timestamp::ZERO, body.to);
+                leader.tscache.raise_span(span, to, Some(body.txn));
             }
         }
         let mut rest = body.spans.clone();

@@ -122,6 +122,12 @@ impl Newest {
         self.ranges.stop();
     }
 
+    /// Returns all cached keys with their versions, for the simulator's checks.
+    pub fn entries(&self) -> impl Iterator<Item = (&[u8], NewestVersion)> {
+        let all = self.parts.iter().flat_map(|part| part.young.iter().chain(&part.old));
+        all.map(|known| (known.key(), known.version()))
+    }
+
     /// Returns the cached ranges.
     pub fn ranges(&self) -> &Ranges {
         &self.ranges

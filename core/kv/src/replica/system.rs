@@ -217,7 +217,9 @@ impl Replica {
         }
         // After an error the statement sends the read by itself, and can wait for locks.
         let response = self.get(&GetBody { at: grant.first, ..read.clone() }).await;
-        Ok(ShardResponse::Begun(grant, response.ok().map(Box::new)))
+        // B154: a reader whose batches are aborted gets the row without its own writes.
+        let has_lost = bug!(self.config.faults, 154, false, self.has_lost_writes(read.txn.id));
+        Ok(ShardResponse::Begun(grant, response.ok().filter(|_| !has_lost).map(Box::new)))
     }
 
     fn catalog_version(&self) -> u64 {
@@ -257,6 +259,10 @@ impl Replica {
     }
 
     async fn run_extension(self: Rc<Self>, term: u64, limit: Timestamp) {
+        // B142: the oracle uses a limit before it is replicated.
+        if bug!(self.config.faults, 142, true, false) {
+            self.leader.borrow_mut().oracle.iter_mut().for_each(|oracle| oracle.extended(limit));
+        }
         let result = self.propose(term, Part::OracleLimit(limit), Tail::default()).await;
         let event = {
             let mut leader = self.leader.borrow_mut();

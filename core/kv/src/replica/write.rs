@@ -459,7 +459,9 @@ impl Replica {
             return;
         }
         let mut leader = self.leader.borrow_mut();
-        leader.catalog_changes += 1;
+        // B151: a change of the catalog with few rows keeps its version.
+        leader.catalog_changes +=
+            bug!(self.config.faults, 151, u64::from(2 < body.writes.len()), 1);
         leader.catalog_writes.add(body);
         if let Some(oracle) = &mut leader.oracle {
             oracle.release(body.txn.id);

@@ -159,7 +159,6 @@ impl StepHandle {
     }
 
     /// Number of tasks that have not ended, to detect leaks.
-    #[cfg(test)]
     pub fn task_count(&self) -> usize {
         self.0.tasks.borrow().len()
     }

@@ -130,7 +130,6 @@ impl TaskTable {
         Self { slots: Vec::new(), free: Vec::new(), ready }
     }
 
-    #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.slots.len() - self.free.len()
     }

@@ -59,10 +59,14 @@ impl Transaction {
     /// [`TxnError::Unknown`] if the commit may have happened. After any other error it has not.
     pub async fn commit(&self) -> Result<Timestamp, TxnError> {
         self.active()?;
-        if self.end_read_only() {
-            return Ok(self.read_timestamp());
+        let result = match self.end_read_only() {
+            true => Ok(self.read_timestamp()),
+            false => Box::pin(Critical::new(self.commit_in_shards())).await,
+        };
+        if let Some(inspector) = self.source.inspector.get() {
+            self.report_to(&**inspector, &result);
         }
-        Box::pin(Critical::new(self.commit_in_shards())).await
+        result
     }
 
     async fn commit_in_shards(&self) -> Result<Timestamp, TxnError> {

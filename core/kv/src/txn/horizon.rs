@@ -9,6 +9,7 @@ use super::source::TxnSource;
 use super::transaction::{Transaction, unexpected};
 use crate::knob;
 use crate::replica::request::{Horizon, HorizonBody, RequestBody, ShardResponse};
+use shardforge_base::bug;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId, TxnId};
 use shardforge_base::timestamp::Timestamp;
 
@@ -24,6 +25,10 @@ pub(super) struct ReadTimes {
 }
 
 impl ReadTimes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.running.borrow().is_empty()
+    }
+
     /// Records that a transaction is about to get its first timestamp.
     pub(super) fn begin(&self, txn: TxnId) {
         self.running.borrow_mut().entry(txn).or_insert(self.granted.get());
@@ -54,8 +59,10 @@ impl TxnSource {
     /// [`TxnError::Unavailable`] if the system shard does not answer.
     pub async fn report_horizon(&self) -> Result<Horizon, TxnError> {
         let kept = self.kept_snapshot().map_or(Timestamp::MAX, Timestamp::previous);
-        let body =
-            HorizonBody { node: self.node, read_above: self.read_times.read_above().min(kept) };
+        let times = &self.read_times;
+        // B143: the report ignores the running transactions.
+        let read_above = bug!(self.config.faults, 143, times.granted.get(), times.read_above());
+        let body = HorizonBody { node: self.node, read_above: read_above.min(kept) };
         match self.ask(SYSTEM_SHARD, RequestBody::Horizon(body)).await? {
             ShardResponse::Horizon(horizon) => {
                 let granted = &self.read_times.granted;

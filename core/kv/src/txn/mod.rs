@@ -49,6 +49,7 @@ pub mod edits;
 pub mod error;
 pub mod export;
 mod horizon;
+pub mod inspector;
 pub mod keys;
 mod merged_scan;
 pub mod notify;

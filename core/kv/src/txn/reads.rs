@@ -21,6 +21,8 @@ struct Piece {
     index_ref: IndexRef,
     span: Span,
     valid_to: Timestamp,
+    /// The value of `valid_to` when the span last changed. Only the inspector gets it.
+    made_at: Timestamp,
 }
 
 /// The read set.
@@ -95,18 +97,18 @@ impl Reads {
         {
             // The batches of one scan form one piece.
             if last.span.end == span.start && !span.is_point() {
-                last.span.end = span.end;
+                (last.span.end, last.made_at) = (span.end, valid_to);
                 return;
             }
             if last.span.start == span.end && !span.is_point() {
-                last.span.start = span.start;
+                (last.span.start, last.made_at) = (span.start, valid_to);
                 return;
             }
             if last.span == span {
                 return;
             }
         }
-        self.pieces.push(Piece { shard, index_ref, span, valid_to });
+        self.pieces.push(Piece { shard, index_ref, span, valid_to, made_at: valid_to });
         if knob::read_pieces_max() < self.pieces.len() {
             self.join();
         }
@@ -123,6 +125,7 @@ impl Reads {
                     all.span.start = all.span.start.clone().min(piece.span.start);
                     all.span.end = all.span.end.clone().max(piece.span.end);
                     all.valid_to = all.valid_to.min(piece.valid_to);
+                    all.made_at = all.valid_to;
                 }
                 None => {
                     joined.insert(id, piece);
@@ -131,6 +134,11 @@ impl Reads {
         }
         self.pieces = joined.into_values().collect();
         self.begin_era();
+    }
+
+    /// Returns the reads with their timestamps before any refresh.
+    pub(super) fn as_made(&self) -> impl Iterator<Item = (ShardId, &Span, Timestamp)> {
+        self.pieces.iter().map(|piece| (piece.shard, &piece.span, piece.made_at))
     }
 
     /// Whether all reads are known to be valid at `to`.

@@ -1,6 +1,6 @@
 //! Begins the transactions of a node and renews their locks.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::advisory::AdvisorySessions;
 use super::error::TxnError;
 use super::horizon::ReadTimes;
+use super::inspector::Inspector;
 use super::oracle::OracleClient;
 use super::router::{Repeat, Router, SendError};
 use super::stale::StaleReads;
@@ -62,6 +63,8 @@ pub struct TxnSource {
     pub(super) config: TxnConfig,
     /// While this reason is set, rows of user tables can only be read and deleted.
     pub lack_of_space: RefCell<Option<String>>,
+    /// Set only in a simulation.
+    pub inspector: OnceCell<Rc<dyn Inspector>>,
 }
 
 impl TxnSource {
@@ -82,6 +85,7 @@ impl TxnSource {
             live: RefCell::default(),
             keeping: Cell::new(false),
             lack_of_space: RefCell::default(),
+            inspector: OnceCell::new(),
             uses: TableUses::default(),
             advisory: AdvisorySessions::default(),
             read_times: ReadTimes::default(),
@@ -121,6 +125,20 @@ impl TxnSource {
         self.forget(holder);
         let shards = BTreeSet::from([SYSTEM_SHARD]);
         self.router.clock().spawn_detached(clean_up(Rc::clone(self), holder, shards));
+    }
+
+    /// Returns the kinds of state that a node without transactions does not have, and whether this one has each.
+    pub fn leftovers(&self) -> [(&'static str, bool); 3] {
+        [
+            ("locks to renew", !self.live.borrow().is_empty()),
+            ("snapshots", !self.read_times.is_empty()),
+            ("uses of tables", !self.uses.is_empty()),
+        ]
+    }
+
+    /// Returns the planted bugs.
+    pub fn faults(&self) -> &Faults {
+        &self.config.faults
     }
 
     /// Returns the number of transactions that have begun.

@@ -314,6 +314,9 @@ impl Transaction {
             state.start = grant.first;
             state.first_catalog_version = grant.catalog_version;
             self.source.read_times.began(self.id, grant.first);
+            if let Some(inspector) = self.source.inspector.get().filter(|_| !self.is_stale) {
+                inspector.began(self.id, grant.first);
+            }
         }
         let earlier = std::mem::replace(&mut state.at, grant.first);
         if earlier != Timestamp::ZERO {
@@ -524,6 +527,7 @@ impl Transaction {
             self.source.forget(self.id);
             self.source.uses.leave(self.id);
             self.source.read_times.end(self.id);
+            self.source.inspector.get().inspect(|inspector| inspector.ended(self.id));
             std::mem::take(&mut state.lock_shards)
         };
         if !shards.is_empty() {

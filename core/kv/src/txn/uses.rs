@@ -47,6 +47,10 @@ pub(super) struct TableUses {
 }
 
 impl TableUses {
+    pub(super) fn is_empty(&self) -> bool {
+        self.uses.borrow().is_empty()
+    }
+
     /// Records that a transaction uses a table. Returns `false` and records nothing if another transaction has closed
     /// the table for this use. A transaction for which the schema change already waits may go on using the table.
     pub(super) fn enter(&self, txn: TxnId, table: TableId, what: TableUse) -> bool {

@@ -107,6 +107,14 @@ pub struct Services {
 }
 
 impl Services {
+    /// Returns the kinds of state that a node without clients does not have, and whether this one has each.
+    pub fn leftovers(&self) -> [(&'static str, bool); 2] {
+        [
+            ("sessions", !self.clients.borrow().is_empty()),
+            ("reserved memory", 0 < self.reserved_bytes.get()),
+        ]
+    }
+
     pub(crate) fn new(
         config: InstanceConfig,
         source: Rc<TxnSource>,

@@ -15,6 +15,7 @@ use bytes::Bytes;
 
 use super::bootstrap::OBJECT_COUNTER;
 use super::rows;
+use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
@@ -76,6 +77,10 @@ impl Numbers {
             }
             let first = retried(IfUnknown::Repeat, || take_objects(source)).await?;
             let block = first..first + knob::object_block();
+            if let Some(inspector) = source.inspector.get() {
+                let counter = SystemTable::Counters.key(OBJECT_COUNTER);
+                inspector.reserved(&counter, block.start.cast_signed(), block.end.cast_signed());
+            }
             self.objects.borrow_mut().extend(block.filter_map(|n| u32::try_from(n).ok()));
         }
     }
@@ -127,6 +132,13 @@ impl Numbers {
         let Some(block) = block else {
             return Err(exhausted(sequence));
         };
+        if let Some(inspector) = source.inspector.get().filter(|_| !sequence.cycle)
+            && let Some(length) = block.left.checked_mul(block.increment)
+            && let Some(end) = block.next.checked_add(length)
+        {
+            let counter = SystemTable::SequenceValues.key(&sequence.oid.to_be_bytes());
+            inspector.reserved(&counter, block.next, end);
+        }
         let mut sequences = self.sequences.borrow_mut();
         if knob::sequences_max() <= sequences.len() {
             sequences.pop_first(); // its values become a gap
@@ -360,6 +372,8 @@ async fn take_values(
             None => sequence.sets,
         },
     };
+    // B150: the next block begins with the last value of this one.
+    let after = bug!(source.faults(), 150, after.map(|it| it - sequence.increment), after);
     rows::put(&txn, table, key, encode_next(after), WAIT).await?;
     txn.commit().await?;
     Ok(Some(Block { sets, ..block }))

@@ -14,6 +14,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::super::message::PeerMessage;
 use super::super::shared::Shared;
+use super::inspected;
 use crate::node::closing;
 use crate::node::effect::{Counted, Effect, LogLevel};
 use crate::node::membership::Peer;
@@ -66,6 +67,11 @@ pub(in super::super) struct PendingCalls {
 }
 
 impl PendingCalls {
+    /// Returns the number of calls in progress.
+    pub(in super::super) fn count(&self) -> usize {
+        self.asked.borrow().len() + self.served.borrow().len()
+    }
+
     fn number(&self) -> u64 {
         self.next.set(self.next.get() + 1);
         self.next.get()
@@ -164,6 +170,19 @@ fn begin(
     shared: &Shared,
     request: Rc<ShardRequest>,
 ) -> Result<LocalBoxFuture<'static, Answer>, ReplicaError> {
+    if let Some(inspector) = shared.outbox.inspector.get()
+        && let Some(host) = shared.host(request.shard)
+    {
+        let (replica, serving) = (Rc::clone(&host.replica), dispatch(shared, Rc::clone(&request))?);
+        return Ok(inspected::serve(Rc::clone(inspector), replica, request, serving));
+    }
+    dispatch(shared, request)
+}
+
+fn dispatch(
+    shared: &Shared,
+    request: Rc<ShardRequest>,
+) -> Result<LocalBoxFuture<'static, Answer>, ReplicaError> {
     let missing = ReplicaError::NotLeader { hint: None };
     if let RequestBody::CloseTable(body) = request.body {
         let source = shared.txns.borrow().clone().ok_or(missing)?;
@@ -251,13 +270,21 @@ impl ShardCalls for NodeCalls {
     fn try_call(&self, request: &ShardRequest) -> Option<Result<ShardResponse, ReplicaError>> {
         let shared = self.0.upgrade()?;
         let hosts = shared.hosts.borrow();
-        critical(|| hosts.get(&request.shard)?.replica.try_serve(request))
+        let replica = &hosts.get(&request.shard)?.replica;
+        critical(|| match shared.outbox.inspector.get() {
+            None => replica.try_serve(request),
+            Some(inspector) => inspected::try_serve(&**inspector, replica, request),
+        })
     }
 
     fn try_read(&self, read: &KeyRead<'_>) -> Option<Option<StoredVersion>> {
         let shared = self.0.upgrade()?;
         let hosts = shared.hosts.borrow();
-        critical(|| hosts.get(&read.shard)?.replica.try_read(read))
+        let replica = &hosts.get(&read.shard)?.replica;
+        critical(|| match shared.outbox.inspector.get() {
+            None => replica.try_read(read),
+            Some(inspector) => inspected::try_read(&**inspector, replica, read),
+        })
     }
 
     fn try_scan(
@@ -268,7 +295,11 @@ impl ShardCalls for NodeCalls {
         let shared = self.0.upgrade()?;
         let hosts = shared.hosts.borrow();
         let mut visit = |row: RowRef<'_>| callback(|| visit(row));
-        critical(|| hosts.get(&read.shard)?.replica.try_scan(read, &mut visit))
+        let replica = &hosts.get(&read.shard)?.replica;
+        critical(|| match shared.outbox.inspector.get() {
+            None => replica.try_scan(read, &mut visit),
+            Some(inspector) => inspected::try_scan(&**inspector, replica, read, &mut visit),
+        })
     }
 }
 

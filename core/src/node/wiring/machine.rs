@@ -50,7 +50,9 @@ impl StateMachine for ShardMachine {
 
     fn apply(&self, entries: &[ApplyEntry]) -> Vec<ApplyAnswer> {
         if self.store.condition.is_detached.get() {
-            return entries.iter().map(Self::answer_only).collect();
+            let answers = Vec::from_iter(entries.iter().map(Self::answer_only));
+            self.store.outbox.inspect(|it| it.applied(&self.machine, entries, &answers));
+            return answers;
         }
         let scrub = entries
             .iter()
@@ -88,6 +90,7 @@ impl ShardMachine {
     /// Applies entries to the state in memory and to the store.
     pub(in super::super) fn write(&self, entries: &[ApplyEntry]) -> Vec<ApplyAnswer> {
         let (batches, answers) = self.machine.apply(entries);
+        self.store.outbox.inspect(|it| it.applied(&self.machine, entries, &answers));
         for batch in batches.into_iter().filter(|batch| !batch.is_empty()) {
             if batch
                 .ops

@@ -2,6 +2,7 @@
 
 pub(super) mod calls;
 pub(super) mod condition;
+mod inspected;
 pub(super) mod machine;
 pub(super) mod pace;
 mod raft;

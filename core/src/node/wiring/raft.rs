@@ -16,6 +16,7 @@ impl LogSink for Outbox {
 
 impl Transport for Outbox {
     fn send(&self, group: ShardId, to: NodeId, message: RaftMessage) {
+        self.inspect(|inspector| inspector.sent(group, &message));
         self.send(to, PeerMessage::Raft(group, message).encode());
     }
 }

@@ -192,6 +192,7 @@ impl Sink {
         let message = format!("{shard}: snapshot installed up to index {index}");
         self.target.store.outbox.log(LogLevel::Info, message);
         *self.target.flushed.borrow_mut() = state;
+        self.target.store.outbox.inspect(|inspector| inspector.loaded(shard));
         Ok(())
     }
 }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::{DEAD, Machine, OnVerdict, TOPOLOGY, keyed};
 use crate::shard::topology::Topology;
 use crate::storage::port::{Family, WriteBatch};
+use shardforge_base::bug;
 use shardforge_base::codec::to_versioned;
 use shardforge_base::format;
 use shardforge_base::id::{Incarnation, NodeId};
@@ -35,7 +36,10 @@ impl Machine {
 
     pub(super) fn declare_dead(&self, node: NodeId, dead: Incarnation, batch: &mut WriteBatch) {
         self.state.borrow_mut().dead.insert(node, dead);
-        batch.put(Family::Meta, keyed(DEAD, node.0), to_versioned(format::DEAD_NODE, &dead));
+        // B147: the decision is not stored.
+        if bug!(self.faults, 147, false, true) {
+            batch.put(Family::Meta, keyed(DEAD, node.0), to_versioned(format::DEAD_NODE, &dead));
+        }
         self.report_verdict(node, dead);
     }
 

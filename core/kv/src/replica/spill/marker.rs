@@ -39,7 +39,7 @@ impl Marker {
     }
 
     /// Decodes a key. Returns `None` if it is not a marker.
-    pub(in crate::replica) fn of(key: &Key) -> Option<(TxnId, Self)> {
+    pub fn of(key: &Key) -> Option<(TxnId, Self)> {
         let (node, rest) = key.0.strip_prefix(&[0; 8])?.split_first_chunk()?;
         let (incarnation, rest) = rest.split_first_chunk()?;
         let (number, [kind]) = rest.split_first_chunk()? else { return None };

@@ -379,6 +379,16 @@ impl Spills {
         }
     }
 
+    /// Whether two states are the same for all requests above `threshold`.
+    pub(in crate::replica) fn equals(&self, other: &Self, threshold: Timestamp) -> bool {
+        let [own, other] = [self, other].map(|of| {
+            let all = of.transactions.values().map(|it| (&it.record, &it.batches, &it.aborted));
+            let commits = of.commits.iter().filter(|(_, at)| threshold < **at);
+            (Vec::from_iter(all), Vec::from_iter(commits), &of.unfinished, &of.states)
+        });
+        own == other
+    }
+
     /// Whether a key of the `Meta` family belongs to this state.
     pub(in crate::replica) fn owns(key: &[u8]) -> bool {
         key.starts_with(RECORD) || key.starts_with(BATCH)

@@ -1,0 +1,39 @@
+//! Compares the state in memory with the state that a restart would load, for the simulator's checks.
+
+use super::{Machine, Replicated};
+
+impl Machine {
+    /// Returns the name of a part of the replicated state in which two machines differ.
+    pub fn difference(&self, other: &Self) -> Option<&'static str> {
+        // The pattern names all fields, so the compiler reports a new one.
+        let Replicated {
+            applied,
+            limit,
+            fences,
+            dead,
+            intents,
+            spills,
+            threshold,
+            topology,
+            retirement,
+            freeze,
+            inherited,
+        } = &*self.state.borrow();
+        let other = other.state.borrow();
+        let parts = [
+            ("applied state", *applied == other.applied),
+            ("oracle's limit", *limit == other.limit),
+            ("fences", *fences == other.fences),
+            ("dead nodes", *dead == other.dead),
+            ("intents", intents.union(intents) == other.intents.union(&other.intents)),
+            ("spilled transactions", spills.equals(&other.spills, *threshold)),
+            ("threshold", *threshold == other.threshold),
+            ("topology", *topology == other.topology),
+            ("retirement", *retirement == other.retirement),
+            ("freeze", *freeze == other.freeze),
+            // The end of a trim is written without a new applied position.
+            ("hashes", inherited.map(|it| it.0) == other.inherited.map(|it| it.0)),
+        ];
+        parts.into_iter().find(|(_, is_equal)| !is_equal).map(|(name, _)| name)
+    }
+}

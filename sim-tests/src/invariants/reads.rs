@@ -1,0 +1,230 @@
+//! Compares each response to a read with the model, and records that its result must not change.
+
+use shardforge_core::base::id::{ShardId, TxnId};
+use shardforge_core::base::key::{Key, Span};
+use shardforge_core::base::timestamp::Timestamp;
+use shardforge_core::mvcc::version::is_tombstone;
+use shardforge_core::replica::request::{GetBody, LockMode, RefreshBody, ScanBody, StoredVersion};
+use shardforge_core::replica::spill::{Marker, SpillPhase};
+use shardforge_core::storage::provisional::OWN_VERSION;
+
+use super::model::{Fate, Model, Promise, Shard, Verdict, Written, ensure, place_of, shown};
+
+/// The times of so many recent writes are compared in each response. Earlier responses have covered the others.
+const RECENT_WRITES: usize = 64;
+
+/// A returned version. Those of a block have no timestamps.
+pub(super) type Returned<'a> = (Option<Timestamp>, &'a [u8]);
+
+/// A shard, and the applied index of its replica when a request arrived.
+pub(super) type Origin = (ShardId, u64);
+
+/// What one request must find.
+struct View<'a> {
+    model: &'a Model,
+    shard: &'a Shard,
+    reader: TxnId,
+    at: Timestamp,
+    last_batch: Timestamp,
+    /// For a locking read: it must also find the commits up to this index, and may find later ones.
+    newest_at: Option<u64>,
+}
+
+impl View<'_> {
+    /// Returns the timestamp from which on the reader finds a version, and whether that is certain.
+    fn visibility(&self, version: &Written) -> Option<(Timestamp, bool)> {
+        let attempt = |at| Some((at, self.model.is_committed(at)));
+        match version.fate {
+            Fate::Committed(at) => Some((at, true)),
+            Fate::Loaded => Some((version.at, true)),
+            Fate::Intent => attempt(version.at),
+            Fate::Pending(txn) if txn == self.reader => {
+                (version.at <= self.last_batch).then_some((OWN_VERSION, true))
+            }
+            Fate::Pending(txn) => {
+                attempt(self.shard.spills[&txn].marker.filter(|it| it.1 == Marker::Commit)?.0)
+            }
+            Fate::Aborted => None,
+        }
+    }
+
+    /// Checks the result for one key. With `omits_tombstones`, no result may stand for a tombstone.
+    fn check(
+        &self,
+        key: &[u8],
+        versions: &[Written],
+        found: Option<Returned<'_>>,
+        omits_tombstones: bool,
+    ) -> Verdict {
+        let mut wanted = None;
+        for version in versions.iter().rev() {
+            let Some((from, is_certain)) = self.visibility(version) else { continue };
+            if self.at < from && self.newest_at.is_none() {
+                continue;
+            }
+            let is_equal = match found {
+                None => omits_tombstones && !version.is_live() || self.shard.is_void(Some(version)),
+                // A locking read may add a flag to the first byte.
+                Some((at, value)) => {
+                    at.is_none_or(|at| {
+                        at == from
+                            || at == version.at && (OWN_VERSION.next()..=self.at).contains(&from)
+                    }) && is_tombstone(value) != version.is_live()
+                        && value.get(1..) == version.value.get(1..)
+                }
+            };
+            if is_equal && is_certain {
+                return Ok(());
+            }
+            if from <= self.at
+                || version.fate == Fate::Committed(from) && Some(version.decided) <= self.newest_at
+            {
+                wanted = Some(version);
+                break;
+            }
+        }
+        let Self { reader, at, .. } = self;
+        let found = found.map(|(at, _)| at.map(|at| at.to_string()));
+        ensure!(
+            wanted.is_none() && found.is_none(),
+            ServedReads,
+            "{reader} reads {} at {at} and finds {found:?}, not {wanted:?}",
+            shown(key)
+        );
+        Ok(())
+    }
+
+    /// Checks that the reader has not lost its batches. A shard has no record of that once its threshold has passed the reader.
+    fn check_reader(&self) -> Verdict {
+        let Self { reader, shard, at, .. } = self;
+        let is_aborted = shard.spills.get(reader).is_some_and(|it| it.phase == SpillPhase::Aborted);
+        let is_running =
+            || self.model.snapshots.get(reader).is_some_and(|at| shard.threshold < *at);
+        ensure!(
+            !(is_aborted && is_running()),
+            ServedReads,
+            "{reader} reads without its aborted batches"
+        );
+        ensure!(*at <= self.model.oracle_limit, Timestamps, "{reader} reads at the future {at}");
+        Ok(())
+    }
+}
+
+impl Model {
+    /// Returns `None` if the reader's own versions have changed since the request arrived. It has then dropped the request.
+    fn view(
+        &self,
+        (id, arrived): Origin,
+        reader: TxnId,
+        at: Timestamp,
+        last_batch: Timestamp,
+    ) -> Option<View<'_>> {
+        let shard = self.shards.get(&id).filter(|it| it.writers.get(&reader) <= Some(&arrived))?;
+        Some(View { model: self, shard, reader, at, last_batch, newest_at: None })
+    }
+
+    /// Records that only `reader` may still write to a span at `at` or below it.
+    pub(super) fn promise(
+        &mut self,
+        id: ShardId,
+        span: Span,
+        at: Timestamp,
+        reader: Option<TxnId>,
+    ) {
+        if !span.is_empty() && self.covers(&span.start.0) {
+            let (place, hashes) = (place_of(&span.start.0), self.shard(id).hashes());
+            self.promises.entry((place, at)).or_default().push(Promise { span, hashes, reader });
+        }
+    }
+
+    pub(super) fn check_get(
+        &mut self,
+        origin: Origin,
+        body: &GetBody,
+        found: &[Option<StoredVersion>],
+    ) -> Verdict {
+        ensure!(found.len() == body.keys.len(), ServedReads, "a read returns {} keys", found.len());
+        if let Some(view) = self.view(origin, body.txn.id, body.at, body.last_batch) {
+            let view =
+                View { newest_at: (body.lock != LockMode::None).then_some(origin.1), ..view };
+            view.check_reader()?;
+            for (Key(key), found) in
+                body.keys.iter().zip(found).filter(|(key, _)| self.covers(&key.0))
+            {
+                let found = found.as_ref().map(|it| (Some(it.at), &it.value[..]));
+                view.check(key, view.shard.versions(key), found, false)?;
+            }
+        }
+        for key in &body.keys {
+            self.promise(origin.0, Span::point(key.clone()), body.at, Some(body.txn.id));
+        }
+        Ok(())
+    }
+
+    /// Checks the rows of a scan that has left `rest`. They must be in ascending order.
+    pub(super) fn check_scan<'a>(
+        &mut self,
+        origin: Origin,
+        body: &ScanBody,
+        rest: Option<&Span>,
+        rows: impl Iterator<Item = (&'a [u8], Returned<'a>)>,
+    ) -> Verdict {
+        let is_rest = |it: &Span| {
+            if body.reverse { it.start == body.span.start } else { it.end == body.span.end }
+        };
+        ensure!(rest.is_none_or(is_rest), ServedReads, "{rest:?} is no rest of {:?}", body.span);
+        let (span, mut rows) = (body.span.scanned(rest, body.reverse), rows.peekable());
+        let view = self.view(origin, body.txn.id, body.at, body.last_batch);
+        if let Some(view) = view.filter(|_| self.covers(&span.start.0)) {
+            view.check_reader()?;
+            for (key, versions) in view.shard.within(&span) {
+                let found = rows.next_if(|(own, _)| **own == key[..]).map(|(_, found)| found);
+                view.check(key, versions, found, true)?;
+            }
+            let extra = rows.next().map(|(key, _)| shown(key));
+            ensure!(extra.is_none(), ServedReads, "a scan of {span:?} returns {extra:?}");
+        }
+        self.promise(origin.0, span, body.at, Some(body.txn.id));
+        Ok(())
+    }
+
+    /// Checks a refresh that has found no change.
+    pub(super) fn check_refresh(
+        &mut self,
+        id: ShardId,
+        &RefreshBody { txn, ref spans, to }: &RefreshBody,
+    ) -> Verdict {
+        let hashes = self.shard(id).hashes();
+        for read in spans {
+            let is_foreign = |(at, _): &(Timestamp, &Key)| self.attempts[at].txn != txn;
+            let change = self.changes(&read.span, hashes, read.from.next()..=to).find(is_foreign);
+            ensure!(change.is_none(), ValidatedReads, "the refresh of {txn} misses {change:?}");
+            self.promise(id, read.span.clone(), to, Some(txn));
+        }
+        Ok(())
+    }
+
+    /// Checks a response on which cached column blocks or vectors depend. `bound` returns the newest write that it admits for a key.
+    pub(super) fn check_write_times(
+        &mut self,
+        id: ShardId,
+        body: &ScanBody,
+        bound: impl Fn(&Key) -> Timestamp,
+    ) -> Verdict {
+        // With this bound the reader uses nothing that it has cached.
+        if bound(&body.span.start) == Timestamp::MAX {
+            return Ok(());
+        }
+        let hashes = self.shard(id).hashes();
+        let is_missed = |(at, key): &(Timestamp, &Key)| {
+            bound(key) < *at && self.attempts[at].txn != body.txn.id
+        };
+        let change = self
+            .changes(&body.span, hashes, Timestamp::ZERO..=body.at)
+            .take(RECENT_WRITES)
+            .find(is_missed);
+        ensure!(change.is_none(), Caches, "the write times at {} miss {change:?}", body.at);
+        self.promise(id, body.span.clone(), body.at, Some(body.txn.id));
+        Ok(())
+    }
+}

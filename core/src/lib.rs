@@ -118,7 +118,7 @@ pub use shardforge_base as base;
 pub use shardforge_base::auth;
 #[cfg(feature = "planted")]
 pub use shardforge_kv::probe;
-pub use shardforge_kv::{knob, mvcc, raft, recovery, replica, shard, step, storage, txn};
+pub use shardforge_kv::{knob, mark, mvcc, raft, recovery, replica, shard, step, storage, txn};
 pub use shardforge_parser as parser;
 pub use shardforge_planner as planner;
 pub use shardforge_sql as sql;

@@ -42,6 +42,7 @@ const CRATES: &[(&str, Layers)] = &[
 
 const KV_LAYERS: Layers = &[
     ("knob", 0),
+    ("mark", 0),
     ("step", 1),
     ("storage", 1),
     ("raft", 2),

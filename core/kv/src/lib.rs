@@ -10,6 +10,7 @@
 //! | 2 | [`mvcc`], [`shard`], [`recovery`] | versions of rows; topology and placement; health and alarms |
 //! | 1 | [`step`], [`storage`] | the deterministic executor; the log and the interface of the store |
 //! | 0 | [`knob`] | the limits that simulations draw |
+//! | 0 | [`mod@mark`] | names of steps, for the simulator |
 //!
 //! A write passes the layers from the top. A [`txn::transaction::Transaction`] buffers it. The commit sends a
 //! [`replica::request::ShardRequest`] to the leader, which proposes a [`replica::command::Command`]. Each replica
@@ -46,6 +47,7 @@
 #![forbid(unsafe_code)]
 
 pub mod knob;
+pub mod mark;
 pub mod mvcc;
 #[cfg(feature = "planted")]
 pub mod probe;

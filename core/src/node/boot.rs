@@ -130,10 +130,12 @@ pub(super) fn boot(
     let waking = Rc::clone(shared);
     let wake = Box::new(move || {
         waking.awake.set(true);
+        shardforge_kv::mark!(IncarnationDurable);
         let task = start(Rc::clone(&waking), groups);
         waking.step.spawn_detached(task);
     });
     shared.outbox.append(NODE, records, Some(wake));
+    shardforge_kv::mark!(NodeBooted);
     Ok(log)
 }
 
@@ -198,6 +200,7 @@ fn log_verdict(shared: &Shared, verdict: &Verdict) {
     let message = match verdict {
         Verdict::Clean | Verdict::AbsentTail => return,
         Verdict::TornTail(torn) => {
+            shardforge_kv::mark!(TornTailFound);
             let batches = torn.batches;
             format!("torn log tail: {batches} batches above the durable mark removed")
         }
@@ -205,6 +208,7 @@ fn log_verdict(shared: &Shared, verdict: &Verdict) {
             "a node record was damaged; its copy was used".to_owned()
         }
         Verdict::Damaged(groups) => {
+            shardforge_kv::mark!(LogDamageFound);
             let groups: Vec<String> = groups.iter().map(ToString::to_string).collect();
             let groups = groups.join(", ");
             format!(
@@ -348,6 +352,7 @@ fn unrecoverable(trust: &Trust, is_alone: bool) -> Option<String> {
 /// Starts a new incarnation without a restart. Needed after other nodes have declared this incarnation dead, for
 /// example because the process was stopped for a while. New transactions belong to the new incarnation.
 pub(super) fn begin_incarnation(shared: &Rc<Shared>) {
+    shardforge_kv::mark!(IncarnationRenewed);
     let next = Incarnation(shared.incarnation.get().0 + 1);
     let waking = Rc::clone(shared);
     let wake = Box::new(move || {

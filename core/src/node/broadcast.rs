@@ -1,6 +1,6 @@
 //! Questions to all other nodes, whose answers count only if they arrive soon.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use super::message::PeerMessage;
@@ -12,7 +12,6 @@ use shardforge_kv::step::channel::oneshot;
 /// The questions of one kind that are not answered yet.
 #[derive(Default)]
 pub(super) struct Questions<T> {
-    last: Cell<u64>,
     waiting: RefCell<BTreeMap<u64, oneshot::Sender<T>>>,
 }
 
@@ -28,8 +27,7 @@ impl<T> Questions<T> {
         self.waiting.borrow_mut().retain(|_, sender| !sender.is_closed());
         let mut receivers = Vec::new();
         for node in peers {
-            let id = self.last.get() + 1;
-            self.last.set(id);
+            let id = shared.calls.number(shared);
             let (sender, receiver) = oneshot::channel();
             self.waiting.borrow_mut().insert(id, sender);
             shared.send(*node, &question(id));

@@ -43,6 +43,7 @@ async fn publish_all(shared: &Shared, abandoned: Vec<(Rc<ShardHost>, (TableId, u
     let Some(instance) = shared.instance.borrow().clone() else { return };
     let services = &instance.services;
     for (host, (table, version)) in abandoned {
+        shardforge_kv::mark!(FenceAbandoned, host.shard);
         match publish(&services.catalog, &services.source, table, version).await {
             Ok(()) => host.replica.fence_published(table, version),
             // The next heartbeat tries again, on this node or on another leader.

@@ -112,6 +112,7 @@ async fn trim(shared: &Shared, host: &ShardHost, hashes: HashRange) {
         && generation == host.store.condition.generation()
     {
         host.store.write(host.machine.machine.trimmed());
+        shardforge_kv::mark!(ChildTrimmed, host.shard);
         host.flush_wanted.set(true);
     }
 }
@@ -153,6 +154,7 @@ async fn remove(shared: &Shared, host: &ShardHost, mut task: Collection) -> Opti
         step.threshold.0 += bug!(shared.config.faults, 146, 1 << 28, 0);
         let asked = shared.outbox.ask(|token| StorageEffect::Collect { token, store, task: step });
         let Ok(StorageEvent::Collected(_, Ok(collected))) = asked.await else { return None };
+        shardforge_kv::mark!(VersionsCollected, store);
         all.kept += collected.kept;
         all.kept_bytes += collected.kept_bytes;
         host.store.condition.removed_bytes.update(|bytes| bytes + collected.removed_bytes);

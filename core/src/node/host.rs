@@ -75,6 +75,7 @@ pub(super) async fn open(
     let pairs = match load(shared, &store, &recovered).await {
         Ok(pairs) => pairs,
         Err(StorageError::Damaged { what, .. }) if has_peers => {
+            shardforge_kv::mark!(StoreUnusable, shard);
             store.condition.detach(what);
             Vec::new()
         }
@@ -181,6 +182,7 @@ async fn load(
     };
     match loaded.await {
         Err(error @ StorageError::Damaged { .. }) if log.purged.is_none() => {
+            shardforge_kv::mark!(StoreRebuilt, store.shard);
             shared.log(LogLevel::Warn, format!("{error}; rebuilding it from the log"));
             store.recreate().await.map(|()| Vec::new())
         }
@@ -271,6 +273,7 @@ fn watch_leader(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
             }
             if let (true, Some(leader)) = (state.serving, state.leader) {
                 let (shard, term) = (host.shard, state.term);
+                shardforge_kv::mark!(LeaderElected, shard);
                 shared.log(LogLevel::Info, format!("{shard} is led by {leader} in term {term}"));
             }
             drop(host);
@@ -344,6 +347,7 @@ impl ShardHost {
                 *flushed = state;
             }
             drop(flushed);
+            shardforge_kv::mark!(StoreFlushed, self.shard);
             self.flush_wanted.set(false);
             self.group.trigger_snapshot();
         }

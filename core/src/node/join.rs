@@ -63,6 +63,7 @@ pub(super) fn handle_wanted(shared: &Rc<Shared>, from: NodeId, applicant: Applic
             admit(topology, &moves::reports(&shared), from.machine_number(), &applicant)
         });
         let admitted = admitted.await;
+        shardforge_kv::mark!(JoinAnswered);
         shared.replicas.is_admitting.set(false);
         let answer = match admitted {
             Ok(id) => Ok(Box::new(Admission {
@@ -193,6 +194,7 @@ pub(super) fn handle_answer(
 async fn enter(shared: Rc<Shared>, Admission { id, cluster, topology }: Admission) {
     let version = meta(KEY_VERSION, &topology.version);
     shared.persist(NODE, vec![meta(KEY_NODE, &id), meta(KEY_CLUSTER, &cluster), version]).await;
+    shardforge_kv::mark!(JoinStored);
     shared.id.set(id);
     shared.log(LogLevel::Info, format!("joined cluster {} as {id}", cluster.id));
     {

@@ -216,6 +216,7 @@ fn freeze(shared: &Shared, parents: &Parents, merge: Merge) -> Readiness {
 
 /// Decides or cancels a merge. The other nodes get the topology at once, because clients wait.
 async fn conclude(shared: &Rc<Shared>, merge: Merge, outcome: Result<(), &str>) {
+    shardforge_kv::mark!(MergeConcluding, merge.ids()[0]);
     let change = |topology: &mut Topology| {
         match outcome {
             Ok(()) => topology.merges.decide(merge),
@@ -295,6 +296,7 @@ async fn fill_store(
         parent.store.condition.generation().map(drop).ok_or(StorageError::Missing)
     })?;
     store.write(Machine::union(machines(parents), freezes));
+    shardforge_kv::mark!(MergeCopied, merge.child);
     store.flush().await
 }
 
@@ -331,6 +333,7 @@ async fn complete(shared: &Rc<Shared>, merge: Merge) {
     if new_shards::await_majority(shared, &child.group.members().membership, &[merge.child]).await
         && topology::edit(shared, replace).await.is_ok()
     {
+        shardforge_kv::mark!(MergeCompleted, merge.child);
         let [low, high] = merge.ids();
         shared.log(LogLevel::Info, format!("{low} and {high} were merged into {}", merge.child));
     }

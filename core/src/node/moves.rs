@@ -129,11 +129,13 @@ async fn step(shared: &Rc<Shared>, host: &Rc<ShardHost>) -> Option<()> {
         Progress::Change(change) => {
             let changed = host.group.change_members((term, host.group.members().position), change);
             shared.step.timeout(knob::move_change_timeout(), changed).await.ok()?.ok()?;
+            shardforge_kv::mark!(MembersChanged, shard);
             send_orders(shared, host);
             Some(())
         }
         Progress::Done => {
             let revision = record.moving.as_ref()?.revision;
+            shardforge_kv::mark!(MoveSettling, shard);
             let settle = |topology: &mut Topology| {
                 topology.settle(shard, revision);
                 Ok(())

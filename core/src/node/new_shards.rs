@@ -33,7 +33,9 @@ pub(super) async fn open(
     // B107: the log of a child seems complete.
     let purge = bug!(shared.config.faults, 107, None, Some(LogRecord::Purge { up_to: at }));
     shared.persist(child, [LogRecord::GroupRemoved].into_iter().chain(purge).collect()).await;
+    shardforge_kv::mark!(ChildLogBegun, child);
     shared.persist(child, vec![LogRecord::Vote(record.with_vote(vote))]).await;
+    shardforge_kv::mark!(ChildOpened, child);
     let log =
         RecoveredLog { vote: Some(vote), purged: Some(at), record, ..RecoveredLog::default() };
     let head_start =

@@ -331,6 +331,7 @@ impl Node {
         self.shared.recovery.health.borrow_mut().persisted(now.mono, ticket);
         let retired = log.persisted(now.mono, ticket);
         if !retired.is_empty() {
+            shardforge_kv::mark!(SegmentsRetired);
             self.shared.outbox.push(Effect::RetireSegments(retired));
         }
         let durable = self.waiters.partition_point(|(of, _)| *of <= ticket);
@@ -367,6 +368,7 @@ impl Node {
             if let Some(segments_max) = segments_max {
                 for copies in stragglers(&self.shared, log, segments_max) {
                     let plan = log.rewrite(copies);
+                    shardforge_kv::mark!(EntriesRewritten);
                     Self::append(&self.shared, plan);
                 }
             }

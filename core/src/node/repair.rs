@@ -114,9 +114,11 @@ pub(super) fn start(shared: &Rc<Shared>, shard: ShardId) -> Option<NodeId> {
         .collect();
     let source = *shared.rng.borrow_mut().pick(&intact)?;
     host.repairing.set(true);
+    shardforge_kv::mark!(RepairBegun, shard, source);
     let repairing = Rc::clone(shared);
     shared.step.spawn_detached(async move {
         if let Err(SnapshotError(reason)) = repair(&repairing, &host, source).await {
+            shardforge_kv::mark!(RepairFailed, shard, source);
             repairing.log(
                 LogLevel::Warn,
                 format!("{shard}: the copy from {source} was not used: {reason}"),
@@ -185,6 +187,7 @@ async fn repair(shared: &Shared, host: &ShardHost, source: NodeId) -> Result<(),
     }
     let _turn = machine.replacing.lock().await;
     check()?;
+    shardforge_kv::mark!(RepairStaged, host.shard, source);
     sink.replace(&Cell::default()).await?;
     while machine.machine.applied().position < host.group.applied()
         && bug!(shared.config.faults, 28, false, true)
@@ -198,8 +201,10 @@ async fn repair(shared: &Shared, host: &ShardHost, source: NodeId) -> Result<(),
             .applied_after(machine.machine.applied().position, knob::repair_replay_bytes());
         require(!entries.is_empty(), "the entries after it are purged")?;
         machine.write(&entries);
+        shardforge_kv::mark!(RepairReplayed, host.shard, source);
     }
     host.store.condition.repaired();
     host.repair_timeouts.set(0);
+    shardforge_kv::mark!(RepairEnded, host.shard, source);
     Ok(())
 }

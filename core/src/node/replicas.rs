@@ -85,7 +85,9 @@ pub(super) fn without_removed(
         if !group.entries.is_empty() || group.purged.is_some() {
             shared.outbox.append(*shard, tombstone(ballot, record.since), None);
         }
-        if stores.contains(shard) {
+        // B181: a crash after the tombstone leaves the store.
+        if stores.contains(shard) && bug!(shared.config.faults, 181, false, true) {
+            shardforge_kv::mark!(StoreLeftOver, *shard);
             let (outbox, shard) = (shared.outbox.clone(), *shard);
             let remove = move || drop(outbox.ask(|token| StorageEffect::Drop(token, shard)));
             shared.outbox.append(shard, [], Some(Box::new(remove)));
@@ -109,6 +111,7 @@ pub(super) fn drop_unfinished(
         .filter(|shard| cluster.data_shards < shard.0 && !shared.replicas.is_removed(*shard))
     {
         if groups.get(&shard).is_none_or(|group| group.vote.is_none()) {
+            shardforge_kv::mark!(ChildLeftOver, shard);
             drop(shared.outbox.ask(|token| StorageEffect::Drop(token, shard)));
         }
     }
@@ -143,8 +146,10 @@ pub(super) fn create(shared: &Rc<Shared>, leader: NodeId, order: ReplicaOrder) {
         let suspect = LogRecord::Suspect { damaged: false, vote_lost: false, lost_to: None };
         let vote = LogRecord::Vote(record.with_vote(ballot));
         drop_store(&shared, shard).await;
+        shardforge_kv::mark!(ReplicaCreating, shard, leader);
         shared.persist(shard, vec![LogRecord::GroupRemoved, vote, suspect]).await;
         shared.replicas.tombstones.borrow_mut().remove(&shard);
+        shardforge_kv::mark!(ReplicaCreated, shard, leader);
         let log = RecoveredLog { vote: Some(ballot), suspect: true, record, ..Default::default() };
         match host::open(&shared, shard, log, None).await {
             Ok(_) => shared.log(LogLevel::Info, format!("{shard}: replica created")),
@@ -215,8 +220,10 @@ fn discard(shared: &Rc<Shared>, host: Rc<ShardHost>, least: Ballot, since: u64) 
         quiesce(&shared, &host).await;
         let ballot = host.group.retire().await.filter(|own| least.term < own.term).unwrap_or(least);
         drop(host);
+        shardforge_kv::mark!(TombstoneWritten, shard);
         shared.persist(shard, tombstone(ballot, since)).await;
         shared.replicas.tombstones.borrow_mut().insert(shard, (ballot, since));
+        shardforge_kv::mark!(TombstoneDurable, shard);
         drop_store(&shared, shard).await;
         shared.log(LogLevel::Info, format!("{shard}: replica removed"));
         shared.replicas.end(shard);

@@ -92,6 +92,7 @@ impl Scrubber {
         counted: (Timestamp, HashRange),
     ) {
         self.reset();
+        shardforge_kv::mark!(ScrubBegun, store.shard);
         self.last.set(Some(self.step.now().mono));
         let (mut pin, me) = (Pin(store.clone(), Token::default()), Rc::clone(self));
         // If this fails, the first read fails too.

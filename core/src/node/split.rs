@@ -106,6 +106,7 @@ async fn create_children(shared: &Rc<Shared>, parent: &ShardHost, retirement: &R
                 match copy_store(shared, parent, retirement, (child, hashes)).await {
                     Ok(()) => open_child(shared, parent, retirement, child).await,
                     Err(error) => {
+                        shardforge_kv::mark!(ChildCopyFailed, parent.shard);
                         shared.log(
                             LogLevel::Warn,
                             format!("{child}: cannot copy the store of {}: {error}", parent.shard),
@@ -133,6 +134,7 @@ async fn copy_store(
         OutboxStore { outbox: shared.outbox.clone(), shard: child, condition: Rc::default() };
     store.perform(StorageEffect::Drop).await?;
     store.perform(|token, to| StorageEffect::Copy { token, from: parent.shard, to }).await?;
+    shardforge_kv::mark!(ChildCopied, parent.shard);
     // A write of the parent may have failed before the copy.
     parent.store.condition.generation().ok_or(StorageError::Missing)?;
     store.open().await?;
@@ -160,6 +162,7 @@ async fn complete(shared: &Rc<Shared>, Retirement { split, members, .. }: &Retir
     if !new_shards::await_majority(shared, members, &split.ids()).await {
         return;
     }
+    shardforge_kv::mark!(SplitCompleting, split.parent);
     let replace = |topology: &mut Topology| {
         topology.complete_split(*split);
         Ok(())

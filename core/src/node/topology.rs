@@ -58,6 +58,7 @@ pub(super) fn adopt(shared: &Rc<Shared>, topology: Rc<Topology>) {
     if shared.membership.borrow().version < topology.version {
         shared.membership.borrow_mut().version = topology.version;
         shared.outbox.append(NODE, [meta(KEY_VERSION, &topology.version)], None);
+        shardforge_kv::mark!(VersionAdopted);
     }
     shared.topology.replace(Rc::clone(&topology));
     source.router().cache().follow(&topology);

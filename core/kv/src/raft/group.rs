@@ -406,6 +406,7 @@ impl RaftGroup {
     /// Waits up to `wait` until an entry is applied at the position of a discarded one. Returns `Lost` if that
     /// is another entry, and otherwise `Unknown`.
     async fn settle(&self, place: Option<LogPosition>, wait: Duration) -> ProposeError {
+        crate::mark!(ProposalInDoubt, self.0.config.group);
         let Some(place) = place else { return ProposeError::Unknown };
         let mut applied = self.0.machine.watch_applied();
         let reached = applied.wait_for(|at| Some(place.index) <= at.map(|at| at.index));

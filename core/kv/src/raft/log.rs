@@ -244,6 +244,7 @@ impl LogHandle {
         if applied.index < log.start() || log.term_at(applied.index) == Some(applied.term) {
             return;
         }
+        crate::mark!(LogBehindStore, self.0.group);
         let mut records = Vec::new();
         if applied.index < log.end_index() {
             log.truncate(applied.index);
@@ -419,6 +420,7 @@ impl RaftLogStorage<TypeConfig> for LogHandle {
         let ballot = convert::ballot(vote);
         let (durable, done) = Durable::channel();
         self.write_vote(ballot, durable);
+        crate::mark!(VoteWritten, self.0.group);
         // B02: the vote is sent before it is durable.
         let waits = bug!(self.0.faults, 2, false, true);
         if waits {
@@ -482,6 +484,7 @@ impl RaftLogStorage<TypeConfig> for LogHandle {
         // B10: one conflicting entry is not truncated.
         let from = bug!(self.0.faults, 10, from + 1, from);
         self.change().truncate(from);
+        crate::mark!(LogTruncated, self.0.group);
         // No task has to wait for this record: records that are appended later become durable after it.
         self.write(vec![LogRecord::Truncate { from }], Durable::nobody());
         Ok(())
@@ -492,6 +495,7 @@ impl RaftLogStorage<TypeConfig> for LogHandle {
         // B11: purges an entry that is not applied.
         let up_to = bug!(self.0.faults, 11, LogPosition { index: up_to.index + 1, ..up_to }, up_to);
         self.change().purge(up_to);
+        crate::mark!(LogPurged, self.0.group);
         self.write(vec![LogRecord::Purge { up_to }], Durable::nobody());
         Ok(())
     }

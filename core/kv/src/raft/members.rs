@@ -70,6 +70,7 @@ impl Membership {
             return transfer(voting.clone()).unwrap_or(Progress::Wait);
         }
         if 1 < self.voters.len() {
+            crate::mark!(JointMembersFound);
             return Progress::Change(GroupChange::SetVoters(voting.clone()));
         }
         if !members.is_subset(&present) {
@@ -132,6 +133,7 @@ impl RaftGroup {
         (term, after): (u64, Option<LogPosition>),
         change: GroupChange,
     ) -> Result<(), ChangeError> {
+        crate::mark!(MembersProposed, self.config().group);
         let change = match change {
             GroupChange::AddLearners(nodes) => {
                 let nodes = nodes.into_iter().map(|node| (node, MemberInfo::default()));

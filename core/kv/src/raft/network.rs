@@ -291,6 +291,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         let bytes: usize = rpc.entries.iter().map(convert::entry_bytes).sum();
         // Without a probe, a peer that does not reply would be sent the same megabytes again and again.
         if self.silent && knob::append_large_bytes() < bytes {
+            crate::mark!(FollowerProbed, self.peers.group);
             let probe = RaftRequest::Append {
                 ballot: convert::ballot(&rpc.vote),
                 previous: convert::positions(rpc.prev_log_id.as_ref()),
@@ -340,6 +341,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        crate::mark!(VoteAsked, self.peers.group);
         let request = RaftRequest::Vote(self.vote_ask(&rpc));
         let reply = self.ask(request, RPCTypes::Vote, option.hard_ttl()).await?;
         convert::vote_response(&reply).ok_or_else(|| self.unexpected_reply())
@@ -350,6 +352,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        crate::mark!(PreVoteAsked, self.peers.group);
         let request = RaftRequest::PreVote(self.vote_ask(&rpc));
         let reply = self.ask(request, RPCTypes::Vote, option.hard_ttl()).await?;
         convert::vote_response(&reply).ok_or_else(|| self.unexpected_reply())

@@ -40,6 +40,7 @@ impl RaftGroup {
     /// Starts a transfer of leadership to `to`. The lease of this node is void for the rest of the term.
     /// [`Self::watch_leader`] shows whether the transfer succeeded. If it fails, an election follows.
     pub fn transfer_leader(&self, to: NodeId) {
+        crate::mark!(TransferBegun, self.config().group);
         self.inner().void_term.set(shardforge_base::bug!(
             self.config().faults,
             41,

@@ -54,6 +54,7 @@ impl RaftGroup {
     fn wake(&self) {
         let activity = &self.0.activity;
         if activity.is_quiet.replace(false) {
+            crate::mark!(GroupWoken, self.config().group);
             activity.awake.set((self.term(), self.0.step.now().mono));
             activity.woken.send_if_modified(|()| true);
         }

@@ -60,9 +60,11 @@ impl RaftGroup {
             }
             RaftRequest::Vote(ask) => {
                 if !self.may_vote(from, &ask) {
+                    crate::mark!(VoteRefused, self.config().group);
                     return Some(RaftReply::Refused);
                 }
                 let response = raft.vote(convert::vote_rpc(ask)).await.ok()?;
+                crate::mark!(VoteAnswered, self.config().group);
                 Some(convert::vote_reply(&response))
             }
             RaftRequest::PreVote(ask) => {
@@ -84,6 +86,7 @@ impl RaftGroup {
                     to,
                     convert::log_ids(last_log),
                 );
+                crate::mark!(TransferReceived, self.config().group, from);
                 // The lease of the old leader is void. If the next leader does not start an election, this node
                 // may do so at once.
                 raft.runtime_config().tick(true);

@@ -109,6 +109,7 @@ impl RaftGroup {
                 let arrival =
                     Arrival { transfer, ballot, meta, sink: Some(sink), next: 0, bytes: 0 };
                 incoming.arrivals.insert(from, arrival);
+                crate::mark!(SnapshotAccepted, self.config().group, from);
                 RaftReply::SnapshotTaken
             }
             Err(_) => RaftReply::Refused,
@@ -147,12 +148,14 @@ impl RaftGroup {
         let arrival = incoming.arrivals.get_mut(&from).filter(|a| a.transfer == transfer)?;
         match taken {
             Ok(()) => {
+                crate::mark!(SnapshotChunkStaged, self.config().group, from);
                 arrival.sink = Some(sink);
                 arrival.next = number + 1;
                 arrival.bytes += length;
                 Some(RaftReply::SnapshotTaken)
             }
             Err(_) => {
+                crate::mark!(SnapshotChunkFailed, self.config().group, from);
                 incoming.arrivals.remove(&from);
                 Some(RaftReply::Refused)
             }
@@ -184,6 +187,7 @@ impl RaftGroup {
             (ballot, meta, snapshot)
         };
         self.inner().log.keep_members(meta.membership.clone());
+        crate::mark!(SnapshotComplete, self.config().group, from);
         debug_assert!(ambient::is_entered(), "a task runs inside its stepper");
         let installed = self.raft().install_full_snapshot(convert::vote(ballot), snapshot).await;
         let reply = match installed {

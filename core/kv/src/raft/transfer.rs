@@ -90,6 +90,7 @@ impl Client {
         )
         .await?;
         let sending = Sending::begin(peers, self.target, after);
+        crate::mark!(SnapshotOpened, peers.group, self.target);
         let mut open = peers.machine.open_snapshot().await.map_err(local_error)?;
         let transfer = peers.next_id();
         let begin =
@@ -146,6 +147,7 @@ impl Client {
             match answer {
                 Ok(reply) => return Ok(reply),
                 Err(silence) if silence_max <= peers.step.now().mono.since(heard) => {
+                    crate::mark!(SnapshotTimedOut, peers.group, self.target);
                     return Err(self.silence_error(silence));
                 }
                 Err(Silence::Unreachable) => peers.step.sleep(pause).await,

@@ -152,6 +152,7 @@ impl RaftGroup {
 
     /// Allows this node to vote again, after it has recovered all entries that it may have acknowledged.
     fn trust(&self) {
+        crate::mark!(TrustRestored, self.config().group);
         self.0.gate.trust();
         self.0.log.trust();
         self.raft().runtime_config().elect(self.may_stand());

@@ -58,6 +58,7 @@ impl Replica {
         // A look at the lease would keep an idle group awake.
         self.ports.consensus.read_index().await.ok()?;
         self.still(term).ok().filter(|()| !is_writing)?;
+        crate::mark!(TimestampClosed, self.shard());
         Some(self.applied_index())
     }
 

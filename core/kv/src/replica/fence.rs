@@ -61,6 +61,7 @@ impl Replica {
     ) -> Result<ShardResponse, ReplicaError> {
         let term = self.enter().await?;
         let FenceBody { table, version, txn } = *body;
+        crate::mark!(FenceProposed, self.shard(), txn.node);
         {
             let now = self.ports.clock.now().mono;
             let fences = &mut self.leader.borrow_mut().fences;

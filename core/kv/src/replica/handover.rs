@@ -52,6 +52,7 @@ impl Replica {
     pub async fn resign(&self, successor: NodeId) -> Option<(u64, GrantedLocks)> {
         let term = self.led_term().filter(|_| self.is_serving())?;
         self.handover.given.set((term, successor));
+        crate::mark!(LeaderResigned, self.shard());
         self.propose_queued();
         let until = self.ports.clock.now().mono + knob::handover_wait();
         while !self.proposer.borrow().is_idle() && self.ports.clock.now().mono < until {
@@ -69,6 +70,7 @@ impl Replica {
     pub fn inherit(&self, term: u64, locks: GrantedLocks) {
         let received = &mut *self.handover.received.borrow_mut();
         if received.0 < term && self.ports.consensus.term() <= term + 1 {
+            crate::mark!(LocksInherited, self.shard());
             *received = (term, locks);
         }
     }

@@ -149,6 +149,7 @@ impl Replica {
     /// [`ReplicaError`] if this replica does not lead the shard.
     pub async fn remove_place(&self, table: TableId, index: IndexId) -> Result<(), ReplicaError> {
         let term = self.enter().await?;
+        crate::mark!(PlaceRemoved, self.shard());
         self.propose(term, Part::RemovePlace { table, index }, Tail::default()).await
     }
 
@@ -165,6 +166,7 @@ impl Replica {
             let closed = &mut self.leader.borrow_mut().closed;
             *closed = up_to.max(*closed);
         }
+        crate::mark!(ThresholdRaised, self.shard());
         self.propose(term, Part::RaiseThreshold { up_to, all }, Tail::default()).await?;
         if !all && self.ports.machine.threshold() < up_to {
             return Err(ReplicaError::Refused("a prepared transaction is older".to_owned()));

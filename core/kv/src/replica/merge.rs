@@ -26,6 +26,7 @@ impl Replica {
     /// Those of a proposal.
     pub async fn freeze(&self, merge: Merge, me: NodeId) -> Result<(), ReplicaError> {
         let (term, _) = self.resign(me).await.ok_or(ReplicaError::NotReady)?;
+        crate::mark!(FreezeProposed, self.shard());
         let result = self.propose(term, Part::Freeze(merge), Tail::default()).await;
         if result != Err(ReplicaError::Unknown) {
             self.handover.resume(term);
@@ -40,6 +41,7 @@ impl Replica {
     /// Those of a proposal.
     pub async fn thaw(&self, merge: Merge) -> Result<(), ReplicaError> {
         let term = self.led_term().ok_or(ReplicaError::NotReady)?;
+        crate::mark!(ThawProposed, self.shard());
         self.propose(term, Part::Thaw(merge), Tail::default()).await
     }
 

@@ -46,6 +46,7 @@ impl Replica {
             self.leader.borrow_mut().locks.release(txn);
         }
         let part = Part::Settle { at, committed };
+        crate::mark!(SettleProposed, self.shard(), txn.node);
         if is_visible {
             self.propose_with_next(term, part).await?;
         } else {
@@ -133,6 +134,7 @@ impl Replica {
             |at: Timestamp, shard: &ShardId| oldest.get(shard).is_some_and(|oldest| at < *oldest);
         committed.retain(|(at, shards)| shards.iter().all(|shard| is_settled(*at, shard)));
         if !committed.is_empty() {
+            crate::mark!(RecordsRemoved, self.shard());
             let transactions = committed.into_iter().map(|(at, _)| at).collect();
             // The next check tries again.
             let _ =
@@ -169,6 +171,7 @@ impl Replica {
     async fn recover(self: Rc<Self>, term: u64, at: Timestamp) {
         let parts = self.ports.machine.with_intents(|intents| intents.parts(at));
         let Some(first) = parts.first() else { return };
+        crate::mark!(RecoveryBegun, self.shard(), first.txn.node);
         let mut committed = true;
         for (piece, other) in (0..).zip(&first.participants) {
             if other.shard == self.shard() && parts.iter().any(|part| part.piece == piece) {
@@ -183,6 +186,8 @@ impl Replica {
             });
             match self.ports.cluster.ask(other.shard, body).await {
                 Ok(ShardResponse::Resolved(found)) => committed &= found.is_some(),
+                // B180: a shard that does not answer counts as not prepared.
+                Err(()) if bug!(self.config.faults, 180, true, false) => committed = false,
                 // The next check tries again.
                 Ok(_) | Err(()) => return,
             }
@@ -192,6 +197,7 @@ impl Replica {
         }
         // B20: a transaction without a reported outcome is aborted, although it may be committed.
         let committed = bug!(self.config.faults, 20, false, committed);
+        crate::mark!(RecoveryDecided, self.shard(), first.txn.node);
         // If the leadership has ended, the next leader recovers the transaction.
         let _ = self.propose(term, Part::Settle { at, committed }, Tail::default()).await;
     }

@@ -170,6 +170,7 @@ impl Sequencer {
             && entry.get().1 <= now
         {
             let (at, (txn, _)) = entry.remove_entry();
+            crate::mark!(NotifyExpired);
             // An empty batch reports the loss.
             let lost = NotificationBatch { txn, at, ..NotificationBatch::default() };
             self.waiting_bytes += lost.bytes();
@@ -258,6 +259,7 @@ impl Replica {
         // The response to an earlier copy of the request may be lost.
         let at = sequencer.position_of(txn).unwrap_or(grant.first);
         sequencer.reserve(txn, at, now);
+        crate::mark!(NotifyReserved, self.shard(), txn.node);
         Ok(ShardResponse::Reserved(at))
     }
 
@@ -271,6 +273,7 @@ impl Replica {
         self.confirm(term).await?;
         let now = self.ports.clock.now().mono;
         let in_time = self.leader.borrow_mut().sequencer.publish(batch.clone(), now);
+        crate::mark!(NotifyPublished, self.shard(), batch.txn.node);
         Ok(ShardResponse::Published(in_time))
     }
 

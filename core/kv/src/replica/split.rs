@@ -39,6 +39,7 @@ impl Replica {
         if self.led_term() != Some(term) {
             return Err(self.not_leader());
         }
+        crate::mark!(RetirementProposed, self.shard());
         self.propose(term, Part::Retire(split), Tail::default()).await
     }
 

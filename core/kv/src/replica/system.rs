@@ -37,6 +37,7 @@ impl Replica {
         let mut oracle = Oracle::new(limit, self.ports.clock.now());
         let first = oracle.first_limit();
         let part = Part::OracleLimit(first);
+        crate::mark!(OracleOpened, SYSTEM_SHARD);
         self.propose(term, part, Tail::default()).await.ok()?;
         oracle.extended(first);
         {
@@ -76,6 +77,7 @@ impl Replica {
         let revision = self.ports.machine.topology().map_or(0, |stored| stored.revision);
         match next.filter(|next| next.revision == revision + 1) {
             Some(next) => {
+                crate::mark!(TopologyProposed, SYSTEM_SHARD);
                 self.propose(term, Part::Topology(next.encode()), Tail::default()).await?
             }
             None => self.confirm(term).await?,
@@ -100,6 +102,7 @@ impl Replica {
             };
             for (node, incarnation) in dead {
                 let part = Part::NodeDead { node, incarnation };
+                crate::mark!(NodeDeclaredDead, SYSTEM_SHARD, node);
                 // If the leadership has ended, the next leader finds the same silence.
                 let _ = self.propose(term, part, Tail::default()).await;
             }
@@ -149,6 +152,7 @@ impl Replica {
             match granting {
                 Granting::Granted(first) => {
                     if body.hold.is_some() {
+                        crate::mark!(OracleHeld, SYSTEM_SHARD);
                         self.leader.borrow_mut().hold_over.get_or_insert_default();
                     }
                     self.extend_in_time(term);
@@ -263,6 +267,7 @@ impl Replica {
         if bug!(self.config.faults, 142, true, false) {
             self.leader.borrow_mut().oracle.iter_mut().for_each(|oracle| oracle.extended(limit));
         }
+        crate::mark!(OracleExtended, SYSTEM_SHARD);
         let result = self.propose(term, Part::OracleLimit(limit), Tail::default()).await;
         let event = {
             let mut leader = self.leader.borrow_mut();

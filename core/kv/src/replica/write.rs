@@ -114,6 +114,7 @@ impl Replica {
                     return self.refuse(term, body, CommitOutcome::Pushed(at.next())).await;
                 }
                 Met::Earlier(settled) => {
+                    crate::mark!(IntentMet, self.shard(), body.txn.id.node);
                     drop(latch);
                     settled.wait().await;
                     continue;
@@ -121,6 +122,7 @@ impl Replica {
             }
             let (newest, pending) = self.newest_versions(term, body, false).await?;
             if let Some(at) = self.committed_before(term, body, newest[0]).await? {
+                crate::mark!(CommitRepeated, self.shard(), body.txn.id.node);
                 return Ok(ShardResponse::Commit(CommitOutcome::Done(at)));
             }
             self.still(term)?;
@@ -130,6 +132,7 @@ impl Replica {
                 continue;
             }
             if let Some(txn) = spilled {
+                crate::mark!(MarkerChecked, self.shard(), txn.node);
                 self.leader.borrow_mut().spills.resume_readers(txn);
                 if let Some(outcome) = self.check_marker(txn, body.at)? {
                     return self.refuse(term, body, outcome).await;
@@ -156,11 +159,15 @@ impl Replica {
         let writes = written(&body.writes);
         if body.participants.is_empty() {
             let part = Part::Commit { txn, at, writes, client };
+            crate::mark!(CommitProposed, self.shard(), txn.node);
             self.propose(term, part, Tail::new(latch, txn)).await?;
+            crate::mark!(CommitApplied, self.shard(), txn.node);
         } else {
             let participants = body.participants.clone();
             let part = Part::Prepare { txn, at, piece: body.piece, writes, participants };
+            crate::mark!(PrepareProposed, self.shard(), txn.node);
             self.propose(term, part, Tail::preparing(latch)).await?;
+            crate::mark!(PrepareApplied, self.shard(), txn.node);
         }
         Ok(ShardResponse::Commit(CommitOutcome::Done(at)))
     }
@@ -185,6 +192,7 @@ impl Replica {
         body: &CommitBody,
         mut outcome: CommitOutcome,
     ) -> Result<ShardResponse, ReplicaError> {
+        crate::mark!(CommitRefused, self.shard(), body.txn.id.node);
         if !body.participants.is_empty() {
             // No copy of the request can prepare the transaction at this timestamp any more.
             let after = body.at.next();
@@ -403,6 +411,7 @@ impl Replica {
                     || self.guard_of(txn, [&locked.key].into_iter(), LockMode::Exclusive).is_some()
             };
             if lost && (taken() || !self.is_seen(*newest, locked.seen)) {
+                crate::mark!(LostLockFound, self.shard(), txn.node);
                 let number = u32::try_from(body.writes.len()).unwrap_or(u32::MAX);
                 return Ok(Some(CommitOutcome::Changed(number)));
             }
@@ -462,6 +471,7 @@ impl Replica {
         // B151: a change of the catalog with few rows keeps its version.
         leader.catalog_changes +=
             bug!(self.config.faults, 151, u64::from(2 < body.writes.len()), 1);
+        crate::mark!(CatalogProposed, self.shard(), body.txn.id.node);
         leader.catalog_writes.add(body);
         if let Some(oracle) = &mut leader.oracle {
             oracle.release(body.txn.id);
@@ -477,7 +487,9 @@ impl Replica {
         let last = body.tried.iter().max().copied().unwrap_or_default();
         // From now on no transaction, including this one, can write the key at one of these timestamps.
         self.leader.borrow_mut().tscache.raise(&body.key, last.next(), None);
+        crate::mark!(OutcomeAsked, self.shard(), body.txn.node);
         while let Some(event) = self.latches.decided([&body.key].into_iter(), last) {
+            crate::mark!(OutcomeAwaited, self.shard(), body.txn.node);
             event.wait().await;
             self.still(term)?;
         }
@@ -507,6 +519,7 @@ impl Replica {
         }
         let IngestBody { txn, at, index, remember, ref rows } = *body;
         let part = Part::Ingest { txn, at, index, remember, rows: rows.clone() };
+        crate::mark!(FillProposed, self.shard(), txn.node);
         self.propose(term, part, Tail::default()).await?;
         Ok(ShardResponse::Done)
     }

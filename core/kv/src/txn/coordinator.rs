@@ -189,12 +189,14 @@ impl Transaction {
                     return Err(pushed_too_often());
                 }
                 Ok(Tried::Lost) => {
+                    crate::mark!(CommitUnanswered, attempt.share.shard);
                     attempt.tried.push(attempt.at);
                     // B38: the retry does not send the timestamps of earlier attempts.
                     let forget = bug!(self.source.config.faults, 38, true, false);
                     if forget {
                         attempt.tried.clear();
                     } else if let Some(at) = self.resolve_attempts(&attempt).await? {
+                        crate::mark!(CommitFound, attempt.share.shard);
                         return Ok(at);
                     }
                     CommitOutcome::Pushed(attempt.at.next().next())
@@ -206,6 +208,7 @@ impl Transaction {
                 // A repeated copy of the request cannot succeed at the old timestamp, because the reason for the push
                 // persists.
                 CommitOutcome::Pushed(floor) => {
+                    crate::mark!(CommitPushed, attempt.share.shard);
                     attempt.at = self.commit_timestamp(floor, attempt.catalog).await?;
                 }
                 CommitOutcome::Changed(_) => {

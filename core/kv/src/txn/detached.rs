@@ -52,6 +52,7 @@ impl Transaction {
         }
         self.state.borrow_mut().spill.shards.clear();
         self.buffer_markers(self.id, shards.clone(), Marker::Detach);
+        crate::mark!(TransactionDetached);
         Ok(DetachedTxn { id: self.id, shards })
     }
 
@@ -91,6 +92,7 @@ impl Transaction {
     /// Makes the commit of this transaction also commit a detached one, or abort it. This transaction must write only to
     /// system tables.
     pub fn finish_detached(&self, detached: DetachedTxn, commit: bool) {
+        crate::mark!(DetachedFinished);
         let marker = if commit { Marker::Commit } else { Marker::Abort };
         self.buffer_markers(detached.id, detached.shards, marker);
     }

@@ -88,10 +88,12 @@ impl Transaction {
         for _ in 0..knob::commit_tries_max() {
             let refusals = self.prepare(&mut attempt).await?;
             if refusals.is_empty() {
+                crate::mark!(PartsCommitted, attempt.shares[0].shard);
                 self.report(&attempt, true);
                 return Ok(attempt.at);
             }
             self.report(&attempt, false);
+            crate::mark!(PartsAborted, attempt.shares[0].shard);
             let mut floor = attempt.at.next();
             for (piece, refusal) in refusals {
                 match refusal {
@@ -178,6 +180,7 @@ impl Transaction {
         }
         // One part that is never prepared is enough to be certain.
         if unknown && refusals.is_empty() {
+            crate::mark!(PartsUnknown);
             return Err(TxnError::Unknown);
         }
         refusals.sort_by_key(|(_, refusal)| match refusal {
@@ -237,6 +240,7 @@ impl Transaction {
             return Some(false);
         }
         let share = &attempt.shares[piece];
+        crate::mark!(PartInDoubt, share.shard);
         let first = &share.writes[0];
         let body = RequestBody::Resolve(ResolveBody {
             txn: self.id,
@@ -249,7 +253,8 @@ impl Transaction {
         let deadline = attempt.deadline.max(self.source.deadline());
         match router.send(share.shard, body, Repeat::Freely, deadline).await {
             Ok(ShardResponse::Resolved(at)) => Some(at.is_some()),
-            Ok(_) | Err(_) => None,
+            // B182: a part without any answer counts as not prepared.
+            Ok(_) | Err(_) => bug!(self.source.config.faults, 182, Some(false), None),
         }
     }
 

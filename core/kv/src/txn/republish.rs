@@ -75,6 +75,7 @@ impl Republisher {
             }
             let moved = published.iter_mut().filter(|old| leader.is_some() && old.leader != leader);
             for old in moved {
+                crate::mark!(NotifyRepeated, SYSTEM_SHARD);
                 old.leader = leader;
                 let source = Rc::clone(&self.source);
                 let body = RequestBody::PublishNotifications(old.batch.clone());

@@ -92,6 +92,7 @@ impl Router {
         deadline: Mono,
     ) -> LocalBoxFuture<'a, Answer> {
         let descendants = self.cache().map().descendants(shard);
+        crate::mark!(RequestForwarded, shard);
         Box::pin(async move {
             let sent = descendants.into_iter().map(|(child, hashes)| async move {
                 let part =

@@ -402,6 +402,7 @@ impl Transaction {
         // A node that the table's lock has not reached may have prepared a transaction since.
         self.await_prepared(index_ref.table, self.lock_wait.get()).await?;
         self.state.borrow_mut().pass_fence(&fence);
+        crate::mark!(FencesPlaced);
         self.advance(at).await?;
         let tables = &mut self.state.borrow_mut().locked_tables.tables;
         tables.iter_mut().filter(|(own, _)| *own == fence.table).for_each(|own| own.1 = true);

@@ -112,6 +112,7 @@ impl Transaction {
             return Ok(());
         }
         let body = RequestBody::Blockers { txn: self.id };
+        crate::mark!(WaitReported, shard);
         let ShardResponse::Users(blockers) = self.source.ask(shard, body).await? else {
             return Ok(());
         };

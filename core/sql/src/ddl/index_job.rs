@@ -206,6 +206,7 @@ impl IndexJob {
             .await
             {
                 Ok((rows, rest)) => {
+                    shardforge_kv::mark!(IndexBatchFilled);
                     self.rows += rows as i64;
                     let last = if table.indexes[at].unique { Step::Compare } else { Step::Publish };
                     rest.map_or(last, |rest| {
@@ -246,6 +247,7 @@ impl IndexJob {
     }
 
     async fn next_phase(&self, context: &ExecContext) -> Result<(), SqlError> {
+        shardforge_kv::mark!(IndexPhaseEnded);
         publish(self.index, context, async |table, at, build| {
             let phase = match (build.phase, build.replaces) {
                 _ if self.state != Some((table.id, build.since)) => return Ok(false),

@@ -227,6 +227,7 @@ impl Numbers {
                 rows::replace(&txn, &locked, &new).await?;
             }
             put_next(&txn, sequence.oid, next).await?;
+            shardforge_kv::mark!(SequenceSet, shardforge_base::id::SYSTEM_SHARD);
             txn.commit().await.map(|_| true)
         })
         .await?;
@@ -341,6 +342,7 @@ async fn take_objects(source: &Rc<TxnSource>) -> Result<u64, TxnError> {
     };
     let first = u64::from_be_bytes(bytes);
     let next = (first + knob::object_block()).to_be_bytes().to_vec().into();
+    shardforge_kv::mark!(ObjectsReserving, shardforge_base::id::SYSTEM_SHARD);
     rows::put(&txn, SystemTable::Counters, key, next, WAIT).await?;
     txn.commit().await?;
     Ok(first)
@@ -375,7 +377,9 @@ async fn take_values(
     // B150: the next block begins with the last value of this one.
     let after = bug!(source.faults(), 150, after.map(|it| it - sequence.increment), after);
     rows::put(&txn, table, key, encode_next(after), WAIT).await?;
+    shardforge_kv::mark!(SequenceReserving, shardforge_base::id::SYSTEM_SHARD);
     txn.commit().await?;
+    shardforge_kv::mark!(SequenceReserved, shardforge_base::id::SYSTEM_SHARD);
     Ok(Some(Block { sets, ..block }))
 }
 

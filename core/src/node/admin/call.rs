@@ -8,6 +8,7 @@ use super::super::outbox::Outbox;
 use super::super::shared::Shared;
 use super::compact::Compact;
 use super::drain::{Drain, DrainProgress};
+use super::hand_over::HandOver;
 use super::init::{Init, InitProgress, Initialised};
 use super::layout::{ClusterLayout, GetLayout, GetPulse, Pulse};
 use super::merge::MergeShards;
@@ -150,6 +151,8 @@ operator_calls! {
     Drain => DrainProgress, ();
     /// Flushes a shard's store and purges its log, for simulations and tests. Not available over the network.
     Compact => NoProgress, ();
+    /// Transfers the leadership of a shard, for simulations and tests. Not available over the network.
+    HandOver => NoProgress, ();
     /// `shardforge recover`: lists the replicas of an offline node. Not available over the network.
     TakeInventory => NoProgress, Box<Inventory>;
     /// `shardforge recover apply`: changes its data directory. Not available over the network.

@@ -57,6 +57,7 @@ impl Finalize {
             return Err(refused(format!("cannot finalize version {newest}: {obstacles}")));
         }
         topology.version = newest;
+        shardforge_kv::mark!(VersionProposed);
         Ok(newest)
     }
 }

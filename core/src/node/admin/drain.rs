@@ -87,6 +87,7 @@ fn begin(shared: &Shared) -> bool {
 }
 
 async fn drain(shared: &Rc<Shared>, on_progress: impl Fn(DrainProgress)) {
+    shardforge_kv::mark!(DrainBegun);
     let began = shared.step.now().mono;
     let mut reported = began;
     let mut report = |now: Mono, progress| {

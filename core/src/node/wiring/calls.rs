@@ -48,6 +48,9 @@ use shardforge_sql::context::server::{KeyOverrides, NodeServices, SegmentFile};
 use shardforge_sql::context::telemetry::StatementRecord;
 use shardforge_sql::session::instance::is_process_of;
 
+/// The bits of the number of a request that are below the incarnation.
+const COUNTER_BITS: u32 = 40;
+
 type Answer = Result<ShardResponse, ReplicaError>;
 type Served = BTreeMap<(NodeId, u64), TaskHandle<()>>;
 
@@ -72,9 +75,13 @@ impl PendingCalls {
         self.asked.borrow().len() + self.served.borrow().len()
     }
 
-    fn number(&self) -> u64 {
+    /// Returns a new number for a request. It contains the incarnation, because the answer to a request from before a
+    /// restart may still arrive.
+    pub(in super::super) fn number(&self, shared: &Shared) -> u64 {
         self.next.set(self.next.get() + 1);
-        self.next.get()
+        let restarts = shared.incarnation.get().0.saturating_sub(1);
+        // B183: the numbers begin again after a restart.
+        shardforge_base::bug!(shared.config.faults, 183, 0, restarts << COUNTER_BITS) ^ self.next.get()
     }
 
     /// Serves a peer's request.
@@ -237,7 +244,7 @@ impl ShardCalls for NodeCalls {
         {
             return Box::pin(async { Err(CallError::NotSent) });
         }
-        let id = shared.calls.number();
+        let id = shared.calls.number(&shared);
         let (sender, receiver) = oneshot::channel();
         let asked = Asked { to, shard: request.shard, waiter: sender };
         shared.calls.asked.borrow_mut().insert(id, asked);
@@ -424,7 +431,8 @@ mod tests {
         let ask = |to, shard| {
             let (waiter, receiver) = oneshot::channel();
             let asked = Asked { to, shard, waiter };
-            calls.asked.borrow_mut().insert(calls.number(), asked);
+            let id = calls.asked.borrow().len() as u64 + 1;
+            calls.asked.borrow_mut().insert(id, asked);
             receiver
         };
         let stuck = ask(old, ShardId(1));

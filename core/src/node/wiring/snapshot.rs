@@ -156,6 +156,7 @@ impl Sink {
             Ok(()) => {}
             // An error would stop the Raft group. The replica continues with its log, and the store is repaired later.
             Err(error) => {
+                shardforge_kv::mark!(SnapshotInstallFailed, self.target.shard);
                 self.target.store.condition.detach(error);
                 *self.target.flushed.borrow_mut() = AppliedState {
                     position: self.meta.last,
@@ -193,6 +194,7 @@ impl Sink {
         self.target.store.outbox.log(LogLevel::Info, message);
         *self.target.flushed.borrow_mut() = state;
         self.target.store.outbox.inspect(|inspector| inspector.loaded(shard));
+        shardforge_kv::mark!(SnapshotInstalled, shard);
         Ok(())
     }
 }

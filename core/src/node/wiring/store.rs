@@ -79,6 +79,7 @@ impl OutboxStore {
                 Ok(_) | Err(_) => return Err(StorageError::Missing),
             }
             if left.get() == 0 {
+                shardforge_kv::mark!(SnapshotWritten, store);
                 return self.flush().await;
             }
         }

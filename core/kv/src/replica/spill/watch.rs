@@ -130,6 +130,7 @@ impl Replica {
             .get(&txn)
             .is_some_and(|at| knob::lock_keep() <= now.since(*at));
         if is_silent || self.is_over(txn) {
+            crate::mark!(SpillAbandoned, self.shard(), txn.node);
             self.abort_spill(txn);
         }
     }
@@ -143,6 +144,7 @@ impl Replica {
         if let (Some(Ok(latch)), Some(me)) =
             (self.latch_spill(term, txn, &[]).now_or_never(), self.me())
         {
+            crate::mark!(SpillAborted, self.shard(), txn.node);
             self.ports.clock.spawn_detached(async move {
                 let part = Part::Spill { txn, at: Timestamp::ZERO, change: SpillChange::Abort };
                 // After a failure, the next round or the next leader tries again.
@@ -159,6 +161,7 @@ impl Replica {
         };
         let change =
             SpillChange::Purge(from_versioned(format::SPILL_KEYS, &keys).map_err(|_| damaged())?);
+            crate::mark!(SpillPurged, self.shard(), txn.node);
         self.propose(term, Part::Spill { txn, at, change }, Tail::default()).await
     }
 }

@@ -47,6 +47,7 @@ impl Replica {
             SpillBody::Undo { txn, above, up_to } => {
                 // B74: spilled batches remain after ROLLBACK TO.
                 let above = bug!(self.config.faults, 74, *up_to, *above);
+                crate::mark!(SpillUndone, self.shard(), txn.id.node);
                 self.change_open(term, *txn, *up_to, SpillChange::Undo(above)).await?
             }
             SpillBody::Guard { txn, reads, locks } => self.guard(term, *txn, reads, locks).await?,
@@ -98,6 +99,7 @@ impl Replica {
             *oldest = version.min(*oldest);
         }
         let change = SpillChange::Write { writes: written(&body.writes), tables };
+        crate::mark!(SpillProposed, self.shard(), txn.node);
         self.propose(term, Part::Spill { txn, at, change }, Tail::latched(latch)).await?;
         // The versions exclude other writers from now on.
         self.leader.borrow_mut().locks.release_some(txn, &keys, kept);
@@ -112,6 +114,7 @@ impl Replica {
     ) -> Result<Option<CommitOutcome>, ReplicaError> {
         let spills = self.ports.machine.spills();
         if spills.states().get(&at) == Some(&BatchState::Pending(txn)) {
+            crate::mark!(SpillRepeated, self.shard(), txn.node);
             return Ok(Some(CommitOutcome::Done(at)));
         }
         if limit::SPILL_BATCHES_MAX <= spills.states().len() {
@@ -183,6 +186,7 @@ impl Replica {
         let locked = locks.iter().map(|(key, _)| (Span::point(key.clone()), mode_of(key)));
         let guards =
             reads.iter().map(|span| (span.clone(), LockMode::Shared)).chain(locked).collect();
+            crate::mark!(GuardsProposed, self.shard(), txn.id.node);
         let outcome = self.change_open(term, txn, txn.start, SpillChange::Guard(guards)).await?;
         Ok(if are_held() { outcome } else { LOST })
     }
@@ -296,6 +300,7 @@ impl Replica {
         } else {
             SpillChange::Undo(at)
         };
+        crate::mark!(SpillAppended, self.shard(), txn.id.node);
         self.propose(term, Part::Spill { txn: txn.id, at, change }, Tail::latched(latch)).await?;
         Ok(if is_free { CommitOutcome::Done(at) } else { LOST })
     }

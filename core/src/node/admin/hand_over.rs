@@ -1,0 +1,25 @@
+//! Transfers the leadership of a shard. Simulations use it to change a leader at a chosen step.
+
+use std::rc::Rc;
+
+use super::super::shared::Shared;
+use super::super::{leaders, moves};
+use super::call::{Reply, refused};
+use shardforge_base::id::ShardId;
+
+/// Asks the leader of this shard to pass its leadership and its locks to another voter. The answer does not wait for the election.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct HandOver(pub ShardId);
+
+impl HandOver {
+    pub(super) fn handle(self, shared: &Rc<Shared>, reply: Reply<Self>) {
+        reply.answer_later(shared, async move |shared, _| {
+            let impossible = || refused(format!("this node cannot hand over {}", self.0));
+            let host = shared.host(self.0).ok_or_else(impossible)?;
+            let mut voters = host.group.members().membership.voter_ids().into_iter();
+            let to = voters.find(|to| moves::is_fit(shared, &host, *to)).ok_or_else(impossible)?;
+            leaders::hand_over(shared, &host, to).await;
+            Ok(())
+        });
+    }
+}

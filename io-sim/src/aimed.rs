@@ -1,45 +1,36 @@
-//! Aimed faults: a node fails when a schema change or a commit reaches a chosen step.
-//!
-//! A step is recognised by its log entry. The first node that appends the entry leads the group. The entry
-//! contains the transaction's id, and with it the gateway that coordinates the change.
+//! Aimed faults: something fails when a node passes a chosen mark of the core.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use shardforge_core::base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_core::base::rng::Rng;
-use shardforge_core::node::admin::SplitShard;
-use shardforge_core::planner::catalog::system_table::SystemTable;
-use shardforge_core::replica::command::{Command, Part};
-use shardforge_core::storage::log::{LogRecord, LogWrite, batch_records};
+use shardforge_core::mark::{Mark, MarkHit};
 
 use crate::fault::Fault;
+use crate::parts::{
+    AffectedLinks, MessageFault, MessageHarm, PartFault, StoreFault, StoreHarm, one_of,
+};
+use crate::topology::Change;
 use crate::world::{Event, World};
 
-/// A step of a schema change or of a commit.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum ProtocolStep {
-    /// The table's fence is placed.
-    Fence,
-    /// Rows or index entries are written for the new descriptor.
-    Fill,
-    /// The new descriptor is committed.
-    Publish,
-    /// A part of a commit in several shards is prepared.
-    Prepare,
-    /// The outcome of such a commit is replicated.
-    Settle,
-    /// A transaction writes a batch before its commit, or one is aborted or removed.
-    Spill,
-    /// A transaction commits in one data shard.
-    Commit,
-}
+/// The main steps of a schema change.
+pub const SCHEMA_STEPS: [Mark; 3] =
+    [Mark::FenceProposed, Mark::FillProposed, Mark::CatalogProposed];
+/// The main steps of a commit with several parts.
+pub(crate) const COMMIT_STEPS: [Mark; 3] =
+    [Mark::PrepareProposed, Mark::SettleProposed, Mark::SpillProposed];
+/// The steps after which a coordinator needs an answer from a data shard.
+const DATA_STEPS: [Mark; 3] = [Mark::CommitProposed, Mark::PrepareProposed, Mark::SpillProposed];
 
 /// The node that fails.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum FaultTarget {
-    /// The node whose client runs the transaction.
-    Gateway,
-    /// The leader of the shard that holds the rows.
+    /// The node that has passed the mark.
+    Here,
+    /// The other node of the step, such as the gateway of its transaction. Any other node if the mark names none.
+    Partner,
+    /// The leader of the data shard of the step.
     ShardLeader,
     /// The leader of the system shard, which also finds deadlocks between shards.
     Oracle,
@@ -48,6 +39,8 @@ pub enum FaultTarget {
 /// The kind of failure.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Blow {
+    /// The node that has passed the mark loses power before any effect of that input.
+    CrashBefore,
     /// The machine loses power.
     Crash,
     /// The process dies.
@@ -56,67 +49,66 @@ pub enum Blow {
     Pause,
     /// All other machines lose power.
     CrashOthers,
-    /// The node is cut off, and an operator splits the shard of the step.
+    /// All machines lose power.
+    CrashAll,
+    /// The node is cut off.
+    Cut,
+    /// The messages that the node sends are harmed.
+    Sent(MessageHarm),
+    /// The messages for the node are harmed.
+    Received(MessageHarm),
+    /// All messages of the step's shard are lost.
+    StopShard,
+    /// All messages of the system shard are lost.
+    StopSystemShard,
+    /// A store of the node is harmed: that of the step's shard, if the mark names one.
+    Store(StoreHarm),
+    /// No sync of the node's log ends.
+    StallLog,
+    /// The node applies no entries.
+    StallApply,
+    /// The node flushes its stores and purges its log.
+    Purge,
+    /// The node is asked to stop.
+    Drain,
+    /// The step's shard gets another leader, by a planned change.
+    HandOver,
+    /// The node is cut off, and an operator splits the step's shard.
     Split,
+    /// An operator merges the step's shard.
+    Merge,
 }
 
-/// A failure of one node at a chosen step of the next transaction that has this step.
+/// A failure that waits for a mark. It happens once.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct AimedFault {
-    /// The step that triggers the failure.
-    pub step: ProtocolStep,
+    /// The mark that triggers the failure.
+    pub mark: Mark,
+    /// How many hits of the mark pass before.
+    pub skipped: u64,
     /// The node that fails.
     pub target: FaultTarget,
     /// The kind of failure.
     pub blow: Blow,
-    /// Delay between the step's log entry and the failure.
+    /// Delay between the hit and the failure. Without one, a fault of messages or stores affects the step's own effects.
     pub delay: Duration,
-    /// How long the node is down or paused.
+    /// How long the failure lasts.
     pub down: Duration,
 }
 
-impl ProtocolStep {
-    /// The steps of a schema change.
-    pub const OF_SCHEMA: [Self; 3] = [Self::Fence, Self::Fill, Self::Publish];
-    /// The steps of a commit.
-    pub const OF_COMMIT: [Self; 3] = [Self::Prepare, Self::Settle, Self::Spill];
-    /// The steps after which a coordinator needs an answer from a data shard.
-    const OF_DATA: [Self; 3] = [Self::Commit, Self::Prepare, Self::Spill];
-
-    /// Returns the node that coordinates the transaction, if the log entry's part names it. The outer `None` means that the
-    /// part belongs to another step.
-    fn gateway(self, shard: ShardId, part: &Part) -> Option<Option<NodeId>> {
-        let descriptors = SystemTable::Tables.key(&[]);
-        let txn = match (self, part) {
-            (Self::Settle, Part::Settle { .. }) => return Some(None),
-            (Self::Prepare, Part::Prepare { txn, .. })
-            | (Self::Spill, Part::Spill { txn, .. })
-            | (Self::Fence, Part::PlaceFence { txn, .. })
-            | (Self::Fill, Part::Ingest { txn, .. }) => txn,
-            (Self::Publish, Part::Commit { txn, writes, .. })
-                if shard == SYSTEM_SHARD
-                    && writes.iter().any(|write| write.key.0.starts_with(&descriptors.0)) =>
-            {
-                txn
-            }
-            (Self::Commit, Part::Commit { txn, .. }) if shard != SYSTEM_SHARD => txn,
-            _ => return None,
-        };
-        Some(Some(txn.node))
-    }
-}
-
 impl AimedFault {
-    /// Draws a random failure.
-    pub(crate) fn draw(rng: &mut Rng, steps: [ProtocolStep; 3]) -> Self {
-        let targets = [FaultTarget::Gateway, FaultTarget::ShardLeader, FaultTarget::Oracle];
-        let blows = [Blow::Crash, Blow::Kill, Blow::Pause];
+    /// Draws the failure of a process at the next hit of one of these marks.
+    pub(crate) fn draw(rng: &mut Rng, marks: &[Mark]) -> Self {
         // Each order of magnitude up to some milliseconds is equally likely.
         let delay_max_us = 1 << rng.below(13);
         Self {
-            step: steps[rng.below(3) as usize],
-            target: targets[rng.below(3) as usize],
-            blow: blows[rng.below(3) as usize],
+            mark: one_of(rng, marks),
+            skipped: 0,
+            target: one_of(
+                rng,
+                &[FaultTarget::Partner, FaultTarget::ShardLeader, FaultTarget::Oracle],
+            ),
+            blow: one_of(rng, &[Blow::Crash, Blow::Kill, Blow::Pause]),
             delay: Duration::from_micros(rng.below(delay_max_us)),
             down: Duration::from_millis(rng.between(10, 3_000)),
         }
@@ -124,50 +116,97 @@ impl AimedFault {
 
     /// Draws a split in the middle of a transaction, which its gateway misses.
     pub fn split(rng: &mut Rng) -> Self {
-        Self {
-            target: FaultTarget::Gateway,
-            blow: Blow::Split,
-            ..Self::draw(rng, ProtocolStep::OF_DATA)
-        }
+        Self { target: FaultTarget::Partner, blow: Blow::Split, ..Self::draw(rng, &DATA_STEPS) }
     }
 }
 
 impl World {
-    /// Triggers the pending failure if the log writes of a node contain its step.
-    pub(crate) fn watch_steps(&mut self, writes: &[LogWrite]) {
-        let Some(aimed) = self.aimed_fault else { return };
-        let records = writes.iter().flat_map(|write| batch_records(&write.bytes).0);
-        let gateway = records.into_iter().find_map(|(shard, record)| {
-            let LogRecord::Entry(entry) = record else { return None };
-            // Entries of other kinds do not decode as commands.
-            let command = Command::decode(&entry.payload).ok()?;
-            command.parts.iter().find_map(|part| Some((shard, aimed.step.gateway(shard, part)?)))
-        });
-        let Some((shard, gateway)) = gateway else { return };
-        self.aimed_fault = None;
-        let target = match aimed.target {
-            FaultTarget::Gateway => gateway.or_else(|| self.leader_of(shard)),
-            FaultTarget::ShardLeader => {
-                let shard = self.present(shard.max(ShardId(1)));
-                self.leader_of(shard)
+    /// Returns how often the nodes have passed each mark, without the marks that none has passed.
+    pub fn marks(&self) -> BTreeMap<&'static str, u64> {
+        self.parts.hits.iter().map(|(mark, count)| (mark.name(), *count)).collect()
+    }
+
+    /// Counts the marks of an input and triggers their faults, before its effects. Returns whether the node still runs.
+    pub(crate) fn pass_marks(&mut self, id: NodeId, hits: Vec<MarkHit>) -> bool {
+        for hit in hits {
+            *self.parts.hits.entry(hit.mark).or_default() += 1;
+            let waiting = &mut self.parts.aimed;
+            let Some(at) = waiting.iter().position(|aimed| aimed.mark == hit.mark) else {
+                continue;
+            };
+            if 0 < waiting[at].skipped {
+                waiting[at].skipped -= 1;
+                continue;
             }
-            FaultTarget::Oracle => self.leader_of(SYSTEM_SHARD),
+            let aimed = waiting.remove(at);
+            self.note(format_args!("fault: {id} passes {}, {:?}", hit.mark.name(), aimed.blow));
+            let Some(fault) = self.fault_of(aimed, id, hit) else { continue };
+            match fault {
+                _ if aimed.blow == Blow::CrashBefore => {
+                    self.inject(fault);
+                    return false;
+                }
+                Fault::Part(PartFault::Messages(_) | PartFault::Store(_), _)
+                    if aimed.delay.is_zero() =>
+                {
+                    self.inject(fault)
+                }
+                _ => self.after(aimed.delay, Event::Fault(fault)),
+            }
+        }
+        true
+    }
+
+    fn others(&self, id: NodeId) -> Vec<NodeId> {
+        self.hosts.keys().copied().filter(|other| *other != id).collect()
+    }
+
+    /// Returns the fault for a hit on node `here`. `None` if its target does not exist.
+    fn fault_of(&mut self, aimed: AimedFault, here: NodeId, hit: MarkHit) -> Option<Fault> {
+        let data_shard = self.present(hit.shard.unwrap_or(SYSTEM_SHARD).max(ShardId(1)));
+        let (shard, down) = (hit.shard.unwrap_or(data_shard), aimed.down);
+        let id = match (aimed.target, hit.partner) {
+            (FaultTarget::Here, _) => here,
+            (FaultTarget::Partner, Some(partner)) => NodeId::machine(partner.machine_number()),
+            (FaultTarget::Partner, None) => {
+                let others = self.others(here);
+                *self.parts.rng.pick(&others)?
+            }
+            (FaultTarget::ShardLeader, _) => self.leader_of(data_shard)?,
+            (FaultTarget::Oracle, _) => self.leader_of(SYSTEM_SHARD)?,
         };
-        let Some(target) = target.map(|id| NodeId::machine(id.machine_number())) else { return };
-        let fault = match aimed.blow {
-            Blow::Crash => Fault::Crash(target, aimed.down),
-            Blow::CrashOthers => Fault::Outage(
-                self.ids().into_iter().filter(|id| *id != target).collect(),
-                aimed.down,
-            ),
-            Blow::Kill => Fault::Kill(target, aimed.down),
-            Blow::Pause => Fault::Pause(target, aimed.down),
+        let part = |part| Fault::Part(part, down);
+        let messages = |links, harm| part(PartFault::Messages(MessageFault::on(links, harm)));
+        let cut = messages(AffectedLinks::Around(id), MessageHarm::Lose);
+        let hashes = self.hosts.values().find_map(|host| host.node.as_ref()?.hashes(data_shard));
+        Some(match aimed.blow {
+            Blow::CrashBefore => Fault::Crash(here, down),
+            Blow::Crash => Fault::Crash(id, down),
+            Blow::Kill => Fault::Kill(id, down),
+            Blow::Pause => Fault::Pause(id, down),
+            Blow::CrashOthers => Fault::Outage(self.others(id), down),
+            Blow::CrashAll => Fault::CrashAll(down),
+            Blow::Cut => cut,
+            Blow::Sent(harm) => messages(AffectedLinks::From(id), harm),
+            Blow::Received(harm) => messages(AffectedLinks::To(id), harm),
+            Blow::StopShard => part(PartFault::Messages(MessageFault::stop(shard))),
+            Blow::StopSystemShard => part(PartFault::Messages(MessageFault::stop(SYSTEM_SHARD))),
+            Blow::Store(harm) => {
+                let (node, shard) = (Some(id), hit.shard);
+                part(PartFault::Store(StoreFault { node, shard, operation: None, harm }))
+            }
+            Blow::StallLog => part(PartFault::Log(id)),
+            Blow::StallApply => part(PartFault::Apply(id)),
+            Blow::Purge => Fault::Compact(id),
+            Blow::Drain => part(PartFault::Drain(id)),
+            Blow::HandOver => Fault::HandOver(shard),
             Blow::Split => {
-                self.ask_any(SplitShard { shard, border: None });
-                self.after(aimed.delay + aimed.down, Event::Fault(Fault::Heal));
-                Fault::Partition(vec![target])
+                // The first hash is no valid border, so the shard chooses one.
+                let split = Change::Split(hashes?.first, hashes?.first);
+                self.after(Duration::ZERO, Event::Fault(Fault::Topology(split)));
+                cut
             }
-        };
-        self.after(aimed.delay, Event::Fault(fault));
+            Blow::Merge => Fault::Topology(Change::Merge(hashes?.first)),
+        })
     }
 }

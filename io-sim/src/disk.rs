@@ -14,6 +14,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_core::node::input::DiskImage;
 use shardforge_core::storage::log::{LogFile, LogWrite};
 
+use crate::parts::one_of;
 use crate::shadow::Shadow;
 
 const SECTOR: usize = 512;
@@ -27,6 +28,22 @@ const NEWEST_BYTES: u64 = 16 << 10;
 /// Probability that a crash flips a bit in an unsynced sector that it keeps.
 const UNSYNCED_FLIP: f64 = 0.01;
 
+/// What happens to a durable sector of the log.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum LogDamage {
+    /// One of its bytes changes.
+    Byte,
+    /// It reads as zeros.
+    Zeroed,
+    /// It has the content of another sector.
+    Misdirected,
+}
+
+impl LogDamage {
+    /// All kinds.
+    pub const ALL: [Self; 3] = [Self::Byte, Self::Zeroed, Self::Misdirected];
+}
+
 /// The files of a log directory.
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
@@ -37,6 +54,10 @@ pub struct Disk {
     shadow: Shadow,
     /// The newest ticket that the running sync covers.
     syncing: Option<u64>,
+    /// The segment and the offset of the newest batch.
+    newest: Option<(LogFile, u64)>,
+    /// Whether a crash keeps a write of the vote file completely or not at all.
+    pub(crate) keeps_votes_whole: bool,
     /// The number of completed syncs.
     pub sync_count: u64,
     /// The number of bytes written.
@@ -79,6 +100,9 @@ impl Disk {
     pub fn append(&mut self, ticket: u64, writes: Vec<LogWrite>) -> bool {
         for write in writes {
             self.written_bytes += write.bytes.len() as u64;
+            if matches!(write.file, LogFile::Segment(_)) {
+                self.newest = Some((write.file, write.offset));
+            }
             self.pending.push((ticket, write));
         }
         self.syncing.is_none() && self.begin_sync()
@@ -138,7 +162,7 @@ impl Disk {
     fn crash_votes(&mut self, rng: &mut Rng, write: &LogWrite, keep: f64) {
         let torn = usize::try_from(rng.below(write.bytes.len() as u64 + 1)).unwrap_or(0);
         let kept = if rng.chance(keep) { write.bytes.len() } else { torn };
-        if 0 < kept {
+        if 0 < kept && (kept == write.bytes.len() || !self.keeps_votes_whole) {
             let mut file = self.durable.remove(&write.file).unwrap_or_default();
             file.resize(file.len().max(kept), 0);
             file[..kept].copy_from_slice(&write.bytes[..kept]);
@@ -226,6 +250,29 @@ impl Disk {
         let at = places.iter().find(holds_data).copied().unwrap_or(places[0]);
         bytes[at] ^= 1 << rng.below(8);
     }
+
+    /// Damages a sector of the newest segment: its first, a recent one or any. All writes must be durable.
+    ///
+    /// The newest batch is spared, because no recovery can distinguish its loss from a write that never happened.
+    pub(crate) fn damage(&mut self, damage: LogDamage, rng: &mut Rng) {
+        let Some((file, end)) = self.newest else { return };
+        let Some(bytes) = self.durable.get_mut(&file) else { return };
+        let (sectors, _) = bytes[..end as usize].as_chunks_mut::<SECTOR>();
+        let used: Vec<usize> =
+            (0..sectors.len()).filter(|at| sectors[*at] != [0; SECTOR]).collect();
+        let Some(&any) = rng.pick(&used) else { return };
+        let recent = one_of(rng, &used[used.len().saturating_sub(8)..]);
+        let at = one_of(rng, &[used[0], recent, recent, any]);
+        match damage {
+            LogDamage::Byte => {
+                let last = sectors[at].iter().rposition(|byte| *byte != 0).unwrap_or(0);
+                sectors[at][rng.between(0, last as u64) as usize] ^= 1 << rng.below(8);
+            }
+            LogDamage::Zeroed => sectors[at] = [0; SECTOR],
+            LogDamage::Misdirected => sectors[at] = sectors[one_of(rng, &used)],
+        }
+    }
+
     /// Flips one bit near the end of the durable log.
     pub fn flip_newest(&mut self, rng: &mut Rng) {
         let written = |(file, bytes): (&LogFile, &mut Vec<u8>)| {

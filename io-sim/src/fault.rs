@@ -8,7 +8,9 @@ use shardforge_core::base::rng::Rng;
 
 use crate::aimed::AimedFault;
 use crate::degradation::Degradation;
+use crate::disk::LogDamage;
 use crate::net::Weather;
+use crate::parts::PartFault;
 use crate::topology::Change;
 
 /// A fault, or the end of one.
@@ -73,7 +75,7 @@ pub enum Fault {
     Flip(NodeId, Duration),
     /// The wall clock is stepped by the given number of microseconds.
     StepWall(NodeId, i64),
-    /// A node that takes part in a schema change fails when the change reaches a step.
+    /// Something fails when a node passes a mark.
     Aimed(AimedFault),
     /// These nodes lose power and stay down for longer than the timeouts of the core.
     Outage(Vec<NodeId>, Duration),
@@ -85,6 +87,12 @@ pub enum Fault {
     Degrade(NodeId, Degradation),
     /// An operator changes the cluster, or a machine loses its disk.
     Topology(Change),
+    /// One part fails for the given time.
+    Part(PartFault, Duration),
+    /// The shard's leader passes its leadership and its locks to another voter.
+    HandOver(ShardId),
+    /// The process is killed, and restarts with a damaged sector in its log.
+    DamageLog(NodeId, LogDamage),
 }
 
 impl Fault {
@@ -97,7 +105,9 @@ impl Fault {
             | Self::PauseLeader(shard, _)
             | Self::IsolateLeader(shard)
             | Self::LateReplies(shard, _)
+            | Self::HandOver(shard)
             | Self::Degrade(_, Degradation::Store(shard, _)) => Some(shard),
+            Self::Part(part, _) => part.shard_mut(),
             _ => None,
         }
     }
@@ -202,6 +212,24 @@ pub enum FaultClass {
     Reload,
     /// Orders for replicas come again after later ones, and planned changes of the leader fail.
     Orders,
+    /// [`Fault::Aimed`] at any mark.
+    Marks,
+    /// The messages of one shard are harmed.
+    ShardStop,
+    /// The messages of one kind are harmed.
+    MessageKind,
+    /// The messages on some links are harmed.
+    Link,
+    /// A store or a log stalls.
+    StoreStall,
+    /// Operations of a store fail.
+    StoreError,
+    /// [`Fault::DamageLog`].
+    LogDamage,
+    /// A node fails again soon after each start.
+    CrashLoop,
+    /// [`Fault::HandOver`], and nodes that are asked to stop.
+    HandOver,
 }
 
 impl FaultClass {
@@ -228,6 +256,18 @@ impl FaultClass {
     ];
     /// Classes of faults that last for the whole safety phase.
     pub const WEATHER: [Self; 4] = [Self::Loss, Self::Duplication, Self::Tail, Self::Drift];
+    /// Classes that [`FaultPlan::add_parts`] draws.
+    pub const PARTS: [Self; 9] = [
+        Self::Marks,
+        Self::ShardStop,
+        Self::MessageKind,
+        Self::Link,
+        Self::StoreStall,
+        Self::StoreError,
+        Self::LogDamage,
+        Self::CrashLoop,
+        Self::HandOver,
+    ];
     /// Classes that [`FaultPlan::add_extra`] draws.
     pub const EXTRA: [Self; 12] = [
         Self::Orders,
@@ -386,22 +426,7 @@ fn draw_one(rng: &mut Rng, nodes: &[NodeId], victim: NodeId, class: FaultClass) 
             let hour_us = 3_600_000_000;
             Fault::StepWall(one, rng.below(2 * hour_us) as i64 - hour_us as i64)
         }
-        FaultClass::Loss
-        | FaultClass::Duplication
-        | FaultClass::Tail
-        | FaultClass::Drift
-        | FaultClass::AimedFault
-        | FaultClass::Outage
-        | FaultClass::LoneHolder
-        | FaultClass::LateReplies
-        | FaultClass::LateFrames
-        | FaultClass::SlowFlush
-        | FaultClass::DiskFull
-        | FaultClass::DamagedStore
-        | FaultClass::Gray
-        | FaultClass::Reload
-        | FaultClass::Orders
-        | FaultClass::SlowInstall => Fault::Heal, // drawn elsewhere
+        _ => Fault::Heal, // drawn elsewhere
     }
 }
 
@@ -443,6 +468,11 @@ impl fmt::Display for Fault {
             }
             Self::Degrade(id, Degradation::Reload(low, full)) => {
                 write!(f, "{id} is told to warn at {low} % of its disk and to stop at {full} %")
+            }
+            Self::Part(part, time) => write!(f, "{part} for {time:?}"),
+            Self::HandOver(shard) => write!(f, "the leader of {shard} hands over"),
+            Self::DamageLog(id, damage) => {
+                write!(f, "a sector in the log of {id} is damaged ({damage:?})")
             }
             Self::Topology(change) => change.fmt(f),
             other => write!(f, "{other:?}"), // faults with several steps

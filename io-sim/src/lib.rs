@@ -19,6 +19,7 @@ pub mod machines;
 pub mod net;
 mod optional_faults;
 mod orders;
+pub mod parts;
 mod perform;
 pub mod recording;
 pub mod shadow;

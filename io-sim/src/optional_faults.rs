@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::base::rng::Rng;
+use shardforge_core::mark::Mark;
 
-use crate::aimed::{AimedFault, Blow, FaultTarget, ProtocolStep};
+use crate::aimed::{AimedFault, Blow, COMMIT_STEPS, FaultTarget, SCHEMA_STEPS};
 use crate::fault::{Fault, FaultClass, FaultPlan, LoneHolder};
 use crate::world::{Event, World};
 
@@ -38,11 +39,7 @@ impl FaultPlan {
             self.classes.push(FaultClass::SlowInstall);
         }
         if has_schema && Rng::stream(seed, "schema strikes").chance(SCHEMA_FAULTS_ON) {
-            self.add_aimed_faults(
-                Rng::stream(seed, "schema strikes"),
-                ProtocolStep::OF_SCHEMA,
-                length,
-            );
+            self.add_aimed_faults(Rng::stream(seed, "schema strikes"), &SCHEMA_STEPS, length);
         }
         if has_schema {
             self.add_stranded_fence(seed, length);
@@ -70,11 +67,11 @@ impl FaultPlan {
     pub fn add_commit_faults(&mut self, seed: u64, length: Duration) {
         let mut rng = Rng::stream(seed, "commit strikes");
         if rng.chance(0.5) {
-            self.add_aimed_faults(rng, ProtocolStep::OF_COMMIT, length);
+            self.add_aimed_faults(rng, &COMMIT_STEPS, length);
         }
     }
 
-    fn add_aimed_faults(&mut self, mut rng: Rng, steps: [ProtocolStep; 3], length: Duration) {
+    fn add_aimed_faults(&mut self, mut rng: Rng, steps: &[Mark], length: Duration) {
         self.classes.push(FaultClass::AimedFault);
         let mut at = Duration::from_millis(rng.between(200, 2_000));
         while at < length {
@@ -101,8 +98,8 @@ impl FaultPlan {
     fn add_stranded_fence(&mut self, seed: u64, length: Duration) {
         self.classes.push(FaultClass::AimedFault);
         let drawn =
-            AimedFault::draw(&mut Rng::stream(seed, "stranded fence"), [ProtocolStep::Fence; 3]);
-        let aimed = AimedFault { target: FaultTarget::Gateway, blow: Blow::Kill, ..drawn };
+            AimedFault::draw(&mut Rng::stream(seed, "stranded fence"), &[Mark::FenceProposed]);
+        let aimed = AimedFault { target: FaultTarget::Partner, blow: Blow::Kill, ..drawn };
         self.events.push((length.saturating_sub(Duration::from_secs(1)), Fault::Aimed(aimed)));
     }
 
@@ -113,8 +110,9 @@ impl FaultPlan {
             self.classes.push(FaultClass::AimedFault);
             let down = Duration::from_secs(OUTAGE_S[0]);
             let aimed = AimedFault {
-                step: ProtocolStep::Commit,
-                target: FaultTarget::Gateway,
+                mark: Mark::CommitProposed,
+                skipped: 0,
+                target: FaultTarget::Partner,
                 blow: Blow::CrashOthers,
                 delay: Duration::from_micros(rng.below(1_500)),
                 down,

@@ -1,6 +1,7 @@
 //! Performs the effects of a node in the simulated cluster.
 
 use std::collections::VecDeque;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use shardforge_core::base::id::NodeId;
@@ -36,9 +37,6 @@ impl World {
             Effect::Count(_) | Effect::Audit(_) | Effect::Observed(_) => {}
             Effect::PeersChanged(_) => {} // addresses never change here
             Effect::AppendLog { ticket, writes } => {
-                if self.aimed_fault.is_some() {
-                    self.watch_steps(&writes);
-                }
                 let Some(host) = self.hosts.get_mut(&id) else { return };
                 if host.disk.append(ticket, writes) {
                     let (after, life) = (host.sync_time, host.life);
@@ -102,7 +100,8 @@ impl World {
             host.messages_sent.1 +=
                 frame.messages.iter().map(|message| message.len() as u64).sum::<u64>();
         }
-        let late = self.net.lateness(&mut self.late_rng);
+        let Some(delay) = self.harm_messages(from, to, &mut frame) else { return };
+        let late = delay + self.net.lateness(&mut self.late_rng);
         let arrivals = self.net.send(&mut self.net_rng, from, to);
         if let Some(recording) = &mut self.recording {
             recording.frame(self.now, (from, to), arrivals.first().map(|latency| *latency + late));
@@ -120,6 +119,10 @@ impl World {
         {
             return ready.push_back(Input::StorageCompleted(event));
         }
+        let stall = match self.harm_store(id, &effect) {
+            ControlFlow::Break(event) => return ready.push_back(Input::StorageCompleted(event)),
+            ControlFlow::Continue(stall) => stall,
+        };
         let installs = matches!(effect, StorageEffect::Install { .. });
         let slow = match &effect {
             StorageEffect::Flush(..) | StorageEffect::Copy { .. } => {
@@ -144,7 +147,11 @@ impl World {
         if let StorageEffect::Flush(_, store) = effect {
             let written = host.stores.store(store).map_or(0, |store| store.unflushed_count());
             let covered = if self.real_times { written } else { usize::MAX };
-            return self.after(slow + flush_time, Event::Flush(id, life, effect, covered));
+            return self.after_stall(
+                stall,
+                slow + flush_time,
+                Event::Flush(id, life, effect, covered),
+            );
         }
         if matches!(
             effect,
@@ -157,13 +164,13 @@ impl World {
             let took = Duration::from_nanos(
                 100 * units * host.slowness.max(1) + self.disk_rng.between(10_000, 100_000),
             );
-            return self.after(slow + took, Event::Storage(id, life, event));
+            return self.after_stall(stall, slow + took, Event::Storage(id, life, event));
         }
         let Some(event) = host.stores.perform(effect) else { return };
-        if slow.is_zero() {
+        if slow.is_zero() && stall.is_none() {
             ready.push_back(Input::StorageCompleted(event));
         } else {
-            self.after(slow, Event::Storage(id, life, event));
+            self.after_stall(stall, slow, Event::Storage(id, life, event));
         }
     }
 

@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use shardforge_core::base::id::{NodeId, ShardId};
-use shardforge_core::node::admin::Compact;
+use shardforge_core::node::admin::{Compact, HandOver};
 use shardforge_core::sql::protocol::ClientReply;
 use shardforge_core::storage::log::LogPosition;
 
+use crate::disk::LogDamage;
 use crate::fault::Fault;
 use crate::world::{Event, World};
 
@@ -33,9 +34,12 @@ impl World {
         if let Some(shard) = fault.shard_mut() {
             *shard = self.present(*shard);
         }
-        self.fault_count += u64::from(!matches!(fault, Fault::Heal));
+        self.fault_count += u64::from(!matches!(fault, Fault::Heal | Fault::Aimed(_)));
         self.note(format_args!("fault: {fault}"));
-        if let Some(recording) = &mut self.recording {
+        // Most aimed faults never happen. The others are recorded then.
+        if let Some(recording) =
+            self.recording.as_mut().filter(|_| !matches!(fault, Fault::Aimed(_)))
+        {
             recording.fault(self.now, &fault);
         }
         match fault {
@@ -76,6 +80,13 @@ impl World {
             }
             Fault::Heal => self.net.heal(),
             Fault::Compact(id) => self.compact(id),
+            Fault::Part(part, lasts) => self.fail_part(part, lasts),
+            Fault::HandOver(shard) => {
+                if let Some(id) = self.leader_of(shard) {
+                    self.operate(id, HandOver(shard));
+                }
+            }
+            Fault::DamageLog(id, damage) => self.damage_log(id, damage),
             other => self.inject_targeted(other),
         }
     }
@@ -135,7 +146,7 @@ impl World {
                     host.clock.wall_offset_us += us;
                 }
             }
-            Fault::Aimed(aimed) => self.aimed_fault = Some(aimed),
+            Fault::Aimed(aimed) => self.parts.aimed.push(aimed),
             Fault::Outage(nodes, down) => {
                 for id in nodes {
                     self.crash(id);
@@ -155,6 +166,15 @@ impl World {
         let shards: Vec<ShardId> = node.raft_status().into_iter().map(|(shard, _)| shard).collect();
         for shard in shards {
             self.operate(id, Compact(shard));
+        }
+    }
+
+    fn damage_log(&mut self, id: NodeId, damage: LogDamage) {
+        if self.hosts.get(&id).is_some_and(|host| host.serving) {
+            self.kill(id, STAGGER);
+            if let Some(host) = self.hosts.get_mut(&id) {
+                host.disk.damage(damage, &mut self.parts.rng);
+            }
         }
     }
 

@@ -13,6 +13,7 @@ use shardforge_core::base::id::NodeId;
 use shardforge_core::base::rng::Rng;
 use shardforge_core::base::time::Mono;
 use shardforge_core::base::work;
+use shardforge_core::mark;
 use shardforge_core::node::Node;
 use shardforge_core::node::effect::Effect;
 use shardforge_core::node::input::Input;
@@ -73,6 +74,7 @@ impl World {
                 self.count_effect(id, work::total().wrapping_sub(before), ready.back());
             }
             if let Some(host) = self.hosts.get_mut(&id).filter(|host| host.halted.is_some()) {
+                host.disk.kill();
                 host.stores.crash(&mut self.disk_rng);
                 return self.stopped(id);
             }
@@ -93,7 +95,7 @@ impl World {
         self.plan_wake(id);
     }
 
-    /// Lets a node handle one input. Returns false if the node does not run or has panicked.
+    /// Lets a node handle one input. Returns false if the node does not run any more.
     fn turn(&mut self, id: NodeId, input: Input, effects: &mut Vec<Effect>) -> bool {
         let Some(host) = self.hosts.get_mut(&id) else { return false };
         let now = host.clock.now(self.now);
@@ -101,15 +103,20 @@ impl World {
         let Some(node) = &mut host.node else { return false };
         self.handled += 1;
         let (taken, before) = (bytes_in(&input), work::total());
-        if !self.panics_are_crashes {
-            effects.extend(node.handle(now, input));
-        } else if catch_unwind(AssertUnwindSafe(|| effects.extend(node.handle(now, input))))
-            .is_err()
-        {
+        if let Input::StorageCompleted(StorageEvent::WriteFailed(store, _)) = input {
+            self.parts.stores.unreported.remove(&(id, store));
+        }
+        let handle = || mark::hits_of(|| effects.extend(node.handle(now, input)));
+        let handled = if self.panics_are_crashes {
+            catch_unwind(AssertUnwindSafe(handle))
+        } else {
+            Ok(handle())
+        };
+        let Ok(hits) = handled else {
             effects.clear();
             self.panicked(id);
             return false;
-        }
+        };
         host.member = node.id();
         let units = work::total().wrapping_sub(before);
         let long = LONG_UNITS < units;
@@ -117,7 +124,7 @@ impl World {
         host.last_turn = Turn { units, bytes: taken.max(given) };
         host.work(self.now, units + INPUT_UNITS);
         host.free_at += host.degradations.input_time;
-        true
+        self.pass_marks(id, hits)
     }
 
     /// Adds the work of an effect: stores read on the node's thread. It counts as a turn of its own, because

@@ -1,12 +1,14 @@
 //! Describes faults for people. The `Display` of a fault is a part of the trace, so its text must not change.
 
+use std::fmt;
 use std::time::Duration;
 
 use shardforge_core::base::id::NodeId;
 
-use crate::aimed::{AimedFault, Blow, FaultTarget, ProtocolStep};
+use crate::aimed::{AimedFault, Blow, FaultTarget};
 use crate::degradation::{Damage, Degradation};
 use crate::fault::{Fault, FaultPlan, LoneHolder};
+use crate::parts::{AffectedLinks, MessageHarm, PartFault, StoreHarm};
 use crate::topology::Change;
 
 impl Fault {
@@ -85,6 +87,8 @@ impl Fault {
             | Self::FailSync(id)
             | Self::Compact(id)
             | Self::Flip(id, _)
+            | Self::DamageLog(id, _)
+            | Self::Part(PartFault::Log(id) | PartFault::Apply(id), _)
             | Self::LoneHolder(LoneHolder::Damage { damaged: id, .. })
             | Self::Topology(Change::Destroy(id, _))
             | Self::Degrade(
@@ -93,35 +97,98 @@ impl Fault {
             ) => ("disk", Some(*id)),
             Self::StepWall(id, _) => ("clock", Some(*id)),
             Self::Degrade(id, Degradation::Reload(..)) => ("operator", Some(*id)),
-            Self::Topology(_) => ("operator", None),
+            Self::Topology(_) | Self::HandOver(_) => ("operator", None),
+            Self::Part(PartFault::Drain(id), _) => ("operator", Some(*id)),
+            Self::Part(PartFault::Messages(_), _) => ("network", None),
+            Self::Part(PartFault::Store(fault), _) => ("disk", fault.node),
         }
     }
 }
 
 impl AimedFault {
     fn sentence(&self) -> String {
-        let step = match self.step {
-            ProtocolStep::Fence => "a schema change begins",
-            ProtocolStep::Fill => "a schema change writes rows",
-            ProtocolStep::Publish => "a schema change commits",
-            ProtocolStep::Prepare => "a commit is prepared",
-            ProtocolStep::Settle => "a commit is settled",
-            ProtocolStep::Spill => "a transaction spills",
-            ProtocolStep::Commit => "a transaction commits",
-        };
         let target = match self.target {
-            FaultTarget::Gateway => "its gateway",
+            FaultTarget::Here => "that node",
+            FaultTarget::Partner => "the other node of that step",
             FaultTarget::ShardLeader => "the leader of its shard",
             FaultTarget::Oracle => "the leader of the system shard",
         };
         let blow = match self.blow {
-            Blow::Crash => "loses power",
-            Blow::Kill => "is killed",
-            Blow::Pause => "is paused",
-            Blow::CrashOthers => "is the only node with power",
-            Blow::Split => "is cut off during a split",
+            Blow::CrashBefore => "that node loses power before the step has an effect".to_owned(),
+            Blow::Crash => format!("{target} loses power"),
+            Blow::Kill => format!("{target} is killed"),
+            Blow::Pause => format!("{target} is paused"),
+            Blow::CrashOthers => format!("{target} is the only node with power"),
+            Blow::CrashAll => "all nodes lose power".to_owned(),
+            Blow::Cut => format!("{target} is cut off"),
+            Blow::Sent(harm) => format!("messages from {target} {}", harm.predicate()),
+            Blow::Received(harm) => format!("messages to {target} {}", harm.predicate()),
+            Blow::StopShard => "its shard stops".to_owned(),
+            Blow::StopSystemShard => "the system shard stops".to_owned(),
+            Blow::Store(harm) => format!("store operations of {target} {}", harm.predicate()),
+            Blow::StallLog => format!("the log of {target} stalls"),
+            Blow::StallApply => format!("{target} applies no entries"),
+            Blow::Purge => format!("{target} purges its log"),
+            Blow::Drain => format!("{target} is asked to stop"),
+            Blow::HandOver => "the leader of its shard hands over".to_owned(),
+            Blow::Split => format!("{target} is cut off during a split"),
+            Blow::Merge => "its shard is merged".to_owned(),
         };
-        format!("when {step}, {target} {blow}")
+        format!("when {}, {blow}", self.mark.clause())
+    }
+}
+
+impl MessageHarm {
+    fn predicate(self) -> &'static str {
+        match self {
+            Self::Lose => "are lost",
+            Self::Reset => "break their connection",
+            Self::Hold => "are held back",
+            Self::Delay => "are late",
+            Self::Duplicate => "come twice",
+        }
+    }
+}
+
+impl StoreHarm {
+    fn predicate(self) -> &'static str {
+        match self {
+            Self::Stall => "stall",
+            Self::Refuse => "are refused",
+            Self::Io => "fail",
+            Self::Damage => "meet damage",
+        }
+    }
+}
+
+impl fmt::Display for PartFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Messages(fault) => {
+                let what = if fault.only_replies { "replies" } else { "messages" };
+                write!(f, "{} % of the {what}", fault.percent)?;
+                fault.kind.iter().try_for_each(|kind| write!(f, " ({kind:?})"))?;
+                fault.shard.iter().try_for_each(|shard| write!(f, " of {shard}"))?;
+                match fault.links {
+                    AffectedLinks::All => {}
+                    AffectedLinks::From(id) => write!(f, " from {id}")?,
+                    AffectedLinks::To(id) => write!(f, " to {id}")?,
+                    AffectedLinks::Around(id) => write!(f, " from and to {id}")?,
+                    AffectedLinks::Between(a, b) => write!(f, " between {a} and {b}")?,
+                }
+                write!(f, " {}", fault.harm.predicate())
+            }
+            Self::Store(fault) => {
+                f.write_str("store operations")?;
+                fault.operation.iter().try_for_each(|kind| write!(f, " ({kind:?})"))?;
+                fault.shard.iter().try_for_each(|shard| write!(f, " of {shard}"))?;
+                fault.node.iter().try_for_each(|id| write!(f, " on {id}"))?;
+                write!(f, " {}", fault.harm.predicate())
+            }
+            Self::Log(id) => write!(f, "the log of {id} stalls"),
+            Self::Apply(id) => write!(f, "{id} applies no entries"),
+            Self::Drain(id) => write!(f, "{id} drains"),
+        }
     }
 }
 

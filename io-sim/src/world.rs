@@ -22,7 +22,6 @@ use shardforge_core::node::input::{Input, PeerFrame};
 use shardforge_core::sql::protocol::{ClientReply, ClientRequest};
 use shardforge_core::storage::port::{StorageEffect, StorageEvent};
 
-use crate::aimed::AimedFault;
 use crate::callers::{CallerEvent, Callers};
 use crate::client::{Client, ClientScript, Link, Next, Outcome};
 use crate::clock::SkewedClock;
@@ -32,6 +31,7 @@ use crate::host::{Host, SYNC_TIME};
 use crate::limits::MachineLimits;
 use crate::net::Net;
 use crate::orders::Orders;
+use crate::parts::Parts;
 use crate::recording::Recording;
 use crate::targeted::AckCrash;
 use crate::trace::Trace;
@@ -72,6 +72,12 @@ pub(crate) enum Event {
     Frame(NodeId, PeerFrame),
     /// The next frame from the first node to the second one also carries this old message.
     LateMessage(NodeId, NodeId, Bytes),
+    /// The delay of the messages in this frame is over.
+    MessageDue(PeerFrame),
+    /// The node's connection to the second node breaks.
+    Reset(NodeId, u64, NodeId),
+    /// The time of a fault of a part is over.
+    PartsEnd,
     Synced(NodeId, u64),
     Storage(NodeId, u64, StorageEvent),
     /// The flush of this effect ends. It covers the given number of batches.
@@ -151,8 +157,7 @@ pub struct World {
     pub(crate) effects: Vec<Effect>,
     /// Crash to trigger at the next acknowledged change.
     pub(crate) ack_crash: Option<AckCrash>,
-    /// Fault to trigger when a schema change reaches a step.
-    pub(crate) aimed_fault: Option<AimedFault>,
+    pub(crate) parts: Parts,
     /// Added to the time of every flush.
     pub(crate) flush_time: Duration,
     pub(crate) late_rng: Rng,
@@ -217,7 +222,7 @@ impl World {
             observers: Vec::new(),
             effects: Vec::new(),
             ack_crash: None,
-            aimed_fault: None,
+            parts: Parts::new(seed),
             flush_time: Duration::ZERO,
             late_rng: Rng::stream(seed, "late frames"),
             orders: Orders::new(),
@@ -283,6 +288,7 @@ impl World {
     /// Schedules the faults of a plan, counted from now, and applies its network conditions and store times.
     pub fn schedule(&mut self, plan: &FaultPlan) {
         self.net.weather = plan.weather.clone();
+        self.limit_damage(plan);
         self.flush_time = plan.store_times.flush;
         for host in self.hosts.values_mut() {
             host.install_time = plan.store_times.install;
@@ -338,10 +344,11 @@ impl World {
     /// Ends all faults and drops the planned ones: network cuts end, and stopped or paused nodes continue. The
     /// extra store times of the fault plan remain.
     pub fn heal(&mut self) {
+        self.parts.aimed.clear();
+        self.end_parts(Mono::MAX);
         self.queue.retain(|Reverse(planned)| !matches!(*planned.event, Event::Fault(_)));
         self.net.heal();
         self.ack_crash = None;
-        self.aimed_fault = None;
         self.net.weather = crate::net::Weather::default();
         for id in self.ids() {
             let Some(host) = self.hosts.get_mut(&id) else { continue };
@@ -427,6 +434,11 @@ impl World {
             Event::LateMessage(from, to, message) => {
                 self.net.delayed.entry((from, to)).or_default().push(message);
             }
+            Event::MessageDue(frame) => self.parts.traffic.add_due(frame),
+            Event::Reset(id, life, peer) if self.is_current(id, life) => {
+                self.input(id, Input::PeerMessageFailed(peer));
+            }
+            Event::PartsEnd => self.end_parts(self.now),
             Event::Synced(id, life) => self.synced(id, life),
             Event::Storage(id, life, event) if self.is_current(id, life) => {
                 self.input(id, Input::StorageCompleted(event));
@@ -465,6 +477,7 @@ impl World {
             // Events of an earlier incarnation are dropped.
             Event::Storage(..)
             | Event::Flush(..)
+            | Event::Reset(..)
             | Event::Wake(..)
             | Event::Background(..)
             | Event::Resume(..)
@@ -482,7 +495,7 @@ impl World {
             return;
         }
         let Some(host) = self.hosts.get_mut(&id) else { return };
-        if host.is_full() {
+        if host.is_full() || self.parts.stalls_log(id) {
             return self.after(Duration::from_millis(100), Event::Synced(id, life));
         }
         if std::mem::take(&mut host.sync_fails) {
@@ -534,6 +547,7 @@ impl World {
             self.after(Duration::from_micros(200), Event::Closed(id, session));
         }
         self.break_calls(id);
+        self.end_parts_of(id);
         self.after(Duration::from_secs(1), Event::Restart(id));
     }
 

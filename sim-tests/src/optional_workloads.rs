@@ -74,6 +74,8 @@ pub enum Extra {
     Blobs,
     /// No clients of its own. Timeouts and sizes differ from those of production.
     Limits,
+    /// No clients of its own. Single shards, kinds of messages and stores fail, and faults aim at the marks of the core.
+    Parts,
 }
 
 /// The extra workloads and faults of a run.
@@ -156,6 +158,7 @@ impl Extra {
         Self::Vectors,
         Self::Blobs,
         Self::Limits,
+        Self::Parts,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -187,6 +190,7 @@ impl Extra {
             Self::Partitions => Some("partitioned tables"),
             Self::Tpcc => Some("tpcc"),
             Self::Limits => Some("limits"),
+            Self::Parts => Some("faults of parts"),
             Self::Vectors => Some("vector indexes"),
         }
     }
@@ -198,6 +202,7 @@ impl Extra {
             Self::Topology | Self::Light | Self::Dependents | Self::Operators | Self::Online => 0.2,
             Self::Blobs => 0.1,
             Self::Limits => 0.75,
+            Self::Parts => 0.6,
             Self::Splits | Self::Stale | Self::Api => 0.3,
             Self::Partitions | Self::Tpcc => 0.2,
             Self::Vectors => 0.1,

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use shardforge_core::base::limit;
 use shardforge_core::base::time::Mono;
+use shardforge_core::mark::Mark;
 use shardforge_io_sim::recording::Recording;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{ClientScript, FaultClass, FaultPlan, Rows, World};
@@ -126,6 +127,8 @@ pub struct Report {
     pub inputs: u64,
     /// The number of errors by SQLSTATE.
     pub errors: BTreeMap<String, u64>,
+    /// The number of hits of each mark that a node has passed.
+    pub marks: BTreeMap<&'static str, u64>,
     /// Muted checkers that reported a violation.
     pub heard: BTreeSet<Checker>,
     /// The lines of the trace, if they were kept.
@@ -197,6 +200,11 @@ pub fn run(run: &Run) -> Result<Report, Box<Finding>> {
             lines,
         })),
     }
+}
+
+/// Returns the names of all marks of the core.
+pub fn all_marks() -> Vec<&'static str> {
+    Mark::ALL.iter().map(|mark| mark.name()).collect()
 }
 
 /// Converts the payload of an unwound panic: either a checker's violation or a panic of the core.
@@ -383,6 +391,7 @@ fn report(world: &World, history: &History) -> Report {
         simulated_s: world.now().0 as f64 / 1e9,
         inputs: world.handled,
         errors: history.errors.clone(),
+        marks: world.marks(),
         ..Report::default()
     }
 }

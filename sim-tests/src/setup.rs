@@ -60,6 +60,9 @@ pub(crate) fn changes_topology(run: &Run) -> bool {
 fn add_extras(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut FaultPlan) {
     let extras = run.extras.of(run.seed);
     cluster.real_times = true;
+    if extras.contains(&Extra::Parts) {
+        plan.calm(run.seed);
+    }
     if changes_topology(run) {
         // An old version cannot create partitions, vector indexes or large objects.
         let is_new = [Extra::Routines, Extra::Partitions, Extra::Vectors, Extra::Blobs]
@@ -90,6 +93,9 @@ fn add_extras(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut Fault
         SAFETY_PHASE,
         [Extra::Schema, Extra::Online].iter().any(|own| extras.contains(own)),
     );
+    if extras.contains(&Extra::Parts) {
+        plan.add_parts(run.seed, ids, SAFETY_PHASE, extras.contains(&Extra::Splits));
+    }
     if extras.contains(&Extra::Large) {
         // Even a follower that was down for a moment needs a snapshot.
         let config = &mut cluster.config;

@@ -5,7 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use shardforge_core::base::time::Mono;
-use shardforge_io_sim::aimed::{AimedFault, Blow, FaultTarget, ProtocolStep};
+use shardforge_core::mark::Mark;
+use shardforge_io_sim::aimed::{AimedFault, Blow, FaultTarget, SCHEMA_STEPS};
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{ClientScript, Cluster, Fault, FaultPlan, Next, Outcome, World};
 
@@ -32,12 +33,12 @@ impl ClientScript for Builder {
 }
 
 /// Returns how many nodes restarted after a schema change had reached the step.
-fn restarted(step: ProtocolStep, target: FaultTarget) -> usize {
+fn restarted(mark: Mark, target: FaultTarget) -> usize {
     let mut world = World::new(1, &Cluster::of(3), &FaultPlan::none(), Trace::default());
     world.init();
     fill(&mut world, 1, 10);
     let (delay, down) = (Duration::from_micros(100), Duration::from_millis(50));
-    let aimed = AimedFault { step, target, blow: Blow::Kill, delay, down };
+    let aimed = AimedFault { mark, skipped: 0, target, blow: Blow::Kill, delay, down };
     let mut plan = FaultPlan::none();
     plan.events.push((Duration::ZERO, Fault::Aimed(aimed)));
     world.schedule(&plan);
@@ -52,8 +53,8 @@ fn restarted(step: ProtocolStep, target: FaultTarget) -> usize {
 
 #[test]
 fn a_strike_waits_for_its_step_and_hits_one_node() {
-    for step in [ProtocolStep::Fence, ProtocolStep::Fill, ProtocolStep::Publish] {
-        for target in [FaultTarget::Gateway, FaultTarget::ShardLeader, FaultTarget::Oracle] {
+    for step in SCHEMA_STEPS {
+        for target in [FaultTarget::Partner, FaultTarget::ShardLeader, FaultTarget::Oracle] {
             assert_eq!(restarted(step, target), 1, "{step:?} {target:?}");
         }
     }

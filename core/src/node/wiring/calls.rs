@@ -81,7 +81,8 @@ impl PendingCalls {
         self.next.set(self.next.get() + 1);
         let restarts = shared.incarnation.get().0.saturating_sub(1);
         // B183: the numbers begin again after a restart.
-        shardforge_base::bug!(shared.config.faults, 183, 0, restarts << COUNTER_BITS) ^ self.next.get()
+        shardforge_base::bug!(shared.config.faults, 183, 0, restarts << COUNTER_BITS)
+            ^ self.next.get()
     }
 
     /// Serves a peer's request.

@@ -23,7 +23,7 @@ impl Reach {
 
     /// Prints the marks that no run has hit. Returns whether all were hit.
     pub(crate) fn report_marks(&self) -> bool {
-        let all: Vec<&str> = Vec::new();
+        let all = sim_tests::scenario::all_marks();
         let missed = Vec::from_iter(all.iter().filter(|mark| !self.marks.contains(**mark)));
         println!("{} of {} marks were hit", all.len() - missed.len(), all.len());
         if !missed.is_empty() {

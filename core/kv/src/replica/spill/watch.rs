@@ -161,7 +161,7 @@ impl Replica {
         };
         let change =
             SpillChange::Purge(from_versioned(format::SPILL_KEYS, &keys).map_err(|_| damaged())?);
-            crate::mark!(SpillPurged, self.shard(), txn.node);
+        crate::mark!(SpillPurged, self.shard(), txn.node);
         self.propose(term, Part::Spill { txn, at, change }, Tail::default()).await
     }
 }

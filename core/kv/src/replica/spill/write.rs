@@ -186,7 +186,7 @@ impl Replica {
         let locked = locks.iter().map(|(key, _)| (Span::point(key.clone()), mode_of(key)));
         let guards =
             reads.iter().map(|span| (span.clone(), LockMode::Shared)).chain(locked).collect();
-            crate::mark!(GuardsProposed, self.shard(), txn.id.node);
+        crate::mark!(GuardsProposed, self.shard(), txn.id.node);
         let outcome = self.change_open(term, txn, txn.start, SpillChange::Guard(guards)).await?;
         Ok(if are_held() { outcome } else { LOST })
     }

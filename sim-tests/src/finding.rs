@@ -77,6 +77,8 @@ pub enum Checker {
     Bank,
     /// Conditions on a range of rows hold until commit: no phantoms.
     Predicate,
+    /// A model of SQL explains all results of the generated workloads.
+    Model,
     /// A read through an index returns the same rows as a read of the table.
     IndexAgreement,
     /// No write passes a schema fence, and every table accepts writes after the faults have ended.
@@ -107,7 +109,7 @@ pub enum Checker {
 
 impl Checker {
     /// All checkers, in the order of the tables.
-    pub const ALL: [Self; 47] = [
+    pub const ALL: [Self; 48] = [
         Self::Contract,
         Self::ElectionSafety,
         Self::LeaderCompleteness,
@@ -143,6 +145,7 @@ impl Checker {
         Self::OnlyCommittedWrites,
         Self::Bank,
         Self::Predicate,
+        Self::Model,
         Self::IndexAgreement,
         Self::Fences,
         Self::UniqueNumbers,

@@ -1,9 +1,12 @@
 //! The history of a run: the transactions of all clients with their times, results and outcomes.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use shardforge_core::base::time::Mono;
 
+use crate::model::Realm;
 use crate::workload::backups::BackupsClient;
 
 /// One operation of a list-append transaction.
@@ -246,20 +249,15 @@ pub struct History {
     pub odd_errors: BTreeSet<(String, String)>,
     /// The last complete backup.
     pub backup: Option<BackupsClient>,
+    /// The generated tables with their histories.
+    pub(crate) realms: Vec<Rc<RefCell<Realm>>>,
+    /// The number of acknowledged transactions of all workloads.
+    pub(crate) acknowledged: usize,
 }
 
 impl History {
     /// Returns the number of acknowledged transactions.
     pub fn committed_count(&self) -> usize {
-        let lists = self.records.iter().map(|record| record.fate);
-        let bank = self.bank.iter().map(|(fate, _)| *fate);
-        let slots = self.slots.iter().map(|op| op.fate);
-        let rows = self.tables.changes.iter().map(|change| change.fate);
-        lists
-            .chain(bank)
-            .chain(slots)
-            .chain(rows)
-            .filter(|fate| *fate == TxnOutcome::Committed)
-            .count()
+        self.acknowledged
     }
 }

@@ -9,6 +9,7 @@ pub mod finding;
 pub mod history;
 pub mod invariants;
 pub mod limits;
+mod model;
 pub mod named;
 pub mod optional_workloads;
 pub mod page;

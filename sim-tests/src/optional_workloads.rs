@@ -72,6 +72,14 @@ pub enum Extra {
     Vectors,
     /// Large objects.
     Blobs,
+    /// Generated tables, statements and schema changes, which a model checks.
+    Model,
+    /// As `Model`, but the writers move on to new keys and other tables. Their rows are read much later.
+    Archive,
+    /// No clients of its own. All clients share some hundred transactions, in bursts around the faults.
+    Bursts,
+    /// No clients of its own. Only some of the standard clients run, or none.
+    Few,
     /// No clients of its own. Timeouts and sizes differ from those of production.
     Limits,
     /// No clients of its own. Single shards, kinds of messages and stores fail, and faults aim at the marks of the core.
@@ -119,6 +127,9 @@ impl Extras {
                 if drawn.contains(&Extra::Large) {
                     drawn.remove(&Extra::Backups);
                 }
+                if drawn.contains(&Extra::Few) && !drawn.contains(&Extra::Archive) {
+                    drawn.insert(Extra::Model); // each run has writers
+                }
                 drawn
             }
         }
@@ -157,6 +168,10 @@ impl Extra {
         Self::Tpcc,
         Self::Vectors,
         Self::Blobs,
+        Self::Model,
+        Self::Archive,
+        Self::Bursts,
+        Self::Few,
         Self::Limits,
         Self::Parts,
     ];
@@ -166,6 +181,10 @@ impl Extra {
     fn own_stream(self) -> Option<&'static str> {
         match self {
             Self::Schema | Self::Numbers | Self::Heap | Self::Large | Self::Heavy => None,
+            Self::Model => Some("model"),
+            Self::Archive => Some("archive"),
+            Self::Bursts => Some("bursts"),
+            Self::Few => Some("few clients"),
             Self::Shards => Some("shards"),
             Self::Savepoints => Some("savepoints"),
             Self::Locks => Some("advisory locks"),
@@ -198,19 +217,18 @@ impl Extra {
     /// Returns the probability that a seed has this workload.
     fn probability(self) -> f64 {
         match self {
-            Self::Schema | Self::Shards => 0.5,
-            Self::Topology | Self::Light | Self::Dependents | Self::Operators | Self::Online => 0.2,
-            Self::Blobs => 0.1,
             Self::Limits => 0.75,
             Self::Parts => 0.6,
-            Self::Splits | Self::Stale | Self::Api => 0.3,
-            Self::Partitions | Self::Tpcc => 0.2,
-            Self::Vectors => 0.1,
-            Self::Numbers | Self::Heap | Self::Backups | Self::Large | Self::Heavy => 0.25,
-            Self::Savepoints | Self::Locks | Self::Roles | Self::Notify | Self::Routines => 0.25,
-            Self::Upserts | Self::References | Self::Analytics | Self::Spills | Self::TwoPhase => {
-                0.25
-            }
+            Self::Bursts => 0.98,
+            Self::Few => 0.75,
+            Self::Shards | Self::Model => 0.5,
+            Self::Splits | Self::Spills | Self::Archive => 0.3,
+            Self::Schema | Self::Topology | Self::TwoPhase | Self::Analytics => 0.2,
+            Self::Numbers | Self::Locks | Self::Notify | Self::References | Self::Stale => 0.12,
+            Self::Large | Self::Heavy | Self::Routines | Self::Api | Self::Online => 0.1,
+            Self::Backups | Self::Dependents | Self::Operators | Self::Partitions => 0.07,
+            Self::Heap | Self::Savepoints | Self::Upserts | Self::Roles => 0.05,
+            Self::Light | Self::Tpcc | Self::Vectors | Self::Blobs => 0.05,
         }
     }
 }

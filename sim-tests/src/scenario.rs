@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use shardforge_core::base::limit;
+use shardforge_core::base::rng::Rng;
 use shardforge_core::base::time::Mono;
 use shardforge_core::mark::Mark;
 use shardforge_io_sim::recording::Recording;
@@ -19,6 +20,7 @@ use crate::checker::watch::Watch;
 use crate::checker::{bank, converged, predicate, retained, serial, unlocked};
 use crate::finding::{Checker, Judge, Violation};
 use crate::history::History;
+use crate::model;
 use crate::named::Named;
 use crate::optional_workloads::{Extra, Extras, Setting};
 use crate::retry::{retry, wait};
@@ -29,6 +31,7 @@ use crate::workload::bank::BankClient;
 
 use crate::invariants;
 use crate::workload::list_append::ListAppendClient;
+use crate::workload::rhythm::Rhythm;
 use crate::workload::slots::SlotsClient;
 use crate::workload::splits;
 use crate::workload::two_phase::TwoPhaseClient;
@@ -117,6 +120,8 @@ pub struct Report {
     pub trace: (u64, u64),
     /// Acknowledged transactions.
     pub committed: usize,
+    /// Generated histories that were too ambiguous to check.
+    pub undecided: usize,
     /// The number of injected faults.
     pub faults: u64,
     /// The enabled fault classes.
@@ -217,6 +222,21 @@ pub(crate) fn violation(thrown: &(dyn Any + Send)) -> Violation {
     Violation::new(Checker::NoPanic, text.unwrap_or_else(|| "a panic without a message".to_owned()))
 }
 
+/// Creates the generated tables, and returns the state that the clients share.
+fn prepare(
+    seed: u64,
+    world: &mut World,
+    plan: &FaultPlan,
+    extras: &BTreeSet<Extra>,
+) -> Result<Setting, Violation> {
+    let setting = Setting::new(seed);
+    setting.history.borrow_mut().realms = model::create(seed, world, extras)?;
+    let rhythm =
+        || Rc::new(Rhythm::draw(seed, world.now(), plan, SAFETY_PHASE + plan.extra_length));
+    let rhythm = extras.contains(&Extra::Bursts).then(rhythm);
+    Ok(Setting { is_light: extras.contains(&Extra::Light), rhythm, ..setting })
+}
+
 fn add_clients(world: &mut World, setting: &Setting, extras: &BTreeSet<Extra>, is_standard: bool) {
     let managed = |client, script| -> Box<dyn ClientScript> {
         match extras.contains(&Extra::TwoPhase) {
@@ -224,11 +244,17 @@ fn add_clients(world: &mut World, setting: &Setting, extras: &BTreeSet<Extra>, i
             false => script,
         }
     };
-    for client in (0..CLIENTS).filter(|_| is_standard) {
+    let mut rng = Rng::stream(setting.seed, "standard clients");
+    let few = [0..0, 0..0, 0..TELLERS, TELLERS..TELLERS + BOOKERS, CLIENTS - 3..CLIENTS];
+    let few = rng.pick(&few).filter(|_| extras.contains(&Extra::Few));
+    for client in few.cloned().unwrap_or(0..CLIENTS).filter(|_| is_standard) {
         match extras.contains(&Extra::Api) && client % 2 == 1 {
             true => world.add_caller(OverApi::boxed(setting, client, script(setting, client))),
             false => world.add_client(managed(client, script(setting, client))),
         }
+    }
+    for (number, client) in model::clients(setting) {
+        world.add_client(managed(number, client));
     }
     for extra in extras {
         for (number, client) in (CLIENTS..).zip(extra.clients(setting)) {
@@ -266,7 +292,7 @@ fn attack(
     for extra in &extras {
         retry(world, &extra.schema())?;
     }
-    let setting = Setting { is_light: extras.contains(&Extra::Light), ..Setting::new(run.seed) };
+    let setting = prepare(run.seed, world, plan, &extras)?;
     let Setting { history, stop, .. } = &setting;
     add_clients(world, &setting, &extras, is_standard);
     let observers = Observers::start(run, world, &setting)?;
@@ -387,6 +413,7 @@ fn report(world: &World, history: &History) -> Report {
     Report {
         trace: (world.trace().hash(), world.trace().count()),
         committed: history.committed_count(),
+        undecided: history.realms.iter().filter(|own| own.borrow().is_undecided).count(),
         faults: world.fault_count,
         simulated_s: world.now().0 as f64 / 1e9,
         inputs: world.handled,

@@ -22,6 +22,7 @@ use crate::workload::notify::{self, Caller, Listener};
 use crate::workload::numbers::{self, SequenceClient, SequenceImportClient};
 use crate::workload::operators::{self, AlterSystemClient, LineageClient, TableCountersClient};
 use crate::workload::references::{self, ReferencesClient};
+use crate::workload::rhythm::Rhythm;
 use crate::workload::roles::RolesClient;
 use crate::workload::routines::{self, RoutinesClient};
 use crate::workload::savepoints::{self, SavepointsClient, SchemaSavepointsClient};
@@ -34,6 +35,7 @@ use crate::workload::{analytics, api, blobs, orphans, roles};
 use crate::workload::{partitions, tpcc, vectors};
 
 /// State that all clients of a run share.
+#[derive(Clone)]
 pub struct Setting {
     /// The seed.
     pub seed: u64,
@@ -45,6 +47,8 @@ pub struct Setting {
     pub healed: Rc<RefCell<bool>>,
     /// Whether clients make long pauses between their transactions.
     pub is_light: bool,
+    /// The bursts in which clients work. `None`: they work all the time.
+    pub rhythm: Option<Rc<Rhythm>>,
 }
 
 impl Setting {
@@ -56,6 +60,7 @@ impl Setting {
             stop: Rc::default(),
             healed: Rc::default(),
             is_light: false,
+            rhythm: None,
         }
     }
 
@@ -67,7 +72,8 @@ impl Setting {
         stop: &Rc<RefCell<bool>>,
     ) -> Box<dyn ClientScript> {
         let history = Rc::clone(&self.history);
-        let driver = Driver::new(self.seed, client, work, history, Rc::clone(stop));
+        let driver = Driver::new(self.seed, client, work, history, Rc::clone(stop))
+            .with_rhythm(self.rhythm.clone());
         Box::new(if self.is_light { driver.with_long_pauses() } else { driver })
     }
 
@@ -116,7 +122,7 @@ const NUMBERS: usize = 10;
 
 impl Extra {
     /// Returns the number of the workload's first client. Random streams and keys depend on it.
-    fn first_client(self) -> usize {
+    pub(crate) fn first_client(self) -> usize {
         CLIENTS + NUMBERS * self as usize
     }
 

@@ -14,12 +14,13 @@ use shardforge_core::base::rng::Rng;
 use shardforge_core::base::time::Mono;
 use shardforge_io_sim::{ClientScript, Next, Outcome, Rows};
 
+use super::rhythm::Rhythm;
 use crate::history::{History, Span, TxnOutcome};
 
 /// Probability that a client disconnects before a statement of a transaction.
 const VANISH: f64 = 0.005;
 /// Errors that a correct server may return for every workload, with or without faults.
-const ALLOWED: [&str; 13] = [
+pub(crate) const ALLOWED: [&str; 13] = [
     "25006", // read-only: the node reaches no majority
     "53100", // disk full
     "40001", // serialization failure
@@ -87,6 +88,7 @@ pub struct Driver<W> {
     began: Mono,
     single: bool,
     pause_us: u64,
+    rhythm: Option<Rc<Rhythm>>,
 }
 
 impl<W: Work> Driver<W> {
@@ -112,6 +114,7 @@ impl<W: Work> Driver<W> {
             began: Mono::ZERO,
             single: false,
             pause_us,
+            rhythm: None,
         }
     }
 
@@ -123,7 +126,22 @@ impl<W: Work> Driver<W> {
         self
     }
 
+    /// Lets the client begin transactions only in the bursts of a rhythm.
+    #[must_use]
+    pub fn with_rhythm(self, rhythm: Option<Rc<Rhythm>>) -> Self {
+        Self { rhythm, ..self }
+    }
+
     fn begin(&mut self, now: Mono) -> Next {
+        match &self.rhythm {
+            Some(_) if *self.stop.borrow() => return Next::Done,
+            Some(rhythm) => {
+                if let Some(time) = rhythm.admit(now) {
+                    return Next::Sleep(time);
+                }
+            }
+            None => {}
+        }
         self.began = now;
         self.single = self.work.begin(&mut self.rng);
         if self.single
@@ -157,6 +175,11 @@ impl<W: Work> Driver<W> {
         let ended = if fate == TxnOutcome::Unknown { Mono::MAX } else { now };
         let span = Span { client: self.client, began: self.began, ended };
         self.work.end(&mut self.history.borrow_mut(), span, fate);
+        if fate == TxnOutcome::Committed {
+            self.history.borrow_mut().acknowledged += 1;
+        } else if let Some(rhythm) = &self.rhythm {
+            rhythm.refund();
+        }
         self.stage = Stage::Free;
     }
 

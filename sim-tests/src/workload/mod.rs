@@ -18,6 +18,7 @@ pub mod operators;
 pub mod orphans;
 pub mod partitions;
 pub mod references;
+pub mod rhythm;
 pub mod roles;
 pub mod routines;
 pub mod savepoints;

@@ -2,6 +2,7 @@
 //!
 //! Seeds that failed in the past are in `seeds.txt` and run here, too.
 
+use sim_tests::optional_workloads::Extras;
 use sim_tests::page::Shown;
 use sim_tests::scenario::{self, Depth, Report, Run};
 
@@ -101,8 +102,10 @@ fn seeds_that_once_failed_pass() {
             words.next().and_then(|seed| seed.parse().ok()).expect("a line begins with its seed");
         match words.next() {
             Some("plain") => Run::plain(seed, Depth::Everything),
-            Some("drawn") => Run::of(seed, Depth::Everything),
-            other => panic!("seed {seed} ran {other:?}"),
+            names => {
+                let extras = names.and_then(Extras::parse).expect("the extras follow the seed");
+                Run { extras, ..Run::of(seed, Depth::Everything) }
+            }
         }
     };
     let lines = ONCE_FAILED.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));

@@ -427,3 +427,24 @@ fn setval_in_the_transaction_that_makes_the_sequence() {
     ask("commit");
     assert_eq!(ask("select nextval('s')"), "7\nSELECT 1\n");
 }
+
+/// The first transaction reads an index or a storage to which the second one no longer writes.
+#[test]
+fn a_schema_change_hides_no_write_skew() {
+    for change in ["drop index i", "truncate a", "alter table a alter v type bigint"] {
+        let mut world = World::new();
+        let (one, two) = (world.client(), world.client());
+        world
+            .query(&one, "create table a (v int); create index i on a (v); create table b (v int)");
+        world.query(&one, "begin isolation level serializable; select count(*) from b");
+        world.query(&two, change);
+        world.query(
+            &two,
+            "begin isolation level serializable; insert into a select count(*) from b; commit",
+        );
+        let seen =
+            world.query(&one, "insert into b select count(*) from a where v = 0 returning v");
+        let end = world.query(&one, "commit");
+        assert!(seen.starts_with("1\n") || end.starts_with("ERROR 40001"), "{change}: {seen}{end}");
+    }
+}

@@ -77,7 +77,8 @@ fn index(draw: &mut Drawing<'_>) -> Sentence {
 }
 
 fn rewrite(draw: &mut Drawing<'_>) -> Sentence {
-    let sql = format!("ALTER TABLE $ ALTER a TYPE {}", one_of(draw.rng, &["int", "bigint"]));
+    let sql =
+        format!("ALTER TABLE $ ALTER a TYPE {} USING a + 0", one_of(draw.rng, &["int", "bigint"]));
     defining(draw, &sql, |_, _| {})
 }
 

@@ -1,11 +1,14 @@
 //! What a transaction reads differently in the catalog than a reader at another timestamp.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::error::TxnError;
 use super::transaction::{Transaction, unexpected};
-use super::types::CommandNumber;
-use crate::replica::request::{RequestBody, ShardResponse};
+use super::types::{CommandNumber, Isolation, TxnOptions};
+use crate::replica::request::{Grant, RequestBody, ShardResponse, TableUse};
+use shardforge_base::bug;
 use shardforge_base::id::SYSTEM_SHARD;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::timestamp::Timestamp;
@@ -32,6 +35,40 @@ impl Transaction {
         match self.source.ask(SYSTEM_SHARD, body).await? {
             ShardResponse::Keys(keys) => Ok(keys),
             other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Checks that no table that the transaction reads has lost its storage, an index or a column up to a grant. Later writers
+    /// do not change these, so a refresh would not find their writes. Call it if the grant has another catalog version.
+    pub(super) async fn check_read_tables(&self, grant: Grant) -> Result<(), TxnError> {
+        let (tables, old) = {
+            let state = self.state.borrow();
+            // The running statement may read these later. A fence protects those that it writes.
+            let used = self.used_tables().into_iter();
+            let used = used.filter(|(_, what, is_closed)| *what == TableUse::Read && !is_closed);
+            let all = state.reads.tables().chain(used.map(|(table, ..)| table));
+            let mut tables = BTreeSet::from_iter(all);
+            tables.retain(|table| !state.locked_tables.tables.contains(&(*table, true)));
+            (tables, Grant { first: state.at, catalog_version: state.catalog_version })
+        };
+        let is_needed = self.options.isolation != Isolation::ReadCommitted && !tables.is_empty();
+        // B190: a read of a dropped index or of a truncated table stays valid.
+        let is_needed = bug!(self.source.config.faults, 190, false, is_needed);
+        let Some(definitions) = self.source.definitions.get().filter(|_| is_needed) else {
+            return Ok(());
+        };
+        // This transaction may change the catalog at the granted timestamp itself.
+        let new = Grant { first: Timestamp(grant.first.0 - 1), ..grant };
+        let snapshots = [old, new].map(|grant| {
+            let reader = self.source.begin(TxnOptions { read_only: true, ..self.options });
+            reader.begin_at(grant);
+            reader
+        });
+        match definitions.are_kept(&tables, &snapshots).await? {
+            true => Ok(()),
+            false => {
+                Err(TxnError::Serialization("the definition of a table that was read changed"))
+            }
         }
     }
 

@@ -364,6 +364,11 @@ impl Transaction {
         if catalog && !Box::pin(self.definitions_hold(&grant)).await? {
             return Err(TxnError::Serialization("the catalog changed after locks were lost"));
         }
+        if grant.catalog_version != self.catalog_version()
+            && self.options.isolation == Isolation::Serializable
+        {
+            Box::pin(self.check_read_tables(grant)).await?;
+        }
         if !self.holds_until(grant.first).await? {
             return Err(TxnError::Serialization(READ_CHANGED));
         }
@@ -391,7 +396,8 @@ impl Transaction {
             if has_tables && !Box::pin(self.locked_tables_hold(at)).await? {
                 return Ok(false);
             }
-            return self.locked_rows_hold(at).await;
+            // B192: rows that were only locked are not checked in the other shards.
+            return bug!(self.source.config.faults, 192, Ok(true), self.locked_rows_hold(at).await);
         }
         // B21: spans that were read are not validated.
         if bug!(self.source.config.faults, 21, true, false) {

@@ -1,13 +1,16 @@
-//! Interface through which transactions send requests to nodes.
+//! Interfaces through which transactions reach nodes and the catalog.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use futures_util::future::LocalBoxFuture;
 
+use super::error::TxnError;
+use super::transaction::Transaction;
 use crate::replica::error::ReplicaError;
 use crate::replica::range_cache::RowRef;
 use crate::replica::request::{KeyRead, ShardRequest, ShardResponse, SpanRead, StoredVersion};
-use shardforge_base::id::NodeId;
+use shardforge_base::id::{NodeId, TableId};
 use shardforge_base::key::Span;
 
 /// Why a call has no response.
@@ -22,6 +25,16 @@ pub enum CallError {
     /// The request may or may not have been executed.
     #[error("no answer")]
     Lost,
+}
+
+/// Compares the definitions of tables, which only the layer of SQL can decode.
+pub trait TableDefinitions {
+    /// Whether tables have kept their storage, indexes and columns from the first snapshot to the second one.
+    fn are_kept<'a>(
+        &'a self,
+        tables: &'a BTreeSet<TableId>,
+        snapshots: &'a [Transaction; 2],
+    ) -> LocalBoxFuture<'a, Result<bool, TxnError>>;
 }
 
 /// Sends requests to nodes, including this one.

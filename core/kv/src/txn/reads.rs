@@ -74,6 +74,11 @@ impl Reads {
         self.begin_era();
     }
 
+    /// Returns the user table of each read.
+    pub(super) fn tables(&self) -> impl Iterator<Item = TableId> {
+        self.pieces.iter().filter(|own| !own.index_ref.is_system()).map(|own| own.index_ref.table)
+    }
+
     /// Adds the reads of some tables to another set.
     pub(super) fn copy_to(&self, other: &mut Self, is_selected: impl Fn(TableId) -> bool) {
         for piece in self.pieces.iter().filter(|piece| is_selected(piece.index_ref.table)) {

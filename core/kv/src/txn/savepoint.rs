@@ -10,6 +10,7 @@ use super::transaction::{Locked, State, Transaction};
 use crate::knob;
 use crate::replica::request::{LockToken, RequestBody};
 use crate::shard::map::ShardMap;
+use shardforge_base::bug;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::Key;
 use shardforge_base::timestamp::Timestamp;
@@ -161,6 +162,8 @@ impl Transaction {
             spill.incomplete = spill.incomplete.filter(|level| *level <= savepoint);
             Some(start.last_batch).filter(|kept| *kept < spill.last)
         };
+        // B191: ROLLBACK TO empties the read set.
+        bug!(self.source.config.faults, 191, self.state.borrow_mut().reads.clear(), ());
         if let Some(kept) = kept {
             Box::pin(self.undo_batches(kept)).await?;
         }

@@ -10,6 +10,7 @@ use super::error::TxnError;
 use super::horizon::ReadTimes;
 use super::inspector::Inspector;
 use super::oracle::OracleClient;
+use super::ports::TableDefinitions;
 use super::router::{Repeat, Router, SendError};
 use super::stale::StaleReads;
 use super::transaction::{Transaction, clean_up};
@@ -63,6 +64,8 @@ pub struct TxnSource {
     pub(super) config: TxnConfig,
     /// While this reason is set, rows of user tables can only be read and deleted.
     pub lack_of_space: RefCell<Option<String>>,
+    /// Set by the layer of SQL.
+    pub definitions: OnceCell<Rc<dyn TableDefinitions>>,
     /// Set only in a simulation.
     pub inspector: OnceCell<Rc<dyn Inspector>>,
 }
@@ -85,6 +88,7 @@ impl TxnSource {
             live: RefCell::default(),
             keeping: Cell::new(false),
             lack_of_space: RefCell::default(),
+            definitions: OnceCell::new(),
             inspector: OnceCell::new(),
             uses: TableUses::default(),
             advisory: AdvisorySessions::default(),

@@ -270,6 +270,9 @@ impl Transaction {
             return Err(CHANGED_SINCE_SNAPSHOT);
         }
         let grant = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?;
+        if grant.catalog_version != self.catalog_version() {
+            Box::pin(self.check_read_tables(grant)).await?;
+        }
         let mut state = self.state.borrow_mut();
         state.reads.forget_since(since);
         (state.at, state.catalog_version) = (grant.first, grant.catalog_version);

@@ -365,6 +365,9 @@ impl Transaction {
         }
         let deadline = self.source.deadline();
         let grant = self.source.oracle.grant(floor.next(), deadline).await?;
+        if grant.catalog_version != self.catalog_version() {
+            Box::pin(self.check_read_tables(grant)).await?;
+        }
         // Locked keys are skipped: the commit compares their versions.
         let locked = |state: &State, span: &Span, valid_to: Timestamp| {
             let locked = if span.is_point() { state.locked.get(&span.start) } else { None };

@@ -82,7 +82,7 @@ pub struct Services {
     pub(crate) routines: &'static dyn Routines,
     /// When the node has begun to serve SQL.
     pub(crate) started: Wall,
-    pub catalog: CatalogCache,
+    pub catalog: Rc<CatalogCache>,
     pub(crate) numbers: Numbers,
     pub notifier: Rc<Notifier>,
     pub(crate) rng: RefCell<SecretRng>,
@@ -124,6 +124,8 @@ impl Services {
         let rng = SecretRng::new(&config.secret, config.seed);
         // A restored table has row ids that a node of the same id and incarnation has drawn, at an earlier time.
         let rowids = Cell::new(clock.now().wall.unix_ms() << 18);
+        let catalog = Rc::new(CatalogCache::default());
+        source.definitions.get_or_init(|| catalog.clone());
         Self {
             server: Rc::new(RefCell::new(config.server.clone())),
             config,
@@ -132,7 +134,7 @@ impl Services {
             started: clock.now().wall,
             clock,
             routines,
-            catalog: CatalogCache::default(),
+            catalog,
             numbers: Numbers::default(),
             overridden_at: Cell::new(None),
             numbered_at: Cell::new(0),

@@ -1,10 +1,15 @@
 //! The newest catalog snapshot that this node has read, shared by its sessions.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use futures_util::future::LocalBoxFuture;
+
 use crate::store::load::load_catalog;
+use shardforge_base::id::TableId;
 use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::ports::TableDefinitions;
 use shardforge_kv::txn::source::TxnSource;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{Isolation, TxnOptions};
@@ -95,5 +100,29 @@ impl CatalogCache {
             self.version.set(catalog.version());
             *newest = Some(Rc::clone(catalog));
         }
+    }
+}
+
+impl TableDefinitions for CatalogCache {
+    fn are_kept<'a>(
+        &'a self,
+        tables: &'a BTreeSet<TableId>,
+        [before, after]: &'a [Transaction; 2],
+    ) -> LocalBoxFuture<'a, Result<bool, TxnError>> {
+        Box::pin(async move {
+            let cached = self.at(before.catalog_version());
+            let after = self.of(after).await?;
+            let before = match cached {
+                Some(catalog) => catalog,
+                None => self.of(before).await?,
+            };
+            Ok(tables.iter().filter_map(|id| before.table_of_rows(*id)).all(|old| {
+                after.table_of_rows(old.id).is_some_and(|new| {
+                    let has_index = |id| new.indexes.iter().any(|own| own.id == id);
+                    old.dropped.len() == new.dropped.len()
+                        && old.indexes.iter().all(|own| has_index(own.id))
+                })
+            }))
+        })
     }
 }

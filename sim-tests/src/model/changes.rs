@@ -108,6 +108,8 @@ impl NewRows {
                         added.push(row);
                     }
                 }
+                // A transaction that writes no row may miss a new constraint. The added rows are checked again.
+                model.risks.append(&mut model.errors);
                 added.into_iter().map(|row| (None, Some(row))).collect()
             },
         )
@@ -131,7 +133,8 @@ pub(super) fn load(draw: &mut Drawing<'_>, low: i32, count: i32, skips: bool) ->
 
 /// Inserts the first keys that are in use.
 pub(super) fn fill(draw: &mut Drawing<'_>) -> Sentence {
-    let (count, skips) = (1 + draw.below(draw.design.width), draw.rng.chance(0.6));
+    let (count, skips) =
+        (draw.design.width - draw.below(draw.design.width / 2), draw.rng.chance(0.6));
     load(draw, draw.low, count, skips)
 }
 

@@ -62,6 +62,8 @@ pub(super) struct ModelClient {
     duties: Option<Vec<Agenda>>,
     running: Option<Running>,
     pause_us: u64,
+    /// Whether it must still draw the settings of its connection.
+    is_new: bool,
     cancel_after: Option<Duration>,
 }
 
@@ -79,12 +81,27 @@ impl ModelClient {
             (_, Some(_)) => one_of(&mut rng, &[2_000, 10_000, 40_000]),
         };
         let (realm, setting) = (Rc::clone(realm), setting.clone());
-        Self { number, realm, setting, rng, duties, running: None, pause_us, cancel_after: None }
+        Self {
+            number,
+            realm,
+            setting,
+            rng,
+            duties,
+            running: None,
+            is_new: true,
+            pause_us,
+            cancel_after: None,
+        }
     }
 
     fn begin(&mut self, now: Mono) -> Next {
         if self.duties.as_ref().map_or(*self.setting.stop.borrow(), Vec::is_empty) {
             return Next::Done;
+        }
+        // Without timeouts, all clients would soon wait for one lasting transaction.
+        if std::mem::take(&mut self.is_new) && self.duties.is_none() {
+            let time = one_of(&mut self.rng, &[0, 20, 50, 300]);
+            return Next::Query(format!("SET lock_timeout = {time}"));
         }
         if let Some(time) = self.setting.rhythm.as_ref().and_then(|own| own.admit(now)) {
             return Next::Sleep(time);
@@ -190,7 +207,11 @@ impl ModelClient {
         }
         let is_unknown = state == "40003" && running.commits();
         self.end(now, running, if is_unknown { TxnOutcome::Unknown } else { TxnOutcome::Aborted });
-        if in_block { Next::Query("ROLLBACK".to_owned()) } else { self.pause() }
+        match state {
+            "25006" | "57P03" => Next::Reconnect, // another node may reach a majority
+            _ if in_block => Next::Query("ROLLBACK".to_owned()),
+            _ => self.pause(),
+        }
     }
 }
 
@@ -220,6 +241,7 @@ fn is_transient(error: &SqlError, verb: Verb) -> bool {
 impl ClientScript for ModelClient {
     fn next(&mut self, now: Mono, outcome: Outcome) -> Next {
         self.cancel_after = None;
+        self.is_new |= matches!(outcome, Outcome::Connected | Outcome::Lost);
         match (self.running.take(), outcome) {
             (None, Outcome::Connected | Outcome::Awake) => self.begin(now),
             (None, Outcome::Failed { .. }) => Next::Reconnect,

@@ -21,7 +21,7 @@ pub(super) const AT_START: &[(f64, Production)] = &[
     (0.3, check),
     (0.4, not_null),
     (0.5, default),
-    (0.7, changes::fill),
+    (0.9, changes::fill),
     (0.6, link),
 ];
 

@@ -33,7 +33,7 @@ pub(crate) struct Realm {
     schema: String,
     first: Tables,
     history: Vec<Transcript>,
-    /// The number of commits, and that of the unknown outcomes since the last audit.
+    /// The number of commits with writes, and that of the unknown outcomes since the last audit.
     age: i32,
     doubts: usize,
     /// Whether the clients only read after the faults, so that they repair nothing.
@@ -89,7 +89,7 @@ impl Realm {
     pub(super) fn record(&mut self, transcript: Transcript) {
         match transcript.outcome {
             TxnOutcome::Committed if transcript.guarantee == Guarantee::Audit => self.doubts = 0,
-            TxnOutcome::Committed => self.age += 1,
+            TxnOutcome::Committed => self.age += i32::from(transcript.writes()),
             TxnOutcome::Unknown => self.doubts += usize::from(transcript.writes()),
             TxnOutcome::Aborted => {}
         }

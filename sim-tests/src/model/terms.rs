@@ -17,7 +17,7 @@ pub(super) const COLUMNS: &[usize] = &[K, J, A, B, R, V, BODY];
 /// The modulus of the checksum in `v`.
 const PRIME: i32 = 999_983;
 /// An archive writes one table for so many transactions.
-const TURN: i32 = 40;
+const TURN: i32 = 20;
 
 pub(super) fn one_of<T: Clone>(rng: &mut Rng, items: &[T]) -> T {
     items[rng.below(items.len() as u64) as usize].clone()
@@ -51,7 +51,7 @@ pub(super) fn decode(text: &str) -> i32 {
 pub(super) struct Drawing<'a> {
     pub(super) design: &'a RealmDesign,
     pub(super) rng: &'a mut Rng,
-    /// The number of earlier transactions in the realm.
+    /// The number of earlier commits with writes in the realm.
     pub(super) age: i32,
     /// The table of the statement, and the first key that it may use.
     pub(super) table: usize,

@@ -13,13 +13,13 @@ pub(super) type Pattern = fn(&mut Drawing<'_>) -> Agenda;
 pub(super) const ALL: &[(usize, Pattern)] = &[
     (25, mixed),
     (30, single_change),
-    (30, single_query),
+    (20, single_query),
     (15, keyed),
     (10, reading),
     (8, nested),
     (4, earlier),
-    (4, schema_change),
-    (3, lasting),
+    (7, schema_change),
+    (2, lasting),
     (2, large_rollback),
     (1, maintenance),
     (1, audit),
@@ -28,7 +28,7 @@ pub(super) const ALL: &[(usize, Pattern)] = &[
 const LEVELS: [&str; 3] = ["SERIALIZABLE", "REPEATABLE READ", "READ COMMITTED"];
 const SETTINGS: [&str; 6] = [
     "transaction_retry = off",
-    "lock_timeout = 30",
+    "statement_timeout = 30",
     "enable_seqscan = off",
     "enable_indexscan = off",
     "enable_hashjoin = off",
@@ -199,7 +199,7 @@ fn lasting(draw: &mut Drawing<'_>) -> Agenda {
     let patterns: [Pattern; 7] = [mixed, mixed, keyed, keyed, reading, nested, large_rollback];
     let agenda = one_of(draw.rng, &patterns)(draw);
     let position = draw.rng.between(2, agenda.sentences.len() as u64 - 1) as usize;
-    let time_max = one_of(draw.rng, &[600, 600, 1_500, 1_500, 3_000, 12_000]);
+    let time_max = if draw.rng.chance(0.05) { 12_000 } else { one_of(draw.rng, &[600, 1_500]) };
     let time = Duration::from_millis(draw.rng.between(200, time_max));
     Agenda { pause: Some((position, time)), ..agenda }
 }

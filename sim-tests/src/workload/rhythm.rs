@@ -37,7 +37,9 @@ impl Rhythm {
         let mut events = Vec::from_iter(plan.events.iter().map(|(at, _)| *at));
         rng.shuffle(&mut events);
         let margin = Duration::from_millis(700);
-        let mut times = vec![Duration::ZERO, length - margin, length + margin];
+        // The first bursts write the rows that the faults can damage.
+        let mut times = vec![Duration::ZERO; 3];
+        times.extend([length - margin, length + margin]);
         for at in events.into_iter().filter(|at| *at < length).take(AIMED_BURSTS) {
             let lead_us = 8_000 << rng.below(4);
             times.push(at.saturating_sub(Duration::from_micros(rng.below(lead_us))));

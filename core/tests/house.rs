@@ -5,6 +5,8 @@
 
 #[path = "house/cycles.rs"]
 mod cycles;
+#[path = "house/limits.rs"]
+mod limits;
 #[path = "house/names.rs"]
 mod names;
 #[path = "house/paths.rs"]

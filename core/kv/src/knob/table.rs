@@ -287,6 +287,10 @@ knobs! {
     statement_moves_max: usize = 32, 2..=8;
     /// Maximum number of closed tables. Uses of further ones are not delayed; only the fences at the shards protect them.
     closed_tables_max: usize = 10_000, 0..=2;
+    /// How long the reservation of a block of numbers waits for a lock.
+    numbers_lock_wait: Duration = 10_000, 20..=3_000;
+    /// How long a node waits for the lock of a descriptor that it publishes again.
+    publish_lock_wait: Duration = 1_000, 1..=1_000;
     /// How many object numbers a node reserves at once.
     object_block: u64 = 32, 1..=8;
     /// How many sequence values a node reserves at once, in addition to the sequence's own CACHE.

@@ -183,8 +183,7 @@ impl Router {
             // Follow a redirect at once, but only twice, because nodes may redirect to each other.
             let hinted = self.cache.leader(shard).is_some_and(|leader| leader != to);
             if !hinted || 2 < failures {
-                let doublings = failures.min(knob::backoff_doublings_max());
-                let pause = self.clock.now().mono + knob::backoff_min() * (1 << doublings);
+                let pause = self.clock.now().mono + backoff(failures);
                 self.clock.sleep_until(pause.min(deadline)).await;
             }
         }
@@ -237,7 +236,7 @@ impl Router {
             if deadline <= self.clock.now().mono {
                 return Err(SendError::Unavailable);
             }
-            self.clock.sleep(knob::backoff_min() * (1 << knob::backoff_doublings_max())).await;
+            self.clock.sleep(backoff(u32::MAX)).await;
         }
         Ok(())
     }
@@ -287,7 +286,7 @@ impl Router {
                     None => false,
                     Some(Err(_)) => {
                         let pause = self.clock.now().mono
-                            + knob::backoff_min() * (1 << knob::backoff_doublings_max());
+                            + backoff(u32::MAX);
                         self.clock.sleep_until(pause).await;
                         false
                     }
@@ -379,6 +378,11 @@ impl Router {
         let turn = usize::try_from(failures).unwrap_or(0);
         replicas.get((first + turn) % replicas.len().max(1)).copied()
     }
+}
+
+/// Returns the pause after so many failed attempts.
+fn backoff(failures: u32) -> Duration {
+    knob::backoff_min() * (1 << failures.min(knob::backoff_doublings_max()))
 }
 
 fn request_to(shard: ShardId, body: RequestBody) -> ShardRequest {

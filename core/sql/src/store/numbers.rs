@@ -32,7 +32,6 @@ use shardforge_planner::catalog::system_table::{Described, SystemTable};
 
 /// How many numbers and values a recovery from the loss of a majority skips.
 const SKIPPED: u64 = 1_000_000;
-const WAIT: LockWait = LockWait::Timeout(std::time::Duration::from_secs(10));
 
 /// The blocks that a node has reserved.
 #[derive(Debug, Default)]
@@ -216,7 +215,7 @@ impl Numbers {
             let txn = source.begin(TxnOptions::default());
             txn.begin_statement().await?;
             if !is_new {
-                let locked = rows::lock::<SequenceDescriptor>(&txn, sequence.key(), WAIT).await?;
+                let locked = rows::lock::<SequenceDescriptor>(&txn, sequence.key(), lock_wait()).await?;
                 let Some(locked) = locked else {
                     txn.rollback().await?;
                     return Ok(false);
@@ -289,13 +288,17 @@ impl Restarted {
     }
 }
 
+fn lock_wait() -> LockWait {
+    LockWait::Timeout(knob::numbers_lock_wait())
+}
+
 fn next_after(sequence: &SequenceDescriptor, value: i64, called: bool) -> Option<i64> {
     if called { value.checked_add(sequence.increment) } else { Some(value) }
 }
 
 async fn put_next(txn: &Transaction, oid: u32, next: Option<i64>) -> Result<(), TxnError> {
     let table = SystemTable::SequenceValues;
-    rows::put(txn, table, table.key(&oid.to_be_bytes()), encode_next(next), WAIT).await
+    rows::put(txn, table, table.key(&oid.to_be_bytes()), encode_next(next), lock_wait()).await
 }
 
 /// What to do if the outcome of a transaction is unknown.
@@ -335,7 +338,7 @@ async fn take_objects(source: &Rc<TxnSource>) -> Result<u64, TxnError> {
     let txn = source.begin(TxnOptions::default());
     txn.begin_statement().await?;
     let key = SystemTable::Counters.key(OBJECT_COUNTER);
-    let found = rows::get(&txn, SystemTable::Counters, key.clone(), Some(WAIT)).await?;
+    let found = rows::get(&txn, SystemTable::Counters, key.clone(), Some(lock_wait())).await?;
     let bytes = found.as_ref().and_then(|found| <[u8; 8]>::try_from(&found.row[..]).ok());
     let Some(bytes) = bytes else {
         return Err(TxnError::Corrupted("counter of objects".to_owned()));
@@ -343,7 +346,7 @@ async fn take_objects(source: &Rc<TxnSource>) -> Result<u64, TxnError> {
     let first = u64::from_be_bytes(bytes);
     let next = (first + knob::object_block()).to_be_bytes().to_vec().into();
     shardforge_kv::mark!(ObjectsReserving, shardforge_base::id::SYSTEM_SHARD);
-    rows::put(&txn, SystemTable::Counters, key, next, WAIT).await?;
+    rows::put(&txn, SystemTable::Counters, key, next, lock_wait()).await?;
     txn.commit().await?;
     Ok(first)
 }
@@ -357,7 +360,7 @@ async fn take_values(
     txn.begin_statement().await?;
     let key = SystemTable::SequenceValues.key(&sequence.oid.to_be_bytes());
     let table = SystemTable::SequenceValues;
-    let found = rows::get(&txn, table, key.clone(), Some(WAIT)).await?;
+    let found = rows::get(&txn, table, key.clone(), Some(lock_wait())).await?;
     let Some(first) = found.map_or(Some(Some(sequence.start)), |row| decode_next(&row.row)) else {
         return Err(TxnError::Corrupted("value of a sequence".to_owned()));
     };
@@ -376,7 +379,7 @@ async fn take_values(
     };
     // B150: the next block begins with the last value of this one.
     let after = bug!(source.faults(), 150, after.map(|it| it - sequence.increment), after);
-    rows::put(&txn, table, key, encode_next(after), WAIT).await?;
+    rows::put(&txn, table, key, encode_next(after), lock_wait()).await?;
     shardforge_kv::mark!(SequenceReserving, shardforge_base::id::SYSTEM_SHARD);
     txn.commit().await?;
     shardforge_kv::mark!(SequenceReserved, shardforge_base::id::SYSTEM_SHARD);

@@ -9,11 +9,11 @@
 //! its lock covers the previous version of the descriptor ([`rows::Locked`]).
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use super::cache::CatalogCache;
 use super::rows::{self, Locked};
 use shardforge_base::id::TableId;
+use shardforge_kv::knob;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::source::TxnSource;
 use shardforge_kv::txn::transaction::Transaction;
@@ -21,8 +21,6 @@ use shardforge_kv::txn::types::{LockWait, TxnOptions};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::system_table::Described;
 
-/// How long to wait for the lock on the descriptor. A transaction that holds it for longer is still running.
-const WAIT: LockWait = LockWait::Timeout(Duration::from_secs(1));
 
 /// Raises the version of a table's descriptor to `version`. `rows` identifies the table. Changes nothing if
 /// the table does not exist or its version is high enough.
@@ -42,7 +40,7 @@ pub async fn publish(
     };
     let txn = source.begin(TxnOptions::default());
     txn.begin_statement().await?;
-    let locked = rows::lock::<TableDescriptor>(&txn, table.key(), WAIT).await?;
+    let locked = rows::lock::<TableDescriptor>(&txn, table.key(), LockWait::Timeout(knob::publish_lock_wait())).await?;
     let is_old = |locked: &Locked<TableDescriptor>| {
         locked.value.id == rows && locked.value.version < version
     };

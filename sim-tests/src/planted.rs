@@ -138,6 +138,7 @@ pub const BUGS: &[Bug] = &[
     may(170, "a refresh does not search the spans beyond its limit"),
     may(171, "a shortened list of the catalog's changes counts as complete"),
     may(172, "a leader assumes that all voters have its election timeout"),
+    may(173, "a transaction that reads more than the timestamp cache holds never commits"),
     may(180, "the recovery of a commit takes a silent shard for a refusal"),
     may(181, "a crash after the tombstone of a replica leaves its store"),
     may(182, "a coordinator takes a silent shard for a refusal"),

@@ -1,6 +1,6 @@
 //! Timestamp cache: up to which timestamp each key was read, so that later writes get a higher timestamp.
 //!
-//! The cache is volatile and has a fixed size. When entries are removed, `low_water` rises to their timestamps. It
+//! The cache is volatile and has a fixed size. When entries are removed, they are joined to one entry that
 //! counts as a read of all keys. So a small cache refuses more writes, but never accepts a wrong one. An entry
 //! contains the reading transaction, because a transaction may write a key that it alone has read.
 //!
@@ -46,6 +46,11 @@ impl Reads {
         }
     }
 
+    fn add(&mut self, other: Self) {
+        self.raise(other.newest, other.reader);
+        self.others = self.others.max(other.others);
+    }
+
     fn by_others_than(&self, writer: TxnId) -> Timestamp {
         if self.reader == Some(writer) { self.others } else { self.newest }
     }
@@ -54,7 +59,8 @@ impl Reads {
 #[derive(Debug, Default)]
 struct Generation {
     points: FixedMap<u64, Reads>,
-    newest: Timestamp,
+    /// The reads of all these keys.
+    all: Reads,
 }
 
 #[derive(Clone, Debug)]
@@ -79,7 +85,9 @@ pub struct SpanMark {
 /// The timestamp cache of a leader.
 #[derive(Debug, Default)]
 pub struct TsCache {
-    low_water: Timestamp,
+    /// The reads whose keys are not stored. The newest reader is kept. Otherwise a transaction that reads more than the
+    /// cache holds would push its own commit, in each attempt.
+    removed: Reads,
     young: Generation,
     old: Generation,
     /// The keys in the large requests of each transaction, since the young generation began.
@@ -94,34 +102,40 @@ const WIDE: u64 = u64::MAX;
 impl TsCache {
     /// Creates an empty cache. All keys count as read at `low_water`.
     pub fn new(low_water: Timestamp) -> Self {
-        Self { low_water, ..Self::default() }
+        let removed = Reads { newest: low_water, reader: None, others: low_water };
+Self { removed, ..Self::default() }
     }
 
-    /// Returns the timestamp at which all keys count as read. Writes must be above it.
+    /// Returns the timestamp at which all keys count as read for all transactions. Writes must be above it.
     pub fn low_water(&self) -> Timestamp {
-        self.low_water
+        self.removed.others
+    }
+
+    /// Returns the newest timestamp of the removed entries.
+    #[cfg(feature = "planted")]
+    pub(super) fn newest_removed(&self) -> Timestamp {
+        self.removed.newest
     }
 
     /// Records a read of a key at `at`. To be called before the read. Without a reader, the entry restricts all
     /// transactions.
     pub fn raise(&mut self, key: &Key, at: Timestamp, reader: Option<TxnId>) {
-        if at < self.low_water {
+        if at < self.low_water() {
             return;
         }
         let hash = xxh3_64(key.as_ref());
-        self.young.newest = self.young.newest.max(at);
+        self.young.all.raise(at, reader);
         self.young.points.entry(hash).or_default().raise(at, reader);
         if knob::tscache_points_max() <= self.young.points.len() {
             std::mem::swap(&mut self.young, &mut self.old);
-            self.low_water = self.low_water.max(self.young.newest);
+            self.removed.add(std::mem::take(&mut self.young.all));
             self.young.points.clear();
             self.bulk.clear();
-            self.young.newest = Timestamp::ZERO;
         }
     }
 
-    /// Like [`Self::raise`], for the keys of one request. Very many keys of a transaction become spans. Otherwise the check
-    /// before its commit would raise `low_water` to the commit's timestamp, in each attempt.
+    /// Like [`Self::raise`], for the keys of one request. Very many keys of a transaction become spans. Otherwise they
+    /// would displace the entries of all other transactions.
     pub fn raise_keys<'a>(
         &mut self,
         keys: impl Iterator<Item = &'a Key> + Clone,
@@ -157,7 +171,7 @@ impl TsCache {
         let place = place_of(span);
         self.next += 1;
         let mark = SpanMark { place, number: self.next };
-        if at < self.low_water || span.is_empty() {
+        if at < self.low_water() || span.is_empty() {
             return mark;
         }
         let mut reads = Reads::default();
@@ -165,7 +179,7 @@ impl TsCache {
         let list = self.spans.entry(place).or_default();
         list.push(SpanReads { number: mark.number, span: span.clone(), reads });
         if knob::tscache_spans_max() <= list.len() {
-            join(list, self.low_water);
+            join(list, self.removed.others);
         }
         if knob::tscache_places_max() < self.spans.len() {
             self.remove_oldest_place();
@@ -198,7 +212,7 @@ impl TsCache {
     /// `low_water`.
     pub fn newest_read(&self, key: &Key, writer: TxnId) -> Timestamp {
         let hash = xxh3_64(key.as_ref());
-        let mut newest = self.low_water;
+        let mut newest = self.removed.by_others_than(writer);
         for generation in [&self.young, &self.old] {
             if let Some(reads) = generation.points.get(&hash) {
                 newest = newest.max(reads.by_others_than(writer));
@@ -221,9 +235,8 @@ impl TsCache {
     fn remove_oldest_place(&mut self) {
         let newest = |list: &Vec<SpanReads>| list.iter().map(|e| e.reads.newest).max();
         let oldest = self.spans.iter().map(|(place, list)| (newest(list), *place)).min();
-        if let Some((newest, place)) = oldest {
-            self.spans.remove(&place);
-            self.low_water = self.low_water.max(newest.unwrap_or_default());
+        for entry in oldest.and_then(|(_, place)| self.spans.remove(&place)).unwrap_or_default() {
+self.removed.add(entry.reads);
         }
     }
 }
@@ -255,8 +268,7 @@ fn join(list: &mut Vec<SpanReads>, low_water: Timestamp) {
         all.span.start = all.span.start.min(entry.span.start);
         all.span.end = all.span.end.max(entry.span.end);
         // The newest reader is kept. Otherwise its own refresh of many spans would push its commit again and again.
-        all.reads.raise(entry.reads.newest, entry.reads.reader);
-        all.reads.others = all.reads.others.max(entry.reads.others);
+        all.reads.add(entry.reads);
     }
     list.push(all);
 }
@@ -439,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn removed_entries_raise_the_low_water() {
+    fn removed_entries_restrict_other_writers_and_not_their_reader() {
         let mut cache = TsCache::default();
         for number in 0..3 * knob::tscache_points_max() as u64 {
             let key = Key(number.to_be_bytes().to_vec().into());
@@ -456,6 +468,7 @@ mod tests {
             cache.raise_span(&Span { start, end }, Timestamp(table + 1), Some(txn(1)));
             assert!(cache.spans.len() <= knob::tscache_places_max() + 1);
         }
-        assert!(Timestamp(knob::tscache_places_max() as u64) <= cache.low_water());
+        assert!(Timestamp(knob::tscache_places_max() as u64) <= cache.newest_read(&first, txn(2)));
+assert_eq!(cache.newest_read(&first, txn(1)), Timestamp::ZERO);
     }
 }

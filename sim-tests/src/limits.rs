@@ -135,14 +135,6 @@ pub fn drawn_limits(run: &Run) -> DrawnLimits {
         let is_uniform = rng.chance(0.5) || UNIFORM_KNOBS.contains(&knob.name);
         drawn.0.insert(knob.name, if is_uniform { [values[0]; VARIANTS] } else { values });
     }
-    // Temporary, until the shrinker has a command: `SIM_LIMITS="a=1 b=2/3/4"` replaces the draws.
-    if let Ok(text) = std::env::var("SIM_LIMITS") {
-        let pairs = text.leak().split(' ').filter_map(|pair| pair.split_once('='));
-        drawn.0 = BTreeMap::from_iter(pairs.map(|(name, values)| {
-            let mut values = values.split('/').cycle().flat_map(str::parse::<u32>);
-            (name, [(); VARIANTS].map(|()| values.next().unwrap_or(0)))
-        }));
-    }
     drawn.bounded()
 }
 

@@ -66,14 +66,18 @@ fn each_limit_is_drawn_or_fixed_for_a_reason() {
     let simulator: String = sources("sim-tests/src").map(|(_, text)| text).collect();
     let (drawn, mut found) = (BTreeSet::from_iter(words(&simulator)), BTreeSet::new());
     for (path, text) in sources("core") {
-        if STATEFUL.iter().any(|own| path.starts_with(own)) && !SKIPPED.iter().any(|own| path.contains(own)) {
+        if STATEFUL.iter().any(|own| path.starts_with(own))
+            && !SKIPPED.iter().any(|own| path.contains(own))
+        {
             found.extend(constants(&path, &text));
         }
         for (_, name) in CONFIGURATIONS.iter().filter(|(own, _)| *own == path) {
             let (_, body) = text.split_once(&format!("struct {name} {{")).expect("it exists");
             let lines = body.lines().take_while(|line| *line != "}");
             let fields = lines.filter_map(|line| numeric(line.strip_prefix("    pub ")?));
-            found.extend(fields.filter(|own| !drawn.contains(own)).map(|own| format!("{path} {own}")));
+            found.extend(
+                fields.filter(|own| !drawn.contains(own)).map(|own| format!("{path} {own}")),
+            );
         }
     }
     let mut fixed = BTreeSet::new();

@@ -84,7 +84,9 @@ impl Look<'_> {
         });
         // A group reports no commit index until its task has run. Its store has the entries of an earlier process.
         let is_opening = status.committed.is_none()
-            && self.old.is_none_or(|(life, old)| *life != self.life || old.applied == status.applied);
+            && self
+                .old
+                .is_none_or(|(life, old)| *life != self.life || old.applied == status.applied);
         self.judge.expect(is_opening || applied <= committed, Checker::IndexOrder, || {
             format!("{node} has applied {shard} to {applied}, committed is {committed}")
         });

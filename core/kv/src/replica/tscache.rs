@@ -103,7 +103,7 @@ impl TsCache {
     /// Creates an empty cache. All keys count as read at `low_water`.
     pub fn new(low_water: Timestamp) -> Self {
         let removed = Reads { newest: low_water, reader: None, others: low_water };
-Self { removed, ..Self::default() }
+        Self { removed, ..Self::default() }
     }
 
     /// Returns the timestamp at which all keys count as read for all transactions. Writes must be above it.
@@ -236,7 +236,7 @@ Self { removed, ..Self::default() }
         let newest = |list: &Vec<SpanReads>| list.iter().map(|e| e.reads.newest).max();
         let oldest = self.spans.iter().map(|(place, list)| (newest(list), *place)).min();
         for entry in oldest.and_then(|(_, place)| self.spans.remove(&place)).unwrap_or_default() {
-self.removed.add(entry.reads);
+            self.removed.add(entry.reads);
         }
     }
 }
@@ -469,6 +469,6 @@ mod tests {
             assert!(cache.spans.len() <= knob::tscache_places_max() + 1);
         }
         assert!(Timestamp(knob::tscache_places_max() as u64) <= cache.newest_read(&first, txn(2)));
-assert_eq!(cache.newest_read(&first, txn(1)), Timestamp::ZERO);
+        assert_eq!(cache.newest_read(&first, txn(1)), Timestamp::ZERO);
     }
 }

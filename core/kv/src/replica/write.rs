@@ -433,7 +433,8 @@ impl Replica {
         for (write, newest) in body.writes.iter().zip(newest) {
             let read = leader.tscache.newest_read(&write.key, txn);
             // B173: the removed reads of a transaction restrict its own commit.
-            let read = bug!(self.config.faults, 173, read.max(leader.tscache.newest_removed()), read);
+            let read =
+                bug!(self.config.faults, 173, read.max(leader.tscache.newest_removed()), read);
             // B23: one of four read-write conflicts is ignored.
             if at <= read && bug!(self.config.faults, 23, !txn.number.is_multiple_of(4), true) {
                 floor = floor.max(read.next());

@@ -285,8 +285,7 @@ impl Router {
                     Some(Ok(response)) => judge(response).await?,
                     None => false,
                     Some(Err(_)) => {
-                        let pause = self.clock.now().mono
-                            + backoff(u32::MAX);
+                        let pause = self.clock.now().mono + backoff(u32::MAX);
                         self.clock.sleep_until(pause).await;
                         false
                     }

@@ -215,7 +215,8 @@ impl Numbers {
             let txn = source.begin(TxnOptions::default());
             txn.begin_statement().await?;
             if !is_new {
-                let locked = rows::lock::<SequenceDescriptor>(&txn, sequence.key(), lock_wait()).await?;
+                let locked =
+                    rows::lock::<SequenceDescriptor>(&txn, sequence.key(), lock_wait()).await?;
                 let Some(locked) = locked else {
                     txn.rollback().await?;
                     return Ok(false);

@@ -21,7 +21,6 @@ use shardforge_kv::txn::types::{LockWait, TxnOptions};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::system_table::Described;
 
-
 /// Raises the version of a table's descriptor to `version`. `rows` identifies the table. Changes nothing if
 /// the table does not exist or its version is high enough.
 ///
@@ -40,7 +39,12 @@ pub async fn publish(
     };
     let txn = source.begin(TxnOptions::default());
     txn.begin_statement().await?;
-    let locked = rows::lock::<TableDescriptor>(&txn, table.key(), LockWait::Timeout(knob::publish_lock_wait())).await?;
+    let locked = rows::lock::<TableDescriptor>(
+        &txn,
+        table.key(),
+        LockWait::Timeout(knob::publish_lock_wait()),
+    )
+    .await?;
     let is_old = |locked: &Locked<TableDescriptor>| {
         locked.value.id == rows && locked.value.version < version
     };

@@ -101,10 +101,7 @@ impl Run {
 
     /// Whether the checks of [`invariants`] run.
     fn is_inspected(&self) -> bool {
-        self.extras != Extras::None
-            && self.named.is_none()
-            && self.application.is_none()
-            && std::env::var_os("SIM_INSPECT").is_some()
+        self.extras != Extras::None && self.named.is_none() && self.application.is_none()
     }
 
     /// Returns a run without extra workloads and faults.

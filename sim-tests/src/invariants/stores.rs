@@ -126,7 +126,11 @@ impl Model {
         let applied = applied_index(replica.machine());
         for (key, cached) in cache.entries().filter(|(key, _)| self.covers(key)) {
             *cost += 4;
-            let newest = shard.versions(key).iter().rfind(|it| it.is_stored(applied));
+            // A commit may be below an aborted batch that is not purged yet.
+            let counts = |it: &&Written| {
+                it.is_stored(applied) && (it.fate != Fate::Aborted || applied < it.decided)
+            };
+            let newest = shard.versions(key).iter().rfind(counts);
             let is_right = match cached.at {
                 None => shard.is_void(newest),
                 Some(at) => newest.is_some_and(|it| (it.at, it.is_live()) == (at, cached.live)),

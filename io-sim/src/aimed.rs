@@ -59,6 +59,8 @@ pub enum Blow {
     Received(MessageHarm),
     /// All messages of the step's shard are lost.
     StopShard,
+    /// The replies of the step's shard to its callers are lost.
+    MuteShard,
     /// All messages of the system shard are lost.
     StopSystemShard,
     /// A store of the node is harmed: that of the step's shard, if the mark names one.
@@ -190,6 +192,7 @@ impl World {
             Blow::Sent(harm) => messages(AffectedLinks::From(id), harm),
             Blow::Received(harm) => messages(AffectedLinks::To(id), harm),
             Blow::StopShard => part(PartFault::Messages(MessageFault::stop(shard))),
+            Blow::MuteShard => part(PartFault::Messages(MessageFault::mute(shard))),
             Blow::StopSystemShard => part(PartFault::Messages(MessageFault::stop(SYSTEM_SHARD))),
             Blow::Store(harm) => {
                 let (node, shard) = (Some(id), hit.shard);

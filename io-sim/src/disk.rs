@@ -33,7 +33,7 @@ const UNSYNCED_FLIP: f64 = 0.01;
 pub enum LogDamage {
     /// One of its bytes changes.
     Byte,
-    /// It reads as zeros.
+    /// It reads as zeros, perhaps with the following ones.
     Zeroed,
     /// It has the content of another sector.
     Misdirected,
@@ -51,7 +51,7 @@ pub struct Disk {
     /// Writes that are not durable yet, in order, with their tickets.
     pending: Vec<(u64, LogWrite)>,
     retired: Vec<u64>,
-    shadow: Shadow,
+    pub(crate) shadow: Shadow,
     /// The newest ticket that the running sync covers.
     syncing: Option<u64>,
     /// The segment and the offset of the newest batch.
@@ -268,7 +268,10 @@ impl Disk {
                 let last = sectors[at].iter().rposition(|byte| *byte != 0).unwrap_or(0);
                 sectors[at][rng.between(0, last as u64) as usize] ^= 1 << rng.below(8);
             }
-            LogDamage::Zeroed => sectors[at] = [0; SECTOR],
+            LogDamage::Zeroed => {
+                let count = one_of(rng, &[1, 8, 64]);
+                sectors[at..].iter_mut().take(count).for_each(|sector| *sector = [0; SECTOR]);
+            }
             LogDamage::Misdirected => sectors[at] = sectors[one_of(rng, &used)],
         }
     }

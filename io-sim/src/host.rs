@@ -137,6 +137,7 @@ impl Host {
         self.halted = None;
         self.serving = false;
         self.granted.clear();
+        self.disk.shadow.begin_process();
         let (seed, now) = (Seed(seed.wrapping_add(self.life)), self.clock.now(truth));
         self.node = Some(Node::new(self.id, self.config.clone(), seed, now));
         let mut image = self.disk.image();

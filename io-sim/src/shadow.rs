@@ -29,6 +29,8 @@ struct Group {
     entries: BTreeMap<u64, u64>,
     purged: Option<u64>,
     vote: Option<Ballot>,
+    /// `Some` if the running process has recorded damage: whether it has removed durable entries since.
+    has_lost: Option<bool>,
 }
 
 /// The durable log of all groups of one machine.
@@ -66,7 +68,8 @@ impl Shadow {
                 self.journal.push(Durable { shard, index, term, hash });
             }
             LogRecord::Truncate { from } => {
-                group.entries.split_off(&from);
+                let removes = !group.entries.split_off(&from).is_empty();
+                group.has_lost = group.has_lost.map(|has_lost| has_lost || removes);
             }
             LogRecord::Purge { up_to: LogPosition { index, .. } } => {
                 // The log may repeat a purge record. Count only new purges.
@@ -82,7 +85,9 @@ impl Shadow {
                 }
             }
             LogRecord::GroupRemoved => self.removed.push((shard, std::mem::take(group))),
-            LogRecord::NodeMeta { .. } | LogRecord::Suspect { .. } | LogRecord::Trusted => {}
+            LogRecord::Suspect { .. } => group.has_lost = group.has_lost.or(Some(false)),
+            LogRecord::Trusted => group.has_lost = None,
+            LogRecord::NodeMeta { .. } => {}
         }
     }
 
@@ -96,6 +101,16 @@ impl Shadow {
     pub fn has_held(&self, shard: ShardId, index: u64, term: u64) -> bool {
         self.holds(shard, index, term)
             || self.removed.iter().any(|(of, group)| *of == shard && group.holds(index, term))
+    }
+
+    /// Whether the recovery of the running process has removed entries that were durable. [`Self::holds`] lacks them.
+    pub fn has_lost_entries(&self, shard: ShardId) -> bool {
+        self.groups.get(&shard).is_some_and(|group| group.has_lost == Some(true))
+    }
+
+    /// Drops the losses of the last process.
+    pub(crate) fn begin_process(&mut self) {
+        self.groups.values_mut().for_each(|group| group.has_lost = None);
     }
 
     /// Returns the number of purges. It changes whenever [`Self::purged`] does.

@@ -124,6 +124,7 @@ impl AimedFault {
             Blow::Sent(harm) => format!("messages from {target} {}", harm.predicate()),
             Blow::Received(harm) => format!("messages to {target} {}", harm.predicate()),
             Blow::StopShard => "its shard stops".to_owned(),
+            Blow::MuteShard => "the replies of its shard are lost".to_owned(),
             Blow::StopSystemShard => "the system shard stops".to_owned(),
             Blow::Store(harm) => format!("store operations of {target} {}", harm.predicate()),
             Blow::StallLog => format!("the log of {target} stalls"),
@@ -169,6 +170,7 @@ impl fmt::Display for PartFault {
                 write!(f, "{} % of the {what}", fault.percent)?;
                 fault.kind.iter().try_for_each(|kind| write!(f, " ({kind:?})"))?;
                 fault.shard.iter().try_for_each(|shard| write!(f, " of {shard}"))?;
+                f.write_str(if fault.spares_raft { " outside Raft" } else { "" })?;
                 match fault.links {
                     AffectedLinks::All => {}
                     AffectedLinks::From(id) => write!(f, " from {id}")?,

@@ -69,7 +69,8 @@ impl FaultPlan {
                 FaultClass::Marks => (0.7, 1),
                 FaultClass::MessageKind => (0.5, 8),
                 FaultClass::StoreError | FaultClass::StoreStall => (0.3, 6),
-                FaultClass::ShardStop => (0.35, 2),
+                FaultClass::ShardStop => (0.45, 3),
+                FaultClass::LogDamage => (0.2, 4),
                 _ => (0.15, 3),
             };
             if drawing.rng.chance(chance) {
@@ -98,8 +99,9 @@ impl Drawing<'_> {
                 // Without its entries, a shard keeps its leader and commits nothing.
                 let stop = MessageFault::stop(shard);
                 let entries = MessageFault { kind: Some(PeerMessageKind::Entries), ..stop };
-                let some = MessageFault { shard: Some(shard), ..messages };
-                let fault = one_of(&mut self.rng, &[stop, stop, entries, some]);
+                let some = MessageFault { shard: Some(shard), spares_raft: true, ..messages };
+                let fault =
+                    one_of(&mut self.rng, &[MessageFault::mute(shard), stop, entries, some]);
                 self.add_part(PartFault::Messages(fault), 0.5);
             }
             FaultClass::MessageKind => {
@@ -121,6 +123,12 @@ impl Drawing<'_> {
                 let lasts = if self.rng.chance(0.5) { Duration::ZERO } else { self.duration(0.0) };
                 let fault = PartFault::Store(StoreFault { harm, ..store });
                 self.plan.events.push((at / 2, Fault::Part(fault, lasts)));
+                if let Some(
+                    StoreOperation::Export | StoreOperation::Stage | StoreOperation::Install,
+                ) = operation
+                {
+                    self.add_snapshot(node, at / 2);
+                }
             }
             FaultClass::LogDamage => {
                 let victim = self.plan.log_victim().unwrap_or(node);
@@ -176,11 +184,21 @@ impl Drawing<'_> {
         self.plan.events.push((at, Fault::Part(part, lasts)));
     }
 
+    /// Keeps a node down while the others purge their logs. It then needs a snapshot, unless logs are long.
+    fn add_snapshot(&mut self, node: NodeId, at: Duration) {
+        let down = Duration::from_secs(4);
+        self.plan.events.push((at, Fault::Kill(node, down)));
+        let others = self.nodes.iter().filter(|other| **other != node);
+        self.plan.events.extend(others.map(|other| (at + down * 3 / 4, Fault::Compact(*other))));
+    }
+
     /// Ends several processes of a node soon after their start. Replies to one of them may reach the next.
     fn add_crash_loop(&mut self, node: NodeId, mut at: Duration) {
         let period = Duration::from_millis(self.rng.between(20, 800));
-        let late = MessageFault::on(AffectedLinks::To(node), MessageHarm::Duplicate);
-        let late = PartFault::Messages(MessageFault { only_replies: true, ..late });
+        let harm = one_of(&mut self.rng, &[MessageHarm::Hold, MessageHarm::Delay]);
+        let late = MessageFault::on(AffectedLinks::To(node), harm);
+        let late =
+            PartFault::Messages(MessageFault { only_replies: true, spares_raft: true, ..late });
         for _ in 0..self.rng.between(2, 6) {
             let end = if self.rng.chance(0.5) { Fault::Kill } else { Fault::Crash };
             self.plan.events.push((at, end(node, period / 20)));
@@ -204,6 +222,7 @@ impl Drawing<'_> {
             Blow::Sent(one_of(rng, &MESSAGE_HARMS)),
             Blow::Received(one_of(rng, &MESSAGE_HARMS)),
             Blow::StopShard,
+            Blow::MuteShard,
             Blow::StopSystemShard,
             Blow::Store(StoreHarm::Stall),
             Blow::Store(one_of(rng, &STORE_ERRORS)),
@@ -235,6 +254,9 @@ impl Drawing<'_> {
             }
             let (at, down, rng) = (self.time_within(latest), self.duration(0.05), &mut self.rng);
             let (drawn, blow) = (AimedFault::draw(rng, &[*mark]), one_of(rng, &blows));
+            // The other shards work meanwhile, so a long stop takes little from the run.
+            let is_long = matches!(blow, Blow::StopShard | Blow::MuteShard) && rng.chance(0.3);
+            let down = if is_long { Duration::from_secs(one_of(rng, &LONG_S)) } else { down };
             let is_here = blow == Blow::CrashBefore || rng.chance(0.5);
             let aimed = AimedFault {
                 skipped: if rng.chance(0.5) { 0 } else { rng.between(0, skipped_max) },

@@ -54,6 +54,8 @@ pub struct MessageFault {
     pub shard: Option<ShardId>,
     /// Whether only replies are affected.
     pub only_replies: bool,
+    /// Whether the messages of Raft groups are spared. The shards then work, and only their callers are affected.
+    pub spares_raft: bool,
     /// Their links.
     pub links: AffectedLinks,
     /// The percentage of these messages that is harmed.
@@ -68,17 +70,31 @@ struct Subject {
     kind: Option<PeerMessageKind>,
     shard: Option<ShardId>,
     is_reply: bool,
+    is_raft: bool,
 }
 
 impl MessageFault {
     /// Returns a fault of all messages on these links.
     pub fn on(links: AffectedLinks, harm: MessageHarm) -> Self {
-        Self { kind: None, shard: None, only_replies: false, links, percent: 100, harm }
+        Self {
+            kind: None,
+            shard: None,
+            only_replies: false,
+            spares_raft: false,
+            links,
+            percent: 100,
+            harm,
+        }
     }
 
     /// Returns the loss of all messages of a shard.
     pub fn stop(shard: ShardId) -> Self {
         Self { shard: Some(shard), ..Self::on(AffectedLinks::All, MessageHarm::Lose) }
+    }
+
+    /// Returns the loss of a shard's replies to its callers. It still performs their requests.
+    pub fn mute(shard: ShardId) -> Self {
+        Self { only_replies: true, spares_raft: true, ..Self::stop(shard) }
     }
 
     fn affects(&self, from: NodeId, to: NodeId, subject: Subject) -> bool {
@@ -93,6 +109,7 @@ impl MessageFault {
             && (self.kind.is_none() || self.kind == subject.kind)
             && (self.shard.is_none() || self.shard == subject.shard)
             && (!self.only_replies || subject.is_reply)
+            && !(self.spares_raft && subject.is_raft)
     }
 }
 
@@ -122,9 +139,9 @@ impl Traffic {
             PeerMessage::Request { id, request } => (None, id, Some(request.shard)),
             PeerMessage::Response { id, .. } => (None, id, None),
             // The others count as replies too, so that each fault of their kind affects them.
-            _ => return Subject { kind, shard: None, is_reply: true },
+            _ => return Subject { kind, shard: None, is_reply: true, is_raft: false },
         };
-        let own = Subject { kind, shard, is_reply: false };
+        let own = Subject { kind, shard, is_reply: false, is_raft: group.is_some() };
         if kind.is_some() {
             self.asked.insert((from, group, number), own);
             return own;

@@ -98,6 +98,10 @@ impl DurableChecker {
             return;
         }
         let shadow = host.disk.shadow();
+        let is_alone = status.membership.membership.voter_ids().len() <= 1;
+        judge.expect(is_alone || !shadow.has_lost_entries(shard), Checker::Recovery, || {
+            format!("{} votes in {shard}, and its recovery has removed durable entries", host.id)
+        });
         let vote = shadow.vote(shard);
         let found = status.vote.map(|vote| vote.term);
         judge.expect(vote.map(|vote| vote.term) <= found, Checker::Recovery, || {

@@ -135,6 +135,10 @@ pub fn drawn_limits(run: &Run) -> DrawnLimits {
         let is_uniform = rng.chance(0.5) || UNIFORM_KNOBS.contains(&knob.name);
         drawn.0.insert(knob.name, if is_uniform { [values[0]; VARIANTS] } else { values });
     }
+    // A move must end while the clients write. So the log must hold all that they write during its snapshot.
+    if extras.contains(&Extra::Topology) {
+        drawn.0.remove("log_transfer_bytes");
+    }
     drawn.bounded()
 }
 

@@ -1,6 +1,7 @@
 //! Reduces a failed run to the parts that its failure needs (delta debugging).
 
 use crate::finding::Checker;
+use crate::limits::drawn_limits;
 use crate::optional_workloads::Extras;
 use crate::scenario::{self, Run};
 use crate::setup::make;
@@ -51,6 +52,8 @@ pub fn shrink(mut run: Run, checker: Checker) -> Run {
         run.extras = Extras::These(&run.extras.of(run.seed) - &[*extra].into());
     };
     reduce(&mut run, extras, without, fails);
+    let limits = drawn_limits(&run).0.into_keys().map(str::to_owned).collect();
+    reduce(&mut run, limits, |run, name| run.default_limits.extend([name.clone()]), fails);
     let faults =
         (0..).filter(|at| !run.skipped.contains(at)).take(make(&run).1.events.len()).collect();
     reduce(&mut run, faults, |run, at| run.skipped.extend([*at]), fails);

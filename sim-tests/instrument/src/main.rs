@@ -22,7 +22,16 @@ const REPLICATED: [&str; 7] = [
     "core/src/node/",
 ];
 /// Files and folders in them that a server does not run.
-const ONLY_FOR_TESTS: [&str; 5] = ["/tests", "/testing.rs", "/fuzz.rs", "/property.rs", "/memory/"];
+const ONLY_FOR_TESTS: [&str; 8] = [
+    "/tests",
+    "/testing.rs",
+    "/fuzz.rs",
+    "/property.rs",
+    "/memory/",
+    "/inspect",
+    "/consistency.rs",
+    "/comparison.rs",
+];
 
 fn update(path: &Path, content: &[u8]) -> io::Result<()> {
     if fs::read(path).is_ok_and(|old| old == content) {

@@ -32,6 +32,9 @@ pub(crate) struct Case {
     /// The positions of faults to leave out.
     #[arg(long, value_delimiter = ',')]
     pub(crate) skip: Vec<usize>,
+    /// Drawn limits that keep the values of production.
+    #[arg(long, value_delimiter = ',')]
+    pub(crate) reset: Vec<String>,
     /// Checkers that do not end the run.
     #[arg(long, value_delimiter = ',', value_parser = checker)]
     pub(crate) mute: Vec<Checker>,
@@ -62,6 +65,7 @@ impl Case {
             ("extras", list(&self.extras)),
             ("variant", list(self.variant)),
             ("skip", list(&self.skip)),
+            ("reset", list(&self.reset)),
             ("mute", list(&self.mute)),
             ("bug", list(self.bug)),
             ("mutant", list(self.mutant)),
@@ -81,6 +85,7 @@ impl Case {
             extras: self.extras.as_deref().and_then(Extras::parse).unwrap_or(Extras::Drawn),
             variant: self.variant.unwrap_or(0),
             skipped: self.skip.iter().copied().collect(),
+            default_limits: self.reset.iter().cloned().collect(),
             muted: self.mute.iter().copied().collect(),
             bug: self.bug,
             ..Run::of(self.seed, Depth::Everything)
@@ -94,7 +99,8 @@ impl Case {
             }
             Extras::None | Extras::Drawn => self.extras.clone(),
         };
-        Self { extras, skip: run.skipped.iter().copied().collect(), ..self.clone() }
+        let reset = run.default_limits.iter().cloned().collect();
+        Self { extras, reset, skip: run.skipped.iter().copied().collect(), ..self.clone() }
     }
 }
 
@@ -106,6 +112,8 @@ pub(crate) struct Outcome {
     pub(crate) processor_s: f64,
     pub(crate) simulated_s: f64,
     pub(crate) committed: usize,
+    /// Histories for which the search of the model has reached its limit.
+    pub(crate) undecided: usize,
     pub(crate) trace_hash: u64,
     pub(crate) marks: BTreeSet<String>,
     pub(crate) probes: ProbeSet,
@@ -156,8 +164,9 @@ impl Replay {
                 ..Outcome::default()
             },
             Err(finding) => {
-                let failure = finding.violation.to_string().chars().take(300).collect::<String>();
-                Outcome { failure: Some(failure.replace('\n', " ")), ..Outcome::default() }
+                let text = finding.violation.to_string();
+                let line = text.chars().take_while(|own| *own != '\n').take(300).collect();
+                Outcome { failure: Some(line), ..Outcome::default() }
             }
         };
         if self.case.mutant.is_none() && self.case.bug.is_none() {

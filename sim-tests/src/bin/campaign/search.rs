@@ -56,6 +56,7 @@ fn cause(failure: &str) -> String {
 impl Tally {
     fn add(&mut self, case: Case, outcome: Outcome) {
         self.runs += 1;
+        self.sums.undecided += outcome.undecided;
         self.sums.committed += outcome.committed;
         self.sums.simulated_s += outcome.simulated_s;
         self.sums.processor_s += outcome.processor_s;
@@ -123,11 +124,11 @@ impl Search {
     pub(crate) fn run(self) -> Fallible<bool> {
         let (runner, folder) = (self.seeds.runner()?, &self.seeds.folder);
         let Tally { runs, sums, reach, kept, failures } = self.explore(&runner)?;
-        let Outcome { committed, simulated_s, processor_s, .. } = sums;
+        let Outcome { committed, undecided, simulated_s, processor_s, .. } = sums;
         let failed: usize = failures.values().map(Vec::len).sum();
         println!(
             "{runs} runs, {failed} failed; {committed} transactions in {simulated_s:.0} simulated s \
-             and {processor_s:.0} processor s"
+             and {processor_s:.0} processor s; {undecided} histories are undecided"
         );
         let kept = String::from_iter(kept.iter().map(|case| case.arguments() + "\n"));
         std::fs::write(folder.join("kept.txt"), kept)?;

@@ -160,6 +160,7 @@ impl Replay {
                 simulated_s: report.simulated_s,
                 committed: report.committed,
                 trace_hash: report.trace.0,
+                undecided: report.undecided,
                 marks: report.marks.into_keys().map(str::to_owned).collect(),
                 ..Outcome::default()
             },

@@ -5,6 +5,8 @@
 
 #[path = "house/cycles.rs"]
 mod cycles;
+#[path = "house/limits.rs"]
+mod limits;
 #[path = "house/names.rs"]
 mod names;
 #[path = "house/paths.rs"]
@@ -41,6 +43,8 @@ const CRATES: &[(&str, Layers)] = &[
 ];
 
 const KV_LAYERS: Layers = &[
+    ("knob", 0),
+    ("mark", 0),
     ("step", 1),
     ("storage", 1),
     ("raft", 2),

@@ -22,15 +22,16 @@ use shardforge_core::node::input::{Input, PeerFrame};
 use shardforge_core::sql::protocol::{ClientReply, ClientRequest};
 use shardforge_core::storage::port::{StorageEffect, StorageEvent};
 
-use crate::aimed::AimedFault;
 use crate::callers::{CallerEvent, Callers};
 use crate::client::{Client, ClientScript, Link, Next, Outcome};
 use crate::clock::SkewedClock;
 use crate::degradation::Degradation;
 use crate::fault::{Fault, FaultPlan};
 use crate::host::{Host, SYNC_TIME};
+use crate::limits::MachineLimits;
 use crate::net::Net;
 use crate::orders::Orders;
+use crate::parts::Parts;
 use crate::recording::Recording;
 use crate::targeted::AckCrash;
 use crate::trace::Trace;
@@ -53,6 +54,8 @@ pub struct Cluster {
     /// began, and a crashed node stays down for as long as its fault specifies. Without it, computing takes no
     /// time, a flush covers everything written before it ended, and every node restarts after at most a second.
     pub real_times: bool,
+    /// Limits that the machines take in turns. If there are none, they have those of production.
+    pub limits: Vec<MachineLimits>,
 }
 
 impl Cluster {
@@ -60,7 +63,7 @@ impl Cluster {
     pub fn of(nodes: u32) -> Self {
         let mut config = CoreConfig { segment_bytes: 1 << 20, ..CoreConfig::default() };
         config.tuning.sql.default_isolation = Some("serializable".to_owned());
-        Self { nodes, config, faults: Faults::default(), real_times: false }
+        Self { nodes, config, faults: Faults::default(), real_times: false, limits: Vec::new() }
     }
 }
 
@@ -69,6 +72,12 @@ pub(crate) enum Event {
     Frame(NodeId, PeerFrame),
     /// The next frame from the first node to the second one also carries this old message.
     LateMessage(NodeId, NodeId, Bytes),
+    /// The delay of the messages in this frame is over.
+    MessageDue(PeerFrame),
+    /// The node's connection to the second node breaks.
+    Reset(NodeId, u64, NodeId),
+    /// The time of a fault of a part is over.
+    PartsEnd,
     Synced(NodeId, u64),
     Storage(NodeId, u64, StorageEvent),
     /// The flush of this effect ends. It covers the given number of batches.
@@ -148,8 +157,7 @@ pub struct World {
     pub(crate) effects: Vec<Effect>,
     /// Crash to trigger at the next acknowledged change.
     pub(crate) ack_crash: Option<AckCrash>,
-    /// Fault to trigger when a schema change reaches a step.
-    pub(crate) aimed_fault: Option<AimedFault>,
+    pub(crate) parts: Parts,
     /// Added to the time of every flush.
     pub(crate) flush_time: Duration,
     pub(crate) late_rng: Rng,
@@ -158,6 +166,7 @@ pub struct World {
     pub(crate) packet_rng: Option<Rng>,
     /// See [`Cluster::real_times`].
     pub(crate) real_times: bool,
+    pub(crate) limits: Vec<MachineLimits>,
     /// Whether a panic in a node only ends its process, as in the server. Otherwise it ends the run.
     pub panics_are_crashes: bool,
     /// The number of inputs that nodes handled.
@@ -213,12 +222,13 @@ impl World {
             observers: Vec::new(),
             effects: Vec::new(),
             ack_crash: None,
-            aimed_fault: None,
+            parts: Parts::new(seed),
             flush_time: Duration::ZERO,
             late_rng: Rng::stream(seed, "late frames"),
             orders: Orders::new(),
             packet_rng: None,
             real_times: cluster.real_times,
+            limits: cluster.limits.clone(),
             panics_are_crashes: false,
             handled: 0,
             recording: None,
@@ -278,6 +288,7 @@ impl World {
     /// Schedules the faults of a plan, counted from now, and applies its network conditions and store times.
     pub fn schedule(&mut self, plan: &FaultPlan) {
         self.net.weather = plan.weather.clone();
+        self.limit_damage(plan);
         self.flush_time = plan.store_times.flush;
         for host in self.hosts.values_mut() {
             host.install_time = plan.store_times.install;
@@ -333,10 +344,11 @@ impl World {
     /// Ends all faults and drops the planned ones: network cuts end, and stopped or paused nodes continue. The
     /// extra store times of the fault plan remain.
     pub fn heal(&mut self) {
+        self.parts.aimed.clear();
+        self.end_parts(Mono::MAX);
         self.queue.retain(|Reverse(planned)| !matches!(*planned.event, Event::Fault(_)));
         self.net.heal();
         self.ack_crash = None;
-        self.aimed_fault = None;
         self.net.weather = crate::net::Weather::default();
         for id in self.ids() {
             let Some(host) = self.hosts.get_mut(&id) else { continue };
@@ -422,6 +434,11 @@ impl World {
             Event::LateMessage(from, to, message) => {
                 self.net.delayed.entry((from, to)).or_default().push(message);
             }
+            Event::MessageDue(frame) => self.parts.traffic.add_due(frame),
+            Event::Reset(id, life, peer) if self.is_current(id, life) => {
+                self.input(id, Input::PeerMessageFailed(peer));
+            }
+            Event::PartsEnd => self.end_parts(self.now),
             Event::Synced(id, life) => self.synced(id, life),
             Event::Storage(id, life, event) if self.is_current(id, life) => {
                 self.input(id, Input::StorageCompleted(event));
@@ -460,6 +477,7 @@ impl World {
             // Events of an earlier incarnation are dropped.
             Event::Storage(..)
             | Event::Flush(..)
+            | Event::Reset(..)
             | Event::Wake(..)
             | Event::Background(..)
             | Event::Resume(..)
@@ -477,7 +495,7 @@ impl World {
             return;
         }
         let Some(host) = self.hosts.get_mut(&id) else { return };
-        if host.is_full() {
+        if host.is_full() || self.parts.stalls_log(id) {
             return self.after(Duration::from_millis(100), Event::Synced(id, life));
         }
         if std::mem::take(&mut host.sync_fails) {
@@ -503,6 +521,10 @@ impl World {
         if host.is_up() || self.now < host.down_until || is_retired {
             return;
         }
+        let _knobs = MachineLimits::of(&self.limits, id).map(|own| {
+            own.settings.iter().for_each(|(set, value)| set(&mut host.config, *value));
+            own.knobs.enter()
+        });
         let image = host.start(self.now, seed);
         let life = host.life;
         self.note(format_args!("{id} starts, incarnation {life}"));
@@ -525,6 +547,7 @@ impl World {
             self.after(Duration::from_micros(200), Event::Closed(id, session));
         }
         self.break_calls(id);
+        self.end_parts_of(id);
         self.after(Duration::from_secs(1), Event::Restart(id));
     }
 

@@ -7,39 +7,43 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
-use shardforge_core::base::buggify::Faults;
-use shardforge_core::base::id::NodeId;
 use shardforge_core::base::limit;
 use shardforge_core::base::rng::Rng;
 use shardforge_core::base::time::Mono;
+use shardforge_core::mark::Mark;
 use shardforge_io_sim::recording::Recording;
 use shardforge_io_sim::trace::Trace;
-use shardforge_io_sim::{ClientScript, Cluster, FaultClass, FaultPlan, Rows, World};
+use shardforge_io_sim::{ClientScript, FaultClass, FaultPlan, Rows, World};
 
 use crate::application::{Application, Experience};
 use crate::checker::watch::Watch;
 use crate::checker::{bank, converged, predicate, retained, serial, unlocked};
 use crate::finding::{Checker, Judge, Violation};
 use crate::history::History;
+use crate::model;
 use crate::named::Named;
 use crate::optional_workloads::{Extra, Extras, Setting};
 use crate::retry::{retry, wait};
+use crate::setup::{changes_topology, make};
 use crate::simulator::Simulator;
-use crate::workload::api::{self, OverApi};
+use crate::workload::api::OverApi;
 use crate::workload::bank::BankClient;
 
+use crate::invariants;
 use crate::workload::list_append::ListAppendClient;
+use crate::workload::rhythm::Rhythm;
 use crate::workload::slots::SlotsClient;
 use crate::workload::splits;
 use crate::workload::two_phase::TwoPhaseClient;
-use crate::workload::{analytics, backups, bank as bank_work, list_append, slots, topology};
+use crate::workload::{backups, bank as bank_work, list_append, slots, topology};
 
 /// The number of clients of the standard workloads.
 pub const CLIENTS: usize = 8;
 /// How many of them run the bank and the slots workload. The others append to lists.
 const TELLERS: usize = 2;
 const BOOKERS: usize = 2;
-const SAFETY_PHASE: Duration = Duration::from_secs(20);
+/// How long faults are injected.
+pub(crate) const SAFETY_PHASE: Duration = Duration::from_secs(20);
 /// How long the workload continues after the faults have ended.
 pub(crate) const AFTER_HEAL: Duration = Duration::from_secs(5);
 
@@ -48,6 +52,8 @@ pub(crate) const AFTER_HEAL: Duration = Duration::from_secs(5);
 pub struct Run {
     /// The seed.
     pub seed: u64,
+    /// Another number than 0 keeps the configuration and the faults of the seed, and draws other delays.
+    pub variant: u32,
     /// The number of the planted bug that is switched on.
     pub bug: Option<u16>,
     /// Whether the trace keeps its lines.
@@ -68,6 +74,8 @@ pub struct Run {
     pub nodes: Option<u32>,
     /// Positions of the faults that are left out.
     pub skipped: BTreeSet<usize>,
+    /// The names of the limits that are not drawn. [`crate::limits::drawn_limits`] lists the others.
+    pub default_limits: BTreeSet<String>,
 }
 
 impl Run {
@@ -76,6 +84,7 @@ impl Run {
         let (muted, extras) = (BTreeSet::new(), Extras::Drawn);
         Self {
             seed,
+            variant: 0,
             bug: None,
             record: false,
             depth,
@@ -86,7 +95,13 @@ impl Run {
             application: None,
             nodes: None,
             skipped: BTreeSet::new(),
+            default_limits: BTreeSet::new(),
         }
+    }
+
+    /// Whether the checks of [`invariants`] run.
+    fn is_inspected(&self) -> bool {
+        self.extras != Extras::None && self.named.is_none() && self.application.is_none()
     }
 
     /// Returns a run without extra workloads and faults.
@@ -102,6 +117,8 @@ pub struct Report {
     pub trace: (u64, u64),
     /// Acknowledged transactions.
     pub committed: usize,
+    /// Generated histories that were too ambiguous to check.
+    pub undecided: usize,
     /// The number of injected faults.
     pub faults: u64,
     /// The enabled fault classes.
@@ -112,6 +129,8 @@ pub struct Report {
     pub inputs: u64,
     /// The number of errors by SQLSTATE.
     pub errors: BTreeMap<String, u64>,
+    /// The number of hits of each mark that a node has passed.
+    pub marks: BTreeMap<&'static str, u64>,
     /// Muted checkers that reported a violation.
     pub heard: BTreeSet<Checker>,
     /// The lines of the trace, if they were kept.
@@ -157,7 +176,7 @@ pub fn run(run: &Run) -> Result<Report, Box<Finding>> {
     let judge = Judge::muting(run.muted.clone());
     let (cluster, plan) = make(run);
     let mut world = World::new(
-        run.seed,
+        run.seed ^ u64::from(run.variant) << 32,
         &cluster,
         &plan,
         if run.record { Trace::recording() } else { Trace::default() },
@@ -175,7 +194,7 @@ pub fn run(run: &Run) -> Result<Report, Box<Finding>> {
             ..report
         }),
         Err(violation) => Err(Box::new(Finding {
-            violation,
+            violation: crate::limits::reported(run, violation),
             classes: plan.classes,
             heard: judge.heard(),
             at: world.now(),
@@ -183,6 +202,11 @@ pub fn run(run: &Run) -> Result<Report, Box<Finding>> {
             lines,
         })),
     }
+}
+
+/// Returns the names of all marks of the core.
+pub fn all_marks() -> Vec<&'static str> {
+    Mark::ALL.iter().map(|mark| mark.name()).collect()
 }
 
 /// Converts the payload of an unwound panic: either a checker's violation or a panic of the core.
@@ -195,121 +219,19 @@ pub(crate) fn violation(thrown: &(dyn Any + Send)) -> Violation {
     Violation::new(Checker::NoPanic, text.unwrap_or_else(|| "a panic without a message".to_owned()))
 }
 
-pub(crate) fn make(run: &Run) -> (Cluster, FaultPlan) {
-    let mut rng = Rng::stream(run.seed, "scenario");
-    let nodes = run.nodes.unwrap_or(3 + 2 * u32::from(rng.chance(0.15)));
-    let faults = Faults::with_bug(run.bug);
-    let mut cluster = Cluster { faults, ..Cluster::of(nodes) };
-    cluster.config.lease_reads = rng.chance(0.8);
-    // The row cache would hide most planted bugs: they need reads that wait for the store.
-    if run.bug.is_some() || Rng::stream(run.seed, "row cache").chance(0.5) {
-        cluster.config.row_cache_bytes = 0;
-    } else if Rng::stream(run.seed, "small row cache").chance(0.3) {
-        cluster.config.row_cache_bytes = 64 << 10;
-    }
-    // With a short log, a node that was down for a while needs a snapshot.
-    let mut log = Rng::stream(run.seed, "log");
-    cluster.config.log_keep_entries = [5, 50, 1_000][log.below(3) as usize];
-    cluster.config.tuning.log_flush_entries = [50, 500, 100_000][log.below(3) as usize];
-    cluster.config.tuning.sql.prepared_transactions_max = 20_000;
-    cluster.config.tuning.sql.api_idle_timeout = api::idle_timeout(run.seed);
-    cluster.config.tuning.sql.traced_per_million =
-        Rng::stream(run.seed, "traces").chance(0.2).then_some(100_000);
-    // In some runs, old row versions are removed soon.
-    let mut versions = Rng::stream(run.seed, "old versions");
-    if versions.chance(0.4) {
-        cluster.config.versions_ttl =
-            Duration::from_millis([0, 300, 3_000][versions.below(3) as usize]);
-        cluster.config.versions_min = versions.between(1, 50);
-    }
-    let spare = if changes_topology(run) { topology::SPARE_MACHINES - 1 } else { 0 };
-    let ids: Vec<NodeId> = (1..=nodes + spare).map(NodeId::machine).collect();
-    let mut plan = FaultPlan::draw(&mut rng, &ids, SAFETY_PHASE);
-    if run.extras != Extras::None {
-        add_extras(run, &ids, &mut cluster, &mut plan);
-    }
-    adapt(run, &ids, &mut cluster, &mut plan);
-    (cluster, plan)
-}
-
-/// Whether an operator changes the cluster. A run with a given number of nodes keeps it.
-fn changes_topology(run: &Run) -> bool {
-    let is_free = run.nodes.is_none() && run.named.is_none() && run.application.is_none();
-    is_free && run.extras.of(run.seed).contains(&Extra::Topology)
-}
-
-/// Adds the settings and faults of the extra workloads.
-fn add_extras(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut FaultPlan) {
-    let extras = run.extras.of(run.seed);
-    cluster.real_times = true;
-    if changes_topology(run) {
-        // An old version cannot create partitions, vector indexes or large objects.
-        let is_new = [Extra::Routines, Extra::Partitions, Extra::Vectors, Extra::Blobs]
-            .iter()
-            .any(|own| extras.contains(own))
-            || extras.contains(&Extra::Dependents)
-                && crate::workload::dependents::has_new_kind(run.seed);
-        topology::plan(run.seed, cluster, plan, SAFETY_PHASE, !is_new);
-    }
-    if extras.contains(&Extra::Shards) {
-        let count = Rng::stream(run.seed, "shard count").below(10);
-        cluster.config.initial_shard_count = [2, 4, 4, 4, 4, 4, 4, 7, 7, 16][count as usize];
-    }
-    if extras.contains(&Extra::Splits) {
-        splits::plan(run.seed, cluster, plan, SAFETY_PHASE);
-    }
-    if extras.contains(&Extra::Analytics) {
-        analytics::configure(run.seed, extras.contains(&Extra::Heavy), &mut cluster.config);
-    }
-    if extras.contains(&Extra::Spills) {
-        let size = Rng::stream(run.seed, "spill size").below(3);
-        cluster.config.spill_bytes = [200, 500, 5_000][size as usize];
-    }
-    if [Extra::Shards, Extra::Spills, Extra::TwoPhase].iter().any(|extra| extras.contains(extra)) {
-        plan.add_commit_faults(run.seed, SAFETY_PHASE);
-    }
-    plan.add_extra(
-        run.seed,
-        ids,
-        SAFETY_PHASE,
-        [Extra::Schema, Extra::Online].iter().any(|own| extras.contains(own)),
-    );
-    if extras.contains(&Extra::Large) {
-        // Even a follower that was down for a moment needs a snapshot.
-        let config = &mut cluster.config;
-        config.log_keep_entries = config.log_keep_entries.min(50);
-        config.tuning.log_flush_entries = config.tuning.log_flush_entries.min(500);
-        // Snapshots of large rows consist of many chunks.
-        plan.store_times.install /= 40;
-    }
-}
-
-/// Applies the parts of a run that are not drawn.
-fn adapt(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut FaultPlan) {
-    if let Some(named) = &run.named {
-        (*cluster, *plan) = (
-            Cluster {
-                faults: cluster.faults.clone(),
-                real_times: true,
-                ..Cluster::of(run.nodes.unwrap_or(3))
-            },
-            named.plan(run.nodes.unwrap_or(3) as usize),
-        );
-        cluster.config.initial_shard_count = 2;
-    } else if run.application.is_some() {
-        cluster.real_times = true;
-        plan.add_degradations(run.seed, ids, SAFETY_PHASE);
-    }
-    if run.application.is_some() {
-        // An application gets the level of a new cluster.
-        cluster.config.tuning.sql.default_isolation = None;
-    }
-    if plan.classes.contains(&FaultClass::DamagedStore) {
-        cluster.config.tuning.scrub_every = Duration::from_secs(2);
-    }
-    plan.events.sort_by_key(|(at, _)| *at);
-    let mut positions = 0..;
-    plan.events.retain(|_| positions.next().is_some_and(|at| !run.skipped.contains(&at)));
+/// Creates the generated tables, and returns the state that the clients share.
+fn prepare(
+    seed: u64,
+    world: &mut World,
+    plan: &FaultPlan,
+    extras: &BTreeSet<Extra>,
+) -> Result<Setting, Violation> {
+    let setting = Setting::new(seed);
+    setting.history.borrow_mut().realms = model::create(seed, world, extras)?;
+    let rhythm =
+        || Rc::new(Rhythm::draw(seed, world.now(), plan, SAFETY_PHASE + plan.extra_length));
+    let rhythm = extras.contains(&Extra::Bursts).then(rhythm);
+    Ok(Setting { is_light: extras.contains(&Extra::Light), rhythm, ..setting })
 }
 
 fn add_clients(world: &mut World, setting: &Setting, extras: &BTreeSet<Extra>, is_standard: bool) {
@@ -319,11 +241,17 @@ fn add_clients(world: &mut World, setting: &Setting, extras: &BTreeSet<Extra>, i
             false => script,
         }
     };
-    for client in (0..CLIENTS).filter(|_| is_standard) {
+    let mut rng = Rng::stream(setting.seed, "standard clients");
+    let few = [0..0, 0..0, 0..TELLERS, TELLERS..TELLERS + BOOKERS, CLIENTS - 3..CLIENTS];
+    let few = rng.pick(&few).filter(|_| extras.contains(&Extra::Few));
+    for client in few.cloned().unwrap_or(0..CLIENTS).filter(|_| is_standard) {
         match extras.contains(&Extra::Api) && client % 2 == 1 {
             true => world.add_caller(OverApi::boxed(setting, client, script(setting, client))),
             false => world.add_client(managed(client, script(setting, client))),
         }
+    }
+    for (number, client) in model::clients(setting) {
+        world.add_client(managed(number, client));
     }
     for extra in extras {
         for (number, client) in (CLIENTS..).zip(extra.clients(setting)) {
@@ -350,6 +278,9 @@ fn attack(
     let row_bytes = if extras.contains(&Extra::Large) { limit::ROW_BYTES_MAX } else { 0 };
     let mut watch = Watch::new(judge.clone(), row_bytes);
     world.observe(Box::new(move |hosts, id| watch.look(hosts, id)));
+    if run.is_inspected() {
+        invariants::watch(world, judge);
+    }
     world.init();
     let is_standard = run.application.is_none();
     if is_standard {
@@ -358,7 +289,7 @@ fn attack(
     for extra in &extras {
         retry(world, &extra.schema())?;
     }
-    let setting = Setting { is_light: extras.contains(&Extra::Light), ..Setting::new(run.seed) };
+    let setting = prepare(run.seed, world, plan, &extras)?;
     let Setting { history, stop, .. } = &setting;
     add_clients(world, &setting, &extras, is_standard);
     let observers = Observers::start(run, world, &setting)?;
@@ -383,6 +314,9 @@ fn attack(
     }
     await_convergence(world);
     judge.hear(converged::check(world))?;
+    if run.is_inspected() && answered {
+        judge.hear(invariants::idle::check(world))?;
+    }
     let summary = observers.map_or(Ok(Vec::new()), |observers| observers.check(run, world))?;
     let report = report(world, &history.borrow());
     Ok(Report { summary, ..report })
@@ -476,10 +410,12 @@ fn report(world: &World, history: &History) -> Report {
     Report {
         trace: (world.trace().hash(), world.trace().count()),
         committed: history.committed_count(),
+        undecided: history.realms.iter().filter(|own| own.borrow().is_undecided).count(),
         faults: world.fault_count,
         simulated_s: world.now().0 as f64 / 1e9,
         inputs: world.handled,
         errors: history.errors.clone(),
+        marks: world.marks(),
         ..Report::default()
     }
 }

@@ -1,21 +1,17 @@
 //! Questions to all other nodes, whose answers count only if they arrive soon.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use super::message::PeerMessage;
 use super::shared::Shared;
 use shardforge_base::id::NodeId;
+use shardforge_kv::knob;
 use shardforge_kv::step::channel::oneshot;
-
-/// How long to wait for the other nodes.
-const PEERS_WAIT: Duration = Duration::from_millis(500);
 
 /// The questions of one kind that are not answered yet.
 #[derive(Default)]
 pub(super) struct Questions<T> {
-    last: Cell<u64>,
     waiting: RefCell<BTreeMap<u64, oneshot::Sender<T>>>,
 }
 
@@ -31,14 +27,13 @@ impl<T> Questions<T> {
         self.waiting.borrow_mut().retain(|_, sender| !sender.is_closed());
         let mut receivers = Vec::new();
         for node in peers {
-            let id = self.last.get() + 1;
-            self.last.set(id);
+            let id = shared.calls.number(shared);
             let (sender, receiver) = oneshot::channel();
             self.waiting.borrow_mut().insert(id, sender);
             shared.send(*node, &question(id));
             receivers.push(receiver);
         }
-        let (until, mut answers) = (shared.step.now().mono + PEERS_WAIT, Vec::new());
+        let (until, mut answers) = (shared.step.now().mono + knob::broadcast_wait(), Vec::new());
         for receiver in receivers {
             answers.extend(shared.step.timeout_at(until, receiver).await.ok().and_then(Result::ok));
         }

@@ -5,23 +5,18 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use super::dropped_tables::MissingPlaces;
 use super::host::ShardHost;
 use super::shared::Shared;
+use shardforge_base::bug;
 use shardforge_base::key::{HashRange, Key, Span};
+use shardforge_kv::knob;
 use shardforge_kv::replica::ports::StoreHandle;
 use shardforge_kv::replica::request::Horizon;
 use shardforge_kv::storage::port::{Collected, Family};
 use shardforge_kv::storage::port::{Collection, StorageEffect, StorageEvent};
 use shardforge_kv::txn::error::TxnError;
-
-/// Pause between two steps, so that flushes and snapshots do not wait.
-const PAUSE: Duration = Duration::from_millis(5);
-
-/// VACUUM writes a store anew if the removed versions are larger than this part of the others.
-const GARBAGE_SHARE: u64 = 4;
 
 /// Starts the periodic work. At most one report and one removal for each store are in progress.
 #[derive(Default)]
@@ -99,7 +94,8 @@ async fn clean(shared: Rc<Shared>, host: Rc<ShardHost>, first: Collection) {
     }
     let condition = &host.store.condition;
     condition.has_garbage.set(true);
-    if store_bytes.is_some_and(|kept| kept / GARBAGE_SHARE < condition.removed_bytes.get())
+    if store_bytes
+        .is_some_and(|kept| kept / knob::gc_garbage_share() < condition.removed_bytes.get())
         && host.store.perform(StorageEffect::Compact).await.is_ok()
     {
         condition.removed_bytes.set(0);
@@ -116,6 +112,7 @@ async fn trim(shared: &Shared, host: &ShardHost, hashes: HashRange) {
         && generation == host.store.condition.generation()
     {
         host.store.write(host.machine.machine.trimmed());
+        shardforge_kv::mark!(ChildTrimmed, host.shard);
         host.flush_wanted.set(true);
     }
 }
@@ -152,9 +149,12 @@ async fn remove(shared: &Shared, host: &ShardHost, mut task: Collection) -> Opti
         {
             return None;
         }
-        let step = task.clone();
+        let mut step = task.clone();
+        // B146: versions up to a second above the threshold are removed.
+        step.threshold.0 += bug!(shared.config.faults, 146, 1 << 28, 0);
         let asked = shared.outbox.ask(|token| StorageEffect::Collect { token, store, task: step });
         let Ok(StorageEvent::Collected(_, Ok(collected))) = asked.await else { return None };
+        shardforge_kv::mark!(VersionsCollected, store);
         all.kept += collected.kept;
         all.kept_bytes += collected.kept_bytes;
         host.store.condition.removed_bytes.update(|bytes| bytes + collected.removed_bytes);
@@ -163,6 +163,6 @@ async fn remove(shared: &Shared, host: &ShardHost, mut task: Collection) -> Opti
             Some(rest) => task.span = rest,
             None => return Some(all),
         }
-        shared.step.sleep(PAUSE).await;
+        shared.step.sleep(knob::gc_pause()).await;
     }
 }

@@ -23,15 +23,16 @@ use crate::api::server::ApiServer;
 use shardforge_base::id::SYSTEM_SHARD;
 use shardforge_base::id::{NodeId, SessionId, ShardId};
 use shardforge_base::key::HashRange;
-use shardforge_base::limit;
 use shardforge_base::rng::Rng;
 use shardforge_base::time::{Deadline, Mono, Now};
+use shardforge_kv::knob;
 use shardforge_kv::raft::RaftStatus;
 use shardforge_kv::replica::replica::Replica;
 use shardforge_kv::shard::topology::Topology;
 use shardforge_kv::step::Stepper;
 use shardforge_kv::storage::log::{AppendPlan, LogRecord, LogWriter};
 use shardforge_kv::storage::port::StorageEvent;
+use shardforge_kv::txn::inspector::Inspector;
 use shardforge_sql::context::telemetry::Timed;
 
 /// Segments of the log while disk space is low.
@@ -114,8 +115,8 @@ impl Node {
             let in_background = matches!(input, Input::BackgroundTurn);
             self.route(now, input);
             let outcome = match in_background {
-                true => self.stepper.run_background(now, limit::STEP_POLLS_MAX),
-                false => self.stepper.run_until_stalled(now, limit::STEP_POLLS_MAX),
+                true => self.stepper.run_background(now, knob::step_polls_max()),
+                false => self.stepper.run_until_stalled(now, knob::step_polls_max()),
             };
             self.more = outcome.more;
             self.flush(now);
@@ -224,6 +225,28 @@ impl Node {
         self.shared.host(shard).is_some_and(|host| host.group.lease_valid(now))
     }
 
+    /// Passes the steps of this node to an inspector. Call it before the node opens its shards.
+    pub fn set_inspector(&self, inspector: Rc<dyn Inspector>) {
+        self.shared.outbox.inspector.get_or_init(|| inspector);
+    }
+
+    /// Whether a replica uses its store, for the simulator's checks. It does not while the store is detached or replaced.
+    pub fn uses_store(&self, shard: ShardId) -> bool {
+        self.shared.host(shard).is_some_and(|host| host.store.condition.generation().is_some())
+    }
+
+    /// Returns the kinds of state that a node without clients does not have, and whether this one has each.
+    pub fn leftovers(&self) -> Vec<(&'static str, bool)> {
+        let (txns, instance) = (self.shared.txns.borrow(), self.shared.instance.borrow());
+        let of_txns = txns.iter().flat_map(|source| source.leftovers());
+        of_txns.chain(instance.iter().flat_map(|it| it.services.leftovers())).collect()
+    }
+
+    /// Returns the number of tasks and of calls in progress, for the simulator's checks.
+    pub fn tasks_and_calls(&self) -> [usize; 2] {
+        [self.shared.step.task_count(), self.shared.calls.count()]
+    }
+
     /// Checks the invariants of all Raft groups.
     ///
     /// # Panics
@@ -294,6 +317,9 @@ impl Node {
         let (token, error) = event.outcome();
         if let Some(error) = error {
             self.stepper.enter(|| monitor::storage_failed(&self.shared, &event, error));
+            if let StorageEvent::WriteFailed(shard, _) = event {
+                self.shared.outbox.inspect(|inspector| inspector.write_failed(shard));
+            }
         }
         if let Some(token) = token {
             self.shared.outbox.answer(token, event);
@@ -305,6 +331,7 @@ impl Node {
         self.shared.recovery.health.borrow_mut().persisted(now.mono, ticket);
         let retired = log.persisted(now.mono, ticket);
         if !retired.is_empty() {
+            shardforge_kv::mark!(SegmentsRetired);
             self.shared.outbox.push(Effect::RetireSegments(retired));
         }
         let durable = self.waiters.partition_point(|(of, _)| *of <= ticket);
@@ -341,6 +368,7 @@ impl Node {
             if let Some(segments_max) = segments_max {
                 for copies in stragglers(&self.shared, log, segments_max) {
                     let plan = log.rewrite(copies);
+                    shardforge_kv::mark!(EntriesRewritten);
                     Self::append(&self.shared, plan);
                 }
             }

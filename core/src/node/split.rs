@@ -12,7 +12,6 @@
 //! * A node never copies a store over a child that it has, or has had.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 
@@ -24,14 +23,12 @@ use super::{new_shards, replicas, topology};
 use shardforge_base::bug;
 use shardforge_base::id::ShardId;
 use shardforge_base::key::HashRange;
+use shardforge_kv::knob;
 use shardforge_kv::replica::machine::Retirement;
 use shardforge_kv::replica::ports::StoreHandle;
 use shardforge_kv::shard::map::Succession;
 use shardforge_kv::shard::topology::Topology;
 use shardforge_kv::storage::port::{StorageEffect, StorageError};
-
-/// A leader that was cut off never gets an answer if the others have split the shard and removed their replicas.
-const RETIRE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Continues the split of a replica as soon as it has applied the retirement.
 pub(super) fn watch(shared: &Rc<Shared>, host: &ShardHost) {
@@ -68,7 +65,7 @@ async fn advance(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
         if host.group.leads().is_some() && !host.store.condition.is_damaged() {
             host.flush().await;
             let retired = host.replica.retire(split, shared.me());
-            let _ = shared.step.timeout(RETIRE_TIMEOUT, retired).await;
+            let _ = shared.step.timeout(knob::split_retire_timeout(), retired).await;
         } else {
             host.flush_wanted.set(true);
         }
@@ -109,6 +106,7 @@ async fn create_children(shared: &Rc<Shared>, parent: &ShardHost, retirement: &R
                 match copy_store(shared, parent, retirement, (child, hashes)).await {
                     Ok(()) => open_child(shared, parent, retirement, child).await,
                     Err(error) => {
+                        shardforge_kv::mark!(ChildCopyFailed, parent.shard);
                         shared.log(
                             LogLevel::Warn,
                             format!("{child}: cannot copy the store of {}: {error}", parent.shard),
@@ -136,6 +134,7 @@ async fn copy_store(
         OutboxStore { outbox: shared.outbox.clone(), shard: child, condition: Rc::default() };
     store.perform(StorageEffect::Drop).await?;
     store.perform(|token, to| StorageEffect::Copy { token, from: parent.shard, to }).await?;
+    shardforge_kv::mark!(ChildCopied, parent.shard);
     // A write of the parent may have failed before the copy.
     parent.store.condition.generation().ok_or(StorageError::Missing)?;
     store.open().await?;
@@ -163,6 +162,7 @@ async fn complete(shared: &Rc<Shared>, Retirement { split, members, .. }: &Retir
     if !new_shards::await_majority(shared, members, &split.ids()).await {
         return;
     }
+    shardforge_kv::mark!(SplitCompleting, split.parent);
     let replace = |topology: &mut Topology| {
         topology.complete_split(*split);
         Ok(())

@@ -98,6 +98,10 @@ impl DurableChecker {
             return;
         }
         let shadow = host.disk.shadow();
+        let is_alone = status.membership.membership.voter_ids().len() <= 1;
+        judge.expect(is_alone || !shadow.has_lost_entries(shard), Checker::Recovery, || {
+            format!("{} votes in {shard}, and its recovery has removed durable entries", host.id)
+        });
         let vote = shadow.vote(shard);
         let found = status.vote.map(|vote| vote.term);
         judge.expect(vote.map(|vote| vote.term) <= found, Checker::Recovery, || {
@@ -131,6 +135,18 @@ impl DurableChecker {
                 host.id, status.last_log
             )
         });
+    }
+
+    /// Checks the entry that a replica has just begun to count as durable on its own disk.
+    pub fn persisted(judge: &Judge, host: &Host, shard: ShardId, status: &RaftStatus) {
+        let Some(at) = status.persisted.filter(|at| index(status.purged) < at.index) else {
+            return;
+        };
+        judge.expect(
+            host.disk.shadow().holds(shard, at.index, at.term),
+            Checker::DurableCommit,
+            || format!("{} counts {shard} {at} as durable, and its disk lacks it", host.id),
+        );
     }
 
     /// Checks an entry when the first node reports it as committed.

@@ -16,7 +16,7 @@ use openraft::{Config, Raft, SnapshotPolicy, StepDownPolicy};
 
 use super::convert;
 use super::error::{ProposeError, RaftError, ReadError};
-use super::gate::{VoteGate, lease_end};
+use super::gate::{COMMON_LEASE, VoteGate, lease_end};
 use super::log::LogHandle;
 use super::machine::MachineAdapter;
 use super::message::StoredMembership;
@@ -406,6 +406,7 @@ impl RaftGroup {
     /// Waits up to `wait` until an entry is applied at the position of a discarded one. Returns `Lost` if that
     /// is another entry, and otherwise `Unknown`.
     async fn settle(&self, place: Option<LogPosition>, wait: Duration) -> ProposeError {
+        crate::mark!(ProposalInDoubt, self.0.config.group);
         let Some(place) = place else { return ProposeError::Unknown };
         let mut applied = self.0.machine.watch_applied();
         let reached = applied.wait_for(|at| Some(place.index) <= at.map(|at| at.index));
@@ -493,8 +494,10 @@ impl RaftGroup {
             return true;
         }
         let acked = self.0.data.borrow().last_quorum_acked;
-        // B51: the leader's lease is longer than the time for which voters refuse other candidates.
         let lease = self.0.config.lease();
+        // B172: the leader assumes that all voters have its election timeout.
+        let lease = bug!(self.0.config.faults, 172, lease, lease.min(COMMON_LEASE));
+        // B51: the leader's lease is longer than the time for which voters refuse other candidates.
         let lease = bug!(self.0.config.faults, 51, 3 * lease, lease);
         let Some(acked) = acked else { return false };
         // B14: the lease begins when a reply arrives, not when its request was sent.

@@ -22,11 +22,11 @@ use super::message::{Ballot, StoredMembership};
 use super::ports::{Durable, LogSink, RecoveredLog, Waiting};
 use super::record::ReplicaRecord;
 use super::types::{Entry, LogId, Payload, TypeConfig, Vote};
+use crate::knob;
 use crate::storage::log::{LogPosition, LogRecord};
 use shardforge_base::bug;
 use shardforge_base::buggify::Faults;
 use shardforge_base::id::ShardId;
-use shardforge_base::limit;
 
 /// Handle to the log, shared by openraft's core, its replication tasks and the group.
 #[derive(Clone)]
@@ -244,6 +244,7 @@ impl LogHandle {
         if applied.index < log.start() || log.term_at(applied.index) == Some(applied.term) {
             return;
         }
+        crate::mark!(LogBehindStore, self.0.group);
         let mut records = Vec::new();
         if applied.index < log.end_index() {
             log.truncate(applied.index);
@@ -391,8 +392,8 @@ impl RaftLogReader<TypeConfig> for LogHandle {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        let end = end.min(start.saturating_add(limit::APPEND_ENTRIES_MAX as u64));
-        Ok(self.read(start, end, limit::APPEND_BYTES_MAX))
+        let end = end.min(start.saturating_add(knob::append_entries_max() as u64));
+        Ok(self.read(start, end, knob::append_bytes_max()))
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -419,6 +420,7 @@ impl RaftLogStorage<TypeConfig> for LogHandle {
         let ballot = convert::ballot(vote);
         let (durable, done) = Durable::channel();
         self.write_vote(ballot, durable);
+        crate::mark!(VoteWritten, self.0.group);
         // B02: the vote is sent before it is durable.
         let waits = bug!(self.0.faults, 2, false, true);
         if waits {
@@ -482,6 +484,7 @@ impl RaftLogStorage<TypeConfig> for LogHandle {
         // B10: one conflicting entry is not truncated.
         let from = bug!(self.0.faults, 10, from + 1, from);
         self.change().truncate(from);
+        crate::mark!(LogTruncated, self.0.group);
         // No task has to wait for this record: records that are appended later become durable after it.
         self.write(vec![LogRecord::Truncate { from }], Durable::nobody());
         Ok(())
@@ -492,6 +495,7 @@ impl RaftLogStorage<TypeConfig> for LogHandle {
         // B11: purges an entry that is not applied.
         let up_to = bug!(self.0.faults, 11, LogPosition { index: up_to.index + 1, ..up_to }, up_to);
         self.change().purge(up_to);
+        crate::mark!(LogPurged, self.0.group);
         self.write(vec![LogRecord::Purge { up_to }], Durable::nobody());
         Ok(())
     }

@@ -24,12 +24,10 @@ use super::error::ChangeError;
 use super::group::RaftGroup;
 use super::message::{Ballot, MemberInfo, Membership, StoredMembership};
 use super::types::CommittedLeader;
+use crate::knob;
 use crate::storage::log::LogPosition;
 use shardforge_base::bug;
 use shardforge_base::id::NodeId;
-
-/// A member that lacks more committed entries is not up to date.
-const LAG_MAX: u64 = 64;
 
 /// One change of the members.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -72,6 +70,7 @@ impl Membership {
             return transfer(voting.clone()).unwrap_or(Progress::Wait);
         }
         if 1 < self.voters.len() {
+            crate::mark!(JointMembersFound);
             return Progress::Change(GroupChange::SetVoters(voting.clone()));
         }
         if !members.is_subset(&present) {
@@ -120,7 +119,7 @@ impl RaftGroup {
         let matched = matching.and_then(|at| convert::positions(at.as_ref()));
         matched.is_some_and(|at| Some(at.term) == self.leads())
             && index(self.members().position) <= index(matched)
-            && index(self.applied()) <= index(matched) + LAG_MAX
+            && index(self.applied()) <= index(matched) + knob::member_lag_max()
     }
 
     /// Changes the members, if this node still leads `term` and the newest membership is still the one at `after`.
@@ -134,6 +133,7 @@ impl RaftGroup {
         (term, after): (u64, Option<LogPosition>),
         change: GroupChange,
     ) -> Result<(), ChangeError> {
+        crate::mark!(MembersProposed, self.config().group);
         let change = match change {
             GroupChange::AddLearners(nodes) => {
                 let nodes = nodes.into_iter().map(|node| (node, MemberInfo::default()));

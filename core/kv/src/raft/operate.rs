@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::errors::{InitializeError, RaftError as OpenraftError};
@@ -14,11 +13,9 @@ use super::message::{MemberInfo, StoredMembership};
 use super::ports::ApplyEntry;
 use super::status::{Changes, RaftStatus, Role};
 use super::types::RaftStoredMembership;
+use crate::knob;
 use crate::storage::log::{LogEntry, LogPosition};
 use shardforge_base::id::NodeId;
-
-/// Pause between two pre-votes of [`RaftGroup::campaign`].
-const CAMPAIGN_EVERY: Duration = Duration::from_millis(15);
 
 impl RaftGroup {
     /// Creates the group with these members, as its first log entry. The group must not have any state. Each of
@@ -43,6 +40,7 @@ impl RaftGroup {
     /// Starts a transfer of leadership to `to`. The lease of this node is void for the rest of the term.
     /// [`Self::watch_leader`] shows whether the transfer succeeded. If it fails, an election follows.
     pub fn transfer_leader(&self, to: NodeId) {
+        crate::mark!(TransferBegun, self.config().group);
         self.inner().void_term.set(shardforge_base::bug!(
             self.config().faults,
             41,
@@ -67,7 +65,7 @@ impl RaftGroup {
                 && group.raft().trigger().elect(true).await.is_ok()
             {
                 drop(group);
-                step.sleep(CAMPAIGN_EVERY).await;
+                step.sleep(knob::campaign_every()).await;
             }
         });
     }

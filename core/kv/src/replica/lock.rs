@@ -17,12 +17,12 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Write as _;
-use std::time::Duration;
 
 use smallvec::SmallVec;
 
 use super::error::ReplicaError;
 use super::request::{LockMode, LockToken, TxnRef};
+use crate::knob;
 use crate::step::channel::oneshot;
 use shardforge_base::border::PanicSite;
 use shardforge_base::bug;
@@ -35,11 +35,6 @@ use shardforge_base::time::Mono;
 
 /// Keys that are locked or waited for at one leader.
 pub const LOCKS_MAX: usize = 1_000_000;
-/// If the coordinator of a transaction has not reported it for this time, its locks may be released when other
-/// transactions wait for them.
-pub const KEEP: Duration = Duration::from_secs(5);
-/// Ended transactions that are kept, to refuse their late requests. Also the limit of `victims`.
-const ENDED_MAX: usize = 4_096;
 
 /// The result of waiting for a lock.
 pub type LockResult = Result<LockToken, ReplicaError>;
@@ -206,7 +201,8 @@ impl LockTable {
         }
         // A holder that requests a stronger mode goes before the waiters, because they wait for this holder.
         let free = held.is_some() || mode.is_compatible(entry.strongest_waiter());
-        if free && entry.admits(txn.id, mode) {
+        // B148: a holder gets a stronger mode although other holders exclude it.
+        if free && entry.admits(txn.id, mode) || bug!(self.faults, 148, held.is_some(), false) {
             let has_waited = self.leave_queue(txn.id).is_some();
             let token = self.grant(txn.id, key, mode);
             if has_waited {
@@ -334,7 +330,7 @@ impl LockTable {
         self.victims.remove(&txn);
         if self.ended.insert(txn) {
             self.ended_order.push_back(txn);
-            if ENDED_MAX < self.ended_order.len()
+            if knob::lock_ended_max() < self.ended_order.len()
                 && let Some(oldest) = self.ended_order.pop_front()
             {
                 self.ended.remove(&oldest);
@@ -371,12 +367,14 @@ impl LockTable {
     }
 
     /// Releases the locks of transactions that `txn` waits for, if their coordinators have not reported them for
-    /// [`KEEP`]. Such a lock comes from a request that arrived after the end of its transaction.
+    /// [`knob::lock_keep`]. Such a lock comes from a request that arrived after the end of its transaction.
     pub fn expire_blockers(&mut self, txn: TxnId, now: Mono) {
         self.now = self.now.max(now);
         for blocker in self.blockers_of(txn) {
-            let silent =
-                self.held.get(&blocker).is_some_and(|held| KEEP <= self.now.since(held.at));
+            let silent = self
+                .held
+                .get(&blocker)
+                .is_some_and(|held| knob::lock_keep() <= self.now.since(held.at));
             if silent {
                 self.release_keys(blocker);
             }
@@ -496,12 +494,13 @@ impl LockTable {
                 sender.send(Err(ReplicaError::Deadlock(description.clone()))).is_ok()
             }),
         };
-        if !notified && self.victims.len() < ENDED_MAX {
+        if !notified && self.victims.len() < knob::lock_ended_max() {
             self.victims.insert(victim, description);
         }
     }
 }
 
+mod consistency;
 mod held;
 mod inherited;
 mod savepoint;

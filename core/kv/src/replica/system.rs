@@ -4,11 +4,11 @@ use std::rc::Rc;
 
 use super::command::Part;
 use super::error::ReplicaError;
-use super::liveness::BEAT_EVERY;
 use super::oracle::{Granting, Oracle};
 use super::proposer::Tail;
 use super::replica::Replica;
 use super::request::{BeatBody, GetBody, Grant, RequestBody, ShardResponse, TimestampBody};
+use crate::knob;
 use crate::shard::topology::Topology;
 use crate::step::event::Event;
 use shardforge_base::bug;
@@ -37,6 +37,7 @@ impl Replica {
         let mut oracle = Oracle::new(limit, self.ports.clock.now());
         let first = oracle.first_limit();
         let part = Part::OracleLimit(first);
+        crate::mark!(OracleOpened, SYSTEM_SHARD);
         self.propose(term, part, Tail::default()).await.ok()?;
         oracle.extended(first);
         {
@@ -76,6 +77,7 @@ impl Replica {
         let revision = self.ports.machine.topology().map_or(0, |stored| stored.revision);
         match next.filter(|next| next.revision == revision + 1) {
             Some(next) => {
+                crate::mark!(TopologyProposed, SYSTEM_SHARD);
                 self.propose(term, Part::Topology(next.encode()), Tail::default()).await?
             }
             None => self.confirm(term).await?,
@@ -87,7 +89,7 @@ impl Replica {
     /// Declares silent nodes dead until the term ends.
     async fn judge_nodes(self: Rc<Self>, term: u64) {
         loop {
-            let until = self.ports.clock.now().mono + BEAT_EVERY;
+            let until = self.ports.clock.now().mono + knob::liveness_check_every();
             self.ports.clock.sleep_until(until).await;
             let now = self.ports.clock.now().mono;
             let me = self.ports.consensus.leader();
@@ -100,6 +102,7 @@ impl Replica {
             };
             for (node, incarnation) in dead {
                 let part = Part::NodeDead { node, incarnation };
+                crate::mark!(NodeDeclaredDead, SYSTEM_SHARD, node);
                 // If the leadership has ended, the next leader finds the same silence.
                 let _ = self.propose(term, part, Tail::default()).await;
             }
@@ -149,6 +152,7 @@ impl Replica {
             match granting {
                 Granting::Granted(first) => {
                     if body.hold.is_some() {
+                        crate::mark!(OracleHeld, SYSTEM_SHARD);
                         self.leader.borrow_mut().hold_over.get_or_insert_default();
                     }
                     self.extend_in_time(term);
@@ -217,7 +221,9 @@ impl Replica {
         }
         // After an error the statement sends the read by itself, and can wait for locks.
         let response = self.get(&GetBody { at: grant.first, ..read.clone() }).await;
-        Ok(ShardResponse::Begun(grant, response.ok().map(Box::new)))
+        // B154: a reader whose batches are aborted gets the row without its own writes.
+        let has_lost = bug!(self.config.faults, 154, false, self.has_lost_writes(read.txn.id));
+        Ok(ShardResponse::Begun(grant, response.ok().filter(|_| !has_lost).map(Box::new)))
     }
 
     fn catalog_version(&self) -> u64 {
@@ -257,6 +263,11 @@ impl Replica {
     }
 
     async fn run_extension(self: Rc<Self>, term: u64, limit: Timestamp) {
+        // B142: the oracle uses a limit before it is replicated.
+        if bug!(self.config.faults, 142, true, false) {
+            self.leader.borrow_mut().oracle.iter_mut().for_each(|oracle| oracle.extended(limit));
+        }
+        crate::mark!(OracleExtended, SYSTEM_SHARD);
         let result = self.propose(term, Part::OracleLimit(limit), Tail::default()).await;
         let event = {
             let mut leader = self.leader.borrow_mut();

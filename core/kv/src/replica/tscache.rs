@@ -1,6 +1,6 @@
 //! Timestamp cache: up to which timestamp each key was read, so that later writes get a higher timestamp.
 //!
-//! The cache is volatile and has a fixed size. When entries are removed, `low_water` rises to their timestamps. It
+//! The cache is volatile and has a fixed size. When entries are removed, they are joined to one entry that
 //! counts as a read of all keys. So a small cache refuses more writes, but never accepts a wrong one. An entry
 //! contains the reading transaction, because a transaction may write a key that it alone has read.
 //!
@@ -13,22 +13,12 @@ use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::knob;
 use shardforge_base::id::TxnId;
 use shardforge_base::key::{Key, Span};
-use shardforge_base::limit;
 use shardforge_base::map::FixedMap;
 use shardforge_base::timestamp::Timestamp;
 
-/// Single keys of a generation. There are two generations.
-const POINTS_MAX: usize = 1 << 15;
-/// Single keys that the large requests of one transaction add to a generation.
-const BULK_POINTS_MAX: usize = POINTS_MAX / 4;
-/// Transactions whose large requests are counted.
-const BULK_READERS_MAX: usize = 1_024;
-/// Spans of a table or index. If there are more, they are joined.
-const SPANS_MAX: usize = 64;
-/// Tables and indexes with spans. If there are more, the spans of the least recently read one are removed.
-const PLACES_MAX: usize = 1_024;
 /// Length of the table and index identifiers at the start of a key.
 const PLACE_BYTES: usize = 8;
 
@@ -56,6 +46,11 @@ impl Reads {
         }
     }
 
+    fn add(&mut self, other: Self) {
+        self.raise(other.newest, other.reader);
+        self.others = self.others.max(other.others);
+    }
+
     fn by_others_than(&self, writer: TxnId) -> Timestamp {
         if self.reader == Some(writer) { self.others } else { self.newest }
     }
@@ -64,7 +59,8 @@ impl Reads {
 #[derive(Debug, Default)]
 struct Generation {
     points: FixedMap<u64, Reads>,
-    newest: Timestamp,
+    /// The reads of all these keys.
+    all: Reads,
 }
 
 #[derive(Clone, Debug)]
@@ -89,7 +85,9 @@ pub struct SpanMark {
 /// The timestamp cache of a leader.
 #[derive(Debug, Default)]
 pub struct TsCache {
-    low_water: Timestamp,
+    /// The reads whose keys are not stored. The newest reader is kept. Otherwise a transaction that reads more than the
+    /// cache holds would push its own commit, in each attempt.
+    removed: Reads,
     young: Generation,
     old: Generation,
     /// The keys in the large requests of each transaction, since the young generation began.
@@ -104,34 +102,40 @@ const WIDE: u64 = u64::MAX;
 impl TsCache {
     /// Creates an empty cache. All keys count as read at `low_water`.
     pub fn new(low_water: Timestamp) -> Self {
-        Self { low_water, ..Self::default() }
+        let removed = Reads { newest: low_water, reader: None, others: low_water };
+        Self { removed, ..Self::default() }
     }
 
-    /// Returns the timestamp at which all keys count as read. Writes must be above it.
+    /// Returns the timestamp at which all keys count as read for all transactions. Writes must be above it.
     pub fn low_water(&self) -> Timestamp {
-        self.low_water
+        self.removed.others
+    }
+
+    /// Returns the newest timestamp of the removed entries.
+    #[cfg(feature = "planted")]
+    pub(super) fn newest_removed(&self) -> Timestamp {
+        self.removed.newest
     }
 
     /// Records a read of a key at `at`. To be called before the read. Without a reader, the entry restricts all
     /// transactions.
     pub fn raise(&mut self, key: &Key, at: Timestamp, reader: Option<TxnId>) {
-        if at < self.low_water {
+        if at < self.low_water() {
             return;
         }
         let hash = xxh3_64(key.as_ref());
-        self.young.newest = self.young.newest.max(at);
+        self.young.all.raise(at, reader);
         self.young.points.entry(hash).or_default().raise(at, reader);
-        if POINTS_MAX <= self.young.points.len() {
+        if knob::tscache_points_max() <= self.young.points.len() {
             std::mem::swap(&mut self.young, &mut self.old);
-            self.low_water = self.low_water.max(self.young.newest);
+            self.removed.add(std::mem::take(&mut self.young.all));
             self.young.points.clear();
             self.bulk.clear();
-            self.young.newest = Timestamp::ZERO;
         }
     }
 
-    /// Like [`Self::raise`], for the keys of one request. Very many keys of a transaction become spans. Otherwise the check
-    /// before its commit would raise `low_water` to the commit's timestamp, in each attempt.
+    /// Like [`Self::raise`], for the keys of one request. Very many keys of a transaction become spans. Otherwise they
+    /// would displace the entries of all other transactions.
     pub fn raise_keys<'a>(
         &mut self,
         keys: impl Iterator<Item = &'a Key> + Clone,
@@ -139,7 +143,10 @@ impl TsCache {
         reader: TxnId,
     ) {
         let count = keys.clone().count();
-        if count < limit::KEYS_READ_MAX || self.count_bulk(reader, count) <= BULK_POINTS_MAX {
+        // The large requests of one transaction may fill a quarter of a generation.
+        if count < knob::keys_read_max()
+            || self.count_bulk(reader, count) <= knob::tscache_points_max() / 4
+        {
             return keys.for_each(|key| self.raise(key, at, Some(reader)));
         }
         let mut keys: Vec<&Key> = keys.collect();
@@ -151,7 +158,7 @@ impl TsCache {
     }
 
     fn count_bulk(&mut self, reader: TxnId, keys: usize) -> usize {
-        if BULK_READERS_MAX <= self.bulk.len() {
+        if knob::tscache_bulk_readers_max() <= self.bulk.len() {
             self.bulk.clear();
         }
         let count = self.bulk.entry(reader).or_default();
@@ -164,17 +171,17 @@ impl TsCache {
         let place = place_of(span);
         self.next += 1;
         let mark = SpanMark { place, number: self.next };
-        if at < self.low_water || span.is_empty() {
+        if at < self.low_water() || span.is_empty() {
             return mark;
         }
         let mut reads = Reads::default();
         reads.raise(at, reader);
         let list = self.spans.entry(place).or_default();
         list.push(SpanReads { number: mark.number, span: span.clone(), reads });
-        if SPANS_MAX <= list.len() {
-            join(list, self.low_water);
+        if knob::tscache_spans_max() <= list.len() {
+            join(list, self.removed.others);
         }
-        if PLACES_MAX < self.spans.len() {
+        if knob::tscache_places_max() < self.spans.len() {
             self.remove_oldest_place();
         }
         mark
@@ -205,7 +212,7 @@ impl TsCache {
     /// `low_water`.
     pub fn newest_read(&self, key: &Key, writer: TxnId) -> Timestamp {
         let hash = xxh3_64(key.as_ref());
-        let mut newest = self.low_water;
+        let mut newest = self.removed.by_others_than(writer);
         for generation in [&self.young, &self.old] {
             if let Some(reads) = generation.points.get(&hash) {
                 newest = newest.max(reads.by_others_than(writer));
@@ -228,9 +235,8 @@ impl TsCache {
     fn remove_oldest_place(&mut self) {
         let newest = |list: &Vec<SpanReads>| list.iter().map(|e| e.reads.newest).max();
         let oldest = self.spans.iter().map(|(place, list)| (newest(list), *place)).min();
-        if let Some((newest, place)) = oldest {
-            self.spans.remove(&place);
-            self.low_water = self.low_water.max(newest.unwrap_or_default());
+        for entry in oldest.and_then(|(_, place)| self.spans.remove(&place)).unwrap_or_default() {
+            self.removed.add(entry.reads);
         }
     }
 }
@@ -253,7 +259,7 @@ fn join_with_previous(list: &mut [SpanReads], at: usize) -> bool {
 /// into one.
 fn join(list: &mut Vec<SpanReads>, low_water: Timestamp) {
     list.retain(|entry| low_water < entry.reads.newest);
-    if list.len() < SPANS_MAX / 2 {
+    if list.len() < knob::tscache_spans_max() / 2 {
         return;
     }
     let Some(mut all) = list.pop() else { return };
@@ -262,8 +268,7 @@ fn join(list: &mut Vec<SpanReads>, low_water: Timestamp) {
         all.span.start = all.span.start.min(entry.span.start);
         all.span.end = all.span.end.max(entry.span.end);
         // The newest reader is kept. Otherwise its own refresh of many spans would push its commit again and again.
-        all.reads.raise(entry.reads.newest, entry.reads.reader);
-        all.reads.others = all.reads.others.max(entry.reads.others);
+        all.reads.add(entry.reads);
     }
     list.push(all);
 }
@@ -446,21 +451,24 @@ mod tests {
     }
 
     #[test]
-    fn removed_entries_raise_the_low_water() {
+    fn removed_entries_restrict_other_writers_and_not_their_reader() {
         let mut cache = TsCache::default();
-        for number in 0..3 * POINTS_MAX as u64 {
+        for number in 0..3 * knob::tscache_points_max() as u64 {
             let key = Key(number.to_be_bytes().to_vec().into());
             cache.raise(&key, Timestamp(number + 1), Some(txn(1)));
-            assert!(cache.young.points.len() + cache.old.points.len() <= 2 * POINTS_MAX);
+            assert!(
+                cache.young.points.len() + cache.old.points.len() <= 2 * knob::tscache_points_max()
+            );
         }
         let first = Key(0u64.to_be_bytes().to_vec().into());
         assert!(Timestamp(1) <= cache.newest_read(&first, txn(2)));
-        for table in 0..2 * PLACES_MAX as u64 {
+        for table in 0..2 * knob::tscache_places_max() as u64 {
             let start = Key(table.to_be_bytes().to_vec().into());
             let end = Key([&table.to_be_bytes()[..], &[9]].concat().into());
             cache.raise_span(&Span { start, end }, Timestamp(table + 1), Some(txn(1)));
-            assert!(cache.spans.len() <= PLACES_MAX + 1);
+            assert!(cache.spans.len() <= knob::tscache_places_max() + 1);
         }
-        assert!(Timestamp(PLACES_MAX as u64) <= cache.low_water());
+        assert!(Timestamp(knob::tscache_places_max() as u64) <= cache.newest_read(&first, txn(2)));
+        assert_eq!(cache.newest_read(&first, txn(1)), Timestamp::ZERO);
     }
 }

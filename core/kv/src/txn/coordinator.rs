@@ -10,12 +10,12 @@
 //! The module `distributed` commits larger transactions and those that have written in several shards.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use super::buffer::Share;
 use super::error::{READ_CHANGED, TxnError};
 use super::references::Purpose;
-use super::router::{Repeat, SLICE, SendError};
+use super::router::{Repeat, SendError};
+use crate::knob;
 
 use super::successors::rerouted;
 use super::transaction::{Locked, Phase, State, Transaction, unexpected};
@@ -33,19 +33,6 @@ use shardforge_base::key::{Key, Span};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_base::work;
-
-/// Maximum number of attempts for one commit.
-pub(super) const TRIES_MAX: usize = 64;
-
-/// Minimum time to find out whether a failed commit has really not happened.
-const RESOLVE_TIME_MIN: Duration = Duration::from_millis(1_000);
-
-/// How long the commit of a single statement waits for a lock that the statement has not taken. This wait cannot be
-/// interrupted. After it the transaction locks its keys, and commits again.
-pub(super) const UNLOCKED_WAIT: Duration = Duration::from_millis(20);
-
-/// A transaction with more locks checks them before its commit, in requests of this size.
-pub(super) const LOCKS_IN_COMMIT_MAX: usize = 1_024;
 
 /// A commit in progress.
 struct Attempt {
@@ -72,10 +59,14 @@ impl Transaction {
     /// [`TxnError::Unknown`] if the commit may have happened. After any other error it has not.
     pub async fn commit(&self) -> Result<Timestamp, TxnError> {
         self.active()?;
-        if self.end_read_only() {
-            return Ok(self.read_timestamp());
+        let result = match self.end_read_only() {
+            true => Ok(self.read_timestamp()),
+            false => Box::pin(Critical::new(self.commit_in_shards())).await,
+        };
+        if let Some(inspector) = self.source.inspector.get() {
+            self.report_to(&**inspector, &result);
         }
-        Box::pin(Critical::new(self.commit_in_shards())).await
+        result
     }
 
     async fn commit_in_shards(&self) -> Result<Timestamp, TxnError> {
@@ -189,7 +180,7 @@ impl Transaction {
         } else if !self.holds_until(attempt.at).await? {
             return Err(TxnError::Serialization(READ_CHANGED));
         }
-        for _ in 0..TRIES_MAX {
+        for _ in 0..knob::commit_tries_max() {
             attempt.deadline = self.commit_deadline();
             let outcome = match self.try_commit(&attempt).await {
                 Ok(Tried::Outcome(outcome)) => outcome,
@@ -198,12 +189,14 @@ impl Transaction {
                     return Err(pushed_too_often());
                 }
                 Ok(Tried::Lost) => {
+                    crate::mark!(CommitUnanswered, attempt.share.shard);
                     attempt.tried.push(attempt.at);
                     // B38: the retry does not send the timestamps of earlier attempts.
                     let forget = bug!(self.source.config.faults, 38, true, false);
                     if forget {
                         attempt.tried.clear();
                     } else if let Some(at) = self.resolve_attempts(&attempt).await? {
+                        crate::mark!(CommitFound, attempt.share.shard);
                         return Ok(at);
                     }
                     CommitOutcome::Pushed(attempt.at.next().next())
@@ -215,6 +208,7 @@ impl Transaction {
                 // A repeated copy of the request cannot succeed at the old timestamp, because the reason for the push
                 // persists.
                 CommitOutcome::Pushed(floor) => {
+                    crate::mark!(CommitPushed, attempt.share.shard);
                     attempt.at = self.commit_timestamp(floor, attempt.catalog).await?;
                 }
                 CommitOutcome::Changed(_) => {
@@ -277,8 +271,8 @@ impl Transaction {
     /// How long one commit request waits for locks of other transactions.
     fn commit_wait(&self) -> Wait {
         match self.is_unlocked() {
-            true => Wait::Last { slice_ms: UNLOCKED_WAIT.as_millis() as u32 },
-            false => Wait::Slice { slice_ms: SLICE.as_millis() as u32 },
+            true => Wait::Last { slice_ms: knob::commit_unlocked_wait().as_millis() as u32 },
+            false => Wait::Slice { slice_ms: knob::lock_slice().as_millis() as u32 },
         }
     }
 
@@ -346,7 +340,8 @@ impl Transaction {
             prepared: false,
         });
         let router = &self.source.router;
-        let deadline = attempt.deadline.max(router.clock().now().mono + RESOLVE_TIME_MIN);
+        let deadline =
+            attempt.deadline.max(router.clock().now().mono + knob::commit_resolve_time_min());
         match router.send(attempt.share.shard, body, Repeat::Freely, deadline).await {
             Ok(ShardResponse::Resolved(at)) => Ok(at),
             Ok(_) | Err(_) => Err(TxnError::Unknown),
@@ -368,6 +363,11 @@ impl Transaction {
         };
         if catalog && !Box::pin(self.definitions_hold(&grant)).await? {
             return Err(TxnError::Serialization("the catalog changed after locks were lost"));
+        }
+        if grant.catalog_version != self.catalog_version()
+            && self.options.isolation == Isolation::Serializable
+        {
+            Box::pin(self.check_read_tables(grant)).await?;
         }
         if !self.holds_until(grant.first).await? {
             return Err(TxnError::Serialization(READ_CHANGED));
@@ -396,7 +396,8 @@ impl Transaction {
             if has_tables && !Box::pin(self.locked_tables_hold(at)).await? {
                 return Ok(false);
             }
-            return self.locked_rows_hold(at).await;
+            // B192: rows that were only locked are not checked in the other shards.
+            return bug!(self.source.config.faults, 192, Ok(true), self.locked_rows_hold(at).await);
         }
         // B21: spans that were read are not validated.
         if bug!(self.source.config.faults, 21, true, false) {
@@ -476,7 +477,7 @@ impl Transaction {
             }
         }
         for (shard, spans) in others {
-            for spans in spans.chunks(LOCKS_IN_COMMIT_MAX) {
+            for spans in spans.chunks(knob::commit_locks_max()) {
                 if !self.refresh_spans(shard, spans.to_vec(), to).await? {
                     return Ok(false);
                 }
@@ -489,7 +490,7 @@ impl Transaction {
     /// Call this between the requests of a long check. Other tasks run, and readers of spilled rows stay delayed.
     pub(super) async fn count_checked_keys(&self, count: usize) -> Result<(), TxnError> {
         work::charge(work::WRITE * count as u64);
-        if count < LOCKS_IN_COMMIT_MAX {
+        if count < knob::commit_locks_max() {
             return Ok(()); // the last request
         }
         let clock = self.source.router.clock();
@@ -504,7 +505,7 @@ impl Transaction {
 impl State {
     /// Whether the commit sends its locks in a shard with its writes, so that the shard checks both at once.
     pub(super) fn sends_locks_to(&self, shard: ShardId) -> bool {
-        self.locked.len() <= LOCKS_IN_COMMIT_MAX && self.commit_shards.contains(&shard)
+        self.locked.len() <= knob::commit_locks_max() && self.commit_shards.contains(&shard)
     }
 }
 

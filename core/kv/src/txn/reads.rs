@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::knob;
 use crate::replica::request::{LockToken, RefreshSpan};
 use shardforge_base::id::{ShardId, TableId};
 use shardforge_base::key::Span;
@@ -14,15 +15,14 @@ use shardforge_base::timestamp::Timestamp;
 
 use super::types::ReadMark;
 
-/// Maximum number of pieces. If there are more, those of each table or index are joined.
-const PIECES_MAX: usize = 8_192;
-
 #[derive(Clone, Debug, Eq, PartialEq)]
 struct Piece {
     shard: ShardId,
     index_ref: IndexRef,
     span: Span,
     valid_to: Timestamp,
+    /// The value of `valid_to` when the span last changed. Only the inspector gets it.
+    made_at: Timestamp,
 }
 
 /// The read set.
@@ -48,7 +48,7 @@ impl Reads {
     /// Returns a mark that separates earlier reads from later ones.
     pub(super) fn mark(&mut self) -> ReadMark {
         self.marked = self.pieces.len();
-        // There are at most `PIECES_MAX`.
+        // There are at most `knob::read_pieces_max`.
         ReadMark { era: self.era, pieces: u32::try_from(self.marked).unwrap_or(u32::MAX) }
     }
 
@@ -74,6 +74,11 @@ impl Reads {
         self.begin_era();
     }
 
+    /// Returns the user table of each read.
+    pub(super) fn tables(&self) -> impl Iterator<Item = TableId> {
+        self.pieces.iter().filter(|own| !own.index_ref.is_system()).map(|own| own.index_ref.table)
+    }
+
     /// Adds the reads of some tables to another set.
     pub(super) fn copy_to(&self, other: &mut Self, is_selected: impl Fn(TableId) -> bool) {
         for piece in self.pieces.iter().filter(|piece| is_selected(piece.index_ref.table)) {
@@ -97,19 +102,19 @@ impl Reads {
         {
             // The batches of one scan form one piece.
             if last.span.end == span.start && !span.is_point() {
-                last.span.end = span.end;
+                (last.span.end, last.made_at) = (span.end, valid_to);
                 return;
             }
             if last.span.start == span.end && !span.is_point() {
-                last.span.start = span.start;
+                (last.span.start, last.made_at) = (span.start, valid_to);
                 return;
             }
             if last.span == span {
                 return;
             }
         }
-        self.pieces.push(Piece { shard, index_ref, span, valid_to });
-        if PIECES_MAX < self.pieces.len() {
+        self.pieces.push(Piece { shard, index_ref, span, valid_to, made_at: valid_to });
+        if knob::read_pieces_max() < self.pieces.len() {
             self.join();
         }
     }
@@ -125,6 +130,7 @@ impl Reads {
                     all.span.start = all.span.start.clone().min(piece.span.start);
                     all.span.end = all.span.end.clone().max(piece.span.end);
                     all.valid_to = all.valid_to.min(piece.valid_to);
+                    all.made_at = all.valid_to;
                 }
                 None => {
                     joined.insert(id, piece);
@@ -133,6 +139,11 @@ impl Reads {
         }
         self.pieces = joined.into_values().collect();
         self.begin_era();
+    }
+
+    /// Returns the reads with their timestamps before any refresh.
+    pub(super) fn as_made(&self) -> impl Iterator<Item = (ShardId, &Span, Timestamp)> {
+        self.pieces.iter().map(|piece| (piece.shard, &piece.span, piece.made_at))
     }
 
     /// Whether all reads are known to be valid at `to`.
@@ -272,10 +283,10 @@ mod tests {
     #[test]
     fn too_many_pieces_are_joined_and_none_is_lost() {
         let mut reads = Reads::default();
-        for n in 0..2 * PIECES_MAX as u16 {
+        for n in 0..2 * knob::read_pieces_max() as u16 {
             let at = Timestamp(10 + u64::from(n % 7));
             reads.note(ShardId(1), IndexRef::default(), span(2 * n, 2 * n + 1), at);
-            assert!(reads.pieces.len() <= PIECES_MAX);
+            assert!(reads.pieces.len() <= knob::read_pieces_max());
         }
         let stale = reads.stale(Timestamp(11), |_, _| false);
         let first = &stale[&ShardId(1)][0];

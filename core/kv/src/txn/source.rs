@@ -1,6 +1,6 @@
 //! Begins the transactions of a node and renews their locks.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -8,20 +8,20 @@ use std::time::Duration;
 use super::advisory::AdvisorySessions;
 use super::error::TxnError;
 use super::horizon::ReadTimes;
+use super::inspector::Inspector;
 use super::oracle::OracleClient;
-use super::router::{Repeat, Router, SLICE, SendError};
+use super::ports::TableDefinitions;
+use super::router::{Repeat, Router, SendError};
 use super::stale::StaleReads;
 use super::transaction::{Transaction, clean_up};
 use super::types::TxnOptions;
 use super::uses::TableUses;
+use crate::knob;
 use crate::replica::request::{CloseBody, RequestBody, ShardResponse};
 use shardforge_base::buggify::Faults;
 use shardforge_base::id::{Incarnation, NodeId, SYSTEM_SHARD, ShardId, TxnId};
 use shardforge_base::limit;
 use shardforge_base::time::Mono;
-
-/// How often the open transactions are reported to the shards, which would otherwise release their locks.
-const RENEW_INTERVAL: Duration = Duration::from_millis(1_000);
 
 /// Settings of transactions.
 #[derive(Clone, Debug)]
@@ -39,8 +39,8 @@ pub struct TxnConfig {
 impl Default for TxnConfig {
     fn default() -> Self {
         Self {
-            patience: Duration::from_secs(10),
-            commit_patience: Duration::from_secs(10),
+            patience: knob::request_timeout(),
+            commit_patience: knob::commit_timeout(),
             spill_bytes: limit::SPILL_BYTES,
             faults: Faults::default(),
         }
@@ -64,6 +64,10 @@ pub struct TxnSource {
     pub(super) config: TxnConfig,
     /// While this reason is set, rows of user tables can only be read and deleted.
     pub lack_of_space: RefCell<Option<String>>,
+    /// Set by the layer of SQL.
+    pub definitions: OnceCell<Rc<dyn TableDefinitions>>,
+    /// Set only in a simulation.
+    pub inspector: OnceCell<Rc<dyn Inspector>>,
 }
 
 impl TxnSource {
@@ -84,6 +88,8 @@ impl TxnSource {
             live: RefCell::default(),
             keeping: Cell::new(false),
             lack_of_space: RefCell::default(),
+            definitions: OnceCell::new(),
+            inspector: OnceCell::new(),
             uses: TableUses::default(),
             advisory: AdvisorySessions::default(),
             read_times: ReadTimes::default(),
@@ -125,6 +131,20 @@ impl TxnSource {
         self.router.clock().spawn_detached(clean_up(Rc::clone(self), holder, shards));
     }
 
+    /// Returns the kinds of state that a node without transactions does not have, and whether this one has each.
+    pub fn leftovers(&self) -> [(&'static str, bool); 3] {
+        [
+            ("locks to renew", !self.live.borrow().is_empty()),
+            ("snapshots", !self.read_times.is_empty()),
+            ("uses of tables", !self.uses.is_empty()),
+        ]
+    }
+
+    /// Returns the planted bugs.
+    pub fn faults(&self) -> &Faults {
+        &self.config.faults
+    }
+
     /// Returns the number of transactions that have begun.
     pub fn begun(&self) -> u64 {
         self.next.get() - 1
@@ -150,7 +170,8 @@ impl TxnSource {
     pub async fn close_table(self: Rc<Self>, body: CloseBody) -> ShardResponse {
         let CloseBody { table, from, txn, slice_ms } = body;
         let clock = self.router.clock();
-        let until = clock.now().mono + Duration::from_millis(u64::from(slice_ms)).min(SLICE);
+        let until =
+            clock.now().mono + Duration::from_millis(u64::from(slice_ms)).min(knob::lock_slice());
         ShardResponse::Users(self.uses.close(clock, table, from, txn, until).await)
     }
 
@@ -177,7 +198,7 @@ impl TxnSource {
     /// Renews the locks of open transactions until none is left.
     async fn keep_locks(self: Rc<Self>) {
         loop {
-            let until = self.router.clock().now().mono + RENEW_INTERVAL;
+            let until = self.router.clock().now().mono + knob::lock_renew_every();
             self.router.clock().sleep_until(until).await;
             let mut shards: BTreeMap<ShardId, Vec<TxnId>> = BTreeMap::new();
             for (txn, locked) in &*self.live.borrow() {
@@ -191,7 +212,7 @@ impl TxnSource {
             }
             for (shard, txns) in shards {
                 let body = RequestBody::Keep { txns };
-                let deadline = self.router.clock().now().mono + RENEW_INTERVAL;
+                let deadline = self.router.clock().now().mono + knob::lock_renew_every();
                 // Ignore a failure. The next round repeats the report.
                 let _ = self.router.send(shard, body, Repeat::Freely, deadline).await;
             }

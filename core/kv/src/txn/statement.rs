@@ -54,9 +54,6 @@ impl Others {
     }
 }
 
-/// How often a statement moves to a later timestamp because the rows it locks keep changing.
-pub(super) const MOVES_MAX: usize = 32;
-
 /// Returns the row of a version, or `None` for a tombstone.
 pub(super) fn live_row(version: StoredVersion) -> Result<Option<Bytes>, TxnError> {
     let StoredVersion { at, value } = version;
@@ -273,6 +270,9 @@ impl Transaction {
             return Err(CHANGED_SINCE_SNAPSHOT);
         }
         let grant = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?;
+        if grant.catalog_version != self.catalog_version() {
+            Box::pin(self.check_read_tables(grant)).await?;
+        }
         let mut state = self.state.borrow_mut();
         state.reads.forget_since(since);
         (state.at, state.catalog_version) = (grant.first, grant.catalog_version);

@@ -15,11 +15,11 @@ use futures_util::future::try_join_all;
 
 use super::error::TxnError;
 use super::reads::{DefinitionLock, LockedTables, Reads};
-use super::router::SLICE;
 use super::source::TxnSource;
 use super::transaction::{State, Transaction, covered, unexpected};
 use super::types::{Isolation, LockWait};
 use super::waits::Slices;
+use crate::knob;
 use crate::replica::request::{
     CloseBody, FenceBody, GetBody, Grant, LockMode, LockToken, RefreshSpan, RequestBody,
     ShardResponse, TableUse, Wait,
@@ -37,9 +37,6 @@ const TABLE_LOCKS: IndexRef = IndexRef { table: TableId(0), version: u32::MAX, i
 
 /// No object has this OID. All schema changes share its lock.
 const NO_OBJECT: u32 = 0;
-
-/// Number of fences that are requested together. They share the writes of the log.
-const FENCES_AT_ONCE: usize = 64;
 
 fn table_lock_key(table: TableId) -> Key {
     [&[0; 8][..], &table.0.to_be_bytes()].concat().into()
@@ -380,7 +377,7 @@ impl Transaction {
         let left = || until.since(router.clock().now().mono);
         let (txn, mut named) = (self.id, false);
         let close = || {
-            let slice_ms = SLICE.min(left()).as_micros().div_ceil(1_000);
+            let slice_ms = knob::lock_slice().min(left()).as_micros().div_ceil(1_000);
             let slice_ms = u32::try_from(slice_ms).unwrap_or(u32::MAX);
             RequestBody::CloseTable(CloseBody { table, from, txn, slice_ms })
         };
@@ -436,7 +433,7 @@ impl Transaction {
                 self.may_lock_in(shard);
                 requests.push(self.source.ask(shard, RequestBody::PlaceFence(fence)));
             }
-            if FENCES_AT_ONCE <= requests.len() || number + 1 == all.len() {
+            if knob::fences_at_once() <= requests.len() || number + 1 == all.len() {
                 try_join_all(std::mem::take(&mut requests)).await?;
             }
         }
@@ -445,6 +442,7 @@ impl Transaction {
             self.await_prepared(index_ref.table, self.lock_wait.get()).await?;
         }
         self.state.borrow_mut().pass_fences(&versions);
+        crate::mark!(FencesPlaced);
         self.advance(at).await?;
         let tables = &mut self.state.borrow_mut().locked_tables.tables;
         tables.iter_mut().for_each(|(own, is_fenced)| *is_fenced |= versions.contains_key(own));

@@ -17,6 +17,7 @@ use futures_util::future::{LocalBoxFuture, try_join_all};
 use smallvec::{SmallVec, smallvec};
 
 use super::ahead::ReadAhead;
+use crate::knob;
 
 use super::buffer::Buffer;
 use super::edits::RowEdit;
@@ -40,7 +41,6 @@ use shardforge_base::border::critical;
 use shardforge_base::error::SqlError;
 use shardforge_base::id::{ShardId, TableId, TxnId};
 use shardforge_base::key::{Key, Span};
-use shardforge_base::limit;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::time::{Mono, Wall};
 use shardforge_base::timestamp::Timestamp;
@@ -314,6 +314,9 @@ impl Transaction {
             state.start = grant.first;
             state.first_catalog_version = grant.catalog_version;
             self.source.read_times.began(self.id, grant.first);
+            if let Some(inspector) = self.source.inspector.get().filter(|_| !self.is_stale) {
+                inspector.began(self.id, grant.first);
+            }
         }
         let earlier = std::mem::replace(&mut state.at, grant.first);
         if earlier != Timestamp::ZERO {
@@ -362,6 +365,9 @@ impl Transaction {
         }
         let deadline = self.source.deadline();
         let grant = self.source.oracle.grant(floor.next(), deadline).await?;
+        if grant.catalog_version != self.catalog_version() {
+            Box::pin(self.check_read_tables(grant)).await?;
+        }
         // Locked keys are skipped: the commit compares their versions.
         let locked = |state: &State, span: &Span, valid_to: Timestamp| {
             let locked = if span.is_point() { state.locked.get(&span.start) } else { None };
@@ -447,7 +453,7 @@ impl Transaction {
         let mut shards: SmallVec<[_; 1]> = smallvec![(shard, spans)];
         while let Some((shard, mut rest)) = shards.pop() {
             while !rest.is_empty() {
-                let first = rest.len().saturating_sub(limit::KEYS_READ_MAX);
+                let first = rest.len().saturating_sub(knob::keys_read_max());
                 let body = RequestBody::Refresh(RefreshBody {
                     txn: self.id,
                     spans: rest[first..].to_vec(),
@@ -524,6 +530,7 @@ impl Transaction {
             self.source.forget(self.id);
             self.source.uses.leave(self.id);
             self.source.read_times.end(self.id);
+            self.source.inspector.get().inspect(|inspector| inspector.ended(self.id));
             std::mem::take(&mut state.lock_shards)
         };
         if !shards.is_empty() {

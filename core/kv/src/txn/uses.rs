@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
+use crate::knob;
 use crate::replica::request::TableUse;
 use crate::step::StepHandle;
 use crate::step::event::Event;
@@ -23,9 +24,6 @@ use shardforge_base::border::PanicSite;
 use shardforge_base::id::{TableId, TxnId};
 use shardforge_base::map::FixedMap;
 use shardforge_base::time::Mono;
-
-/// Maximum number of closed tables. Uses of further ones are not delayed; only the fences at the shards protect them.
-const CLOSED_MAX: usize = 10_000;
 
 /// A table that is closed by a schema change.
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +47,10 @@ pub(super) struct TableUses {
 }
 
 impl TableUses {
+    pub(super) fn is_empty(&self) -> bool {
+        self.uses.borrow().is_empty()
+    }
+
     /// Records that a transaction uses a table. Returns `false` and records nothing if another transaction has closed
     /// the table for this use. A transaction for which the schema change already waits may go on using the table.
     pub(super) fn enter(&self, txn: TxnId, table: TableId, what: TableUse) -> bool {
@@ -130,7 +132,7 @@ impl TableUses {
     ) -> Vec<TxnId> {
         {
             let mut closed = self.closed.borrow_mut();
-            if closed.len() < CLOSED_MAX || closed.contains_key(&table) {
+            if closed.len() < knob::closed_tables_max() || closed.contains_key(&table) {
                 closed.insert(table, Closed { by, from });
             }
         }

@@ -40,8 +40,6 @@ use shardforge_planner::catalog::system_table::Described;
 pub(super) const BINDS_MAX: usize = 64;
 /// The work of locking an object and looking it up again, in rows. A statement may name very many objects.
 pub(super) const LOOKUP_ROWS: usize = 250;
-/// Number of tables that are locked or fenced before other sessions can run.
-const TABLES_AT_ONCE: usize = 128;
 
 /// An object that a schema change can lock.
 pub(super) trait Lockable: Described {
@@ -158,7 +156,7 @@ async fn close(
     open.change_catalog()?;
     tables.retain(|table| !open.is_new(table.id));
     let Some(from) = from else { return Ok(()) };
-    for some in tables.chunks(TABLES_AT_ONCE) {
+    for some in tables.chunks(shardforge_kv::knob::tables_at_once()) {
         context.tick(LOOKUP_ROWS * (some.len() - 1)).await;
         open.txn.lock_tables(&Vec::from_iter(some.iter().map(|own| own.id)), from, wait).await?;
         if from == TableUse::Read {
@@ -245,7 +243,7 @@ pub(super) async fn fence_all(
 ) -> Result<(), SqlError> {
     // No other transaction can see a new table.
     all.retain(|own| !context.open.is_new(own.value.id));
-    for some in all.chunks(TABLES_AT_ONCE) {
+    for some in all.chunks(shardforge_kv::knob::tables_at_once()) {
         some.iter().for_each(|own| context.open.note_fence(own));
         let rows = some.iter().map(|own| TableAccess::new(Rc::clone(&own.value)).rows());
         context.open.txn.fence_tables(&Vec::from_iter(rows)).await?;

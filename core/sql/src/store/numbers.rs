@@ -15,10 +15,12 @@ use bytes::Bytes;
 
 use super::bootstrap::OBJECT_COUNTER;
 use super::rows;
+use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
 use shardforge_base::time::Mono;
+use shardforge_kv::knob;
 use shardforge_kv::step::Mutex;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::error::from_failure;
@@ -28,18 +30,8 @@ use shardforge_kv::txn::types::{LockWait, TxnOptions};
 use shardforge_planner::catalog::descriptor::SequenceDescriptor;
 use shardforge_planner::catalog::system_table::{Described, SystemTable};
 
-/// How many object numbers a node reserves at once.
-const OBJECT_BLOCK: u64 = 32;
-/// How many sequence values a node reserves at once, in addition to the sequence's own CACHE.
-const SEQUENCE_BLOCK: i64 = 64;
-/// A block that is used up within this time is followed by one of twice its size, up to a limit.
-const SHORT_LIFE: std::time::Duration = std::time::Duration::from_millis(100);
-const SEQUENCE_BLOCK_MAX: i64 = 4_096;
 /// How many numbers and values a recovery from the loss of a majority skips.
 const SKIPPED: u64 = 1_000_000;
-/// For how many sequences a node keeps a block.
-const SEQUENCES_MAX: usize = 10_000;
-const WAIT: LockWait = LockWait::Timeout(std::time::Duration::from_secs(10));
 
 /// The blocks that a node has reserved.
 #[derive(Debug, Default)]
@@ -83,7 +75,11 @@ impl Numbers {
                 return Ok(number);
             }
             let first = retried(IfUnknown::Repeat, || take_objects(source)).await?;
-            let block = first..first + OBJECT_BLOCK;
+            let block = first..first + knob::object_block();
+            if let Some(inspector) = source.inspector.get() {
+                let counter = SystemTable::Counters.key(OBJECT_COUNTER);
+                inspector.reserved(&counter, block.start.cast_signed(), block.end.cast_signed());
+            }
             self.objects.borrow_mut().extend(block.filter_map(|n| u32::try_from(n).ok()));
         }
     }
@@ -117,23 +113,33 @@ impl Numbers {
             .filter(|last| sequence.sets <= last.sets)
         {
             Some(last) if 0 < last.left => return Ok(()),
-            Some(Block { reserved: (size, at), .. }) if now().since(*at) < SHORT_LIFE => {
+            Some(Block { reserved: (size, at), .. })
+                if now().since(*at) < knob::sequence_growth_time() =>
+            {
                 size.saturating_mul(2)
             }
-            _ => SEQUENCE_BLOCK,
+            _ => knob::sequence_block(),
         };
         // The gaps must not use up a short sequence.
         let values = sequence.max.abs_diff(sequence.min) / sequence.increment.unsigned_abs();
-        let count =
-            count.min((values >> 16).cast_signed()).clamp(SEQUENCE_BLOCK, SEQUENCE_BLOCK_MAX);
+        let count = count
+            .min((values >> 16).cast_signed())
+            .clamp(knob::sequence_block(), knob::sequence_block_max());
         let block =
             retried(IfUnknown::Repeat, || take_values(source, (sequence, count), catalog_version));
         let block = block.await?;
         let Some(block) = block else {
             return Err(exhausted(sequence));
         };
+        if let Some(inspector) = source.inspector.get().filter(|_| !sequence.cycle)
+            && let Some(length) = block.left.checked_mul(block.increment)
+            && let Some(end) = block.next.checked_add(length)
+        {
+            let counter = SystemTable::SequenceValues.key(&sequence.oid.to_be_bytes());
+            inspector.reserved(&counter, block.next, end);
+        }
         let mut sequences = self.sequences.borrow_mut();
-        if SEQUENCES_MAX <= sequences.len() {
+        if knob::sequences_max() <= sequences.len() {
             sequences.pop_first(); // its values become a gap
         }
         sequences.insert(sequence.oid, Block { reserved: (count, now()), ..block });
@@ -209,7 +215,8 @@ impl Numbers {
             let txn = source.begin(TxnOptions::default());
             txn.begin_statement().await?;
             if !is_new {
-                let locked = rows::lock::<SequenceDescriptor>(&txn, sequence.key(), WAIT).await?;
+                let locked =
+                    rows::lock::<SequenceDescriptor>(&txn, sequence.key(), lock_wait()).await?;
                 let Some(locked) = locked else {
                     txn.rollback().await?;
                     return Ok(false);
@@ -220,6 +227,7 @@ impl Numbers {
                 rows::replace(&txn, &locked, &new).await?;
             }
             put_next(&txn, sequence.oid, next).await?;
+            shardforge_kv::mark!(SequenceSet, shardforge_base::id::SYSTEM_SHARD);
             txn.commit().await.map(|_| true)
         })
         .await?;
@@ -281,13 +289,17 @@ impl Restarted {
     }
 }
 
+fn lock_wait() -> LockWait {
+    LockWait::Timeout(knob::numbers_lock_wait())
+}
+
 fn next_after(sequence: &SequenceDescriptor, value: i64, called: bool) -> Option<i64> {
     if called { value.checked_add(sequence.increment) } else { Some(value) }
 }
 
 async fn put_next(txn: &Transaction, oid: u32, next: Option<i64>) -> Result<(), TxnError> {
     let table = SystemTable::SequenceValues;
-    rows::put(txn, table, table.key(&oid.to_be_bytes()), encode_next(next), WAIT).await
+    rows::put(txn, table, table.key(&oid.to_be_bytes()), encode_next(next), lock_wait()).await
 }
 
 /// What to do if the outcome of a transaction is unknown.
@@ -327,14 +339,15 @@ async fn take_objects(source: &Rc<TxnSource>) -> Result<u64, TxnError> {
     let txn = source.begin(TxnOptions::default());
     txn.begin_statement().await?;
     let key = SystemTable::Counters.key(OBJECT_COUNTER);
-    let found = rows::get(&txn, SystemTable::Counters, key.clone(), Some(WAIT)).await?;
+    let found = rows::get(&txn, SystemTable::Counters, key.clone(), Some(lock_wait())).await?;
     let bytes = found.as_ref().and_then(|found| <[u8; 8]>::try_from(&found.row[..]).ok());
     let Some(bytes) = bytes else {
         return Err(TxnError::Corrupted("counter of objects".to_owned()));
     };
     let first = u64::from_be_bytes(bytes);
-    let next = (first + OBJECT_BLOCK).to_be_bytes().to_vec().into();
-    rows::put(&txn, SystemTable::Counters, key, next, WAIT).await?;
+    let next = (first + knob::object_block()).to_be_bytes().to_vec().into();
+    shardforge_kv::mark!(ObjectsReserving, shardforge_base::id::SYSTEM_SHARD);
+    rows::put(&txn, SystemTable::Counters, key, next, lock_wait()).await?;
     txn.commit().await?;
     Ok(first)
 }
@@ -348,7 +361,7 @@ async fn take_values(
     txn.begin_statement().await?;
     let key = SystemTable::SequenceValues.key(&sequence.oid.to_be_bytes());
     let table = SystemTable::SequenceValues;
-    let found = rows::get(&txn, table, key.clone(), Some(WAIT)).await?;
+    let found = rows::get(&txn, table, key.clone(), Some(lock_wait())).await?;
     let Some(first) = found.map_or(Some(Some(sequence.start)), |row| decode_next(&row.row)) else {
         return Err(TxnError::Corrupted("value of a sequence".to_owned()));
     };
@@ -365,8 +378,12 @@ async fn take_values(
             None => sequence.sets,
         },
     };
-    rows::put(&txn, table, key, encode_next(after), WAIT).await?;
+    // B150: the next block begins with the last value of this one.
+    let after = bug!(source.faults(), 150, after.map(|it| it - sequence.increment), after);
+    rows::put(&txn, table, key, encode_next(after), lock_wait()).await?;
+    shardforge_kv::mark!(SequenceReserving, shardforge_base::id::SYSTEM_SHARD);
     txn.commit().await?;
+    shardforge_kv::mark!(SequenceReserved, shardforge_base::id::SYSTEM_SHARD);
     Ok(Some(Block { sets, ..block }))
 }
 

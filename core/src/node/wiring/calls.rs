@@ -8,13 +8,13 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::super::message::PeerMessage;
 use super::super::shared::Shared;
+use super::inspected;
 use crate::node::closing;
 use crate::node::effect::{Counted, Effect, LogLevel};
 use crate::node::membership::Peer;
@@ -27,9 +27,9 @@ use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_base::key::Span;
 use shardforge_base::time::Mono;
+use shardforge_kv::knob;
 use shardforge_kv::recovery::error::DatabaseError;
 use shardforge_kv::replica::error::ReplicaError;
-use shardforge_kv::replica::liveness::SILENCE_MAX;
 use shardforge_kv::replica::range_cache::RowRef;
 use shardforge_kv::replica::request::{
     BeatBody, KeyRead, RequestBody, ShardRequest, ShardResponse, SpanRead, StoredVersion,
@@ -48,10 +48,8 @@ use shardforge_sql::context::server::{KeyOverrides, NodeServices, SegmentFile};
 use shardforge_sql::context::telemetry::StatementRecord;
 use shardforge_sql::session::instance::is_process_of;
 
-/// Maximum number of requests that are served at the same time. Further ones are refused as "not ready".
-const SERVED_MAX: usize = 10_000;
-/// Timeout of a heartbeat to the leader of the system shard.
-const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The bits of the number of a request that are below the incarnation.
+const COUNTER_BITS: u32 = 40;
 
 type Answer = Result<ShardResponse, ReplicaError>;
 type Served = BTreeMap<(NodeId, u64), TaskHandle<()>>;
@@ -72,9 +70,19 @@ pub(in super::super) struct PendingCalls {
 }
 
 impl PendingCalls {
-    fn number(&self) -> u64 {
+    /// Returns the number of calls in progress.
+    pub(in super::super) fn count(&self) -> usize {
+        self.asked.borrow().len() + self.served.borrow().len()
+    }
+
+    /// Returns a new number for a request. It contains the incarnation, because the answer to a request from before a
+    /// restart may still arrive.
+    pub(in super::super) fn number(&self, shared: &Shared) -> u64 {
         self.next.set(self.next.get() + 1);
-        self.next.get()
+        let restarts = shared.incarnation.get().0.saturating_sub(1);
+        // B183: the numbers begin again after a restart.
+        shardforge_base::bug!(shared.config.faults, 183, 0, restarts << COUNTER_BITS)
+            ^ self.next.get()
     }
 
     /// Serves a peer's request.
@@ -86,7 +94,7 @@ impl PendingCalls {
         request: ShardRequest,
     ) {
         let serving = match self.served.borrow().len() {
-            0..SERVED_MAX => begin(shared, Rc::new(request)),
+            count if count < knob::served_max() => begin(shared, Rc::new(request)),
             _ => Err(ReplicaError::NotReady), // too many
         };
         let serving = match serving {
@@ -144,7 +152,7 @@ impl PendingCalls {
         let (node, incarnation) = (shared.me(), shared.incarnation.get());
         let body = BeatBody { node, incarnation, wall_ms: shared.step.now().wall.unix_ms() };
         let now = shared.step.now().mono;
-        let deadline = now + HEARTBEAT_TIMEOUT;
+        let deadline = now + knob::heartbeat_timeout();
         let sender = Rc::clone(shared);
         shared.step.spawn_detached(async move {
             let body = RequestBody::Beat(body);
@@ -167,6 +175,19 @@ impl PendingCalls {
 ///
 /// [`ReplicaError::NotLeader`] if this node has no such replica.
 fn begin(
+    shared: &Shared,
+    request: Rc<ShardRequest>,
+) -> Result<LocalBoxFuture<'static, Answer>, ReplicaError> {
+    if let Some(inspector) = shared.outbox.inspector.get()
+        && let Some(host) = shared.host(request.shard)
+    {
+        let (replica, serving) = (Rc::clone(&host.replica), dispatch(shared, Rc::clone(&request))?);
+        return Ok(inspected::serve(Rc::clone(inspector), replica, request, serving));
+    }
+    dispatch(shared, request)
+}
+
+fn dispatch(
     shared: &Shared,
     request: Rc<ShardRequest>,
 ) -> Result<LocalBoxFuture<'static, Answer>, ReplicaError> {
@@ -224,7 +245,7 @@ impl ShardCalls for NodeCalls {
         {
             return Box::pin(async { Err(CallError::NotSent) });
         }
-        let id = shared.calls.number();
+        let id = shared.calls.number(&shared);
         let (sender, receiver) = oneshot::channel();
         let asked = Asked { to, shard: request.shard, waiter: sender };
         shared.calls.asked.borrow_mut().insert(id, asked);
@@ -244,7 +265,8 @@ impl ShardCalls for NodeCalls {
         let Some(shared) = self.0.upgrade() else { return Vec::new() };
         let now = shared.step.now().mono;
         let membership = shared.membership.borrow();
-        let lives = |heard: Option<Mono>| heard.is_some_and(|at| now.since(at) < SILENCE_MAX);
+        let lives =
+            |heard: Option<Mono>| heard.is_some_and(|at| now.since(at) < knob::node_silence_max());
         let peers = membership.peers.iter().filter(|(_, peer)| lives(peer.heard));
         peers.map(|(id, _)| *id).chain([shared.me()]).collect()
     }
@@ -256,13 +278,21 @@ impl ShardCalls for NodeCalls {
     fn try_call(&self, request: &ShardRequest) -> Option<Result<ShardResponse, ReplicaError>> {
         let shared = self.0.upgrade()?;
         let hosts = shared.hosts.borrow();
-        critical(|| hosts.get(&request.shard)?.replica.try_serve(request))
+        let replica = &hosts.get(&request.shard)?.replica;
+        critical(|| match shared.outbox.inspector.get() {
+            None => replica.try_serve(request),
+            Some(inspector) => inspected::try_serve(&**inspector, replica, request),
+        })
     }
 
     fn try_read(&self, read: &KeyRead<'_>) -> Option<Option<StoredVersion>> {
         let shared = self.0.upgrade()?;
         let hosts = shared.hosts.borrow();
-        critical(|| hosts.get(&read.shard)?.replica.try_read(read))
+        let replica = &hosts.get(&read.shard)?.replica;
+        critical(|| match shared.outbox.inspector.get() {
+            None => replica.try_read(read),
+            Some(inspector) => inspected::try_read(&**inspector, replica, read),
+        })
     }
 
     fn try_scan(
@@ -273,7 +303,11 @@ impl ShardCalls for NodeCalls {
         let shared = self.0.upgrade()?;
         let hosts = shared.hosts.borrow();
         let mut visit = |row: RowRef<'_>| callback(|| visit(row));
-        critical(|| hosts.get(&read.shard)?.replica.try_scan(read, &mut visit))
+        let replica = &hosts.get(&read.shard)?.replica;
+        critical(|| match shared.outbox.inspector.get() {
+            None => replica.try_scan(read, &mut visit),
+            Some(inspector) => inspected::try_scan(&**inspector, replica, read, &mut visit),
+        })
     }
 }
 
@@ -398,7 +432,8 @@ mod tests {
         let ask = |to, shard| {
             let (waiter, receiver) = oneshot::channel();
             let asked = Asked { to, shard, waiter };
-            calls.asked.borrow_mut().insert(calls.number(), asked);
+            let id = calls.asked.borrow().len() as u64 + 1;
+            calls.asked.borrow_mut().insert(id, asked);
             receiver
         };
         let stuck = ask(old, ShardId(1));

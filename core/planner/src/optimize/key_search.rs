@@ -113,7 +113,7 @@ pub(super) fn best(
 fn of_condition(planner: &ScanPlanner<'_>, at: usize) -> Option<Searched> {
     budget::step();
     let Expr::Or(branches) = &planner.conjuncts[at] else { return of_terms(planner, at) };
-    if POINTS_MAX / 10 < branches.len() {
+    if POINTS_MAX < branches.len() {
         return None;
     }
     let shared = planner

@@ -3,7 +3,7 @@
 use std::cell::Ref;
 
 use super::lock::LockTable;
-use super::read::Scanned;
+use super::read::ScannedVersions;
 use super::replica::Replica;
 use super::row_cache::Newest;
 use super::spill::SpillPhase;
@@ -23,7 +23,12 @@ impl Replica {
     }
 
     /// Returns what the caches answer to a scan. Returns `None` if the scan needs the store.
-    pub fn scan_caches(&self, span: &Span, at: Timestamp, reverse: bool) -> Option<Scanned> {
+    pub fn scan_caches(
+        &self,
+        span: &Span,
+        at: Timestamp,
+        reverse: bool,
+    ) -> Option<ScannedVersions> {
         self.scan_memory(span, at, reverse, usize::MAX).ok()
     }
 

@@ -41,7 +41,7 @@ struct Piece {
 }
 
 /// The versions that a scan has found, possibly with tombstones, and the rest of the span.
-pub(super) type Scanned = (Vec<(Bytes, Version)>, Option<Span>);
+pub(super) type ScannedVersions = (Vec<(Bytes, Version)>, Option<Span>);
 
 pub(super) fn stored(version: Version) -> StoredVersion {
     StoredVersion { at: version.timestamp, value: version.value }
@@ -428,7 +428,7 @@ impl Replica {
         at: Timestamp,
         reverse: bool,
         rows_max: usize,
-    ) -> Result<Scanned, Span> {
+    ) -> Result<ScannedVersions, Span> {
         if self.is_spilled(&span.start, at) {
             return Err(span.clone());
         }
@@ -450,7 +450,7 @@ impl Replica {
         body: &ScanBody,
         span: Span,
         rows_max: usize,
-    ) -> Result<Scanned, ReplicaError> {
+    ) -> Result<ScannedVersions, ReplicaError> {
         let stamp = self.ports.machine.newest().borrow().ranges().stamp();
         let family = family_of(body.index_ref.index);
         let request = scan_at(family, span.clone(), body.at, body.reverse, rows_max);

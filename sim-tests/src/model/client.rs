@@ -233,7 +233,7 @@ fn is_transient(error: &SqlError, verb: Verb) -> bool {
         // The table has deferred checks or a running build.
         "55006" => matches!(verb, Verb::Define | Verb::Maintain),
         // The index was dropped during its build.
-        "42704" => verb == Verb::Maintain,
+        "55000" => verb == Verb::Maintain,
         state => ALLOWED.contains(&state),
     }
 }

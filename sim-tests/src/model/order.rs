@@ -96,13 +96,10 @@ pub(super) fn search(first: &Tables, claims: &[Transcript]) -> Result<bool, Stri
     let start = Prefix { tables: first.clone(), ready: Vec::new(), later: 0 };
     let (mut longest, mut next) = (Rc::new(start.clone().advance(claims)), Some(start));
     let (mut visited, mut untried) = (BTreeSet::new(), Vec::new());
-    for count in 0..CHOICES_MAX {
+    for _ in 0..CHOICES_MAX {
         if let Some(prefix) = next.filter(|own| visited.insert(digest(own))) {
             let prefix = Rc::new(prefix.advance(claims));
             if prefix.horizon(claims) == Mono::MAX {
-                if std::env::var("MODEL_STATS").is_ok() {
-                    eprintln!("{} claims {count} choices", claims.len());
-                } // STATS
                 return Ok(true);
             }
             if longest.horizon(claims) < prefix.horizon(claims) {
@@ -114,8 +111,5 @@ pub(super) fn search(first: &Tables, claims: &[Transcript]) -> Result<bool, Stri
         let Some((prefix, choice)) = untried.pop() else { return Err(longest.describe(claims)) };
         next = prefix.after(choice, claims);
     }
-    if std::env::var("MODEL_STATS").is_ok() {
-        eprintln!("UNDECIDED {}", longest.describe(claims));
-    } // STATS
     Ok(false)
 }

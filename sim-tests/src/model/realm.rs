@@ -97,9 +97,6 @@ impl Realm {
     }
 
     fn check_history(&mut self) -> Result<(), String> {
-        if std::env::var("MODEL_STATS").is_ok_and(|own| own == "all") {
-            self.history.iter().for_each(|own| eprintln!("{own}"));
-        } // STATS
         if !self.design.is_weak {
             self.is_undecided = !search(&self.first, &claims(&self.history))?;
             return Ok(());

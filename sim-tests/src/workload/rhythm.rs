@@ -49,7 +49,7 @@ impl Rhythm {
         }
         times.extend((0..OTHER_BURSTS).map(|_| length.mul_f64(rng.unit())));
         times.sort_unstable();
-        let tickets = rng.between(450, 600) * if rng.chance(BUSY) { 5 } else { 1 };
+        let tickets = rng.between(550, 650) * if rng.chance(BUSY) { 5 } else { 1 };
         Self {
             start,
             per_burst: tickets as f64 / times.len() as f64,

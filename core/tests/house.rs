@@ -45,6 +45,7 @@ const CRATES: &[(&str, Layers)] = &[
 const KV_LAYERS: Layers = &[
     ("knob", 0),
     ("mark", 0),
+    ("probe", 0),
     ("step", 1),
     ("storage", 1),
     ("raft", 2),
@@ -359,6 +360,7 @@ fn the_other_crates_keep_their_files_short() {
         "io-sim/src",
         "io-sim/madsim/src",
         "sim-tests/src",
+        "sim-tests/instrument",
     ] {
         let mut files = Vec::new();
         rust_files(&workspace.join(folder), &mut files);

@@ -8,7 +8,7 @@ use std::ops::Range;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_base::work;
 
-use crate::fingerprint::{Piece, piece, quoted_len};
+use crate::fingerprint::{TextPiece, piece, quoted_len};
 
 /// Maximum number of warnings for one text.
 const WARNINGS_MAX: usize = 100;
@@ -45,11 +45,11 @@ fn quoted_parts(
                 at += quoted_len(rest, prefix == Prefix::Escaped || is_plain && has_escapes);
                 return Some((prefix, whole, start..at));
             }
-            let (kind, len) = piece(rest, Piece::Other);
+            let (kind, len) = piece(rest, TextPiece::Other);
             at = text.ceil_char_boundary(at + len);
             before = [before[1], &text[start..at]];
-            if kind != Piece::Space {
-                open = (kind == Piece::Escaped).then_some((Prefix::Escaped, start));
+            if kind != TextPiece::Space {
+                open = (kind == TextPiece::Escaped).then_some((Prefix::Escaped, start));
             }
         }
         None

@@ -52,7 +52,7 @@ fn dollar_len(bytes: &[u8]) -> usize {
 }
 
 #[derive(Clone, Copy, Eq, PartialEq)]
-pub(crate) enum Piece {
+pub(crate) enum TextPiece {
     Space,
     Value,
     /// A string with escapes. A string on the next line continues it.
@@ -61,40 +61,42 @@ pub(crate) enum Piece {
 }
 
 /// Returns the kind and the length of the first token.
-pub(crate) fn piece(bytes: &[u8], last: Piece) -> (Piece, usize) {
+pub(crate) fn piece(bytes: &[u8], last: TextPiece) -> (TextPiece, usize) {
     match bytes {
-        [b'-', b'-', ..] => (Piece::Space, run_of(bytes, |byte| !matches!(byte, b'\n' | b'\r'))),
-        [b'/', b'*', ..] => (Piece::Space, comment_len(bytes)),
-        [b'e' | b'E', b'\'', ..] => (Piece::Escaped, 1 + quoted_len(&bytes[1..], true)),
-        [b'\'', ..] if last == Piece::Escaped => (Piece::Escaped, quoted_len(bytes, true)),
-        [b'\'', ..] => (Piece::Value, quoted_len(bytes, false)),
-        [b'"', ..] => (Piece::Other, quoted_len(bytes, false)),
-        [b'$', ..] => (Piece::Value, dollar_len(bytes)),
-        [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => {
-            (Piece::Value, run_of(bytes, |byte| byte.is_ascii_alphanumeric() || byte == b'.'))
+        [b'-', b'-', ..] => {
+            (TextPiece::Space, run_of(bytes, |byte| !matches!(byte, b'\n' | b'\r')))
         }
-        [byte, ..] if byte.is_ascii_whitespace() => (Piece::Space, 1),
-        _ => (Piece::Other, run_of(bytes, is_word).max(1)),
+        [b'/', b'*', ..] => (TextPiece::Space, comment_len(bytes)),
+        [b'e' | b'E', b'\'', ..] => (TextPiece::Escaped, 1 + quoted_len(&bytes[1..], true)),
+        [b'\'', ..] if last == TextPiece::Escaped => (TextPiece::Escaped, quoted_len(bytes, true)),
+        [b'\'', ..] => (TextPiece::Value, quoted_len(bytes, false)),
+        [b'"', ..] => (TextPiece::Other, quoted_len(bytes, false)),
+        [b'$', ..] => (TextPiece::Value, dollar_len(bytes)),
+        [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => {
+            (TextPiece::Value, run_of(bytes, |byte| byte.is_ascii_alphanumeric() || byte == b'.'))
+        }
+        [byte, ..] if byte.is_ascii_whitespace() => (TextPiece::Space, 1),
+        _ => (TextPiece::Other, run_of(bytes, is_word).max(1)),
     }
 }
 
 /// Replaces all literals and parameters by `$1`, `$2`…, and each gap by one blank. A list after IN keeps only its first item.
 pub fn fingerprint(mut text: &str) -> String {
     let (mut out, mut values) = (String::with_capacity(text.len().min(BYTES_MAX)), 0_u32);
-    let (mut last, mut words, mut has_gap) = (Piece::Space, [";"; 2], false);
+    let (mut last, mut words, mut has_gap) = (TextPiece::Space, [";"; 2], false);
     // Where the first item of a list ends; whether the statement changes a setting, and has reached its value.
     let (mut list_end, mut may_set, mut sets, mut is_setting_value) = (None, false, false, false);
     while !text.is_empty() && out.len() < BYTES_MAX {
         let token;
         let (kind, length) = piece(text.as_bytes(), last);
         (token, text) = text.split_at(text.ceil_char_boundary(length));
-        if kind == Piece::Space {
+        if kind == TextPiece::Space {
             has_gap = !out.is_empty();
             continue;
         }
         let is = |word: &str| token.eq_ignore_ascii_case(word);
         out.extend(std::mem::take(&mut has_gap).then_some(' '));
-        if kind == Piece::Other && (!is_setting_value || is(";") || is(",")) {
+        if kind == TextPiece::Other && (!is_setting_value || is(";") || is(",")) {
             out.push_str(&token[..token.floor_char_boundary(BYTES_MAX)]);
             list_end = list_end.filter(|_| is(","));
         } else if let Some(end) = list_end {

@@ -82,11 +82,8 @@ impl Cursor {
         };
         if planned.calls_writers {
             context.allow_nested_writes();
-            context
-                .nesting
-                .tables
-                .borrow_mut()
-                .extend(planned.tables.iter().map(|(table, _)| *table));
+            let tables = planned.tables.iter().map(|(table, _)| *table);
+            context.nesting.tables.borrow_mut().extend(tables);
         }
         let mut changed = match &planned.plan.root {
             _ if !planned.plan.changes.is_empty() => Box::pin(dml::change_all(&cursor.run)).await,
@@ -118,9 +115,8 @@ impl Cursor {
             Ok(changed) => changed,
             Err(error) => return Err(Box::pin(context.first_error(error)).await),
         };
-        cursor.verb = verb;
+        (cursor.verb, cursor.count) = (verb, changed.count);
         cursor.counts_rows = cursor.operator.is_some();
-        cursor.count = changed.count;
         cursor.held = changed.rows.into();
         Ok(cursor)
     }

@@ -26,7 +26,7 @@ swarm seeds="2000" base="1":
 
 # Check that the simulator finds all planted bugs
 planted:
-    cargo run --profile sim -p sim-tests --bin planted -- --all
+    scripts/campaign.sh bugs
 
 # Build the server with this machine's RocksDB archive
 server:

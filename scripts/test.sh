@@ -13,10 +13,10 @@ set -euo pipefail
 source "$(dirname -- "${BASH_SOURCE[0]}")/env.sh"
 cd -- "$root"
 
-stages=(setup fmt archive clippy docs server symbols instructions e2e house tests fuzz)
+stages=(setup fmt archive clippy docs server symbols instructions e2e house tests campaign fuzz)
 # The server's core is compiled on one thread, and its tests mostly wait. So in a run of all stages, these stages use the idle
 # processor time meanwhile. Their results do not depend on time.
-background=(house tests)
+background=(house tests campaign)
 checked=(--release --workspace --exclude shardforge-fuzz)
 not_server=(--workspace --exclude shardforge-io-real)
 server=(--release -p shardforge-io-real)
@@ -32,6 +32,7 @@ about() {
         clippy) echo "clippy for all crates, warnings are errors" ;;
         house) echo "code style rules, and no I/O in the core" ;;
         tests) echo "all tests except for the server's: core, simulator, other crates" ;;
+        campaign) echo "seeds of the simulator that depend on the commit" ;;
         archive) echo "build RocksDB, once per machine" ;;
         server) echo "build the server" ;;
         symbols) echo "the server contains no simulated clock and no planted bug" ;;
@@ -58,6 +59,14 @@ stage_clippy() {
 stage_house() { cargo test --locked "${not_server[@]}" --test house --test purity; }
 
 stage_tests() { cargo test --locked "${not_server[@]}"; }
+
+# The seeds come from the commit's files, so a rebase without changes keeps them. An archive has no commit.
+stage_campaign() {
+    local tree
+    tree=$(git rev-parse 'HEAD^{tree}' 2>/dev/null) || tree=1
+    rm -rf -- "$CARGO_TARGET_DIR/short-campaign"
+    PROFILE=dev "$here/campaign.sh" run --base "$((16#${tree:0:8}))" --seeds 10 --no-shrink --folder "$CARGO_TARGET_DIR/short-campaign"
+}
 
 stage_archive() { "$here/rocksdb-archive.sh" >/dev/null; }
 

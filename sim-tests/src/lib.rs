@@ -20,5 +20,4 @@ pub mod scenario;
 mod setup;
 pub mod shrink;
 pub mod simulator;
-pub mod speed;
 pub mod workload;

@@ -146,7 +146,7 @@ fn a_late_order_does_not_revive_a_removed_replica() {
     );
 }
 
-/// `planted --scale 30 1000` is the long form.
+/// `scripts/campaign.sh scale 30 1000` is the long form.
 #[test]
 fn a_cluster_that_grows_by_half_levels_itself_and_stays_still() {
     assert_eq!(sim_tests::scale::run(6, 16, |line| println!("{line}")), Ok(()));

@@ -1,0 +1,38 @@
+//! Runs the program `campaign` with a planted bug.
+
+use std::process::Command;
+
+/// Returns the exit code and the standard output.
+fn campaign(arguments: &str) -> (Option<i32>, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_campaign"));
+    let output = command
+        .current_dir(env!("CARGO_TARGET_TMPDIR"))
+        .args(arguments.split(' '))
+        .output()
+        .unwrap();
+    (output.status.code(), String::from_utf8(output.stdout).unwrap())
+}
+
+#[test]
+fn failures_are_grouped_shrunk_replayed_and_not_run_twice() {
+    let folder = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("grouped");
+    let _ = std::fs::remove_dir_all(&folder);
+    let run = "run --bug B02 --extras light,heap,limits --folder grouped --seeds";
+    let (code, text) = campaign(&format!("{run} 2"));
+    assert!(code == Some(1) && text.contains("2 times DurableVote"), "{text}");
+    let after = |start| text.lines().find_map(|line| line.strip_prefix(start)).expect(&text);
+    assert!(folder.join(after("Page: grouped/")).is_file());
+
+    let replay = after("To replay it: scripts/campaign.sh ");
+    assert!(replay.contains("--skip") && !replay.contains("heap,"), "{replay}");
+    let (code, again) = campaign(replay);
+    assert!(code == Some(1) && again.contains(after("FAILED: ")), "{again}");
+
+    assert!(campaign(&format!("{run} 3 --no-shrink")).1.contains("3 runs, 3 failed"));
+    let journals = folder
+        .read_dir()
+        .unwrap()
+        .flat_map(|own| std::fs::read_to_string(own?.path().join("runs.tsv")));
+    assert_eq!(String::from_iter(journals).trim().lines().count(), 3);
+    std::fs::remove_dir_all(folder).unwrap();
+}

@@ -21,6 +21,7 @@ mod outdated;
 pub mod partition;
 pub mod property;
 pub mod relation_key;
+pub mod renumber;
 pub mod routine;
 pub mod routine_form;
 pub mod security;

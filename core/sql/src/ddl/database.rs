@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::large_object::{Sweep, sweep, uses_of};
-use super::{drop, lock, names};
+use super::{drop, lock, names, template};
 use crate::context::execution::ExecContext;
 use crate::context::settings::Settings;
 use crate::context::settings::role::authorize_change;
@@ -37,6 +37,10 @@ pub(super) async fn create(create: &CreateDatabase, context: &ExecContext) -> Re
     }
     let owner = context.facts.user.oid;
     let mut database = DatabaseDescriptor { name: name.clone(), owner, ..Default::default() };
+    let given = create.options.iter().find(|own| own.name.text == "template");
+    let given = given.and_then(|own| own.value.as_deref()).filter(|name| *name != "default");
+    let source = Box::pin(template::hold(given.unwrap_or("template1"), context)).await?;
+    database.locales = source.as_ref().map(|own| own.locales.clone()).unwrap_or_default();
     for option in &create.options {
         let value = option.value.as_deref().unwrap_or_default();
         match (option.name.text.as_str(), value) {
@@ -50,7 +54,13 @@ pub(super) async fn create(create: &CreateDatabase, context: &ExecContext) -> Re
                 None => return Err(no_role(role)),
             },
             ("encoding", given) if is_utf8(given) => {}
-            ("template", "template0" | "template1" | "default") => {}
+            ("template", other) if other == given.unwrap_or("default") => {}
+            ("template", _) => {
+                return Err(SqlError::new(
+                    sqlstate::SYNTAX_ERROR,
+                    "conflicting or redundant options",
+                ));
+            }
             (
                 kind @ ("lc_collate" | "lc_ctype" | "locale"),
                 "C" | "C.UTF-8" | "C.utf8" | "POSIX",
@@ -69,7 +79,23 @@ pub(super) async fn create(create: &CreateDatabase, context: &ExecContext) -> Re
     }
     context.open.change_catalog()?;
     database.oid = context.new_number().await?;
-    insert(&database, context).await
+    let Some(source) = source else { return insert(&database, context).await };
+    check_locales(&database, &source)?;
+    Box::pin(template::copy(&source, database, context)).await
+}
+
+/// Fails with 22023 if a database has another locale than its template.
+fn check_locales(new: &DatabaseDescriptor, source: &DatabaseDescriptor) -> Result<(), SqlError> {
+    for (at, kind) in ["collation", "LC_CTYPE"].into_iter().enumerate() {
+        let [own, other] = [new, source].map(|own| own.locales[at].as_deref().unwrap_or("C.UTF-8"));
+        if own != other && source.name != "template0" {
+            let message = format!(
+                "new {kind} ({own}) is incompatible with the {kind} of the template database ({other})"
+            );
+            return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
+        }
+    }
+    Ok(())
 }
 
 fn set_option(
@@ -95,7 +121,6 @@ fn set_option(
         (name, _) => {
             let what = format!("{verb} DATABASE … {} {given}", name.to_uppercase());
             let hint = match name {
-                "template" => "Copy the database with pg_dump.",
                 "oid" | "collation_version" => "Only pg_upgrade needs it. Leave it out.",
                 "tablespace" => "The cluster places all data itself.",
                 _ => {
@@ -152,7 +177,10 @@ pub(super) async fn alter(
     Ok(())
 }
 
-async fn insert(database: &DatabaseDescriptor, context: &ExecContext) -> Result<(), SqlError> {
+pub(super) async fn insert(
+    database: &DatabaseDescriptor,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
     let name = &database.name;
     match rows::insert_described(&context.open.txn, database).await {
         Err(TxnError::Duplicate { .. }) => {
@@ -232,7 +260,7 @@ pub(super) async fn drop(
 }
 
 /// Fails with 55006 if a prepared transaction belongs to the database.
-async fn check_no_prepared(context: &ExecContext, name: &str) -> Result<(), SqlError> {
+pub(super) async fn check_no_prepared(context: &ExecContext, name: &str) -> Result<(), SqlError> {
     let prepared: Vec<PreparedTransaction> = rows::load_all(&context.open.txn).await?;
     if prepared.iter().all(|prepared| prepared.database != name) {
         return Ok(());
@@ -371,20 +399,25 @@ pub(super) async fn remove_defaults(
     Ok(())
 }
 
-/// Waits up to a second for the sessions of a database, whose clients may just have left. With `force` it ends them.
-/// Returns whether one remains on any node.
+/// Returns whether a session remains in a database. With `force` it ends them first.
 async fn await_sessions(name: &str, force: bool, context: &ExecContext) -> Result<bool, SqlError> {
-    let services = &context.services;
     if name == context.facts.database.name {
         return Ok(true);
     }
     context.interrupt(|session| force && session.database == name, true).await?;
+    Ok(has_other_sessions(name, context).await)
+}
+
+/// Waits up to a second for the other sessions of a database, whose clients may just have left.
+/// Returns whether one remains on any node.
+pub(super) async fn has_other_sessions(name: &str, context: &ExecContext) -> bool {
+    let (services, own) = (&context.services, context.facts.info.backend_pid.cast_unsigned());
     let until = services.clock.now().mono + Duration::from_secs(1);
-    while services.all_sessions().await.iter().any(|session| session.database == name) {
+    while services.all_sessions().await.iter().any(|it| it.database == name && it.process != own) {
         if until <= services.clock.now().mono {
-            return Ok(true);
+            return true;
         }
         services.clock.sleep(Duration::from_millis(10)).await;
     }
-    Ok(false)
+    false
 }

@@ -67,6 +67,7 @@ mod statistics;
 mod system;
 mod table_as;
 pub(crate) mod table_job;
+mod template;
 mod temporary;
 mod text_search;
 mod trigger;

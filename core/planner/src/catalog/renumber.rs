@@ -1,0 +1,223 @@
+//! Gives the objects of a database new numbers, for a copy of it. See `docs/decisions/1040-templates.md`.
+//!
+//! Each descriptor is visited twice. The first visit finds the numbers that it defines, and the second replaces all numbers.
+
+mod fields;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::descriptor::FIRST_USER_OID;
+use super::objects::CommentDescriptor;
+use super::security::Protection;
+use super::snapshot::{Catalog, Relation};
+use super::system_table::{Described, SystemTable};
+use fields::Renumber;
+use shardforge_base::error::SqlError;
+use shardforge_base::key::Key;
+use shardforge_base::work;
+use shardforge_value::datum::Datum;
+use shardforge_value::search::configuration::object_value;
+use shardforge_value::types::DataType;
+use shardforge_value::types::record::RELATION_ARRAYS;
+
+/// The OID of `pg_largeobject`.
+const LARGE_OBJECTS: u32 = 2613;
+
+/// The numbers of the objects in a template and in its copy.
+#[derive(Debug)]
+pub struct Renumbering<'a> {
+    catalog: &'a Catalog,
+    /// The OIDs of the template and of the copy.
+    databases: (u32, u32),
+    /// The new number for each old one. Both are equal until [`Self::assign`].
+    numbers: BTreeMap<u32, u32>,
+    is_assigned: bool,
+    /// The first thing that cannot be copied.
+    obstacle: Option<String>,
+    /// The roles that the objects name.
+    pub roles: BTreeSet<u32>,
+    /// The values of the type `oid` that equal an old number. They were not changed.
+    pub ambiguous: BTreeSet<u32>,
+}
+
+/// A descriptor of a template.
+pub trait TemplateObject {
+    /// Records the numbers that it defines.
+    fn define(&self, map: &mut Renumbering<'_>);
+    /// Returns the row of its copy.
+    fn copy(&self, map: &mut Renumbering<'_>) -> (SystemTable, Key, Bytes);
+}
+
+impl<D: Described + Renumber> TemplateObject for D {
+    fn define(&self, map: &mut Renumbering<'_>) {
+        self.clone().renumber(map);
+    }
+
+    fn copy(&self, map: &mut Renumbering<'_>) -> (SystemTable, Key, Bytes) {
+        let mut new = self.clone();
+        new.renumber(map);
+        (D::TABLE, new.key(), new.encode())
+    }
+}
+
+/// Whether the values of a type can contain the OID of an object of a database.
+pub fn contains_oids(ty: &DataType) -> bool {
+    fn is_oid(ty: &DataType) -> bool {
+        match ty {
+            DataType::Array(element) => is_oid(element),
+            DataType::Range(own) => is_oid(&own.bound),
+            DataType::Oid | DataType::OidVector => true,
+            DataType::Regrole => false,
+            _ => ty.names_objects() || ty.names_search_objects(),
+        }
+    }
+    is_oid(ty) || ty.has_row(&|row| row.types().any(is_oid))
+}
+
+fn listed<'a, D: TemplateObject + 'a>(
+    all: impl Iterator<Item = &'a D>,
+    is_copied: impl Fn(&D) -> bool,
+) -> Vec<&'a dyn TemplateObject> {
+    all.filter(|own| is_copied(own)).map(|own| -> &dyn TemplateObject { own }).collect()
+}
+
+impl<'a> Renumbering<'a> {
+    /// The system tables with objects to copy. A row that only describes an object follows that object.
+    pub fn tables() -> impl Iterator<Item = SystemTable> {
+        let last = [SystemTable::Protections, SystemTable::Comments, SystemTable::Lineage];
+        super::system_table::TABLES.into_iter().filter(move |own| !last.contains(own)).chain(last)
+    }
+
+    /// Begins a copy between the databases with two OIDs.
+    pub fn new(catalog: &'a Catalog, databases: (u32, u32)) -> Self {
+        let (numbers, roles, ambiguous) = Default::default();
+        Self { catalog, databases, numbers, is_assigned: false, obstacle: None, roles, ambiguous }
+    }
+
+    /// Returns the descriptors to copy from one of [`Self::tables`]. Those of the earlier tables must be defined.
+    pub fn objects(&self, table: SystemTable) -> Vec<&'a dyn TemplateObject> {
+        let (catalog, from) = (self.catalog, self.databases.0);
+        let lasts = |schema: &str| !schema.starts_with("pg_temp_");
+        match table {
+            SystemTable::Schemas => listed(catalog.schemas.values().map(|own| &**own), |own| {
+                own.database == from && lasts(&own.name)
+            }),
+            SystemTable::Types => listed(catalog.types(from).map(|own| &*own.descriptor), |own| {
+                lasts(&own.definition.schema)
+            }),
+            SystemTable::Tables => {
+                listed(catalog.tables(from).map(|own| &**own), |own| lasts(&own.schema))
+            }
+            SystemTable::Views => {
+                listed(catalog.views(from).map(|own| &**own), |own| lasts(&own.schema))
+            }
+            SystemTable::Routines => {
+                listed(catalog.routines(from).map(|own| &**own), |own| lasts(&own.schema))
+            }
+            SystemTable::Extensions => {
+                listed(catalog.extensions(from).map(|own| &**own), |own| lasts(&own.schema))
+            }
+            SystemTable::Sequences => {
+                let all = catalog
+                    .relations(from)
+                    .map(Relation::oid)
+                    .filter_map(|oid| catalog.sequence_by_oid(oid));
+                listed(all.map(|own| &**own), |own| lasts(&own.schema))
+            }
+            SystemTable::Protections => {
+                listed(catalog.security.protections.values(), |own| self.has_protection(own))
+            }
+            SystemTable::Comments => {
+                listed(catalog.comments().map(|own| &**own), |own| match own.object {
+                    object if own.class == LARGE_OBJECTS => object == from,
+                    CommentDescriptor::PUBLIC => own.part == from,
+                    object => self.number(object).is_some(),
+                })
+            }
+            SystemTable::Lineage => listed(catalog.lineage.values().map(|own| &**own), |own| {
+                self.number(own.table).is_some()
+            }),
+            // The caller writes the first two. The others do not belong to a copy.
+            SystemTable::RelationNames
+            | SystemTable::SequenceValues
+            | SystemTable::Databases
+            | SystemTable::Principals
+            | SystemTable::Counters
+            | SystemTable::PreparedTransactions
+            | SystemTable::DefaultSettings
+            | SystemTable::Statistics => Vec::new(),
+        }
+    }
+
+    /// As in PostgreSQL, the privileges on the database itself are not copied.
+    fn has_protection(&self, protection: &Protection) -> bool {
+        let (database, object, defaults) = protection.of;
+        let object = defaults.map_or(object, |(schema, _)| schema);
+        database == self.databases.0
+            && object != database
+            && (object < FIRST_USER_OID || self.number(object).is_some())
+    }
+
+    /// Returns how many numbers are defined.
+    pub fn count(&self) -> usize {
+        self.numbers.len()
+    }
+
+    /// Takes [`Self::count`] new numbers. The objects keep their order, which decides that of constraints and of dumps.
+    pub fn assign(&mut self, new: BTreeSet<u32>) {
+        self.numbers.values_mut().zip(new).for_each(|(own, new)| *own = new);
+        self.is_assigned = true;
+    }
+
+    /// Returns the number of an object's copy, or `None` if it has no copy.
+    pub fn number(&self, old: u32) -> Option<u32> {
+        let of_array = || Some(self.numbers.get(&(old & !RELATION_ARRAYS))? | RELATION_ARRAYS);
+        self.numbers.get(&old).copied().or_else(of_array)
+    }
+
+    /// Checks the descriptors and values so far.
+    ///
+    /// # Errors
+    ///
+    /// 0A000 if one of them has no exact copy.
+    pub fn check(&self) -> Result<(), SqlError> {
+        self.obstacle.as_ref().map_or(Ok(()), |what| {
+            Err(SqlError::unsupported(format!("a template with {what}"))
+                .hint("Copy the database with pg_dump."))
+        })
+    }
+
+    /// Makes [`Self::check`] fail.
+    pub fn refuse(&mut self, what: &str) {
+        self.obstacle.get_or_insert_with(|| what.to_owned());
+    }
+
+    /// Makes a value name the copies of its objects. The recursion is as deep as that of its decoder.
+    pub fn value(&mut self, value: &mut Datum, ty: &DataType) {
+        work::charge(1);
+        match (&mut *value, ty) {
+            (Datum::Oid(oid), DataType::Oid) => {
+                self.ambiguous.extend(self.number(*oid).map(|_| *oid))
+            }
+            (Datum::Oid(oid), _) if contains_oids(ty) => *oid = self.number(*oid).unwrap_or(*oid),
+            (Datum::Array(array), _) => {
+                let array = Arc::make_mut(array);
+                array.items.iter_mut().for_each(|item| self.value(item, &array.element));
+            }
+            (Datum::Record(record), DataType::Row(row)) => {
+                let fields = Arc::make_mut(record).values.iter_mut().zip(row.types());
+                fields.for_each(|(field, ty)| self.value(field, ty));
+            }
+            (Datum::Compound(own), _) if ty.names_search_objects() => {
+                if let Some(new) = own.text().parse().ok().and_then(|oid| self.number(oid)) {
+                    *value = object_value(ty.oid(), new);
+                }
+            }
+            (Datum::Compound(_), _) if contains_oids(ty) => self.refuse("a range of OIDs"),
+            _ => {} // names no object
+        }
+    }
+}

@@ -1,51 +1,145 @@
 //! Writes operators with their schemas. `OPERATOR(schema.+)` has another precedence than `+`, so it gets parentheses.
+//! IN and BETWEEN have no place for a schema, so they become comparisons.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use sqlparser::tokenizer::Token;
 
 use crate::cursor::{Cursor, Origin, read_text};
 use crate::grammar::ddl::standard_body;
 use crate::grammar::query::query;
 use crate::precedence::Precedence;
+use shardforge_base::limit;
 
-/// The start and the end of some bytes, and their new text.
-type TextEdit = (usize, usize, String);
+/// The operators of one token by the number of their comparison in IN or BETWEEN. A single operator has no number.
+type MarkedOperators<'a> = BTreeMap<Option<usize>, &'a str>;
 
-/// Returns a mark for an operator, which [`with_schemas`] replaces. No text contains its zero characters.
-pub fn marked_operator(schema: &str, symbol: &str) -> String {
-    format!("\0{schema}\0{symbol}\0")
+/// Returns a mark for [`with_schemas`], which must precede a symbol, `[NOT] IN` or `[NOT] BETWEEN`. No text contains its
+/// zero characters.
+pub fn operator_mark(number: Option<usize>, schema: &str, symbol: &str) -> String {
+    let number = number.map(|own| own.to_string()).unwrap_or_default();
+    format!("\0{number}\0OPERATOR({schema}.{symbol})\0")
 }
 
-/// Replaces the marks in an expression, a query or the body of a routine.
+/// Replaces the marks in an expression, a query or the body of a routine. If the result would be too long for a
+/// statement, the marks remain as invalid syntax.
 pub fn with_schemas(marked: String) -> String {
     if !marked.contains('\0') {
         return marked;
     }
-    let (mut text, mut edits) = (String::new(), Vec::new());
+    let (mut text, mut marks) = (String::new(), BTreeMap::<usize, MarkedOperators<'_>>::new());
     for parts in Vec::from_iter(marked.split('\0')).chunks(3) {
         text.push_str(parts[0]);
-        if let [_, schema, symbol] = parts {
-            edits.push((
-                text.len(),
-                text.len() + symbol.len(),
-                format!(" OPERATOR({schema}.{symbol}) "),
-            ));
-            text.push_str(symbol);
+        if let [_, number, operator] = *parts {
+            marks.entry(text.len()).or_default().insert(number.parse().ok(), operator);
         }
     }
-    let mut all = read_text(&text, Origin::Catalog, |cursor| Ok(parentheses(cursor, &edits)))
-        .unwrap_or_default();
-    all.extend(edits);
-    all.sort_by_key(|own| own.0);
-    let (mut out, mut copied) = (String::new(), 0);
-    for (from, to, new) in &all {
-        out.extend([text.get(copied..*from).unwrap_or_default(), new]);
-        copied = *to;
-    }
-    out + text.get(copied..).unwrap_or_default()
+    let new = read_text(&text, Origin::Catalog, |cursor| Ok(rewritten(cursor, &text, &marks)));
+    new.ok().flatten().unwrap_or_else(|| marked.replace('\0', " "))
 }
 
-/// Returns parentheses around the operations with the replaced symbols, and around their operands.
-fn parentheses(cursor: &mut Cursor, symbols: &[TextEdit]) -> Vec<TextEdit> {
-    let (scan, dialect, mut all) = (cursor.scan, cursor.dialect, Vec::new());
-    let operations = dialect.operations.get_or_init(Default::default);
+/// For each token: the space before it, and its text. A rewritten operation is the text of its first token.
+struct TokenTexts(Vec<[String; 2]>);
+
+impl TokenTexts {
+    /// Removes some tokens, and returns them as one operand.
+    fn take(&mut self, tokens: Range<usize>) -> Option<String> {
+        let all = self.0.get_mut(tokens)?;
+        let text = String::from_iter(all.iter_mut().flatten().skip(1).map(std::mem::take));
+        Some(if 1 < all.len() { format!("({text})") } else { text })
+    }
+}
+
+/// Applies the marks, which are given by the byte of their token.
+fn rewritten(
+    cursor: &mut Cursor,
+    text: &str,
+    marks: &BTreeMap<usize, MarkedOperators<'_>>,
+) -> Option<String> {
+    let (scan, operations) = (cursor.scan, operations(cursor));
+    let (mut texts, mut copied, mut open) = (TokenTexts(Vec::new()), 0, Vec::new());
+    for (at, place) in scan.places.iter().enumerate() {
+        let parts = [copied..place.bytes.start, place.bytes.clone()];
+        texts.0.push(parts.map(|own| text.get(own).unwrap_or_default().to_owned()));
+        copied = copied.max(place.bytes.end);
+        let Some(operators) = marks.get(&place.bytes.start) else { continue };
+        let differs =
+            Precedence::of_symbol(&cursor.parser.token_at(at).token) != Precedence::Symbol;
+        match operations.get(&at).filter(|_| differs) {
+            Some(whole) => open.push((at, whole.clone(), operators)),
+            None => texts.0[at][1] = format!(" {} ", operators.get(&None)?),
+        }
+    }
+    open.sort_by_key(|own| own.1.len());
+    let mut room = limit::STATEMENT_BYTES_MAX;
+    for (at, whole, operators) in open {
+        cursor.seek(at);
+        let (left, negated) = (texts.take(whole.start..at)?, cursor.eat("not"));
+        let new = if let Some(operator) = operators.get(&None) {
+            let mut quantifier = if cursor.at_word("in") { "ANY" } else { "" };
+            cursor.skip(1);
+            if matches!(cursor.keyword(), "any" | "some" | "all") {
+                quantifier = cursor.keyword();
+                cursor.skip(1);
+            }
+            let right = texts.take(cursor.index()..whole.end)?;
+            format!("{}{left} {operator} {quantifier}{right}", if negated { "NOT " } else { "" })
+        } else {
+            let mut out = String::new();
+            let all = comparisons(cursor, &mut texts, negated, whole.end)?;
+            for (number, (before, symbol, right)) in all.into_iter().enumerate() {
+                room = room.checked_sub(left.len() + right.len())?;
+                let operator = operators.get(&Some(number)).unwrap_or(&symbol);
+                out += &format!("{before}{left} {operator} {right}");
+            }
+            out + ")"
+        };
+        texts.take(whole.clone())?;
+        texts.0[whole.start][1] = format!("({new})");
+    }
+    Some(texts.0.as_flattened().concat() + text.get(copied..)?)
+}
+
+/// Reads IN or BETWEEN up to the token `end`. Returns for each comparison the text before it, its symbol and its right
+/// operand. One parenthesis stays open.
+fn comparisons(
+    cursor: &mut Cursor,
+    texts: &mut TokenTexts,
+    negated: bool,
+    end: usize,
+) -> Option<Vec<(&'static str, &'static str, String)>> {
+    let (any, both) = if negated { (") AND (", " OR ") } else { (") OR (", " AND ") };
+    let mut all = Vec::new();
+    if cursor.eat("in") {
+        while cursor.eat_token(&Token::LParen) || cursor.eat_token(&Token::Comma) {
+            let (start, before) = (cursor.index(), if all.is_empty() { "(" } else { any });
+            cursor.expr().ok()?;
+            all.push((
+                before,
+                if negated { "<>" } else { "=" },
+                texts.take(start..cursor.index())?,
+            ));
+        }
+        return Some(all);
+    }
+    cursor.expect("between").ok()?;
+    let is_symmetric = !cursor.eat("asymmetric") && cursor.eat("symmetric");
+    let start = cursor.index();
+    cursor.restricted_expr().ok()?;
+    let (low, high) = (texts.take(start..cursor.index())?, texts.take(cursor.index() + 1..end)?);
+    let (first, second) = if negated { ("<", ">") } else { (">=", "<=") };
+    all.extend([("(", first, low.clone()), (both, second, high.clone())]);
+    if is_symmetric {
+        all.extend([(any, first, high), (both, second, low)]);
+    }
+    Some(all)
+}
+
+/// Returns the tokens of each operation by the first token of its operator.
+fn operations(cursor: &mut Cursor) -> BTreeMap<usize, Range<usize>> {
+    let dialect = cursor.dialect;
+    let all = dialect.operations.get_or_init(Default::default);
     for kind in 0..3 {
         cursor.seek(0);
         let is_parsed = match kind {
@@ -57,22 +151,5 @@ fn parentheses(cursor: &mut Cursor, symbols: &[TextEdit]) -> Vec<TextEdit> {
             break;
         }
     }
-    for at in
-        symbols.iter().map(|own| scan.places.partition_point(|place| place.bytes.start < own.0))
-    {
-        let differs =
-            Precedence::of_symbol(&cursor.parser.token_at(at).token) != Precedence::Symbol;
-        let Some(whole) = operations.borrow().get(&at).filter(|_| differs).cloned() else {
-            continue;
-        };
-        let is_quantified =
-            ["any", "some", "all"].iter().any(|own| scan.raw(at + 1).eq_ignore_ascii_case(own));
-        let parts = [whole.start..at, at + 1..if is_quantified { at } else { whole.end }, whole];
-        for part in parts.into_iter().filter(|own| 1 < own.len()) {
-            let (from, to) =
-                (scan.places[part.start].bytes.start, scan.places[part.end - 1].bytes.end);
-            all.extend([(from, from, "(".to_owned()), (to, to, ")".to_owned())]);
-        }
-    }
-    all
+    all.take()
 }

@@ -19,7 +19,7 @@ use crate::catalog::stored::IMPLIED;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, ExprKind, FunctionCall, Name, ObjectName, STORED_EQUALS};
 use shardforge_value::datum::Datum;
-use shardforge_value::expr::Expr;
+use shardforge_value::expr::{CompareOp, Expr};
 use shardforge_value::functions::{self, FunctionId};
 use shardforge_value::types::record::RowType;
 use shardforge_value::types::{CastContext, DataType};
@@ -339,6 +339,25 @@ impl<'a> Binder<'a> {
         }
         let value = self.operator_call(op, &operands, &implied_key(op, operands, position))?;
         value.map(|own| self.boolean(own, "a comparison")).transpose()
+    }
+
+    /// Binds one of the comparisons of IN or BETWEEN. A definition records its operator under its number, to show it.
+    pub(super) fn numbered_comparison(
+        &mut self,
+        (number, op, compare): (usize, &str, CompareOp),
+        [left, right]: [Typed; 2],
+        position: u32,
+    ) -> Result<Expr, SqlError> {
+        let operands = [&left, &right];
+        if matches!(self.resolver, NameResolver::New { .. })
+            && self.has_operators()
+            && !operands.into_iter().all(super::row::is_constructor)
+            && let Some(own) =
+                self.operator_for(op, &operands, &implied_key(op, operands, position))
+        {
+            self.record_routine(&single(&format!("{IMPLIED}{number}"), position), own.oid);
+        }
+        Ok(self.compare(op, compare, left, right, position)?.expr)
     }
 
     /// Returns the symbol of an operator. [`STORED_EQUALS`] is `=`, unless a user has defined `==`.

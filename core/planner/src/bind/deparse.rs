@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use crate::catalog::lookup::{CatalogScope, extension_of};
-use crate::catalog::stored::{StoredSql, call_key, collation_key, type_key};
+use crate::catalog::stored::{IMPLIED, StoredSql, call_key, collation_key, type_key};
 use shardforge_base::codec::Reader;
 use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::{Name, ObjectName};
-use shardforge_parser::regroup::{marked_operator, with_schemas};
+use shardforge_parser::regroup::{operator_mark, with_schemas};
 use shardforge_parser::{TextPart, respelled};
 use shardforge_value::codec::decode_field;
 use shardforge_value::codec::text::RenderOptions;
@@ -47,6 +47,11 @@ impl Spelling<'_> {
             TextPart::Function(name) | TextPart::Name(name) if relation(name).is_some() => {
                 relation(name)
             }
+            TextPart::Function(name) | TextPart::Name(name)
+                if let Some(text) = self.marked(stored, name.position(), &name.name().text) =>
+            {
+                Some(text)
+            }
             TextPart::Function(name) => match resolved.routines.get(&call_key(name)) {
                 Some(oid) => Some(self.routine_name(*oid)),
                 None => {
@@ -71,12 +76,7 @@ impl Spelling<'_> {
                 Some(oid) => self.scope.shown_collation(*oid),
                 None => column(name),
             },
-            TextPart::Symbol(position, text) => {
-                let text = if text == "!=" { "<>" } else { text };
-                let own = catalog.routine(*resolved.routines.get(&(position, text.to_owned()))?)?;
-                (!self.scope.path.contains(&own.schema))
-                    .then(|| marked_operator(&quote_ident(&own.schema), text))
-            }
+            TextPart::Symbol(position, text) => self.marked(stored, position, text),
             TextPart::Literal(position, written) => {
                 let ((text, oid, typmod), bytes) = *literals.get(&position)?;
                 let ty = catalog.data_type(*oid, *typmod).filter(|_| text == written)?;
@@ -84,6 +84,21 @@ impl Spelling<'_> {
                 Some(quoted(&value.to_text(&ty, &self.options)))
             }
         }))
+    }
+
+    /// Returns a token with marks for its operators, or `None` if none of them needs its schema.
+    fn marked(self, stored: &StoredSql, position: u32, token: &str) -> Option<String> {
+        let all = stored.resolved.routines.range((position, String::new())..);
+        let marks = all.take_while(|(key, _)| key.0 == position).filter_map(|((_, key), oid)| {
+            let own = self.scope.catalog.routine(*oid)?;
+            let number = key.strip_prefix(IMPLIED).and_then(|own| own.parse().ok());
+            let is_bare =
+                number.is_some() || *key == own.name && !token.eq_ignore_ascii_case("operator");
+            (own.kind() == "operator" && is_bare && !self.scope.path.contains(&own.schema))
+                .then(|| operator_mark(number, &quote_ident(&own.schema), &own.name))
+        });
+        let marks = String::from_iter(marks);
+        (!marks.is_empty()).then(|| marks + token)
     }
 
     /// Returns an expression that has no columns.

@@ -84,8 +84,7 @@ impl Binder<'_> {
                 self.in_list(operand, list, *negated, position)
             }
             ExprKind::InQuery { operand, query, negated } => {
-                let value =
-                    self.compare_query("=", CompareOp::Eq, false, operand, query, position)?;
+                let value = self.compare_query("=", false, operand, query, position)?;
                 let not = |value: Typed| boolean(Expr::Not(Box::new(value.expr)), position);
                 Ok(if *negated { not(value) } else { value })
             }
@@ -101,11 +100,7 @@ impl Binder<'_> {
             }
             ExprKind::AnyAllQuery { op, all, left, query } => {
                 let op = self.symbol(op, &[left], position)?;
-                let Some(compare) = super::operator::comparison(op) else {
-                    let what = format!("operator {op} with ANY or ALL");
-                    return Err(SqlError::unsupported(what).at(position));
-                };
-                self.compare_query(op, compare, *all, left, query, position)
+                self.compare_query(op, *all, left, query, position)
             }
             _ => Err(SqlError::unsupported("this predicate").at(position)), // the caller passes only predicates
         }
@@ -120,27 +115,34 @@ impl Binder<'_> {
         let mut locals = Locals::default();
         let value = locals.small(self.expr(operand)?);
         let (low, high) = (self.expr(low)?, self.expr(high)?);
-        let mut within = |value: Typed, low: Typed, high: Typed| {
-            if negated
-                && (self.implies_operator("<", [&value, &low], position)
-                    || self.implies_operator(">", [&value, &high], position))
-            {
-                let below = self.compare("<", CompareOp::Lt, value.clone(), low, position)?;
-                let above = self.compare(">", CompareOp::Gt, value, high, position)?;
-                return Ok(Expr::Not(Box::new(Expr::Or(vec![below.expr, above.expr]))));
-            }
-            let above = self.compare(">=", CompareOp::Ge, value.clone(), low, position)?;
-            let below = self.compare("<=", CompareOp::Le, value, high, position)?;
-            Ok::<_, SqlError>(Expr::And(vec![above.expr, below.expr]))
+        let mut within = |first: usize, value: Typed, low: Typed, high: Typed| {
+            // A user-defined `<` need not be the opposite of `>=`.
+            let is_outside = negated
+                && [("<", &low), (">=", &low), (">", &high), ("<=", &high)]
+                    .into_iter()
+                    .any(|(op, own)| self.implies_operator(op, [&value, own], position));
+            let [one, other] = match is_outside {
+                true => [(first, "<", CompareOp::Lt), (first + 1, ">", CompareOp::Gt)],
+                false => [(first, ">=", CompareOp::Ge), (first + 1, "<=", CompareOp::Le)],
+            };
+            let both = vec![
+                self.numbered_comparison(one, [value.clone(), low], position)?,
+                self.numbered_comparison(other, [value, high], position)?,
+            ];
+            Ok::<_, SqlError>(if is_outside {
+                Expr::Not(Box::new(Expr::Or(both)))
+            } else {
+                Expr::And(both)
+            })
         };
         let test = if is_symmetric {
             let (low, high) = (locals.small(low), locals.small(high));
             Expr::Or(vec![
-                within(value.clone(), low.clone(), high.clone())?,
-                within(value, high, low)?,
+                within(0, value.clone(), low.clone(), high.clone())?,
+                within(2, value, high, low)?,
             ])
         } else {
-            within(value, low, high)?
+            within(0, value, low, high)?
         };
         Ok(locals.around(boolean(if negated { Expr::Not(Box::new(test)) } else { test }, position)))
     }
@@ -278,20 +280,13 @@ impl Binder<'_> {
         let mut locals = Locals::default();
         let operand = locals.small(operand);
         let mut tests = Vec::with_capacity(items.len());
-        for item in items {
+        for (at, item) in items.into_iter().enumerate() {
             // A user-defined `<>` need not be the opposite of `=`.
-            tests.push(
-                match negated
-                    && (is_defined || self.implies_operator("=", [&operand, &item], position))
-                {
-                    true => Expr::Not(Box::new(
-                        self.compare(op, CompareOp::Ne, operand.clone(), item, position)?.expr,
-                    )),
-                    false => {
-                        self.compare("=", CompareOp::Eq, operand.clone(), item, position)?.expr
-                    }
-                },
-            );
+            let differs =
+                negated && (is_defined || self.implies_operator("=", [&operand, &item], position));
+            let how = if differs { (at, op, CompareOp::Ne) } else { (at, "=", CompareOp::Eq) };
+            let test = self.numbered_comparison(how, [operand.clone(), item], position)?;
+            tests.push(if differs { Expr::Not(Box::new(test)) } else { test });
         }
         let any = Expr::Or(tests);
         Ok(locals.around(boolean(if negated { Expr::Not(Box::new(any)) } else { any }, position)))
@@ -407,7 +402,6 @@ impl Binder<'_> {
     fn compare_query(
         &mut self,
         op: &str,
-        compare: CompareOp,
         all: bool,
         left: &ast::Expr,
         query: &Query,
@@ -451,6 +445,10 @@ impl Binder<'_> {
                 position,
             );
         }
+        let Some(compare) = super::operator::comparison(op) else {
+            let what = format!("operator {op} with ANY or ALL");
+            return Err(SqlError::unsupported(what).at(position));
+        };
         let (mut left, mut right) = self.comparable(op, left, column, position)?;
         self.collate_pair(op, [&mut left, &mut right])?;
         let mut plan = bound.plan;

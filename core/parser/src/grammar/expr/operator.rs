@@ -38,7 +38,11 @@ pub(crate) fn infix(cursor: &mut Cursor, left: Expr, level: Precedence) -> Resul
     let (position, operand) = (cursor.position(), Box::new(left));
     let kind = match level {
         Precedence::Is => return test(cursor, operand),
-        Precedence::Predicate => predicate(cursor, operand)?,
+        Precedence::Predicate => {
+            let (at, kind) = (cursor.index(), predicate(cursor, operand)?);
+            cursor.note_operation(at);
+            kind
+        }
         Precedence::AtTimeZone => {
             cursor.skip(2);
             cursor.expect("zone")?;

@@ -258,8 +258,8 @@ pub(super) fn comparison_type(left: &DataType, right: &DataType) -> Option<DataT
     if is_number(left) && is_number(right) {
         return Some(DataType::NUMERIC);
     }
-    if left.is_string() && right.is_string() {
-        // `name`, `varchar` and `"char"` are compared as text, and so are `char(n)` and text.
+    if is_textual(left) && is_textual(right) {
+        // `citext`, `name`, `varchar` and `"char"` are compared as text, and so are `char(n)` and text.
         return Some(match (left, right) {
             (Name, Name) => Name,
             (InternalChar, InternalChar) => InternalChar,

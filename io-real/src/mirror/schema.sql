@@ -137,7 +137,7 @@ SELECT 'last', oid, format('ALTER TABLE %s %s', oid::regclass, concat_ws(', ',
 FROM pg_class WHERE (relrowsecurity OR relforcerowsecurity) AND relpersistence <> 't' ORDER BY oid;
 
 SELECT 'last', 0, concat(format('CREATE POLICY %I ON %I.%I AS %s FOR %s TO %s', policyname, schemaname, tablename, permissive, cmd,
-    (SELECT string_agg(quote_ident(name), ', ') FROM unnest(roles) name)), ' USING ' || qual, ' WITH CHECK ' || with_check)
+    (SELECT string_agg(quote_ident(name), ', ') FROM unnest(roles) name)), ' USING (' || qual || ')', ' WITH CHECK (' || with_check || ')')
 FROM pg_policies WHERE left(schemaname, 3) <> 'pg_' ORDER BY schemaname, tablename, policyname;
 
 -- The numbers are those of pg_type, pg_proc, pg_class, pg_cast, pg_operator, pg_rewrite, pg_constraint and pg_attrdef.

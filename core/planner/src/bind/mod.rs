@@ -98,4 +98,4 @@ pub use types::{
 };
 pub use updatable::{check_updatable, updatable_columns, view_as_table};
 pub use view::{ViewQuery, named_columns, renames_columns, resolve_view, view_query};
-pub use view_text::{make_comparable, printed_view};
+pub use view_text::{make_comparable, printed_body, printed_policy, printed_view};

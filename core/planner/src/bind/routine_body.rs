@@ -52,7 +52,7 @@ pub fn define_statement(
     Ok(fields.into_iter().map(|field| field.ty).collect())
 }
 
-fn binder_for<'a>(routine: &Rc<RoutineDescriptor>, names: &'a dyn Names) -> Binder<'a> {
+pub(super) fn binder_for<'a>(routine: &Rc<RoutineDescriptor>, names: &'a dyn Names) -> Binder<'a> {
     let mut binder = Binder::new(names, &[]);
     binder.is_statement = true;
     binder.inlined = Some(InlinedCall::new(

@@ -13,7 +13,7 @@ use shardforge_parser::parse_expression;
 use shardforge_parser::{TableMention, table_ends};
 use shardforge_planner::bind::body_references;
 use shardforge_planner::bind::deparse::identifier;
-use shardforge_planner::bind::{Definer, printed_view};
+use shardforge_planner::bind::{Definer, printed_body, printed_policy, printed_view};
 use shardforge_planner::bind::{StoredKind, bind_stored, print};
 use shardforge_planner::catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, IndexColumn, IndexDescriptor, TableDescriptor,
@@ -267,6 +267,12 @@ pub(super) fn policy_condition(
     table: &TableDescriptor,
     view: &ViewDescriptor,
 ) -> String {
+    let names = WithSystemViews(scope(context, catalog));
+    if let Some(text) =
+        printed_policy(view, spelling(context, catalog), Definer::new(&names, context))
+    {
+        return text;
+    }
     let mut tables = tables_of(context, catalog, view);
     tables.values_mut().take(1).for_each(|(_, own)| own.clear());
     let column = |name: &ObjectName| {
@@ -280,12 +286,25 @@ pub(super) fn policy_condition(
         })
     };
     let query = spelling(context, catalog).shown(&view.query, &tables, column);
-    query.split_once("WHERE ").unwrap_or_default().1.to_owned()
+    let text = query.split_once("WHERE ").unwrap_or_default().1;
+    // The query has added parentheses. A condition from a dump has its own.
+    let is_enclosed = |own: &&str| inside(own).is_some_and(|own| parse_expression(own).is_ok());
+    inside(text).filter(is_enclosed).unwrap_or(text).to_owned()
+}
+
+fn inside(text: &str) -> Option<&str> {
+    text.strip_prefix('(')?.strip_suffix(')')
 }
 
 /// Returns the body of a routine, or `None` if it is a string.
 pub(super) fn body(context: &ExecContext, routine: &RoutineDescriptor) -> Option<String> {
     let (mut body, catalog) = (routine.standard_body()?, context.catalog().ok()?);
+    let (names, shared) = (WithSystemViews(scope(context, &catalog)), Rc::new(routine.clone()));
+    if let Some(text) =
+        printed_body(&shared, spelling(context, &catalog), Definer::new(&names, context))
+    {
+        return Some(text);
+    }
     let parts = changed_parts(context, &catalog, routine).unwrap_or_default();
     // The parts contain the names of fields. Several relations can have a column with one name.
     body.resolved.fields.clear();

@@ -125,10 +125,21 @@ impl QueryPrinter<'_, '_> {
             TableRef::Join(join) => return self.add_join(item, join),
             TableRef::Table { name, alias, .. } => {
                 let mut text = quote_ident(&name.name().text);
-                if let Some((_, table)) = self.binder.view_table(name) {
-                    present = relation_scope(&self.binder.former_scope(&table)?.0, "", false);
-                    text =
-                        Datum::Oid(table.oid).to_text(&DataType::Regclass, &self.spelling.options);
+                let in_body = || {
+                    self.binder
+                        .resolver
+                        .resolved()?
+                        .routines
+                        .get(&(name.position(), String::new()))
+                        .copied()
+                };
+                if let Some(oid) =
+                    self.binder.view_table(name).map(|own| own.1.oid).or_else(in_body)
+                {
+                    let relation =
+                        self.binder.names.relation_by_oid(oid).ok_or_else(unprintable)?;
+                    present = relation_scope(&relation, "", false);
+                    text = Datum::Oid(oid).to_text(&DataType::Regclass, &self.spelling.options);
                 }
                 let own = crate::bind::deparse::split_name(&text).pop().unwrap_or_default();
                 item.table = Some((text, own.clone()));

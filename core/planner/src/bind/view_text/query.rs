@@ -29,6 +29,8 @@ pub(super) struct QueryPrinter<'a, 's> {
     pub(super) columns: Vec<PrintedColumn>,
     /// The printed names of the items of the open queries.
     pub(super) tables: Vec<String>,
+    /// The number of open levels at which columns are printed without their table.
+    pub(super) bare_depth: Option<usize>,
 }
 
 /// What the place of a query requires of its result.
@@ -80,7 +82,7 @@ fn without_parentheses(mut body: &SetBody) -> &SetBody {
 
 impl<'a, 's> QueryPrinter<'a, 's> {
     pub(super) fn new(binder: Binder<'a>, spelling: Spelling<'s>, pretty: bool) -> Self {
-        Self { binder, spelling, pretty, columns: Vec::new(), tables: Vec::new() }
+        Self { binder, spelling, pretty, columns: Vec::new(), tables: Vec::new(), bare_depth: None }
     }
 
     pub(super) fn query(&mut self, query: &Query, form: ResultForm<'_>, indent: usize) -> Printed {
@@ -88,6 +90,16 @@ impl<'a, 's> QueryPrinter<'a, 's> {
             SetBody::Query(inner) if !has_clauses(query) => self.query(inner, form, indent),
             body => self.level(body, query, form, indent),
         }
+    }
+
+    /// Prints FROM and the condition of a policy's query.
+    pub(super) fn policy(&mut self, query: &Query) -> Result<[String; 2], SqlError> {
+        let SetBody::Select(select) = &query.body else { return Err(unprintable()) };
+        self.binder.levels.push(Level::new());
+        self.bare_depth = Some(self.binder.levels.len());
+        let from = self.name_items(&select.from)?;
+        let condition = self.value(select.filter.as_ref().ok_or_else(unprintable)?, 0)?;
+        Ok([self.list_items(&from, 0)?, condition])
     }
 
     /// Prints a body with the clauses of `query`.

@@ -91,7 +91,11 @@ impl QueryPrinter<'_, '_> {
             printed_with(value, (self.pretty, indent), self.spelling, &mut |part, indent| {
                 budget::search(written.len());
                 if let Some(own) = self.column(part) {
-                    let names = own.table.iter().chain([&own.name]).map(|name| quote_ident(name));
+                    let table = own
+                        .table
+                        .iter()
+                        .filter(|_| self.bare_depth != Some(self.binder.levels.len()));
+                    let names = table.chain([&own.name]).map(|name| quote_ident(name));
                     return Some(Ok(Vec::from_iter(names).join(".")));
                 } else if let Some((_, source)) = written.iter().find(|own| own.0 == *part) {
                     return Some(self.syntax(source, indent));
@@ -100,6 +104,7 @@ impl QueryPrinter<'_, '_> {
                     Expr::Row { items, is_whole: true, .. } => {
                         Some(Ok(quote_ident(self.column(items.first()?)?.table.as_ref()?) + ".*"))
                     }
+                    Expr::Param(at) => self.parameter(*at).map(Ok),
                     Expr::Column(at) => Some(
                         self.set_call(*at)
                             .ok_or_else(unprintable)
@@ -110,6 +115,16 @@ impl QueryPrinter<'_, '_> {
             })?;
         budget::build(text.len());
         Ok(text)
+    }
+
+    /// Prints a parameter of a routine. Beside a table, its name follows that of the routine.
+    fn parameter(&self, at: usize) -> Option<String> {
+        let routine = &self.binder.inlined.as_ref()?.routine;
+        Some(match routine.inputs().nth(at)?.name.as_str() {
+            "" => format!("${}", at + 1),
+            name if self.tables.is_empty() => quote_ident(name),
+            name => format!("{}.{}", quote_ident(&routine.name), quote_ident(name)),
+        })
     }
 
     /// Returns the column that an expression consists of.

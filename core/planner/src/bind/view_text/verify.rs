@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::query::{QueryPrinter, ResultForm};
+use super::query::{Printed, QueryPrinter, ResultForm};
 use crate::bind::binder::Binder;
 use crate::bind::deparse::Spelling;
 use crate::bind::resolution::{Definer, NameResolver};
@@ -10,6 +10,7 @@ use crate::catalog::objects::ViewDescriptor;
 use crate::plan::{Field, LogicalPlan};
 use shardforge_base::budget;
 use shardforge_base::error::SqlError;
+use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::Query;
 use shardforge_parser::parse_query;
 use shardforge_value::expr::{CompareOp, Expr};
@@ -25,8 +26,39 @@ pub fn printed_view(
     spelling: Spelling<'_>,
     definer: Definer<'_>,
 ) -> Option<String> {
-    let lower = view.query.text.to_ascii_lowercase();
-    if LOST_WORDS.iter().any(|word| lower.contains(word)) {
+    let form = ResultForm { columns: &view.columns, has_names: true, ..ResultForm::default() };
+    verified(view, definer, &mut |binder, query| {
+        QueryPrinter::new(binder, spelling, pretty).query(query, form, 0)
+    })
+}
+
+/// Does the same for the condition of a policy, which is stored as a view.
+pub fn printed_policy(
+    view: &ViewDescriptor,
+    spelling: Spelling<'_>,
+    definer: Definer<'_>,
+) -> Option<String> {
+    let (name, mut printed) = (quote_ident(&view.columns.first()?.name), None);
+    verified(view, definer, &mut |binder, query| {
+        let [from, condition] = QueryPrinter::new(binder, spelling, false).policy(query)?;
+        Ok(format!("SELECT true AS {name}{from} WHERE {}", printed.insert(condition)))
+    })?;
+    printed
+}
+
+/// Whether a text may have a clause that printing would lose.
+pub(super) fn has_lost_word(text: &str) -> bool {
+    let lower = text.to_ascii_lowercase();
+    LOST_WORDS.iter().any(|word| lower.contains(word))
+}
+
+/// Returns the result of `print` if it has the plan and the columns of the view.
+fn verified(
+    view: &ViewDescriptor,
+    definer: Definer<'_>,
+    print: &mut dyn FnMut(Binder<'_>, &Query) -> Printed,
+) -> Option<String> {
+    if has_lost_word(&view.query.text) {
         return None;
     }
     let binder = |resolver, within| {
@@ -39,8 +71,7 @@ pub fn printed_view(
     let stored = || NameResolver::of(&view.query).map(|own| binder(own, Some(Rc::clone(&shared))));
     let printed = budget::bounded(|| {
         let query = parse_query(&view.query.text)?;
-        let form = ResultForm { columns: &view.columns, has_names: true, ..ResultForm::default() };
-        let text = QueryPrinter::new(stored()?, spelling, pretty).query(&query, form, 0)?;
+        let text = print(stored()?, &query)?;
         let resolver = NameResolver::New { resolved: Box::default(), definer, has_table: false };
         let (plans, fields) = bound(binder(resolver, None), &parse_query(&text)?)?;
         let columns = view.columns.iter().map(|own| (&own.name, &own.ty));
@@ -54,7 +85,7 @@ pub fn printed_view(
 }
 
 /// Returns the plans of a query and of its separate parts in a comparable form, and its columns.
-fn bound(
+pub(super) fn bound(
     mut binder: Binder<'_>,
     query: &Query,
 ) -> Result<(Vec<LogicalPlan>, Vec<Field>), SqlError> {

@@ -74,6 +74,7 @@ fn resolutions(position: u32) -> Resolutions {
         literals: [(("01/02/2025".into(), 1082, -1), literal)].into(),
         pending: None,
         has_forms: false,
+        nests_arrays: false,
     }
 }
 

@@ -42,6 +42,9 @@ pub const CHARACTERS_MAX: i64 = 10_485_760;
 /// Maximum precision of `numeric(p)`.
 pub const NUMERIC_PRECISION_MAX: i64 = 1_000;
 
+/// The OID of an array of arrays is that of its elements with this bit. Only a domain gives such a type a name.
+pub const NESTED_ARRAYS: u32 = 1 << 31;
+
 /// An SQL data type with its modifier.
 #[derive(Clone, Debug, Eq, PartialEq, Ord, PartialOrd, Hash)]
 pub enum DataType {
@@ -160,6 +163,20 @@ impl DataType {
         Self::Array(Box::new(element))
     }
 
+    /// Whether it is the type of the arrays of a domain over an array.
+    pub fn is_nested(&self) -> bool {
+        matches!(self, Self::Array(element) if matches!(**element, Self::Array(_)))
+    }
+
+    /// Returns the type without all arrays around it.
+    pub fn innermost(&self) -> &Self {
+        let mut ty = self;
+        while let Self::Array(element) = ty {
+            ty = element;
+        }
+        ty
+    }
+
     /// Returns the compound type with an OID.
     pub fn compound(oid: u32) -> Self {
         Self::Compound(CompoundType { oid, length: None })
@@ -167,7 +184,7 @@ impl DataType {
 
     /// Returns the OID of this type or of its elements, if a user has defined it.
     pub fn user_oid(&self) -> Option<u32> {
-        Some(self.element().as_ref().unwrap_or(self).oid()).filter(|oid| USER_TYPES_START <= *oid)
+        Some(self.innermost().oid()).filter(|oid| USER_TYPES_START <= *oid)
     }
 
     /// Whether values are OIDs that are shown as the names of their objects.
@@ -220,6 +237,7 @@ impl DataType {
             Self::Unknown => oid::UNKNOWN,
             Self::Array(element) => match &**element {
                 Self::Enum(ty) => ty.array_oid,
+                Self::Array(_) => element.oid() | NESTED_ARRAYS,
                 Self::Range(ty) => ty.own().array_oid,
                 Self::Row(ty) if ty.oid != 0 => ty.array_oid,
                 element => array_oid(element.oid()),
@@ -286,6 +304,11 @@ impl DataType {
             oid::ANYENUM => Self::AnyEnum,
             oid::TRIGGER => Self::Trigger,
             0 => return None,
+            NESTED_ARRAYS.. => {
+                return Self::from_oid(number - NESTED_ARRAYS, typmod)
+                    .map(Self::array_of)
+                    .filter(Self::is_nested);
+            }
             _ => {
                 if let Some(ty) = CompoundType::of(number) {
                     return Some(Self::Compound(CompoundType {
@@ -435,12 +458,15 @@ impl DataType {
 
 /// The modifier in the serialized form of an array of an enumerated type. The OID is then that of the elements.
 const ENUM_ARRAY: i32 = -2;
+/// The same for an array of such arrays.
+const NESTED_ENUM_ARRAY: i32 = -3;
 
 /// Serialized as OID and modifier. This form has no nesting, so invalid bytes cannot cause deep recursion. Of an
 /// enumerated type it contains only the OID, and the catalog adds the rest.
 impl Serialize for DataType {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match (self, self.user_oid()) {
+            (_, Some(oid)) if self.is_nested() => (oid, NESTED_ENUM_ARRAY).serialize(serializer),
             (Self::Array(_), Some(oid)) => (oid, ENUM_ARRAY).serialize(serializer),
             _ => (self.oid(), self.typmod()).serialize(serializer),
         }
@@ -450,9 +476,13 @@ impl Serialize for DataType {
 impl<'de> Deserialize<'de> for DataType {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (oid, typmod) = <(u32, i32)>::deserialize(deserializer)?;
-        if USER_TYPES_START <= oid {
+        if (USER_TYPES_START..NESTED_ARRAYS).contains(&oid) {
             let ty = Self::Enum(Arc::new(EnumType::unresolved(oid)));
-            return Ok(if typmod == ENUM_ARRAY { Self::array_of(ty) } else { ty });
+            return Ok(match typmod {
+                ENUM_ARRAY => Self::array_of(ty),
+                NESTED_ENUM_ARRAY => Self::array_of(Self::array_of(ty)),
+                _ => ty,
+            });
         }
         Self::from_oid(oid, typmod).ok_or_else(|| D::Error::custom("unknown type"))
     }

@@ -66,7 +66,7 @@ pub(super) fn oid_of(collation: &Collation) -> Option<u32> {
 
 /// Returns a type, or that of its elements.
 pub(super) fn scalar(ty: &DataType) -> &DataType {
-    if let DataType::Array(element) = ty { element } else { ty }
+    ty.innermost()
 }
 
 /// Fails with 42804 if a type has no collations.

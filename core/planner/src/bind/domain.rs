@@ -8,10 +8,12 @@
 
 use super::binder::{Binder, Typed};
 use super::polymorphic::ActualDomains;
+use super::resolution::NameResolver;
 use crate::catalog::objects::{TypeRules, TypeShape};
 use shardforge_base::budget;
 use shardforge_value::functions::{BindHook, FunctionDef};
 use shardforge_value::types::DataType;
+use shardforge_value::types::dimensions::stacked_type;
 use shardforge_value::types::type_table::oid;
 
 impl Typed {
@@ -56,6 +58,27 @@ impl Binder<'_> {
         let rules = if let DataType::Array(_) = ty { self.element_rules(rules) } else { rules };
         let known = rules.domain.and_then(|oid| self.names.scope()?.catalog.type_by_oid(oid));
         TypeRules { domain: known.map(|own| own.descriptor.definition.array_oid), ..rules }
+    }
+
+    /// Returns the type and the rules of ARRAY for values with a type and rules. The values of a domain stay elements.
+    pub(super) fn array_type(&mut self, ty: &DataType, rules: TypeRules) -> (DataType, TypeRules) {
+        let own = rules.domain.and_then(|oid| self.names.scope()?.catalog.type_by_oid(oid));
+        let nests = own.is_some_and(|own| Some(own.descriptor.definition.oid) == rules.domain)
+            && matches!(ty, DataType::Array(_))
+            && !ty.is_nested()
+            && match &mut self.resolver {
+                NameResolver::Session => true,
+                NameResolver::Stored(resolved) => resolved.nests_arrays,
+                NameResolver::New { resolved, definer, .. } => {
+                    resolved.nests_arrays |= definer.nests_arrays;
+                    resolved.nests_arrays
+                }
+            };
+        if nests {
+            (DataType::array_of(ty.clone()), self.array_rules(ty.innermost(), rules))
+        } else {
+            (stacked_type(ty), self.array_rules(ty, rules))
+        }
     }
 
     /// Returns the rules of the result of a built-in function. A polymorphic one returns its arguments or their elements.

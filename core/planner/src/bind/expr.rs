@@ -281,7 +281,7 @@ impl Binder<'_> {
                         Ok(self.coerce(item, element)?.expr)
                     })
                     .collect::<Result<_, SqlError>>()?;
-                let expr = Expr::Array { element: (**element).clone(), items };
+                let expr = super::special::flat_array((**element).clone(), items);
                 return Ok(Typed::new(expr, to, position));
             }
             (ExprKind::Array(items), DataType::Int2Vector | DataType::OidVector)
@@ -291,7 +291,8 @@ impl Binder<'_> {
             }
             // The strings get the element type, and are not text first.
             (ExprKind::Array(items), DataType::Array(element))
-                if !element.is_string() && items.iter().any(is_string) =>
+                if !element.is_string() && items.iter().any(is_string)
+                    || to.is_nested() && !matches!(items[0].kind, ExprKind::Array(_)) =>
             {
                 let mut cast = Vec::with_capacity(items.len());
                 for item in items {
@@ -300,7 +301,7 @@ impl Binder<'_> {
                     let item = self.try_coerce(item, element, CastContext::Explicit)?;
                     cast.push(item.ok_or_else(|| cannot_cast(&from, element, position))?.expr);
                 }
-                let expr = Expr::Array { element: (**element).clone(), items: cast };
+                let expr = super::special::flat_array((**element).clone(), cast);
                 return Ok(Typed::new(expr, to, position));
             }
             (_, DataType::Interval) => {

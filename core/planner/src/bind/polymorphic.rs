@@ -103,10 +103,13 @@ impl ActualDomains {
     ) -> Self {
         Self([0, 1].map(|group| {
             let mut element = &DataType::Unknown;
+            let has_nested = args.clone().any(|(declared, arg)| {
+                arg.ty.is_nested() && family(declared) == Some((group, Shape::Array))
+            });
             let rules = TypeRules::common(args.clone().filter_map(|(declared, arg)| {
                 Some(match family(declared).filter(|own| own.0 == group)?.1 {
                     Shape::Element | Shape::NonArray => {
-                        element = &arg.ty;
+                        element = if has_nested { arg.ty.innermost() } else { &arg.ty };
                         arg.rules
                     }
                     Shape::Array => binder.element_rules(arg.rules),
@@ -132,6 +135,8 @@ impl ActualDomains {
 pub(super) struct ActualTypes {
     elements: [Option<DataType>; 2],
     ranges: [Option<RangeFamily>; 2],
+    /// Whether an argument is an array of arrays.
+    has_nested: [bool; 2],
     pub(super) domains: ActualDomains,
 }
 
@@ -149,7 +154,10 @@ impl ActualTypes {
         {
             let Some((group, shape)) = family(declared) else { continue };
             let element = match shape {
-                Shape::Array => ty.element()?,
+                Shape::Array => {
+                    found.has_nested[group] |= ty.is_nested();
+                    ty.element()?
+                }
                 Shape::Range | Shape::Multirange => {
                     let own = found.ranges[group].get_or_insert(ty.range_family()?);
                     (ty == if shape == Shape::Range { &own.range } else { &own.multirange })
@@ -204,10 +212,12 @@ impl ActualTypes {
                 .clone()
                 .map(|own| if shape == Shape::Range { own.range } else { own.multirange })
                 .ok_or_else(|| unknown(&format!(" {ty}"))),
-            (Shape::Array, own @ DataType::Array(_)) => Err(SqlError::new(
-                sqlstate::UNDEFINED_OBJECT,
-                format!("could not find array type for data type {own}"),
-            )),
+            (Shape::Array, own @ DataType::Array(_)) if !self.has_nested[group] => {
+                Err(SqlError::new(
+                    sqlstate::UNDEFINED_OBJECT,
+                    format!("could not find array type for data type {own}"),
+                ))
+            }
             (Shape::Array, own) => Ok(DataType::array_of(own)),
             (Shape::Element | Shape::NonArray | Shape::Enum, own) => Ok(own),
         }

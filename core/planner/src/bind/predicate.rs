@@ -538,11 +538,12 @@ impl Binder<'_> {
             return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
         };
         let (kind, ty, rules) = match &expr.kind {
-            ExprKind::ArrayQuery(_) => (
-                SubqueryKind::Array(field.ty.clone()),
-                stacked_type(&field.ty),
-                self.array_rules(&field.ty, field.rules),
-            ),
+            ExprKind::ArrayQuery(_) => {
+                let (ty, rules) = self.array_type(&field.ty, field.rules);
+                let nests = ty.is_nested() && ty != field.ty;
+                let kind = if nests { SubqueryKind::Nested } else { SubqueryKind::Array };
+                (kind(field.ty.clone()), ty, rules)
+            }
             _ => (SubqueryKind::Scalar, field.ty.clone(), field.rules),
         };
         let value = self.typed_subquery(kind, (bound.plan, outer), query, &ty);

@@ -99,6 +99,10 @@ impl Printer<'_> {
 
     fn level(&mut self, expr: &Expr) -> Result<(), SqlError> {
         match expr {
+            // Only its domain gives this type a name.
+            Expr::Const(_, ty) | Expr::Cast { to: ty, .. } if ty.is_nested() => {
+                return Err(SqlError::unsupported("an array of arrays in the catalog"));
+            }
             Expr::Const(value, ty) => self.constant(value, ty),
             Expr::Let { .. } => self.put(&expr.with_copied_locals()?)?,
             Expr::Column(_)
@@ -481,7 +485,7 @@ impl Printer<'_> {
     /// Prints the value before a subscript. A call or a cast is not valid there without parentheses.
     fn subscripted(&mut self, value: &Expr) -> Result<(), SqlError> {
         match value {
-            Expr::Column(_) | Expr::Subscript { .. } => self.put(value),
+            Expr::Column(_) => self.put(value),
             _ => self.listed("", std::slice::from_ref(value)),
         }
     }

@@ -88,10 +88,28 @@ fn polymorphs_agree(args: &[DataType], types: &[DataType]) -> bool {
         };
         return args.iter().zip(types).all(agrees);
     }
+    if let Some(held) = nested_element(args, types) {
+        return args.iter().zip(types).all(|(arg, ty)| match arg {
+            _ if *ty == DataType::Unknown => true,
+            DataType::AnyArray => ty.is_nested(),
+            DataType::AnyElement => ty.oid() == held.oid(),
+            _ => true, // is independent of the array
+        });
+    }
     match (of(&DataType::AnyElement), of(&DataType::AnyArray).and_then(DataType::element)) {
         (Some(element), Some(held)) => !matches!(element, DataType::Array(_)) || *element == held,
         _ => true, // only one of the two, or an array without a type
     }
+}
+
+/// Returns the element type of an argument for `anyarray` whose elements are arrays.
+fn nested_element(args: &[DataType], types: &[DataType]) -> Option<DataType> {
+    types
+        .iter()
+        .zip(args)
+        .find(|(ty, arg)| ty.is_nested() && **arg == DataType::AnyArray)?
+        .0
+        .element()
 }
 
 /// Returns the family of the first argument for `anyrange` or `anymultirange` that has a type.
@@ -272,14 +290,16 @@ impl Candidate {
                 _ => {} // determines no type
             }
         }
-        let mut element = element.unwrap_or(DataType::Text);
+        let nested = nested_element(&self.args, types);
+        let is_flat = nested.is_none();
+        let mut element = nested.or(element).unwrap_or(DataType::Text);
         // The length or scale of one argument applies neither to another one nor to a result of both.
         if 1 < self.args.iter().filter(|arg| is_polymorphic(arg)).count() {
             element = element.without_modifier();
         }
         let has_array =
             self.returns == DataType::AnyArray || self.args.contains(&DataType::AnyArray);
-        if has_array && matches!(element, DataType::Array(_)) {
+        if has_array && is_flat && matches!(element, DataType::Array(_)) {
             let message = format!("could not find array type for data type {}", element.name());
             return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
         }
@@ -288,7 +308,7 @@ impl Candidate {
                 DataType::Any if *ty == DataType::Unknown => DataType::Text,
                 DataType::Any => ty.clone(),
                 DataType::AnyElement | DataType::AnyNonArray | DataType::AnyEnum => element.clone(),
-                DataType::AnyArray if ty.element().is_some() => ty.clone(),
+                DataType::AnyArray if is_flat && ty.element().is_some() => ty.clone(),
                 DataType::AnyArray => DataType::array_of(element.clone()),
                 _ => continue, // not a pseudo-type
             };

@@ -38,11 +38,13 @@ pub struct Definer<'a> {
     pub literals: &'a dyn LiteralReader,
     /// If set, only these user-defined routines are visible.
     pub routines: Option<&'a [u32]>,
+    /// False for an existing text that lacks [`Resolutions::nests_arrays`].
+    pub nests_arrays: bool,
 }
 
 impl<'a> Definer<'a> {
     pub fn new(names: &'a dyn Names, literals: &'a dyn LiteralReader) -> Self {
-        Self { names, literals, routines: None }
+        Self { names, literals, routines: None, nests_arrays: true }
     }
 }
 
@@ -159,6 +161,7 @@ impl<'a> Binder<'a> {
                 (None, DataType::Array(element)) => Some((element.oid(), !name.array)),
                 (None, ty) => Some((ty.oid(), false)),
             };
+            resolved.nests_arrays |= ty.is_nested();
             resolved.types.extend(found.map(|found| (type_key(&name.name), found)));
         }
         Ok(ty)

@@ -12,7 +12,16 @@ use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
 use shardforge_value::functions::FunctionId;
 use shardforge_value::types::DataType;
-use shardforge_value::types::dimensions::stacked_type;
+
+/// Returns an array with one dimension, also if its elements are arrays.
+pub(super) fn flat_array(element: DataType, items: Vec<Expr>) -> Expr {
+    if !matches!(element, DataType::Array(_)) {
+        return Expr::Array { element, items };
+    }
+    let empty = Expr::constant(Datum::array(element.clone(), Vec::new()));
+    let args = [empty].into_iter().chain(items).collect();
+    Expr::Call { function: FunctionId::NEST, args, ty: DataType::array_of(element) }
+}
 
 impl Binder<'_> {
     /// Binds CASE.
@@ -170,10 +179,10 @@ impl Binder<'_> {
         let collation = self.common_collation(&values)?;
         let rules = common_rules(&values);
         let (items, element) = self.unify("ARRAY", values)?;
-        let (ty, rules) = (stacked_type(&element), self.array_rules(&element, rules));
-        Ok(Typed::new(Expr::Array { element, items }, ty, position)
-            .ruled(rules)
-            .collated(collation))
+        let (ty, rules) = self.array_type(&element, rules);
+        let expr =
+            if ty == element { Expr::Array { element, items } } else { flat_array(element, items) };
+        Ok(Typed::new(expr, ty, position).ruled(rules).collated(collation))
     }
 
     /// Binds the condition `left op right`.

@@ -69,8 +69,11 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
             Err(SqlError::unsupported("the internal name of a domain's array type")
                 .at(name.position))
         }
-        (Some(DataType::Array(_)), _) if name.array => {
-            Err(SqlError::unsupported("an array of a domain over an array")
+        // Each level doubles the quotes in the text of a value.
+        (Some(ty @ DataType::Array(_)), _)
+            if name.array && (ty.is_nested() || rules_in(name, names).domain.is_none()) =>
+        {
+            Err(SqlError::unsupported("a further level of arrays")
                 .at(name.position)
                 .hint("Use an array of a composite type with a field of this domain."))
         }

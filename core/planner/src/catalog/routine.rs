@@ -193,6 +193,9 @@ impl Described for RoutineDescriptor {
         all.feature("linguistic", self.form.linguistic_kind().is_some());
         all.field("declared key", 0, &mut self.has_declared_key);
         all.field("resolved", 0, &mut self.resolved);
+        if let Some(own) = &mut self.resolved {
+            all.field("nested arrays in the body", 0, &mut own.nests_arrays);
+        }
         all.feature("implied operator", self.resolved.iter().any(|own| own.implies_operator()));
         all.feature(
             "operator ==",

@@ -347,6 +347,12 @@ impl Catalog {
     /// Returns the type with this OID and modifier, which may be built in or user-defined.
     pub fn data_type(&self, oid: u32, typmod: i32) -> Option<DataType> {
         DataType::from_oid(oid, typmod).or_else(|| self.row_type(oid)).or_else(|| {
+            if let Some(inner) = oid.checked_sub(shardforge_value::types::NESTED_ARRAYS) {
+                return self
+                    .data_type(inner, typmod)
+                    .map(DataType::array_of)
+                    .filter(DataType::is_nested);
+            }
             let Some(known) = self.type_by_oid(oid) else {
                 return self.row_type(oid & !RELATION_ARRAYS).map(DataType::array_of);
             };

@@ -61,6 +61,9 @@ pub struct Resolutions {
     /// Whether the text has a form of SQL/JSON or SQL/XML, which earlier programs cannot read. It is a property.
     #[serde(skip)]
     pub has_forms: bool,
+    /// Whether it builds arrays of a domain over an array. For earlier programs, ARRAY adds a dimension. It is a property.
+    #[serde(skip)]
+    pub nests_arrays: bool,
 }
 
 /// Begins the name under which [`Resolutions::routines`] has an operator that IN, BETWEEN or CASE implies.
@@ -196,6 +199,7 @@ pub trait HasStoredSql: Clone {
     fn text_properties(&mut self, all: &mut PropertyVisitor) {
         for (at, text) in self.stored_mut().into_iter().enumerate() {
             all.field("SQL/JSON or SQL/XML", at, &mut text.resolved.has_forms);
+            all.field("nested arrays", at, &mut text.resolved.nests_arrays);
             all.feature("implied operator", text.resolved.implies_operator());
         }
     }

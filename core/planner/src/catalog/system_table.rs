@@ -171,6 +171,7 @@ pub trait Described: Clone + Serialize + DeserializeOwned {
         self.clone().properties(&mut all);
         all.feature("types", self.has_new_types());
         all.feature("newest types", self.has_type(DataType::is_newest));
+        all.feature("nested array type", self.has_type(DataType::is_nested));
         all.join(self.encode_fields())
     }
 

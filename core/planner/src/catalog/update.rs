@@ -216,9 +216,7 @@ impl Catalog {
                     *ty = known;
                 }
             }
-            DataType::Array(element) if matches!(**element, DataType::Enum(_)) => {
-                self.complete(element, links);
-            }
+            DataType::Array(element) => self.complete(element, links),
             _ => {} // complete
         }
     }

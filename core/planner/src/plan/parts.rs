@@ -118,6 +118,8 @@ pub enum SubqueryKind {
     },
     /// All its values as an array of this element type.
     Array(DataType),
+    /// The same for arrays that stay elements, and add no dimension.
+    Nested(DataType),
 }
 
 /// A subquery whose value is appended to each row as another column.

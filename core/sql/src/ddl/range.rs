@@ -111,7 +111,11 @@ fn subtype(given: &RangeAttributes, facts: &PlanFacts) -> Result<DataType, SqlEr
     super::index::check_type(&ty).map_err(|error| error.hint(hint))?;
     // The keys of the bounds must have the order of their values. Nested quotes would make texts grow exponentially.
     let is_plain = match ty.element().as_ref().unwrap_or(&ty) {
-        DataType::Row(_) | DataType::Range(_) | DataType::Jsonb | DataType::Char(_) => false,
+        DataType::Array(_)
+        | DataType::Row(_)
+        | DataType::Range(_)
+        | DataType::Jsonb
+        | DataType::Char(_) => false,
         DataType::Compound(own) => own.sorts_like_parts(),
         own => !own.names_objects(),
     };

@@ -156,6 +156,10 @@ async fn table(
             let message = format!("column \"{name}\" has pseudo-type {}", field.ty.name());
             return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
         }
+        if field.ty.is_nested() && field.rules.domain.is_none() {
+            return Err(SqlError::unsupported("a column of arrays of arrays without a domain")
+                .hint("Cast the value to the array type of its domain."));
+        }
         let id = u16::try_from(at).unwrap_or(u16::MAX);
         let mut column = ColumnDescriptor::new(id, &name, field.ty.clone());
         (column.rules, column.default) = (field.rules, default_of(field.rules, &catalog));

@@ -273,5 +273,5 @@ fn relations_of(view: &ViewDescriptor) -> impl Iterator<Item = u32> {
 
 /// Returns the OID of a row type with a name, also for its arrays.
 fn row_of(ty: &DataType) -> Option<u32> {
-    ty.user_oid().filter(|_| matches!(ty.element().as_ref().unwrap_or(ty), DataType::Row(_)))
+    ty.user_oid().filter(|_| matches!(ty.innermost(), DataType::Row(_)))
 }

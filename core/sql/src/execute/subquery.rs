@@ -230,7 +230,9 @@ async fn depended_on(
     let enough = match &subquery.kind {
         SubqueryKind::Exists => 1,
         SubqueryKind::Scalar => 2, // a second row is an error
-        SubqueryKind::Compare { .. } | SubqueryKind::Array(_) => usize::MAX,
+        SubqueryKind::Compare { .. } | SubqueryKind::Array(_) | SubqueryKind::Nested(_) => {
+            usize::MAX
+        }
     };
     rows_of(&subquery.plan, enough, run).await
 }
@@ -247,6 +249,9 @@ fn value(kind: &SubqueryKind, left: &Datum, rows: &[Row]) -> Result<Datum, SqlEr
                 Err(SqlError::new(sqlstate::CARDINALITY_VIOLATION, message))
             }
         },
+        SubqueryKind::Nested(element) => {
+            Ok(Datum::array(element.clone(), rows.iter().map(first).collect()))
+        }
         SubqueryKind::Array(element) => stacked(element, rows.iter().map(first).collect()),
         SubqueryKind::Compare { op, all, by_fields, .. } => {
             Ok(compared(*op, *all, *by_fields, left, rows))

@@ -45,7 +45,7 @@ pub(crate) fn layout(ty: &DataType) -> (&'static str, &'static str, u32) {
         ty if ty.len() < 0 => "x",
         _ => "p",
     };
-    (align, storage, if ty.element().as_ref().unwrap_or(ty).category() == b'S' { 100 } else { 0 })
+    (align, storage, if ty.innermost().category() == b'S' { 100 } else { 0 })
 }
 
 /// Returns the OID and the modifier of a type with its domain or precision.

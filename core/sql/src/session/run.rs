@@ -332,7 +332,11 @@ pub(super) fn describe(fields: &[Field], formats: &Formats) -> Rc<[FieldDescript
         name: field.name.clone(),
         table_oid: field.table_oid,
         column: field.column,
-        type_oid: field.ty.oid(),
+        type_oid: field
+            .rules
+            .domain
+            .filter(|_| field.ty.is_nested())
+            .unwrap_or_else(|| field.ty.oid()),
         type_len: field.ty.len(),
         type_modifier: field.ty.typmod(),
         format: formats.of(at),

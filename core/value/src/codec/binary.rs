@@ -293,7 +293,10 @@ fn read_array(element: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlE
     if flags != 0 && flags != 1 {
         return Err(bad("invalid array flags"));
     }
-    if oid != element.oid() {
+    // An element that is an array has a domain, and clients send the OID of that.
+    let is_domain =
+        matches!(element, DataType::Array(_)) && crate::types::enums::USER_TYPES_START <= oid;
+    if oid != element.oid() && !is_domain {
         let message = format!("wrong element type {oid} in binary array");
         return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
     }

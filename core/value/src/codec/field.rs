@@ -108,8 +108,8 @@ fn is_oid(ty: &DataType) -> bool {
 
 fn element_of(ty: &DataType) -> Option<&DataType> {
     match ty {
-        // Elements of an array cannot be arrays.
-        DataType::Array(element) if !matches!(**element, DataType::Array(_)) => Some(element),
+        // Arrays have two levels at most.
+        DataType::Array(element) if !element.is_nested() => Some(element),
         DataType::Int2Vector => Some(&DataType::Int2),
         DataType::OidVector => Some(&DataType::Oid),
         _ => None, // not an array
@@ -144,7 +144,7 @@ pub(crate) fn encode_items(out: &mut Vec<u8>, element: &DataType, array: &Array)
 }
 
 pub(crate) fn decode_items(element: &DataType, bytes: &[u8]) -> Result<Array, CodecError> {
-    if matches!(element, DataType::Array(_)) {
+    if element.is_nested() {
         return Err(CodecError::Malformed("array of arrays"));
     }
     let mut reader = Reader::new(bytes);

@@ -328,7 +328,7 @@ fn decode(reader: &mut KeyReader<'_>, ty: &DataType) -> Result<Datum, CodecError
 }
 
 fn decode_array(reader: &mut KeyReader<'_>, element: &DataType) -> Result<Datum, CodecError> {
-    if matches!(element, DataType::Array(_)) {
+    if element.is_nested() {
         return Err(CodecError::Malformed("array of arrays in a key"));
     }
     let (mut items, mut shape, mut lows) = (Vec::new(), Vec::<usize>::new(), Vec::new());

@@ -166,17 +166,7 @@ fn cast_text(
             Err(_) if let Some(catalog) = context.catalog => catalog.oid_of(to, text),
             other => other,
         },
-        DataType::Array(element)
-            if matches!(
-                **element,
-                DataType::Regclass
-                    | DataType::Regtype
-                    | DataType::Regproc
-                    | DataType::Reg(_)
-                    | DataType::Regnamespace
-                    | DataType::Regrole
-            ) =>
-        {
+        DataType::Array(element) if element.innermost().names_objects() => {
             let names = DataType::array_of(DataType::Text);
             cast(&parse_text(&names, text, &context.moment())?, &names, to, explicit, context)
         }

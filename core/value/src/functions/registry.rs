@@ -64,6 +64,8 @@ impl FunctionId {
     pub const QUERY_ROWS: Self = Self(9343);
     /// Replaces elements of an array or of a `jsonb` value.
     pub const ASSIGN: Self = Self(9214);
+    /// `ARRAY[…]` for the values of a domain over an array. An empty array of the type precedes them.
+    pub const NEST: Self = Self(9570);
 
     /// Whether it encrypts or decrypts an OpenPGP message. The evaluation waits while a worker does that.
     pub fn is_pgp(self) -> bool {

@@ -6,11 +6,19 @@ use shardforge_base::limit;
 
 use super::registry::Outcome;
 use crate::datum::Datum;
-use crate::types::bounds::{Allowance, check_size};
+use crate::types::bounds::{Allowance, ArrayBuilder, check_size};
 use crate::types::dimensions::too_many_dimensions;
 use crate::types::json::{Change, canonical, follow, parts};
 
 functions!(
+    #[sql(9570 nest(ANYARRAY) -> ANYARRAY, Immutable, lax, internal)]
+    fn nest(empty: &Datum, items: &[Datum]) -> Outcome {
+        let Datum::Array(empty) = empty else { return Ok(Datum::Null) };
+        let mut all = ArrayBuilder::default();
+        items.iter().try_for_each(|own| all.push(own.clone()))?;
+        Ok(all.into_array(empty.element.clone()))
+    }
+
     /// Each change consists of the length of its path, the new part, and the path.
     #[sql(9214 assign(ANYELEMENT) -> ANYELEMENT, Immutable, lax, internal)]
     fn assign(old: &Datum, changes: &[Datum]) -> Outcome {

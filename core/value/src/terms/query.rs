@@ -106,10 +106,11 @@ impl TermKind {
                 class?.ends_with("_trgm_ops").then_some(Self::Trigrams)
             }
             // Equal values of the other types can have different keys.
-            DataType::Array(element) => {
-                (!matches!(**element, DataType::Json | DataType::Jsonb | DataType::Row(_)))
-                    .then_some(Self::Elements)
-            }
+            DataType::Array(element) => (!matches!(
+                element.innermost(),
+                DataType::Json | DataType::Jsonb | DataType::Row(_)
+            ))
+            .then_some(Self::Elements),
             _ if ty.oid() == oid::TSVECTOR => Some(Self::Lexemes),
             _ => subtype(ty.oid()).map(|_| Self::Range),
         }

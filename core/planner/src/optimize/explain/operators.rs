@@ -103,7 +103,7 @@ impl Explanation {
                 SubqueryKind::Exists => "exists",
                 SubqueryKind::Compare { all: false, .. } => "any",
                 SubqueryKind::Compare { all: true, .. } => "all",
-                SubqueryKind::Array(_) => "array",
+                SubqueryKind::Array(_) | SubqueryKind::Nested(_) => "array",
             };
             self.heading(depth, format!("{what} {} ({kind})", number + 1));
             self.plan(&subquery.plan, depth + 1, &plan_names(&subquery.plan));

@@ -97,9 +97,8 @@ impl BlockScan {
         let (table, context) = (&scan.table, &run.context);
         let access = crate::execute::scan::reader_of(&scan);
         // Decoded values of user-defined types contain labels and names, which any change of the catalog may replace.
-        let has_user_types = table.columns.iter().any(|column| {
-            FIRST_USER_OID <= column.ty.element().as_ref().unwrap_or(&column.ty).oid()
-        });
+        let has_user_types =
+            table.columns.iter().any(|column| FIRST_USER_OID <= column.ty.innermost().oid());
         let definition =
             (&table.columns, has_user_types.then(|| context.open.txn.catalog_version()));
         let shape = xxhash_rust::xxh3::xxh3_128(&to_versioned(format::TABLE, &definition));

@@ -355,7 +355,7 @@ impl<'a> CopyIn<'a> {
 
     /// Converts a field with the help of the catalog, if its type is one like `regclass`.
     fn named_object(&self, ty: &DataType, text: &str) -> Option<Result<Datum, SqlError>> {
-        let own = ty.element().unwrap_or_else(|| ty.clone());
+        let own = ty.innermost();
         (own.names_objects() || own.names_search_objects())
             .then(|| planned::assign(&Datum::text(text), &DataType::Text, ty, self.context))
     }

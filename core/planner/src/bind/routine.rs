@@ -255,7 +255,9 @@ impl Binder<'_> {
             let value = self.coerce(arg, &element)?.expr;
             let value = if is_checked { value } else { restricted(value, &element, rules) };
             match &mut values[at] {
-                Some(Expr::Array { items, .. } | Expr::Call { args: items, .. }) => items.push(value),
+                Some(Expr::Array { items, .. } | Expr::Call { args: items, .. }) => {
+                    items.push(value)
+                }
                 first if own.ty != *declared => {
                     *first = Some(super::special::flat_array(element, vec![value]))
                 }

@@ -205,13 +205,16 @@ pub fn restricted(mut expr: Expr, ty: &DataType, rules: TypeRules) -> Expr {
 
 /// Applies the domains and precisions of the fields within a type to an expression.
 pub fn restricted_row(expr: Expr, ty: &DataType) -> Expr {
-    let is_marker = |first: &Expr| matches!(first, Expr::Const(Datum::Oid(oid::RECORD), _));
+    // A range does not contain its type.
+    let marker = if let DataType::Range(own) = ty { own.own().oid } else { oid::RECORD };
+    let is_marker =
+        |first: &Expr| matches!(first, Expr::Const(Datum::Oid(own), _) if *own == marker);
     if !ty.has_field_rules()
         || matches!(&expr, Expr::Call { function: FunctionId::CHECK_DOMAIN, args, .. } if is_marker(&args[0]))
     {
         return expr;
     }
-    restricted(expr, ty, TypeRules::of_domain(Some(oid::RECORD)))
+    restricted(expr, ty, TypeRules::of_domain(Some(marker)))
 }
 
 /// Returns the name of a time, timestamp or interval type with a precision.

@@ -194,6 +194,9 @@ pub enum TypeShape {
 pub struct RangeDefinition {
     /// The type of the bounds.
     pub bound: DataType,
+    /// The OID of their domain. It is a property.
+    #[serde(skip)]
+    pub domain: Option<u32>,
     /// Whether it is the multirange type.
     pub is_multirange: bool,
     /// The OID of the other type of the pair.

@@ -422,6 +422,9 @@ impl Described for TypeDescriptor {
             all.field("collation", 0, &mut own.collation);
             all.feature("interval fields", own.rules.has_fields());
         }
+        if let TypeShape::Range(own) = &mut self.shape {
+            all.field("domain of bounds", 0, &mut own.domain);
+        }
         all.field("field rules", 0, &mut self.field_rules);
         for (at, own) in self.field_rules.iter_mut().enumerate() {
             all.field("field collation", at, &mut own.collation);

@@ -269,7 +269,8 @@ impl Catalog {
             |known| known.descriptor.definition.clone(),
         );
         let names = if is_multirange { [other, own] } else { [own, other] };
-        let ty = DefinedRange { names, bound: range.bound.clone(), is_multirange };
+        let ty =
+            DefinedRange { names, bound: range.bound.clone(), domain: range.domain, is_multirange };
         self.types.set(
             range.partner,
             partner.map(|known| UserType { ty: ty.member(!is_multirange), ..known }),

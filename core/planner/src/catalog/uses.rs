@@ -86,6 +86,7 @@ impl TypeDescriptor {
                 .bound
                 .user_oid()
                 .into_iter()
+                .chain(own.domain)
                 .chain([own.difference])
                 .filter(|oid| FIRST_USER_OID <= *oid)
                 .collect(),

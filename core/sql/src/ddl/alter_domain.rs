@@ -124,6 +124,7 @@ fn is_in_field(catalog: &Catalog, ty: &DataType, wanted: u32) -> bool {
             row.rules.iter().any(|own| is_in_array(catalog, own.domain, wanted).is_some())
                 || row.types().any(|own| is_in_field(catalog, own, wanted))
         }
+        DataType::Range(own) => is_in_array(catalog, own.domain, wanted).is_some(),
         DataType::Array(element) => is_in_field(catalog, element, wanted),
         _ => false, // has no fields
     }

@@ -74,7 +74,15 @@ pub(super) fn resolve_again(
     let facts = PlanFacts::held(context)?;
     let (spelling, routines) = (spelling(context, &facts.catalog), Vec::from_iter(stored.uses()));
     let define = |text: &str, kind| {
-        define(text, kind, Definer { routines: Some(&routines), nests_arrays: stored.resolved.nests_arrays, ..Definer::new(&facts, context) })
+        define(
+            text,
+            kind,
+            Definer {
+                routines: Some(&routines),
+                nests_arrays: stored.resolved.nests_arrays,
+                ..Definer::new(&facts, context)
+            },
+        )
     };
     // The printed form names the type of each constant.
     let typed = || {

@@ -28,7 +28,7 @@ pub(super) async fn create(
 ) -> Result<(), SqlError> {
     let range = reserve(name, context).await?;
     let facts = PlanFacts::of(context).await?;
-    let bound = subtype(given, &facts)?;
+    let (bound, domain) = subtype(given, &facts)?;
     let collation = given
         .names
         .get("collation")
@@ -40,8 +40,8 @@ pub(super) async fn create(
     let difference = given
         .names
         .get("subtype_diff")
-        .map_or(Ok(0), |name| difference(name, &bound, &facts, context))?;
-    names::hold_type(context, bound.user_oid()).await?;
+        .map_or(Ok(0), |name| difference(name, (&bound, domain), &facts, context))?;
+    names::hold_type(context, domain.or(bound.user_oid())).await?;
     let chosen = given.names.get("multirange_type_name");
     let other = chosen.cloned().unwrap_or_else(|| multirange_name(&range));
     let multirange = reserve(&other, context).await.map_err(|error| match (error.state, chosen) {
@@ -58,6 +58,7 @@ pub(super) async fn create(
     {
         let shape = TypeShape::Range(RangeDefinition {
             bound: bound.clone(),
+            domain,
             is_multirange,
             partner,
             collation,
@@ -76,8 +77,11 @@ pub(super) async fn create(
         )
         .await?;
     }
-    constructors(&DefinedRange { names: [range, multirange], bound, is_multirange: false }, context)
-        .await
+    constructors(
+        &DefinedRange { names: [range, multirange], bound, domain, is_multirange: false },
+        context,
+    )
+    .await
 }
 
 /// Returns the names and numbers of a new type.
@@ -99,8 +103,29 @@ fn multirange_name(EnumType { schema, name, .. }: &EnumType) -> ObjectName {
     ObjectName { parts: vec![Name::new(schema, true, 0), Name::new(&name, true, 0)] }
 }
 
-fn subtype(given: &RangeAttributes, facts: &PlanFacts) -> Result<DataType, SqlError> {
-    let ty = resolve_type(&given.subtype, facts)?.without_modifier();
+/// Whether a domain neither rounds times nor has a collation.
+fn only_checks(mut domain: Option<u32>, facts: &PlanFacts) -> bool {
+    // A domain is based on an older one, so the chain ends.
+    while let Some(known) = domain.and_then(|oid| facts.catalog.type_by_oid(oid))
+        && let TypeShape::Domain(own) = &known.descriptor.shape
+    {
+        if own.collation.is_some() || own.rules.precision.is_some() {
+            return false;
+        }
+        domain = own.rules.domain;
+    }
+    true
+}
+
+/// Returns the type and the domain of the bounds.
+fn subtype(
+    given: &RangeAttributes,
+    facts: &PlanFacts,
+) -> Result<(DataType, Option<u32>), SqlError> {
+    let (ty, domain) =
+        (resolve_type(&given.subtype, facts)?, rules_in(&given.subtype, facts).domain);
+    let is_exact = domain.is_none() || ty.typmod() == -1 && only_checks(domain, facts);
+    let ty = ty.without_modifier();
     if ty.is_pseudo() || ty == DataType::Unknown {
         return Err(SqlError::new(
             sqlstate::DATATYPE_MISMATCH,
@@ -119,8 +144,7 @@ fn subtype(given: &RangeAttributes, facts: &PlanFacts) -> Result<DataType, SqlEr
         DataType::Compound(own) => own.sorts_like_parts(),
         own => !own.names_objects(),
     };
-    let class =
-        default_class(&ty).filter(|_| is_plain && rules_in(&given.subtype, facts).domain.is_none());
+    let class = default_class(&ty).filter(|_| is_plain && is_exact);
     let Some((_, class)) = class else {
         return Err(SqlError::unsupported(format!("a range of type {}", given.subtype.name)));
     };
@@ -128,7 +152,7 @@ fn subtype(given: &RangeAttributes, facts: &PlanFacts) -> Result<DataType, SqlEr
         Some(name) if name.name().text != class => {
             Err(SqlError::unsupported(format!("a range with operator class \"{name}\"")))
         }
-        _ => Ok(ty),
+        _ => Ok((ty, domain)),
     }
 }
 
@@ -146,13 +170,13 @@ fn collation(name: &ObjectName, bound: &DataType) -> Result<u32, SqlError> {
 /// Returns the OID of SUBTYPE_DIFF. The role needs the privilege to call it.
 fn difference(
     name: &ObjectName,
-    bound: &DataType,
+    (bound, domain): (&DataType, Option<u32>),
     facts: &PlanFacts,
     context: &ExecContext,
 ) -> Result<u32, SqlError> {
     let (types, shown) =
         ([bound.clone(), bound.clone()], format!("function {name}({bound}, {bound})"));
-    let Some(oid) = find_function(name, (&types, &[None; 2]), facts) else {
+    let Some(oid) = find_function(name, (&types, &[domain; 2]), facts) else {
         return Err(SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("{shown} does not exist")));
     };
     if let Some(own) = facts.catalog.routine(oid) {
@@ -180,7 +204,7 @@ async fn constructors(ty: &DefinedRange, context: &ExecContext) -> Result<(), Sq
         default: None,
         domain: None,
     };
-    let bound = || input(ty.bound.clone());
+    let bound = || RoutineParameter { domain: ty.domain, ..input(ty.bound.clone()) };
     let ranges = RoutineParameter {
         mode: ParameterMode::Variadic,
         ..input(DataType::array_of(ty.member(false)))

@@ -204,7 +204,11 @@ impl<'a> Earlier<'a> {
         let routines: Vec<_> = view.uses.iter().map(|used| used.oid).collect();
         let query = self.with_names(&view.query.text, Some(&view.tables));
         let mut new = ViewDescriptor { query, ..view.clone() };
-        let definer = Definer { routines: Some(&routines), nests_arrays: false, ..Definer::new(&names, &names) };
+        let definer = Definer {
+            routines: Some(&routines),
+            nests_arrays: false,
+            ..Definer::new(&names, &names)
+        };
         if !bind::resolve_view(&mut new, definer).is_err_and(|error| must_wait(&error)) {
             *view = new;
         }

@@ -330,7 +330,8 @@ pub(super) fn ranges(source: &Source<'_>) -> Vec<Row> {
     };
     let defined = source.catalog.types(source.database).filter_map(|known| {
         let TypeShape::Range(own) = &known.descriptor.shape else { return None };
-        Some(line(&known.ty)?.oid("rngcollation", own.collation).oid("rngsubdiff", own.difference))
+        let line = line(&known.ty)?.oid("rngsubtype", own.domain.unwrap_or(own.bound.oid()));
+        Some(line.oid("rngcollation", own.collation).oid("rngsubdiff", own.difference))
     });
     RANGES
         .iter()

@@ -113,13 +113,16 @@ pub(super) async fn call(
         && let Some(known) = catalog.type_by_oid(oid)
     {
         let value = args.pop().unwrap_or_default();
+        if let TypeShape::Range(_) = known.descriptor.shape {
+            return restrict_fields(value, &known.ty, context).await;
+        }
         if oid == known.descriptor.definition.array_oid {
             return Box::pin(restrict_elements(&known.descriptor, value, context)).await;
         }
         return Box::pin(restrict(&known.descriptor, &known.descriptor, value, context)).await;
     }
     if oid == DataType::Record.oid() {
-        return restrict_fields(args.pop().unwrap_or_default(), context).await;
+        return restrict_fields(args.pop().unwrap_or_default(), &DataType::Record, context).await;
     }
     if catalog.routine(oid).is_none() && catalog.present().security.condition(oid).is_some() {
         return Box::pin(policy_holds(oid, args, context)).await.map(Datum::Bool);
@@ -233,7 +236,8 @@ pub(super) async fn restrict_result(
     is_set: bool,
     context: &ExecContext,
 ) -> Result<Datum, SqlError> {
-    let result = if has_field_rules(ty) { restrict_fields(result, context).await? } else { result };
+    let result =
+        if has_field_rules(ty) { restrict_fields(result, ty, context).await? } else { result };
     let restrict = async |value| restrict_value(value, ty, rules, context).await;
     match result {
         Datum::Array(set) if is_set => {
@@ -359,15 +363,26 @@ pub(crate) async fn restrict_value(
     context.absorb(&child).and(value)
 }
 
-/// Applies precisions and domains to the fields within a row, or within an array of rows.
-pub(super) fn restrict_fields(value: Datum, context: &ExecContext) -> StackChecked<'_, Datum> {
+/// Applies precisions and domains to the fields and bounds within a value. Only a range needs its type.
+pub(super) fn restrict_fields<'a>(
+    value: Datum,
+    ty: &'a DataType,
+    context: &'a ExecContext,
+) -> StackChecked<'a, Datum> {
     StackChecked(Box::pin(async move {
         context.tick(1).await;
         let mut parts = Vec::new();
         match &value {
             Datum::Array(array) => {
                 for item in &array.items {
-                    parts.push(restrict_fields(item.clone(), context).await?);
+                    parts.push(
+                        restrict_fields(
+                            item.clone(),
+                            if ty.has_field_rules() { ty.innermost() } else { &array.element },
+                            context,
+                        )
+                        .await?,
+                    );
                 }
                 Ok(array.with_items(array.element.clone(), parts))
             }
@@ -376,13 +391,21 @@ pub(super) fn restrict_fields(value: Datum, context: &ExecContext) -> StackCheck
                     record.values.iter().cloned().zip(record.ty.types()).enumerate()
                 {
                     let field = if ty.has_field_rules() {
-                        restrict_fields(field, context).await?
+                        restrict_fields(field, ty, context).await?
                     } else {
                         field
                     };
                     parts.push(restrict_value(field, ty, record.ty.rules_at(at), context).await?);
                 }
                 Ok(Record::datum(&record.ty, parts))
+            }
+            Datum::Compound(own) if let DataType::Range(ty) = ty => {
+                for bound in ty.bounds(own) {
+                    context.tick(1).await;
+                    restrict_value(bound, &ty.bound, TypeRules::of_domain(ty.domain), context)
+                        .await?;
+                }
+                Ok(value)
             }
             _ => Ok(value), // null
         }

@@ -412,7 +412,7 @@ impl CallFrame {
     ) -> Result<Datum, SqlError> {
         let is_new = to.has_field_rules() && value.1 != *to;
         let value = self.convert(value, to)?;
-        if is_new { restrict_fields(value, &self.context).await } else { Ok(value) }
+        if is_new { restrict_fields(value, to, &self.context).await } else { Ok(value) }
     }
 
     /// Returns a new value, or the old one with a new part.
@@ -464,7 +464,7 @@ impl CallFrame {
                         .collect::<Result<_, _>>()?;
                     let mut value = Record::datum(&own, fields);
                     if is_found && (own.rules != ty.rules || !own.types().eq(ty.types())) {
-                        value = restrict_fields(value, &self.context).await?;
+                        value = restrict_fields(value, &DataType::Record, &self.context).await?;
                     }
                     return self.assign(target, (value, DataType::Row(own))).await;
                 }

@@ -29,7 +29,7 @@ impl CallFrame {
         }
         let value = with_part(old, &path, &self.checked(new, &ty).await?)?;
         if whole.has_field_rules() && steps.iter().any(is_field) {
-            return restrict_fields(value, &self.context).await;
+            return restrict_fields(value, whole, &self.context).await;
         }
         Ok(value)
     }

@@ -86,11 +86,12 @@ impl DataType {
         }
     }
 
-    /// Whether a field of a named row type within the type has rules.
+    /// Whether a bound of a range or a field of a named row type within the type has rules.
     pub fn has_field_rules(&self) -> bool {
         match self {
             Self::Row(row) => row.oid != 0 && row.restricts_fields(),
             Self::Array(element) => element.has_field_rules(),
+            Self::Range(own) => own.domain.is_some(),
             _ => false, // has no fields
         }
     }

@@ -19,6 +19,8 @@ pub struct DefinedRange {
     pub names: [EnumType; 2],
     /// The type of the bounds. It contains no range and no row.
     pub bound: DataType,
+    /// The OID of their domain.
+    pub domain: Option<u32>,
     /// Whether this is the second of the two types.
     pub is_multirange: bool,
 }
@@ -54,6 +56,19 @@ impl DefinedRange {
         } else {
             range::parts(self.bound.clone())
         }
+    }
+
+    /// Returns the bounds of all ranges in a value.
+    pub fn bounds(&self, value: &super::Compound) -> Vec<Datum> {
+        let ranges = match value.parts.first().filter(|_| self.is_multirange) {
+            Some(all) => Vec::from_iter(all.listed().iter().filter_map(|own| {
+                let Datum::Compound(own) = own else { return None };
+                Some(range::RangeValue::of(own))
+            })),
+            None => vec![range::RangeValue::of(value)],
+        };
+        let all = ranges.into_iter().flat_map(|own| [own.low.value(), own.high.value()]);
+        all.filter(|own| !own.is_null()).collect()
     }
 
     /// Converts the binary format of the protocol to a value.

@@ -20,8 +20,8 @@ use shardforge_base::key::Key;
 use shardforge_base::work;
 use shardforge_value::datum::Datum;
 use shardforge_value::search::configuration::object_value;
-use shardforge_value::types::DataType;
 use shardforge_value::types::record::RELATION_ARRAYS;
+use shardforge_value::types::{DataType, NESTED_ARRAYS};
 
 /// The OID of `pg_largeobject`.
 const LARGE_OBJECTS: u32 = 2613;
@@ -174,7 +174,8 @@ impl<'a> Renumbering<'a> {
 
     /// Returns the number of an object's copy, or `None` if it has no copy.
     pub fn number(&self, old: u32) -> Option<u32> {
-        let of_array = || Some(self.numbers.get(&(old & !RELATION_ARRAYS))? | RELATION_ARRAYS);
+        let marks = old & (RELATION_ARRAYS | NESTED_ARRAYS);
+        let of_array = || Some(self.numbers.get(&(old - marks))? | marks);
         self.numbers.get(&old).copied().or_else(of_array)
     }
 

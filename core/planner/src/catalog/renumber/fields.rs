@@ -26,7 +26,7 @@ use crate::catalog::partition::{ParentTable, Partitioning, TablePartition};
 use crate::catalog::routine::{RoutineDescriptor, RoutineParameter, TriggerDescriptor};
 use crate::catalog::routine_form::{AggregateClauses, AggregateSteps, OperatorHints, RoutineForm};
 use crate::catalog::security::{PolicyCondition, Protection, ProtectionKey, RowPolicy};
-use crate::catalog::stored::{Resolutions, StoredLiteral, StoredSql};
+use crate::catalog::stored::{IMPLIED, Resolutions, StoredLiteral, StoredSql};
 use crate::catalog::tuning::{ColumnTuning, IndexTuning, StatisticsObject, TableTuning};
 use crate::catalog::view_settings::ViewSettings;
 use shardforge_base::auth::privilege::AclItem;
@@ -104,14 +104,14 @@ fields! {
     MaterializedView: follow(view), keep(is_populated);
     StoredSql: follow(resolved), keep(text);
     Resolutions: follow(fields, types) calls(routines) literals(literals),
-        keep(tables, columns, pending, has_forms);
+        keep(tables, columns, pending, has_forms, nests_arrays);
 
     TypeDescriptor: database(database) role(owner) follow(definition, shape, field_rules), keep(gaps);
     EnumType: define(oid, array_oid) follow(labels), keep(schema, name);
     EnumLabel: define(oid), keep(place, text);
     TypeRules: follow(domain, collation), keep(precision);
     DomainDefinition: follow(base, rules, collation, default, checks), keep(not_null);
-    RangeDefinition: follow(bound, partner, collation, difference), keep(is_multirange);
+    RangeDefinition: follow(bound, domain, partner, collation, difference), keep(is_multirange);
 
     RoutineDescriptor: define(oid) database(database) role(owner)
         follow(parameters, returns, domain, options, resolved, form),
@@ -184,9 +184,20 @@ impl Renumbering<'_> {
         }
     }
 
-    /// The numbers in the keys are positions.
+    /// The name of a cast, which has no position, and that of an implied operator contain the OIDs of two types.
     fn calls(&mut self, all: &mut BTreeMap<(u32, String), u32>) {
-        all.values_mut().for_each(|oid| self.follow(oid));
+        for ((position, mut name), mut oid) in take(all) {
+            let (mark, rest) = name.split_at(usize::from(name.starts_with(IMPLIED)));
+            if (position == 0 || !mark.is_empty())
+                && let [left, word, right] = Vec::from_iter(rest.split(' '))[..]
+                && let (Ok(left), Ok(right)) = (left.parse::<u32>(), right.parse::<u32>())
+            {
+                let [left, right] = [left, right].map(|own| self.number(own).unwrap_or(own));
+                name = format!("{mark}{left} {word} {right}");
+            }
+            self.follow(&mut oid);
+            all.insert((position, name), oid);
+        }
     }
 
     fn literals(&mut self, all: &mut BTreeMap<(String, u32, i32), StoredLiteral>) {

@@ -69,8 +69,11 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
             Err(SqlError::unsupported("the internal name of a domain's array type")
                 .at(name.position))
         }
-        (Some(DataType::Array(_)), _) if name.array => {
-            Err(SqlError::unsupported("an array of a domain over an array")
+        // Each level doubles the quotes in the text of a value.
+        (Some(ty @ DataType::Array(_)), _)
+            if name.array && (ty.is_nested() || rules_in(name, names).domain.is_none()) =>
+        {
+            Err(SqlError::unsupported("a further level of arrays")
                 .at(name.position)
                 .hint("Use an array of a composite type with a field of this domain."))
         }
@@ -202,13 +205,16 @@ pub fn restricted(mut expr: Expr, ty: &DataType, rules: TypeRules) -> Expr {
 
 /// Applies the domains and precisions of the fields within a type to an expression.
 pub fn restricted_row(expr: Expr, ty: &DataType) -> Expr {
-    let is_marker = |first: &Expr| matches!(first, Expr::Const(Datum::Oid(oid::RECORD), _));
+    // A range does not contain its type.
+    let marker = if let DataType::Range(own) = ty { own.own().oid } else { oid::RECORD };
+    let is_marker =
+        |first: &Expr| matches!(first, Expr::Const(Datum::Oid(own), _) if *own == marker);
     if !ty.has_field_rules()
         || matches!(&expr, Expr::Call { function: FunctionId::CHECK_DOMAIN, args, .. } if is_marker(&args[0]))
     {
         return expr;
     }
-    restricted(expr, ty, TypeRules::of_domain(Some(oid::RECORD)))
+    restricted(expr, ty, TypeRules::of_domain(Some(marker)))
 }
 
 /// Returns the name of a time, timestamp or interval type with a precision.

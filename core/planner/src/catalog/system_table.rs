@@ -171,6 +171,7 @@ pub trait Described: Clone + Serialize + DeserializeOwned {
         self.clone().properties(&mut all);
         all.feature("types", self.has_new_types());
         all.feature("newest types", self.has_type(DataType::is_newest));
+        all.feature("nested array type", self.has_type(DataType::is_nested));
         all.join(self.encode_fields())
     }
 
@@ -420,6 +421,9 @@ impl Described for TypeDescriptor {
         if let TypeShape::Domain(own) = &mut self.shape {
             all.field("collation", 0, &mut own.collation);
             all.feature("interval fields", own.rules.has_fields());
+        }
+        if let TypeShape::Range(own) = &mut self.shape {
+            all.field("domain of bounds", 0, &mut own.domain);
         }
         all.field("field rules", 0, &mut self.field_rules);
         for (at, own) in self.field_rules.iter_mut().enumerate() {

@@ -45,7 +45,7 @@ pub(crate) fn layout(ty: &DataType) -> (&'static str, &'static str, u32) {
         ty if ty.len() < 0 => "x",
         _ => "p",
     };
-    (align, storage, if ty.element().as_ref().unwrap_or(ty).category() == b'S' { 100 } else { 0 })
+    (align, storage, if ty.innermost().category() == b'S' { 100 } else { 0 })
 }
 
 /// Returns the OID and the modifier of a type with its domain or precision.
@@ -330,7 +330,8 @@ pub(super) fn ranges(source: &Source<'_>) -> Vec<Row> {
     };
     let defined = source.catalog.types(source.database).filter_map(|known| {
         let TypeShape::Range(own) = &known.descriptor.shape else { return None };
-        Some(line(&known.ty)?.oid("rngcollation", own.collation).oid("rngsubdiff", own.difference))
+        let line = line(&known.ty)?.oid("rngsubtype", own.domain.unwrap_or(own.bound.oid()));
+        Some(line.oid("rngcollation", own.collation).oid("rngsubdiff", own.difference))
     });
     RANGES
         .iter()

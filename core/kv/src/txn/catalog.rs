@@ -61,6 +61,11 @@ impl Transaction {
         let new = Grant { first: Timestamp(grant.first.0 - 1), ..grant };
         let snapshots = [old, new].map(|grant| {
             let reader = self.source.begin(TxnOptions { read_only: true, ..self.options });
+            // The reader borrows its timestamp. This transaction keeps the versions for it.
+            {
+                let mut state = reader.state.borrow_mut();
+                (state.start, state.first_catalog_version) = (grant.first, grant.catalog_version);
+            }
             reader.begin_at(grant);
             reader
         });

@@ -35,6 +35,7 @@ with_node() {
 suite() {
     case $1 in
         dump) bash "$here/dump/run.sh" ;;
+        template) bash "$here/dump/template.sh" ;;
         psycopg | asyncpg | sqlalchemy | django) with_python python "$here/python/with_$1.py" ;;
         wagtail) with_python bash "$here/python/wagtail.sh" ;;
         pg | knex | sequelize | typeorm | drizzle | prisma) with_node node suites.mjs "$1" ;;
@@ -58,7 +59,7 @@ suite() {
     esac
 }
 
-[[ $# -gt 0 ]] || set -- dump psycopg asyncpg sqlalchemy django wagtail pg knex sequelize typeorm drizzle prisma jdbc rust atuin directus "${applications[@]}"
+[[ $# -gt 0 ]] || set -- dump template psycopg asyncpg sqlalchemy django wagtail pg knex sequelize typeorm drizzle prisma jdbc rust atuin directus "${applications[@]}"
 failed=0
 for name in "$@"; do
     export PGDATABASE=client_${name//-/_}_$$

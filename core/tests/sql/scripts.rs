@@ -192,6 +192,7 @@ scripts! {
     inheritance: "inheritance.slt",
     table_settings: "table_settings.slt",
     large_objects: "large_objects.slt",
+    templates: "templates.slt",
     current_rows: "current_rows.slt",
     row_addresses: "row_addresses.slt",
     shown_fields: "shown_fields.slt",

@@ -92,7 +92,10 @@ fn check_locales(new: &DatabaseDescriptor, source: &DatabaseDescriptor) -> Resul
             let message = format!(
                 "new {kind} ({own}) is incompatible with the {kind} of the template database ({other})"
             );
-            return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
+            let hint = format!(
+                "Use the same {kind} as in the template database, or use template0 as template."
+            );
+            return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message).hint(hint));
         }
     }
     Ok(())

@@ -44,7 +44,7 @@ async fn find(
         return Err(SqlError::new(sqlstate::INVALID_CATALOG_NAME, message));
     };
     if !found.is_template && !authority.reaches(found.owner, Reach::Privileges) {
-        return Err(context.denied(&format!("permission denied to copy database \"{name}\"")));
+        return Err(context.denied(format!("permission denied to copy database \"{name}\"")));
     }
     Ok(Some(found))
 }

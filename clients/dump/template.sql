@@ -1,0 +1,35 @@
+-- Rows for the schema of every_feature.slt, and further objects that contain OIDs.
+insert into people (name, worth, tags) select 'P' || n, n, '{a}' from generate_series(1, 30) n;
+insert into stays (person, during, size, room, note)
+    select n + 4, int4range(n, n + 1), span(1, n), (n, 'r')::pair, 'Häuser ' || n from generate_series(1, 30) n;
+insert into events values ('1999-01-01');
+insert into child values (1, '101');
+insert into pairs values (1, 'a');
+refresh materialized view totals;
+select nextval('tickets');
+create type link as (target regclass, kinds regtype[]);
+create table links (target regclass primary key, link link, config regconfig, routine regprocedure, object oid, gone mood, who people[]);
+insert into links select 'people', row('stays'::regclass, array['mood[]'::regtype, 'people[]'::regtype, 'int'::regtype])::link, 'words', 'first(pair)', 77001, 'sad', array[p] from people p where id = 5;
+alter table links drop gone, add later regclass default 'adults', add check (object = 0) not valid;
+do $$ begin execute format('alter table links add n int default nextval(%L)', 'tickets'::regclass::oid); end $$;
+alter table links add last regclass default 'totals';
+create function moods(mood[], people[], span_multirange, positive) returns int language sql as 'select 1';
+create function rank_of(m mood) returns int immutable language plpgsql as $$ begin return (m = 'sad'::ef.mood)::int; end $$;
+create table texts (id int primary key, m mood, body text);
+truncate texts;
+insert into texts select n, 'sad', repeat(md5(n::text), case n % 100 when 0 then 900 else 1 end) from generate_series(1, 1500) n;
+create index on texts (rank_of(m), md5(body));
+alter table texts owner to ef_writer;
+grant usage on schema ef to ef_writer;
+create table spread (m mood, p pair, person int references people) partition by list (p);
+create table spread_a partition of spread for values in ('(1,a)') partition by hash (m);
+create table spread_b partition of spread_a for values with (modulus 1, remainder 0);
+insert into spread values ('sad', '(1,a)', 5);
+create table made as select id from people;
+create view listing as select relname, 'sad'::mood from pg_class, information_schema.schemata where oid = 'people'::regclass and schema_name = 'ef';
+create extension hstore;
+comment on schema public is 'p';
+comment on policy own on people is 'o';
+comment on constraint named on people is 'c';
+revoke usage on schema public from public;
+select lo_put(77001, 9000, 'far');

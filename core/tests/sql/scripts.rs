@@ -150,6 +150,7 @@ scripts! {
     conditional_subqueries: "conditional_subqueries.slt",
     domains: "domains.slt",
     stored_types: "stored_types.slt",
+    rows_in_definitions: "rows_in_definitions.slt",
     defined_operators: "defined_operators.slt",
     each_clause_of_create_alter_and_copy: "synopses.slt",
     compound: "compound.slt",

@@ -372,6 +372,19 @@ impl<'a> Binder<'a> {
         )))
     }
 
+    /// Returns the place of each column of a table in a stored `ROW(…)` with `count` values. A later column has none.
+    /// A new text records the columns for that.
+    fn former_places(&mut self, row: &RowType, count: usize) -> Option<Vec<Option<usize>>> {
+        let catalog = self.names.scope()?.catalog;
+        let table = catalog.table_by_oid(row.oid)?;
+        if let NameResolver::New { resolved, .. } = &mut self.resolver {
+            resolved.record_columns(row.oid, catalog);
+        }
+        let former = Vec::from_iter(self.resolver.resolved()?.former_columns(row.oid)?.into_keys());
+        let places = table.columns.iter().map(|own| former.binary_search(&own.id).ok());
+        (former.len() == count).then(|| places.collect())
+    }
+
     /// Gives the strings in `ROW(…)` the types of the fields of `to`. The cast of the row would read them at each use.
     fn convert_fields(
         &mut self,
@@ -384,6 +397,16 @@ impl<'a> Binder<'a> {
             return Ok(());
         };
         let mut fields = ty.fields.clone();
+        if ty.oid == 0
+            && let Some(places) = self.former_places(to, items.len())
+        {
+            let moved = places.into_iter().zip(&to.fields).map(|(at, field)| {
+                at.and_then(|at| items.get(at).cloned().zip(fields.get(at).cloned()))
+                    .unwrap_or_else(|| (Expr::Const(Datum::Null, field.1.clone()), field.clone()))
+            });
+            let moved: (Vec<_>, Vec<_>) = moved.unzip();
+            (*items, fields) = moved;
+        }
         for ((item, (_, from)), to) in items.iter_mut().zip(&mut fields).zip(to.types()) {
             if matches!(*from, DataType::Unknown | DataType::Row(_)) {
                 let field = Typed::new(item.clone(), from.clone(), 0);

@@ -11,6 +11,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use shardforge_planner::catalog::objects::TypeShape;
 use shardforge_planner::catalog::snapshot::{Catalog, UserType};
+use shardforge_planner::catalog::stored::{HasStoredSql, Resolutions, StoredSql};
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::check_nesting;
 
@@ -88,6 +89,29 @@ pub(super) async fn check_sizes(oid: u32, context: &ExecContext) -> Result<(), S
     Ok(())
 }
 
+/// Whether a definition has a literal that contains a row type. It is stored as the value of a column is.
+fn has_literals(catalog: &Catalog, database: u32, oid: u32) -> bool {
+    let has = |resolved: &Resolutions| {
+        let mut types = resolved.literals.keys().filter_map(|key| catalog.data_type(key.1, key.2));
+        types.any(|ty| contains(&ty, oid))
+    };
+    let any = |texts: Vec<&mut StoredSql>| texts.iter().any(|own| has(&own.resolved));
+    catalog.queries(database).any(|own| has(&own.query.resolved))
+        || catalog.types(database).any(|own| any((*own.descriptor).clone().stored_mut()))
+        || catalog.routines(database).any(|own| {
+            let defaults = own.parameters.iter().flat_map(|own| &own.default);
+            defaults.map(|own| &own.resolved).chain(&own.resolved).any(|own| has(own))
+        })
+        || catalog.tables(database).any(|own| {
+            any((**own).clone().stored_mut())
+                || catalog
+                    .security
+                    .protections
+                    .get(&(database, own.oid, None))
+                    .is_some_and(|own| any(own.clone().stored_mut()))
+        })
+}
+
 /// Prepares the objects that store the rows of a table for its new columns. Returns the descriptor to store.
 pub(super) async fn change_table<'t>(
     old: &TableDescriptor,
@@ -98,7 +122,11 @@ pub(super) async fn change_table<'t>(
     new.columns
         .iter()
         .try_for_each(|own| check_acyclic((&new.name, new.oid), &own.ty, &catalog))?;
-    if !catalog.is_stored_type(old.oid) || old.columns == new.columns {
+    let drops = || old.columns.iter().any(|own| new.column_by_id(own.id).is_none());
+    if old.columns == new.columns
+        || !(catalog.is_stored_type(old.oid)
+            || drops() && has_literals(&catalog, context.facts.database.oid, old.oid))
+    {
         return Ok(Cow::Borrowed(new));
     }
     let mut new = new.clone();

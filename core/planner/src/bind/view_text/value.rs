@@ -177,7 +177,15 @@ impl QueryPrinter<'_, '_> {
                 format!("ROW({})", listed(items, &mut |own| self.value(own, indent))?)
             }
             ExprKind::Field { operand, field } => {
-                format!("({}).{}", self.value(operand, indent)?, quote_ident(&field.text))
+                let row = self.binder.value(operand)?;
+                let DataType::Row(ty) = &row.ty else { return Err(unprintable()) };
+                let at = self.binder.field_position(ty, &field.text);
+                let name = at.and_then(|at| ty.fields.get(at)).map_or(&field.text, |own| &own.0);
+                format!(
+                    "({}).{}",
+                    self.bound(&row.expr, Some(&**operand), indent)?,
+                    quote_ident(name)
+                )
             }
             ExprKind::Function(call) if call.bare => call.name.name().text.to_uppercase(),
             ExprKind::Function(call) => self.call(call, indent)?,

@@ -3,7 +3,8 @@ set -euo pipefail
 
 here=$(dirname "${BASH_SOURCE[0]}")
 sql() { PGOPTIONS='-c search_path=ef' psql -X -q -At -v ON_ERROR_STOP=1 "$@"; }
-dump() { pg_dump "$1" | grep -Ev '^\\(un)?restrict'; }
+# COPY writes a regclass as its number, so a query compares the rows of that table.
+dump() { pg_dump --exclude-table-data ef.links "$1" | grep -Ev '^\\(un)?restrict'; }
 use() {
     sql -d "$1" <<'END'
 select shardforge_check_table(oid) from pg_class where relnamespace = 'ef'::regnamespace and relkind in ('r', 'm') order by relname;
@@ -14,7 +15,7 @@ insert into spread values ('glad', '(1,a)', 5) returning tableoid::regclass;
 insert into links (target, object) values ('stays', 0) returning *;
 delete from people where id = 6;
 update parent set a = 2 returning *;
-select count(person), total(id), 1 ### 2, max(room::int), newest() from stays where to_tsvector('words', note) @@ 'haus';
+select count(person), total(id), 1 ### 2, max(room::int), newest() from stays where to_tsvector('words', note) @@ 'katz';
 select * from totals, listing, links where target = 'people'::regclass;
 set client_min_messages = warning;
 drop schema ef cascade;

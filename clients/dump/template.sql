@@ -1,7 +1,7 @@
 -- Rows for the schema of every_feature.slt, and further objects that contain OIDs.
 insert into people (name, worth, tags) select 'P' || n, n, '{a}' from generate_series(1, 30) n;
 insert into stays (person, during, size, room, note)
-    select n + 4, int4range(n, n + 1), span(1, n), (n, 'r')::pair, 'Häuser ' || n from generate_series(1, 30) n;
+    select n + 4, int4range(n, n + 1), span(1, n), (n, 'r')::pair, 'Katzen ' || n from generate_series(1, 30) n;
 insert into events values ('1999-01-01');
 insert into child values (1, '101');
 insert into pairs values (1, 'a');

@@ -152,6 +152,8 @@ scripts! {
     stored_types: "stored_types.slt",
     rows_in_definitions: "rows_in_definitions.slt",
     defined_operators: "defined_operators.slt",
+    nested_domains: "nested_domains.slt",
+    printed_bodies: "printed_bodies.slt",
     each_clause_of_create_alter_and_copy: "synopses.slt",
     compound: "compound.slt",
     equal_text_queries: "equal_text_queries.slt",

@@ -3,8 +3,7 @@ set -euo pipefail
 
 here=$(dirname "${BASH_SOURCE[0]}")
 sql() { PGOPTIONS='-c search_path=ef' psql -X -q -At -v ON_ERROR_STOP=1 "$@"; }
-# COPY writes a regclass as its number, so a query compares the rows of that table.
-dump() { pg_dump --exclude-table-data ef.links "$1" | grep -Ev '^\\(un)?restrict'; }
+dump() { pg_dump "$1" | grep -Ev '^\\(un)?restrict'; }
 use() {
     sql -d "$1" <<'END'
 select shardforge_check_table(oid) from pg_class where relnamespace = 'ef'::regnamespace and relkind in ('r', 'm') order by relname;

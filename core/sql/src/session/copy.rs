@@ -161,11 +161,9 @@ impl Session {
                 "COPY query must have a RETURNING clause",
             ));
         };
-        let text = (Rc::clone(&context.facts.zone), context.facts.style);
         let out = CopyOut::new(
             Rc::clone(fields),
             read::options_for(copy, &Vec::from_iter(fields.iter().map(|own| &*own.name)))?,
-            text,
         );
         let width = u16::try_from(fields.len()).unwrap_or(u16::MAX);
         if self.is_of_call {
@@ -185,7 +183,7 @@ impl Session {
             count += rows.len() as u64;
             let mut lines = Vec::with_capacity(rows.len());
             for row in &rows {
-                lines.push(headed(out.row(row)?));
+                lines.push(headed(out.row(row, context)?));
                 if work::is_slice_spent() {
                     self.replies.copy_data(std::mem::take(&mut lines));
                     self.replies.flow().await;

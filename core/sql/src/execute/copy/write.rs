@@ -6,33 +6,25 @@ use bytes::Bytes;
 
 use super::binary;
 use super::format::put_field;
+use crate::context::ExecContext;
 use crate::context::wire::check_row_length;
 use shardforge_base::error::SqlError;
 use shardforge_base::work;
 use shardforge_parser::ast::{CopyForce, CopyFormat, CopyOptions};
 use shardforge_planner::plan::Field;
-use shardforge_value::codec::style::TextStyle;
 use shardforge_value::codec::text::RenderOptions;
 use shardforge_value::datum::Datum;
-use shardforge_value::types::datetime::Zone;
 
 /// Converts rows to lines of text.
 #[derive(Debug)]
 pub(crate) struct CopyOut {
     fields: Rc<[Field]>,
     options: CopyOptions,
-    zone: Rc<Zone>,
-    style: TextStyle,
 }
 
 impl CopyOut {
-    pub(crate) fn new(
-        fields: Rc<[Field]>,
-        options: CopyOptions,
-        text: (Rc<Zone>, TextStyle),
-    ) -> Self {
-        let (zone, style) = text;
-        Self { fields, options, zone, style }
+    pub(crate) fn new(fields: Rc<[Field]>, options: CopyOptions) -> Self {
+        Self { fields, options }
     }
 
     /// Whether the format is binary.
@@ -61,18 +53,19 @@ impl CopyOut {
     /// # Errors
     ///
     /// 54000 if it is too long.
-    pub(crate) fn row(&self, row: &[Datum]) -> Result<Bytes, SqlError> {
+    pub(crate) fn row(&self, row: &[Datum], context: &ExecContext) -> Result<Bytes, SqlError> {
         check_row_length(row.iter().map(Datum::size_bytes).sum())?;
-        let encoded = self.encoded(row);
+        let encoded = self.encoded(row, context);
         work::charge_bytes(encoded.len());
         Ok(encoded)
     }
 
-    fn encoded(&self, row: &[Datum]) -> Bytes {
+    fn encoded(&self, row: &[Datum], context: &ExecContext) -> Bytes {
         if self.is_binary() {
             return binary::row(&self.fields, row);
         }
-        let options = RenderOptions { zone: &self.zone, style: self.style, names: None };
+        let facts = &context.facts;
+        let options = RenderOptions { zone: &facts.zone, style: facts.style, names: Some(context) };
         let texts: Vec<_> = self
             .fields
             .iter()

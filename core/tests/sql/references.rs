@@ -160,3 +160,14 @@ fn a_new_foreign_key_holds_for_statements_that_were_planned_before() {
     assert!(world.query(&two, "execute added (7)").contains("ERROR 23503"));
     assert_eq!(world.query(&two, "execute added (2)"), "INSERT 0 1\n");
 }
+
+#[test]
+fn a_column_with_the_rows_of_a_table_needs_the_privilege_to_refer_to_it() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(&client, "create table t (a int); create role r; create schema authorization r");
+    let create = "set role r; create table r.u (a t)";
+    assert!(world.query(&client, create).contains("42501"));
+    world.query(&client, "grant references on t to r");
+    assert!(world.query(&client, create).contains("CREATE TABLE"));
+}

@@ -7,7 +7,9 @@ use std::borrow::Cow;
 use super::lock;
 use crate::context::execution::ExecContext;
 use crate::store::rows;
+use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use shardforge_planner::catalog::objects::TypeShape;
 use shardforge_planner::catalog::snapshot::{Catalog, UserType};
@@ -50,6 +52,8 @@ pub(super) async fn hold(oid: u32, context: &ExecContext) -> Result<(), SqlError
     };
     table.check_stored()?;
     context.check_session(&before, oid)?;
+    // Like a foreign key, the new column can prevent changes of the table.
+    context.authorize(&before, Operation::Whole(privilege::REFERENCES), oid)?;
     check_nesting(&DataType::Row(table.row_type()))?;
     super::hold::relation(context, oid).await?;
     context.named_objects.borrow_mut().push(oid);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::binary;
 use super::format::put_field;
-use crate::context::ExecContext;
+use crate::context::execution::ExecContext;
 use crate::context::wire::check_row_length;
 use shardforge_base::error::SqlError;
 use shardforge_base::work;

@@ -98,6 +98,7 @@ fn rewritten(
         texts.take(whole.clone())?;
         texts.0[whole.start][1] = format!("({new})");
     }
+    cursor.seek(scan.places.len());
     Some(texts.0.as_flattened().concat() + text.get(copied..)?)
 }
 

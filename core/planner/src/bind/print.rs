@@ -357,7 +357,14 @@ impl Printer<'_> {
         self.new_line("ELSE ");
         match otherwise {
             Some(otherwise) => self.put(otherwise)?,
-            None => self.out.push_str("NULL"),
+            None => match branches.first().map(|own| &own.1) {
+                Some(Expr::Const(_, ty) | Expr::Call { ty, .. })
+                    if ty.typmod() == -1 && !ty.is_pseudo() =>
+                {
+                    self.put(&Expr::Const(Datum::Null, ty.clone()))?
+                }
+                _ => self.out.push_str("NULL"),
+            },
         }
         self.indent -= 4;
         self.new_line("END");

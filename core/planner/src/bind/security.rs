@@ -261,7 +261,10 @@ impl Binder<'_> {
         number: usize,
         table: &ViewTable,
     ) -> Result<Option<LogicalPlan>, SqlError> {
-        if self.views.within.as_ref().is_some_and(|view| !view.schema.is_empty()) || number != 0 {
+        if self.views.within.as_ref().is_some_and(|view| !view.schema.is_empty())
+            || number != 0
+            || self.views.is_shallow
+        {
             return Ok(None);
         }
         let is_statement = std::mem::take(&mut self.is_statement);

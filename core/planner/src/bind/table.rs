@@ -95,7 +95,7 @@ impl Binder<'_> {
         }
         let mut filter = self.protect_scan(&relation, lock.is_some())?;
         let alias = match &relation {
-            Relation::Table(table) => scope.alias_of(&table.name),
+            Relation::Table(table) if !self.views.is_shallow => scope.alias_of(&table.name),
             _ => None, // EXPLAIN shows no name of it
         };
         let source = match relation {

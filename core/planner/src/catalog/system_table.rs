@@ -193,6 +193,7 @@ pub trait Described: Clone + Serialize + DeserializeOwned {
         descriptor.properties(&mut all);
         all.feature("types", true);
         all.feature("newest types", true);
+        all.feature("nested array type", true);
         all.finish().map(|()| descriptor)
     }
 

@@ -14,7 +14,7 @@ use super::objects::CommentDescriptor;
 use super::security::Protection;
 use super::snapshot::{Catalog, Relation};
 use super::system_table::{Described, SystemTable};
-use fields::Renumber;
+use fields::HasOids;
 use shardforge_base::error::SqlError;
 use shardforge_base::key::Key;
 use shardforge_base::work;
@@ -51,7 +51,7 @@ pub trait TemplateObject {
     fn copy(&self, map: &mut Renumbering<'_>) -> (SystemTable, Key, Bytes);
 }
 
-impl<D: Described + Renumber> TemplateObject for D {
+impl<D: Described + HasOids> TemplateObject for D {
     fn define(&self, map: &mut Renumbering<'_>) {
         self.clone().renumber(map);
     }

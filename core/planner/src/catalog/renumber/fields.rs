@@ -39,14 +39,14 @@ use shardforge_value::types::DataType;
 use shardforge_value::types::enums::{EnumLabel, EnumType};
 
 /// A descriptor or a part of one.
-pub(super) trait Renumber {
+pub(super) trait HasOids {
     fn renumber(&mut self, map: &mut Renumbering<'_>);
 }
 
 /// Passes each field of a struct to a method of [`Renumbering`]. The fields after `keep` contain no number of an object.
 macro_rules! fields {
     ($($ty:ident: $($method:ident($($field:ident),+))*, keep($($kept:ident),*);)+) => {$(
-        impl Renumber for $ty {
+        impl HasOids for $ty {
             fn renumber(&mut self, _map: &mut Renumbering<'_>) {
                 let Self { $($($field,)+)* $($kept: _,)* } = self;
                 $($(_map.$method($field);)+)*
@@ -142,7 +142,7 @@ impl Renumbering<'_> {
     }
 
     /// For parts of the object, and for references to other objects of the database. Each `u32` is such a reference.
-    fn follow(&mut self, part: &mut impl Renumber) {
+    fn follow(&mut self, part: &mut impl HasOids) {
         part.renumber(self);
     }
 
@@ -226,7 +226,7 @@ impl Renumbering<'_> {
 }
 
 /// A reference. One to a built-in or dropped object stays.
-impl Renumber for u32 {
+impl HasOids for u32 {
     fn renumber(&mut self, map: &mut Renumbering<'_>) {
         work::charge(1);
         if let Some(new) = map.number(*self) {
@@ -241,7 +241,7 @@ impl Renumber for u32 {
 }
 
 /// A descriptor stores only the number of a type. So the parts of the type stay.
-impl Renumber for DataType {
+impl HasOids for DataType {
     fn renumber(&mut self, map: &mut Renumbering<'_>) {
         let numbers = match self {
             Self::Array(element) => return map.follow(element),
@@ -265,7 +265,7 @@ impl Renumber for DataType {
     }
 }
 
-impl Renumber for CommentDescriptor {
+impl HasOids for CommentDescriptor {
     fn renumber(&mut self, map: &mut Renumbering<'_>) {
         let Self { class, object, part, text: _ } = self;
         match (*class, *object) {
@@ -276,7 +276,7 @@ impl Renumber for CommentDescriptor {
     }
 }
 
-impl Renumber for TypeShape {
+impl HasOids for TypeShape {
     fn renumber(&mut self, map: &mut Renumbering<'_>) {
         match self {
             Self::Enum => {}
@@ -287,7 +287,7 @@ impl Renumber for TypeShape {
     }
 }
 
-impl Renumber for RoutineForm {
+impl HasOids for RoutineForm {
     fn renumber(&mut self, map: &mut Renumbering<'_>) {
         match self {
             Self::Code | Self::Constructor => {}
@@ -310,7 +310,7 @@ impl Renumber for RoutineForm {
 /// For the types that occur beside references in pairs and maps.
 macro_rules! without_numbers {
     ($($ty:ty),+) => {$(
-        impl Renumber for $ty {
+        impl HasOids for $ty {
             fn renumber(&mut self, _: &mut Renumbering<'_>) {}
         }
     )+};
@@ -318,32 +318,32 @@ macro_rules! without_numbers {
 
 without_numbers!(bool, char, u8, u16, i16, usize, String);
 
-impl<T: Renumber> Renumber for Box<T> {
+impl<T: HasOids> HasOids for Box<T> {
     fn renumber(&mut self, map: &mut Renumbering<'_>) {
         map.follow(&mut **self);
     }
 }
 
-impl<T: Renumber> Renumber for Option<T> {
+impl<T: HasOids> HasOids for Option<T> {
     fn renumber(&mut self, map: &mut Renumbering<'_>) {
         self.iter_mut().for_each(|own| map.follow(own));
     }
 }
 
-impl<T: Renumber> Renumber for Vec<T> {
+impl<T: HasOids> HasOids for Vec<T> {
     fn renumber(&mut self, map: &mut Renumbering<'_>) {
         self.iter_mut().for_each(|own| map.follow(own));
     }
 }
 
-impl<A: Renumber, B: Renumber> Renumber for (A, B) {
+impl<A: HasOids, B: HasOids> HasOids for (A, B) {
     fn renumber(&mut self, map: &mut Renumbering<'_>) {
         map.follow(&mut self.0);
         map.follow(&mut self.1);
     }
 }
 
-impl Renumber for BTreeSet<u32> {
+impl HasOids for BTreeSet<u32> {
     fn renumber(&mut self, map: &mut Renumbering<'_>) {
         for mut oid in take(self) {
             map.follow(&mut oid);
@@ -352,7 +352,7 @@ impl Renumber for BTreeSet<u32> {
     }
 }
 
-impl<K: Renumber + Ord, V: Renumber> Renumber for BTreeMap<K, V> {
+impl<K: HasOids + Ord, V: HasOids> HasOids for BTreeMap<K, V> {
     fn renumber(&mut self, map: &mut Renumbering<'_>) {
         for mut entry in take(self) {
             map.follow(&mut entry);

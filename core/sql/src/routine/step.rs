@@ -366,6 +366,7 @@ impl CallFrame {
         }
         if target.field.is_none()
             && self.slots[target.variable].ty.element().is_some() != (0 < slice)
+            && (0 < slice || !matches!(array.element, DataType::Array(_)))
         {
             let message = match slice {
                 0 => "FOREACH loop variable must not be of an array type",
@@ -380,7 +381,10 @@ impl CallFrame {
         for len in shape.into_iter().rev().take(slice) {
             parts = parts
                 .chunks(len.max(1))
-                .map(|own| stacked(&ty, own.to_vec()))
+                .map(|own| match ty == array.element {
+                    true => Ok(Datum::array(ty.clone(), own.to_vec())),
+                    false => stacked(&ty, own.to_vec()),
+                })
                 .collect::<Result<_, _>>()?;
             ty = DataType::array_of(array.element.clone());
         }

@@ -95,9 +95,6 @@ pub(super) fn bound(
     let mut open = Vec::from_iter(&mut plans);
     while let Some(node) = open.pop() {
         node.exprs_mut().into_iter().for_each(make_comparable);
-        if let LogicalPlan::Scan { alias, .. } = node {
-            *alias = None;
-        }
         open.extend(node.inputs_mut());
     }
     Ok((plans, own.fields))

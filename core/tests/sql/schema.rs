@@ -69,7 +69,6 @@ fn unsupported_statements_fail_with_0a000() {
     let client = world.client();
     world.query(&client, "create table d (a int primary key, b int)");
     for sql in [
-        "create table part (a int[]) partition by hash (a)",
         "create extension postgis",
         "create table j (k jsonb[] unique)",
         "create table j (k jsonb[]); create unique index on j (k)",

@@ -99,6 +99,9 @@ fn skip_locked_warns_only_of_named_tables() {
     let mut world = World::new();
     let (holder, other) = (filled(&mut world), world.client());
     world.query(&holder, "begin; lock t in share mode");
-    assert!(world.query(&other, "vacuum (skip_locked) t").contains("lock not available"));
+    let mut answer = world.query(&other, "vacuum (skip_locked) t");
+    world.advance(SECOND);
+    answer += &render(&other.take());
+    assert!(answer.contains("lock not available"), "{answer}");
     assert_eq!(world.query(&other, "analyze (skip_locked)"), "ANALYZE\n");
 }

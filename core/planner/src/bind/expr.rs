@@ -323,7 +323,9 @@ impl Binder<'_> {
         if let Some(cast) = self.cast_for(&from, &to, CastContext::Explicit) {
             return self.defined_cast(cast, value, &to, CastContext::Explicit);
         }
-        if !shardforge_value::types::can_cast(&from, &to, CastContext::Explicit) {
+        if !shardforge_value::types::can_cast(&from, &to, CastContext::Explicit)
+            && !self.is_former_row(&value, &to)
+        {
             return Err(cannot_cast(&from, &to, position));
         }
         self.converted(Typed { position: at, ..value }, &to, CastContext::Explicit)

@@ -529,7 +529,10 @@ fn compared(operand: &Expr) -> &Expr {
             to: DataType::Timestamp | DataType::Timestamptz,
             explicit: false,
             ..
-        } => expr,
+        }
+        | Expr::Cast { expr, from: DataType::Name, to: DataType::Text, explicit: false, .. } => {
+            expr
+        }
         _ => operand,
     }
 }

@@ -385,6 +385,15 @@ impl<'a> Binder<'a> {
         (former.len() == count).then(|| places.collect())
     }
 
+    /// Whether a stored `ROW(…)` has the columns that a table had when the text was checked.
+    pub(super) fn is_former_row(&mut self, value: &Typed, to: &DataType) -> bool {
+        let (Expr::Row { ty, items, is_whole: false }, DataType::Row(to)) = (&value.expr, to)
+        else {
+            return false;
+        };
+        self.resolver.is_stored() && ty.oid == 0 && self.former_places(to, items.len()).is_some()
+    }
+
     /// Gives the strings in `ROW(…)` the types of the fields of `to`. The cast of the row would read them at each use.
     fn convert_fields(
         &mut self,

@@ -179,7 +179,7 @@ impl Binder<'_> {
         checked: Rights,
     ) -> Result<Conditions, SqlError> {
         let Some(CatalogScope { catalog, database, .. }) =
-            self.names.scope().filter(|_| self.is_statement)
+            self.names.scope().filter(|_| self.is_statement && !self.views.is_shallow)
         else {
             return Ok(Vec::new());
         };

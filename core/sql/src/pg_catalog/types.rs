@@ -115,8 +115,8 @@ fn line(source: &Source<'_>, ty: &DataType, schema: &str, owner: u32) -> Line {
     } else {
         ty.element().or(ty.geometric_part()).map_or(0, |element| element.oid())
     };
-    let array =
-        Some(DataType::array_of(ty.clone()).oid()).filter(|_| kind != "c" || !ty.is_pseudo());
+    let array = Some(DataType::array_of(ty.clone()))
+        .filter(|own| !own.is_nested() && (kind != "c" || !ty.is_pseudo()));
     source
         .line()
         .oid("oid", ty.oid())
@@ -132,7 +132,7 @@ fn line(source: &Source<'_>, ty: &DataType, schema: &str, owner: u32) -> Line {
         .text("typdelim", &ty.delimiter().to_string())
         .oid("typrelid", if kind == "c" { ty.oid() } else { 0 })
         .oid("typelem", element)
-        .oid("typarray", array.unwrap_or(0))
+        .oid("typarray", array.map_or(0, |own| own.oid()))
         .oid("typinput", input)
         .oid("typoutput", output)
         .oid("typreceive", receive)

@@ -416,6 +416,7 @@ fn a_cascade_does_not_remove_the_other_fields_of_a_column() {
         world,
         "CREATE TYPE e AS ENUM (); CREATE TYPE c AS (a e, b int); CREATE TABLE u (k int, v c[])",
     );
-    assert!(holder.ask(world, "DROP TYPE e CASCADE").contains("0A000"));
-    holder.run(world, "DROP TYPE e, c CASCADE");
+    holder.run(world, "INSERT INTO u VALUES (1, ARRAY[(NULL, 7)::c]); DROP TYPE e CASCADE");
+    assert!(holder.ask(world, "SELECT v FROM u").contains("{(7)}"));
+    holder.run(world, "DROP TYPE c CASCADE");
 }

@@ -204,3 +204,28 @@ fn all_that_the_docs_list_as_unsupported_is_refused() {
         assert!(replies.contains("ERROR 0A000"), "{sql}: {replies}");
     }
 }
+
+#[test]
+fn comments_end_with_their_database() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(&client, "create table kept (a int); comment on table kept is 'kept'");
+    world.query(&client, "create database d");
+    let other = world.silent_client();
+    let (user, database) = ("postgres".to_owned(), "d".to_owned());
+    other.send(shardforge_core::sql::protocol::ClientRequest::Startup {
+        user,
+        database,
+        parameters: Default::default(),
+    });
+    world.run();
+    other.take();
+    let sql = "create schema s; create type e as enum (); create table t (a int); comment on schema s is 's'; \
+        comment on type e is 'e'; comment on column t.a is 'a'; select lo_create(7); comment on large object 7 is 'l'";
+    assert!(world.query(&other, sql).ends_with("COMMENT\n"));
+    other.disconnect();
+    world.run();
+    assert_eq!(world.query(&client, "drop database d"), "DROP DATABASE\n");
+    let all = "select description from pg_description where objoid > 16383";
+    assert_eq!(world.query(&client, all), "kept\nSELECT 1\n");
+}

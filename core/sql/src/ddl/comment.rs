@@ -9,6 +9,7 @@ use shardforge_parser::ast::{Comment, CommentTarget, Name, ObjectKind, ObjectNam
 use shardforge_planner::catalog::descriptor::CheckDescriptor;
 use shardforge_planner::catalog::objects::CommentDescriptor;
 use shardforge_planner::catalog::objects::TypeShape;
+use shardforge_planner::catalog::renumber::Renumbering;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::catalog::system_table::Described;
 
@@ -245,6 +246,36 @@ pub(super) async fn remove_on(
             context.facts.wait,
         )
         .await?;
+    }
+    Ok(())
+}
+
+/// Removes the comments on a database and on all its objects.
+pub(super) async fn remove_in(
+    context: &ExecContext,
+    catalog: &Catalog,
+    database: u32,
+) -> Result<(), SqlError> {
+    let mut objects = Renumbering::new(catalog, (database, database));
+    for table in Renumbering::tables() {
+        for object in objects.objects(table) {
+            context.tick(super::lock::LOOKUP_ROWS).await;
+            object.define(&mut objects);
+        }
+    }
+    for comment in catalog.comments() {
+        context.tick(1).await;
+        let oid =
+            if comment.object == CommentDescriptor::PUBLIC { comment.part } else { comment.object };
+        if oid == database || objects.number(oid).is_some() {
+            rows::remove(
+                &context.open.txn,
+                CommentDescriptor::TABLE,
+                comment.key(),
+                context.facts.wait,
+            )
+            .await?;
+        }
     }
     Ok(())
 }

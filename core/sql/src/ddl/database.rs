@@ -230,6 +230,7 @@ pub(super) async fn drop(
     check_no_prepared(context, &locked.value.name).await?;
     Box::pin(sweep(locked.value.oid, Sweep::DropDatabase, context)).await?;
     let catalog = context.open.catalog().await?;
+    Box::pin(super::comment::remove_in(context, &catalog, locked.value.oid)).await?;
     // Indexes and inline partitions are removed with their table.
     let tables = catalog.tables(locked.value.oid).filter(|own| !own.is_inline()).map(|own| own.oid);
     for table in lock::fenced_tables(context, &Vec::from_iter(tables)).await? {

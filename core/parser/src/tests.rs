@@ -414,7 +414,12 @@ fn every_unreserved_keyword_is_each_kind_of_name() {
         // The last ones are keywords only in sqlparser.
         for word in words.iter().chain(&["top", "minus", "xor", "qualify", "struct"]) {
             let text = line.replace("zzz", word);
-            assert_eq!(tree(&text), expected.replace("zzz", word), "{text}");
+            // In RETURNING, `old` and `new` may also name a version of the row.
+            let version = format!(
+                "ReturnedVersion {{ name: Name {{ text: {word:?},  }}, is_new: {}, is_given: false }}",
+                *word == "new"
+            );
+            assert_eq!(tree(&text).replace(&version, ""), expected.replace("zzz", word), "{text}");
         }
     }
     for word in SqlKeyword::ALL.iter().map(|word| word.text) {

@@ -41,8 +41,8 @@ fn a_statement_reads_as_of_its_command() {
 
 /// The script has plans, which the limits of `World::analytic` change.
 #[test]
-fn built_in_objects_have_privileges_and_can_be_hidden() {
-    run_in(World::new(), include_str!("../slt/built_in_objects.slt"));
+fn verbose_plan() {
+    run_in(World::new(), include_str!("../slt/verbose_plan.slt"));
 }
 
 #[test]
@@ -84,6 +84,7 @@ scripts! {
     basic: "basic.slt",
     system_relations_and_parameters_are_those_of_postgresql: "system_catalog.slt",
     catalogs_describe_every_kind_of_object: "every_feature.slt",
+    built_in_objects_have_privileges_and_can_be_hidden: "built_in_objects.slt",
     keys_of_system_views_lose_no_rows: "catalog_keys.slt",
     rare_statements_of_frameworks: "frameworks.slt",
     the_standard_views_list_what_a_view_uses: "view_usage.slt",

@@ -20,7 +20,7 @@
 //!
 //! // PostgreSQL refuses the first text too. It accepts the second one.
 //! assert_eq!(parse("SELECT 1 < 2 < 3").unwrap_err().state.as_str(), "42601");
-//! assert_eq!(parse("REINDEX SYSTEM postgres").unwrap_err().state.as_str(), "0A000");
+//! assert_eq!(parse("CREATE PUBLICATION everything").unwrap_err().state.as_str(), "0A000");
 //! ```
 //!
 //! The UPDATE takes these steps:

@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use shardforge_base::error::SqlError;
 use shardforge_kv::replica::sequencer::Notification;
+use shardforge_value::codec::encoding::Encoding;
 
 /// Returns the tag of CommandComplete for a command that counts rows, such as `UPDATE 3`.
 pub(crate) fn counted_tag(command: &str, rows: u64) -> String {
@@ -102,15 +103,43 @@ pub enum ClientRequest {
         /// From `BackendKeyData`.
         secret: u32,
     },
-    /// A Query or Parse whose text is not UTF-8. It fails with 22021, and the session continues.
-    InvalidText {
-        /// Whether it was a Parse.
-        is_batched: bool,
+    /// A Query or Parse whose text is not UTF-8. The session decodes it with `client_encoding`.
+    EncodedText {
+        /// The message, with an empty text.
+        request: Box<ClientRequest>,
+        /// The text.
+        sql: Bytes,
     },
     /// The client has violated the protocol. The session replies with 08P01 and ends.
     ProtocolViolation(String),
     /// The client ends the session.
     Terminate,
+}
+
+impl ClientRequest {
+    /// Returns the text of a Query or Parse.
+    fn text(&mut self) -> Option<&mut String> {
+        match self {
+            Self::Query(sql) | Self::Parse { sql, .. } => Some(sql),
+            _ => None, // has no statement
+        }
+    }
+
+    /// Converts the text of a Query or Parse from an encoding to UTF-8. If that fails, the message is an [`Self::EncodedText`].
+    #[cold]
+    pub(crate) fn decode_text(&mut self, encoding: Encoding) {
+        // The bytes of another encoding can be valid UTF-8 by chance.
+        if let Some(sql) = self.text().filter(|sql| !sql.is_ascii()).map(std::mem::take) {
+            let request = Box::new(std::mem::replace(self, Self::Sync));
+            *self = Self::EncodedText { request, sql: sql.into() };
+        }
+        if let Self::EncodedText { request, sql } = self
+            && let (Some(text), Ok(decoded)) = (request.text(), encoding.decode(sql))
+        {
+            *text = decoded;
+            *self = std::mem::replace(&mut **request, Self::Sync);
+        }
+    }
 }
 
 /// The description of a result column.

@@ -219,8 +219,10 @@ fn answers_of_a_batch_wait_for_its_end_or_a_flush() {
 fn an_invalid_text_fails_only_its_statement_or_batch() {
     let mut world = World::new();
     let client = world.client();
-    for is_batched in [false, true, true] {
-        client.send(ClientRequest::InvalidText { is_batched });
+    let (name, sql, parameter_types) = Default::default();
+    let parse = ClientRequest::Parse { name, sql, parameter_types };
+    for request in [ClientRequest::Query(String::new()), parse.clone(), parse] {
+        client.send(ClientRequest::EncodedText { request: request.into(), sql: vec![0xff].into() });
     }
     client.send(ClientRequest::Sync);
     world.run();

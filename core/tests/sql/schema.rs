@@ -74,7 +74,7 @@ fn unsupported_statements_fail_with_0a000() {
         "create table j (k jsonb[]); create unique index on j (k)",
         "create server elsewhere foreign data wrapper files",
         "create rule r as on insert to t do nothing",
-        "set client_encoding = 'latin1'",
+        "set client_encoding = 'johab'",
         "create table e (a int) with (shard_key = b)",
     ] {
         let output = world.query(&client, sql);

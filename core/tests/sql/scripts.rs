@@ -222,4 +222,5 @@ scripts! {
     expanded_rows: "expanded_rows.slt",
     adopted_keys: "adopted_keys.slt",
     included_columns: "included_columns.slt",
+    encodings: "encodings.slt",
 }

@@ -14,6 +14,7 @@ use shardforge_core::base::id::SessionId;
 use shardforge_core::base::map::FixedMap;
 use shardforge_core::node::input::Input;
 use shardforge_core::sql::protocol::ClientReply;
+use shardforge_core::value::codec::encoding::Encoding;
 use shardforge_proto::pgwire;
 
 use super::connection::{Connection, Login};
@@ -31,6 +32,8 @@ struct Session {
     /// Bytes of replies since the last `ClientDrained`, counted as the core counts them.
     unreported_bytes: usize,
     dirty: bool,
+    /// The last reported `client_encoding`.
+    encoding: Encoding,
 }
 
 /// The open sessions of a node.
@@ -61,7 +64,13 @@ impl Sessions {
     pub fn insert(&mut self, id: SessionId, connection: Rc<Connection>) {
         self.open.insert(
             id,
-            Session { connection, streaming: false, unreported_bytes: 0, dirty: false },
+            Session {
+                connection,
+                streaming: false,
+                unreported_bytes: 0,
+                dirty: false,
+                encoding: Encoding::UTF8,
+            },
         );
         self.metrics.sessions.set(self.open.len() as i64);
     }
@@ -112,7 +121,10 @@ impl Sessions {
                 | ClientReply::CopyInResponse(..)
                 | ClientReply::CopyDone => {}
             }
-            session.connection.append(|out: &mut BytesMut| pgwire::encode(reply, out));
+            let encoding = &mut session.encoding;
+            session
+                .connection
+                .append(|out: &mut BytesMut| pgwire::encode_for(reply, encoding, out));
         }
         if !session.dirty {
             session.dirty = true;

@@ -207,15 +207,7 @@ fn decode_message(
             ClientRequest::CopyData(message)
         }
         _ => {
-            let request = match plain_message(kind, Reader::new(&buffer[5..len])) {
-                Err(error)
-                    if error.state == sqlstate::CHARACTER_NOT_IN_REPERTOIRE
-                        && matches!(kind, b'Q' | b'P') =>
-                {
-                    ClientRequest::InvalidText { is_batched: kind == b'P' }
-                }
-                other => other?,
-            };
+            let request = plain_message(kind, Reader::new(&buffer[5..len]))?;
             buffer.advance(len);
             request
         }
@@ -225,7 +217,7 @@ fn decode_message(
 
 fn plain_message(kind: u8, mut body: Reader<'_>) -> Result<ClientRequest, ProtocolError> {
     let request = match kind {
-        b'Q' => ClientRequest::Query(text(&mut body)?),
+        b'Q' => with_statement(string(&mut body)?, ClientRequest::Query),
         b'P' => parse(&mut body)?,
         b'E' => {
             let portal = text(&mut body)?;
@@ -255,13 +247,25 @@ fn plain_message(kind: u8, mut body: Reader<'_>) -> Result<ClientRequest, Protoc
 }
 
 fn parse(body: &mut Reader<'_>) -> Result<ClientRequest, ProtocolError> {
-    let (name, sql) = (text(body)?, text(body)?);
+    let (name, sql) = (text(body)?, string(body)?);
     let count = checked_count(body, 4)?;
     let mut parameter_types = Vec::with_capacity(count);
     for _ in 0..count {
         parameter_types.push(body.u32()?);
     }
-    Ok(ClientRequest::Parse { name, sql, parameter_types })
+    Ok(with_statement(sql, |sql| ClientRequest::Parse { name, sql, parameter_types }))
+}
+
+/// Returns the message with the text of a statement, which may have another encoding than UTF-8.
+#[inline]
+fn with_statement(sql: &[u8], message: impl FnOnce(String) -> ClientRequest) -> ClientRequest {
+    match std::str::from_utf8(sql) {
+        Ok(sql) => message(sql.to_owned()),
+        Err(_) => ClientRequest::EncodedText {
+            request: Box::new(message(String::new())),
+            sql: Bytes::copy_from_slice(sql),
+        },
+    }
 }
 
 fn bind(message: &Bytes) -> Result<ClientRequest, ProtocolError> {
@@ -326,13 +330,19 @@ fn checked_count(body: &mut Reader<'_>, each: usize) -> Result<usize, ProtocolEr
     Ok(count)
 }
 
-/// Reads a text that ends with a zero byte.
-fn text(body: &mut Reader<'_>) -> Result<String, ProtocolError> {
+/// Reads bytes up to a zero byte.
+#[inline]
+fn string<'a>(body: &mut Reader<'a>) -> Result<&'a [u8], ProtocolError> {
     let end =
         memchr::memchr(0, body.rest()).ok_or_else(|| violation("invalid string in message"))?;
     let bytes = body.take(end)?;
     body.u8()?;
-    match std::str::from_utf8(bytes) {
+    Ok(bytes)
+}
+
+/// Reads a text that ends with a zero byte.
+fn text(body: &mut Reader<'_>) -> Result<String, ProtocolError> {
+    match std::str::from_utf8(string(body)?) {
         Ok(text) => Ok(text.to_owned()),
         Err(_) => Err(ProtocolError {
             state: sqlstate::CHARACTER_NOT_IN_REPERTOIRE,

@@ -292,8 +292,11 @@ fn a_statement_that_is_not_utf8_is_no_violation() {
     let mut decoder = Decoder::default();
     decoder.authenticated();
     let mut buffer = BytesMut::from(&b"Q\0\0\0\x06\xff\0P\0\0\0\x09\0\xff\0\0\0"[..]);
-    for is_batched in [false, true] {
-        let expected = Frontend::Request(ClientRequest::InvalidText { is_batched });
+    let (name, sql, parameter_types) = Default::default();
+    let parse = ClientRequest::Parse { name, sql, parameter_types };
+    for request in [ClientRequest::Query(String::new()), parse].map(Box::new) {
+        let sql = Bytes::from_static(b"\xff");
+        let expected = Frontend::Request(ClientRequest::EncodedText { request, sql });
         assert_eq!(decoder.decode(&mut buffer), Ok(Some(expected)));
     }
 }

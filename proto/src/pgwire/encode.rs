@@ -11,21 +11,31 @@ use shardforge_core::base::error::{RESULT_CHANGED, SqlError};
 use shardforge_core::sql::protocol::{
     ClientReply, DataRows, FieldDescription, NoticeSeverity, TransactionStatus,
 };
+use shardforge_core::value::codec::encoding::Encoding;
 
 use super::{SCRAM_SHA_256, SCRAM_SHA_256_PLUS};
 
-/// Appends one reply.
+/// Appends one reply to a client that uses UTF-8.
 ///
 /// # Panics
 ///
 /// If a message is larger than 2 GiB. The core's limits keep replies far below that.
 pub fn encode(reply: &ClientReply, out: &mut BytesMut) {
+    encode_for(reply, &mut Encoding::default(), out);
+}
+
+/// Does the same for any client. Names and messages get the `encoding`, and a report of `client_encoding` changes it.
+/// The session has already converted the rows.
+pub fn encode_for(reply: &ClientReply, encoding: &mut Encoding, out: &mut BytesMut) {
     match reply {
         ClientReply::AuthenticationScram(_) => sasl_offer(false, out),
         ClientReply::AuthenticationOk => message(out, b'R', |out| out.put_u32(0)),
         ClientReply::ParameterStatus(name, value) => message(out, b'S', |out| {
+            if name == "client_encoding" {
+                *encoding = Encoding::named(value).unwrap_or_default();
+            }
             put_text(out, name);
-            put_text(out, value);
+            put_encoded(out, value, *encoding);
         }),
         ClientReply::BackendKeyData { process, secret } => message(out, b'K', |out| {
             out.put_u32(*process);
@@ -38,7 +48,7 @@ pub fn encode(reply: &ClientReply, out: &mut BytesMut) {
                 TransactionStatus::Failed => b'E',
             });
         }),
-        ClientReply::RowDescription(fields) => row_description(fields, out),
+        ClientReply::RowDescription(fields) => row_description(fields, *encoding, out),
         ClientReply::NoData => empty(out, b'n'),
         ClientReply::ParameterDescription(types) => message(out, b't', |out| {
             put_count(out, types.len());
@@ -55,20 +65,20 @@ pub fn encode(reply: &ClientReply, out: &mut BytesMut) {
         ClientReply::BindComplete => empty(out, b'2'),
         ClientReply::CloseComplete => empty(out, b'3'),
         ClientReply::PortalSuspended => empty(out, b's'),
-        ClientReply::Error(error) => error_fields(out, b'E', "ERROR", error),
-        ClientReply::Fatal(error) => error_fields(out, b'E', "FATAL", error),
+        ClientReply::Error(error) => error_fields(out, b'E', "ERROR", error, *encoding),
+        ClientReply::Fatal(error) => error_fields(out, b'E', "FATAL", error, *encoding),
         ClientReply::Notice(severity, notice) => {
             let severity = match severity {
                 NoticeSeverity::Notice => "NOTICE",
                 NoticeSeverity::Warning => "WARNING",
                 NoticeSeverity::Info => "INFO",
             };
-            error_fields(out, b'N', severity, notice);
+            error_fields(out, b'N', severity, notice, *encoding);
         }
         ClientReply::Notification { process, notification } => message(out, b'A', |out| {
             out.put_u32(*process);
-            put_text(out, &notification.channel);
-            put_text(out, &notification.payload);
+            put_encoded(out, &notification.channel, *encoding);
+            put_encoded(out, &notification.payload, *encoding);
         }),
         ClientReply::CopyInResponse(format, columns) => copy_response(out, b'G', *format, *columns),
         ClientReply::CopyOutResponse(format, columns) => {
@@ -131,17 +141,25 @@ fn put_text(out: &mut BytesMut, text: &str) {
     out.put_u8(0);
 }
 
+#[inline]
+fn put_encoded(out: &mut BytesMut, text: &str, encoding: Encoding) {
+    if !encoding.converts() {
+        return put_text(out, text);
+    }
+    out.extend(encoding.encode_lossy(text).into_iter().filter(|byte| *byte != 0).chain([0]));
+}
+
 fn put_count(out: &mut BytesMut, count: usize) {
     let count = u16::try_from(count).ok();
     assert!(count.is_some(), "more than 65,535 columns or parameters");
     out.put_u16(count.unwrap_or(0));
 }
 
-fn row_description(fields: &[FieldDescription], out: &mut BytesMut) {
+fn row_description(fields: &[FieldDescription], encoding: Encoding, out: &mut BytesMut) {
     message(out, b'T', |out| {
         put_count(out, fields.len());
         for field in fields {
-            put_text(out, &field.name);
+            put_encoded(out, &field.name, encoding);
             out.put_u32(field.table_oid);
             out.put_i16(field.column);
             out.put_u32(field.type_oid);
@@ -175,11 +193,17 @@ fn copy_response(out: &mut BytesMut, kind: u8, format: u8, columns: u16) {
     });
 }
 
-fn error_fields(out: &mut BytesMut, kind: u8, severity: &str, error: &SqlError) {
+fn error_fields(
+    out: &mut BytesMut,
+    kind: u8,
+    severity: &str,
+    error: &SqlError,
+    encoding: Encoding,
+) {
     message(out, kind, |out| {
         let mut field = |code: u8, text: &str| {
             out.put_u8(code);
-            put_text(out, text);
+            put_encoded(out, text, encoding);
         };
         field(b'S', severity);
         field(b'V', severity);

@@ -203,3 +203,13 @@ fn row_body(values: &[Option<Vec<u8>>]) -> Vec<u8> {
     }
     body
 }
+
+#[test]
+fn a_report_of_the_client_encoding_applies_to_later_messages() {
+    let (mut encoding, mut out) = (Encoding::UTF8, BytesMut::new());
+    let report = ClientReply::ParameterStatus("client_encoding".into(), "LATIN1".into());
+    encode_for(&report, &mut encoding, &mut BytesMut::new());
+    let other = ClientReply::ParameterStatus("a".into(), "ä€".into());
+    encode_for(&other, &mut encoding, &mut out);
+    assert_eq!(out[5..], *b"a\0\xe4?\0");
+}

@@ -11,7 +11,7 @@ mod decode;
 mod encode;
 
 pub use decode::{Decoder, Frontend, ProtocolError};
-pub use encode::{encode, negotiate_version, sasl_continue, sasl_final, sasl_offer};
+pub use encode::{encode, encode_for, negotiate_version, sasl_continue, sasl_final, sasl_offer};
 
 /// The SASL mechanism with channel binding, which needs TLS.
 pub const SCRAM_SHA_256_PLUS: &str = "SCRAM-SHA-256-PLUS";

@@ -326,6 +326,8 @@ pub struct CopyOptions {
     pub freeze: bool,
     /// `HEADER MATCH`
     pub checks_header: bool,
+    /// `ENCODING`
+    pub encoding: Option<Name>,
     /// The positions of the fields in [`Copy::forced`]. The executor sets them.
     pub forced: std::collections::BTreeSet<(CopyForce, usize)>,
 }

@@ -7,6 +7,7 @@
 use super::search_path;
 use super::setting_table::{Access, Kind, Row, Unit};
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_value::codec::encoding::Encoding;
 use shardforge_value::codec::style::{DateFormat, DateOrder, IntervalFormat, TextStyle};
 use shardforge_value::types::datetime::Zone;
 
@@ -100,102 +101,14 @@ fn canonical_text(name: &str, current: &str, value: &str) -> Result<String, SqlE
     }
 }
 
-/// Encodings that PostgreSQL converts, in addition to UTF8 and `SQL_ASCII`. Only letters and digits of a name count.
-const OTHER_ENCODINGS: &[&str] = &[
-    "abc",
-    "alt",
-    "big5",
-    "euccn",
-    "eucjis2004",
-    "eucjp",
-    "euckr",
-    "euctw",
-    "gb18030",
-    "gbk",
-    "iso88591",
-    "iso885910",
-    "iso885913",
-    "iso885914",
-    "iso885915",
-    "iso885916",
-    "iso88592",
-    "iso88593",
-    "iso88594",
-    "iso88595",
-    "iso88596",
-    "iso88597",
-    "iso88598",
-    "iso88599",
-    "johab",
-    "koi8",
-    "koi8r",
-    "koi8u",
-    "latin1",
-    "latin10",
-    "latin2",
-    "latin3",
-    "latin4",
-    "latin5",
-    "latin6",
-    "latin7",
-    "latin8",
-    "latin9",
-    "mskanji",
-    "muleinternal",
-    "shiftjis",
-    "shiftjis2004",
-    "sjis",
-    "tcvn",
-    "tcvn5712",
-    "uhc",
-    "vscii",
-    "win",
-    "win1250",
-    "win1251",
-    "win1252",
-    "win1253",
-    "win1254",
-    "win1255",
-    "win1256",
-    "win1257",
-    "win1258",
-    "win866",
-    "win874",
-    "win932",
-    "win936",
-    "win949",
-    "win950",
-    "windows1250",
-    "windows1251",
-    "windows1252",
-    "windows1253",
-    "windows1254",
-    "windows1255",
-    "windows1256",
-    "windows1257",
-    "windows1258",
-    "windows866",
-    "windows874",
-    "windows932",
-    "windows936",
-    "windows949",
-    "windows950",
-];
-
 /// Returns PostgreSQL's spelling of an encoding. Texts of clients with `SQL_ASCII` must be UTF-8, too.
 fn canonical_encoding(value: &str) -> Result<String, SqlError> {
-    let letters = value.chars().filter(char::is_ascii_alphanumeric);
-    let letters: String = letters.map(|c| c.to_ascii_lowercase()).collect();
-    match letters.as_str() {
-        // Some old clients compare the value with the one that they have sent.
-        "unicode" if value == "UNICODE" => Ok(value.to_owned()),
-        "utf8" | "unicode" => Ok("UTF8".to_owned()),
-        "sqlascii" => Ok("SQL_ASCII".to_owned()),
-        other if OTHER_ENCODINGS.contains(&other) => {
-            Err(SqlError::unsupported("a client encoding other than UTF8 and SQL_ASCII"))
-        }
-        _ => Err(invalid_value("client_encoding", value)),
+    // Some old clients compare the value with the one that they have sent.
+    if value == "UNICODE" {
+        return Ok(value.to_owned());
     }
+    let found = Encoding::named(value).ok_or_else(|| invalid_value("client_encoding", value))?;
+    Ok(found.supported()?.name().to_owned())
 }
 
 /// Changes the parts of `DateStyle` that the value names.

@@ -27,6 +27,7 @@ use shardforge_base::auth::principal::Principal;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::catalog::authorize::Authority;
 use shardforge_planner::optimize::DisabledMethods;
+use shardforge_value::codec::encoding::Encoding;
 use shardforge_value::codec::style::TextStyle;
 use shardforge_value::types::datetime::Zone;
 
@@ -45,6 +46,8 @@ struct Values {
     roles: role::SessionRoles,
     /// The values of ALTER SYSTEM. A parameter has that source while it shares one of them.
     of_system: Vec<Rc<str>>,
+    /// Whether the client is a call of the API. Its messages are always in UTF-8.
+    is_of_call: bool,
 }
 
 impl Values {
@@ -62,7 +65,9 @@ impl Values {
         let [date, interval, bytea, digits] = names.map(|name| self.of(name));
         let (xml_document, xml_hex) =
             (self.of("xmloption") == "document", self.of("xmlbinary") == "hex");
-        TextStyle { xml_document, xml_hex, ..style_of(date, interval, bytea, digits) }
+        let encoding = Encoding::named(self.of("client_encoding")).filter(|_| !self.is_of_call);
+        let encoding = encoding.unwrap_or_default();
+        TextStyle { xml_document, xml_hex, encoding, ..style_of(date, interval, bytea, digits) }
     }
 }
 
@@ -133,6 +138,7 @@ impl Settings {
             custom: BTreeMap::new(),
             server: Rc::default(),
             of_system: Vec::new(),
+            is_of_call: false,
             roles: role::SessionRoles::of(Rc::new(Principal::plain(0, user))),
         });
         let mut settings = Self::of(&values, &values);
@@ -151,6 +157,12 @@ impl Settings {
             reported: BTreeMap::new(),
             hot: Hot::of(now, &now.roles.current.name),
         }
+    }
+
+    /// Keeps all messages in UTF-8, as calls of the API need them. Call it before any parameter is set.
+    pub(crate) fn ignore_encoding(&mut self) {
+        Rc::make_mut(&mut self.now).is_of_call = true;
+        self.after_commit = Rc::clone(&self.now);
     }
 
     /// Returns `application_name`, and skips the next reports.

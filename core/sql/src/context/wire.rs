@@ -10,6 +10,7 @@ use shardforge_base::time::Wall;
 use shardforge_base::{limit, work};
 use shardforge_planner::plan::Field;
 use shardforge_value::codec::binary::{read_binary, read_text};
+use shardforge_value::codec::recoding::Recoding;
 use shardforge_value::codec::style::TextStyle;
 use shardforge_value::codec::text::{OidNames, RenderOptions, parse_text};
 use shardforge_value::datum::Datum;
@@ -101,7 +102,19 @@ impl<'a> Encoder<'a> {
             out[start..start + 4].copy_from_slice(&len.to_be_bytes());
         }
         work::charge_bytes(out.len() - row_start);
+        if self.style.encoding.converts() {
+            return self.recode(fields, row_start, out);
+        }
         Ok(())
+    }
+
+    /// Converts the columns from `start` on to the encoding of the client.
+    #[cold]
+    fn recode(&self, fields: &[Field], start: usize, out: &mut Vec<u8>) -> Result<(), SqlError> {
+        let is_binary = |at: usize| self.formats.is_some_and(|formats| formats.of(at) == 1);
+        let types = fields.iter().enumerate().map(|(at, own)| is_binary(at).then_some(&own.ty));
+        let row = out.split_off(start);
+        Recoding::To(self.style.encoding).sized(types, &row, out)
     }
 }
 
@@ -127,6 +140,12 @@ pub(crate) fn decode_parameter(
     bytes: &Bytes,
     moment: &Moment<'_>,
 ) -> Result<Datum, SqlError> {
+    let (mut bytes, mut recoded) = (&bytes[..], Vec::new());
+    if moment.style.encoding.converts() {
+        let binary = (format == 1).then_some(ty);
+        Recoding::From(moment.style.encoding).value(binary, bytes, &mut recoded)?;
+        bytes = &recoded;
+    }
     match format {
         1 => read_binary(ty, bytes),
         _ => parse_text(ty, read_text(bytes)?, moment),

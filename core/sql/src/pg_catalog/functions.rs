@@ -56,8 +56,6 @@ implementations! {
     pg_postmaster_start_time(2560) => server::start_time();
     pg_is_in_recovery(3810) => server::never();
     pg_jit_available(315) => server::never();
-    pg_encoding_to_char(1597) => server::encoding_name(_);
-    pg_char_to_encoding(1264) => server::encoding_number(_);
     inet_client_addr(2196) => activity::own_address(false, 0);
     inet_client_port(2197) => activity::own_address(false, 1);
     inet_server_addr(2198) => activity::own_address(true, 0);

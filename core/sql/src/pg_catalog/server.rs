@@ -9,12 +9,6 @@ use crate::context::SERVER_VERSION;
 use crate::context::execution::ExecContext;
 use crate::context::transaction::write_without_majority;
 
-/// The names of PostgreSQL's encodings, in the order of their numbers.
-const ENCODINGS: &str = "SQL_ASCII EUC_JP EUC_CN EUC_KR EUC_TW EUC_JIS_2004 UTF8 MULE_INTERNAL LATIN1 LATIN2 LATIN3 LATIN4 \
-    LATIN5 LATIN6 LATIN7 LATIN8 LATIN9 LATIN10 WIN1256 WIN1258 WIN866 WIN874 KOI8R WIN1251 WIN1252 \
-    ISO_8859_5 ISO_8859_6 ISO_8859_7 ISO_8859_8 WIN1250 WIN1253 WIN1254 WIN1255 WIN1257 KOI8U SJIS BIG5 \
-    GBK UHC GB18030 JOHAB SHIFT_JIS_2004";
-
 pub(super) fn version(_: &ExecContext) -> Outcome {
     // As in PostgreSQL, the text names the platform.
     let platform =
@@ -29,17 +23,6 @@ pub(super) fn start_time(context: &ExecContext) -> Outcome {
 /// Every node accepts writes, and no node compiles queries.
 pub(super) fn never(_: &ExecContext) -> Outcome {
     Ok(Datum::Bool(false))
-}
-
-pub(super) fn encoding_name(_: &ExecContext, number: i64) -> Outcome {
-    let name = usize::try_from(number).ok().and_then(|at| ENCODINGS.split(' ').nth(at));
-    Ok(Datum::text(name.unwrap_or_default()))
-}
-
-pub(super) fn encoding_number(_: &ExecContext, name: &str) -> Outcome {
-    let plain = |name: &str| name.replace(['-', '_'], "").to_ascii_uppercase();
-    let found = ENCODINGS.split(' ').position(|known| plain(known) == plain(name));
-    Ok(Datum::Int4(found.map_or(-1, |at| at as i32)))
 }
 
 pub(super) fn trigger_depth(context: &ExecContext) -> Outcome {

@@ -164,14 +164,15 @@ impl Session {
         let out = CopyOut::new(
             Rc::clone(fields),
             read::options_for(copy, &Vec::from_iter(fields.iter().map(|own| &*own.name)))?,
-        );
+            context,
+        )?;
         let width = u16::try_from(fields.len()).unwrap_or(u16::MAX);
         if self.is_of_call {
             self.replies.push(ClientReply::RowDescription(describe(fields, &Formats::All(0))));
         }
         self.replies.push(ClientReply::CopyOutResponse(u8::from(out.is_binary()), width));
         // Clients expect the binary header in one message with the first row, or with the trailer.
-        let mut header = out.header();
+        let mut header = out.header()?;
         self.replies.copy_data(header.take_if(|_| !out.is_binary()).into_iter().collect());
         let mut headed = |bytes: Bytes| match header.take() {
             Some(header) => [header, bytes].concat().into(),

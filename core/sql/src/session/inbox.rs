@@ -225,6 +225,7 @@ fn size_bytes(request: &ClientRequest) -> usize {
             portal.len() + statement.len() + formats + values.sum::<usize>()
         }
         ClientRequest::CopyData(bytes) => bytes.len(),
+        ClientRequest::EncodedText { request, sql } => size_bytes(request) + sql.len(),
         ClientRequest::FunctionCall { formats, arguments, .. } => {
             let values = arguments.iter().flatten().map(|value| value.len());
             2 * formats.len() + 32 * arguments.len() + values.sum::<usize>()

@@ -261,9 +261,12 @@ impl Session {
         (!limit.is_zero()).then(|| self.transactions.began + limit)
     }
 
-    async fn handle(&mut self, request: ClientRequest) -> Flow {
+    async fn handle(&mut self, mut request: ClientRequest) -> Flow {
         if self.skip_to_sync && !matches!(request, ClientRequest::Sync | ClientRequest::Terminate) {
             return Ok(());
+        }
+        if self.settings.hot().style.encoding.converts() {
+            request.decode_text(self.settings.hot().style.encoding);
         }
         // Flush does not end a batch.
         self.in_extended_batch = match request {
@@ -313,9 +316,7 @@ impl Session {
                 Ok(())
             }
             ClientRequest::Sync => self.sync().await,
-            ClientRequest::InvalidText { is_batched } => {
-                Box::pin(self.refuse_text(is_batched)).await
-            }
+            ClientRequest::EncodedText { sql, .. } => Box::pin(self.refuse_text(sql)).await,
             ClientRequest::FunctionCall { .. } => Box::pin(self.call_function(request)).await,
             // Messages of a COPY that has failed. PostgreSQL ignores them too.
             ClientRequest::CopyData(_) | ClientRequest::CopyDone | ClientRequest::CopyFail(_) => {
@@ -339,10 +340,11 @@ impl Session {
         self.replies.push(ClientReply::CloseComplete);
     }
 
-    async fn refuse_text(&mut self, is_batched: bool) -> Flow {
-        let message = "invalid byte sequence for encoding \"UTF8\"";
+    /// Fails a statement whose text is not valid in the encoding of the client.
+    async fn refuse_text(&mut self, sql: bytes::Bytes) -> Flow {
+        let is_batched = self.in_extended_batch;
         self.begin_running("");
-        self.in_batch(Err(SqlError::new(sqlstate::CHARACTER_NOT_IN_REPERTOIRE, message))).await?;
+        self.in_batch(self.settings.hot().style.encoding.decode(&sql).map(drop)).await?;
         if is_batched { Ok(()) } else { self.sync().await }
     }
 
@@ -491,10 +493,12 @@ impl Session {
 
 /// Whether the message belongs to an extended batch, so that its replies may wait for the end of the batch.
 fn is_batched(request: &ClientRequest) -> bool {
+    if let ClientRequest::EncodedText { request, .. } = request {
+        return matches!(**request, ClientRequest::Parse { .. });
+    }
     matches!(
         request,
         ClientRequest::Parse { .. }
-            | ClientRequest::InvalidText { is_batched: true }
             | ClientRequest::Bind { .. }
             | ClientRequest::DescribeStatement(_)
             | ClientRequest::DescribePortal(_)

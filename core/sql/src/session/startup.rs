@@ -91,6 +91,9 @@ impl Session {
         if is_client && !matches!(entrance, Entrance::Call(caller) if caller.is_job) {
             self.check_admission(catalog).map_err(End::Fatal)?;
         }
+        if self.is_of_call {
+            self.settings.ignore_encoding();
+        }
         for (name, locale) in ["lc_collate", "lc_ctype"].into_iter().zip(&found.locales) {
             locale.iter().for_each(|locale| self.settings.force(name, locale));
         }

@@ -121,7 +121,7 @@ fn bad(message: &str) -> SqlError {
     SqlError::new(sqlstate::INVALID_BINARY_REPRESENTATION, message)
 }
 
-fn short(_: CodecError) -> SqlError {
+pub(super) fn short(_: CodecError) -> SqlError {
     SqlError::new(sqlstate::PROTOCOL_VIOLATION, "insufficient data left in message")
 }
 
@@ -250,8 +250,10 @@ fn read_moment(reader: &mut Reader<'_>) -> Result<i64, SqlError> {
 /// 22021 for other bytes.
 pub fn read_text(bytes: &[u8]) -> Result<&str, SqlError> {
     let refuse = |at: usize| {
-        let shown: Vec<String> =
-            bytes[at..].iter().take(4).map(|byte| format!("0x{byte:02x}")).collect();
+        // PostgreSQL shows as many bytes as the first one announces.
+        let length = Some(bytes[at].leading_ones() as usize).filter(|own| (2..=4).contains(own));
+        let own = bytes[at..].iter().take(length.unwrap_or(1));
+        let shown: Vec<String> = own.map(|byte| format!("0x{byte:02x}")).collect();
         let message = format!("invalid byte sequence for encoding \"UTF8\": {}", shown.join(" "));
         SqlError::new(sqlstate::CHARACTER_NOT_IN_REPERTOIRE, message)
     };

@@ -1,9 +1,11 @@
 //! Formats of keys and stored rows.
 
 pub mod binary;
+pub mod encoding;
 mod field;
 mod key;
 mod partition_hash;
+pub mod recoding;
 mod stamp;
 pub mod style;
 pub mod text;

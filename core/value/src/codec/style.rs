@@ -1,5 +1,7 @@
 //! Settings for the text form of values, such as `DateStyle` and `bytea_output`.
 
+use super::encoding::Encoding;
+
 /// The first part of `DateStyle`: how dates are printed.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum DateFormat {
@@ -55,6 +57,8 @@ pub struct TextStyle {
     pub xml_document: bool,
     /// `xmlbinary`: whether XML contains `bytea` as hexadecimal digits instead of base64.
     pub xml_hex: bool,
+    /// `client_encoding`. Only the messages of the protocol use it.
+    pub encoding: Encoding,
     /// Above zero, floats are printed in the shortest form that converts back to the same value.
     pub extra_float_digits: i32,
 }
@@ -68,6 +72,7 @@ impl Default for TextStyle {
             bytea_hex: true,
             xml_document: false,
             xml_hex: false,
+            encoding: Encoding::UTF8,
             extra_float_digits: 1,
         }
     }

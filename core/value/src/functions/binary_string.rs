@@ -94,30 +94,6 @@ functions!(
         Ok(Datum::Int4(bytes[place(index, bytes.len())?].into()))
     }
 
-    #[sql(1714 convert_from(BYTEA, NAME) -> TEXT, Stable)]
-    fn convert_from(bytes: &[u8], encoding: &str) -> Outcome {
-        check_encoding(encoding)?;
-        match std::str::from_utf8(bytes) {
-            Ok(string) if !string.contains('\0') => text(string),
-            checked => {
-                let at =
-                    checked.map_or_else(|error| error.valid_up_to(), |s| s.find('\0').unwrap_or(0));
-                let bytes = bytes.get(at..).unwrap_or_default();
-                let shown: Vec<_> =
-                    bytes.iter().take(1).map(|byte| format!("0x{byte:02x}")).collect();
-                let message =
-                    format!("invalid byte sequence for encoding \"UTF8\": {}", shown.join(" "));
-                Err(SqlError::new(sqlstate::CHARACTER_NOT_IN_REPERTOIRE, message))
-            }
-        }
-    }
-
-    #[sql(1717 convert_to(TEXT, NAME) -> BYTEA, Stable)]
-    fn convert_to(string: &str, encoding: &str) -> Outcome {
-        check_encoding(encoding)?;
-        Ok(Datum::Bytea(string.as_bytes().into()))
-    }
-
     #[sql(722 set_byte(BYTEA, INT4, INT4) -> BYTEA, Immutable)]
     fn set_byte(bytes: &[u8], index: i64, new: i64) -> Outcome {
         let mut bytes = bytes.to_vec();
@@ -256,15 +232,6 @@ pub(super) fn decode_base64(string: &str) -> Result<Vec<u8>, SqlError> {
             .hint("Input data is missing padding, is truncated, or is otherwise corrupted."));
     }
     Ok(out)
-}
-
-/// Returns an error unless an encoding is UTF-8.
-fn check_encoding(name: &str) -> Result<(), SqlError> {
-    let plain: String = name.chars().filter(char::is_ascii_alphanumeric).collect();
-    match plain.to_ascii_lowercase().as_str() {
-        "utf8" | "unicode" => Ok(()),
-        _ => Err(SqlError::unsupported(format!("the encoding \"{name}\""))),
-    }
 }
 
 fn place(at: i64, len: usize) -> Result<usize, SqlError> {

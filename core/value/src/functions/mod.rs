@@ -29,6 +29,7 @@ mod datetime_template;
 mod digest;
 mod distance;
 mod embedding;
+mod encoding;
 mod enumeration;
 mod extension_types;
 mod form;

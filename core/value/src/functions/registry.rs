@@ -186,6 +186,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::arithmetic::FUNCTIONS,
     super::array::FUNCTIONS,
     super::binary_string::FUNCTIONS,
+    super::encoding::FUNCTIONS,
     super::bit_string::FUNCTIONS,
     super::cipher::FUNCTIONS,
     super::citext::FUNCTIONS,

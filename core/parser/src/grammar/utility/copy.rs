@@ -19,6 +19,7 @@ struct Written {
     escape: Option<String>,
     freeze: bool,
     checks_header: bool,
+    encoding: Option<Name>,
     forced: Vec<(CopyForce, Vec<Name>)>,
     /// The names of the options so far.
     names: Vec<String>,
@@ -155,7 +156,7 @@ fn new_option(cursor: &mut Cursor, written: &mut Written) -> Result<(), SqlError
         "null" => written.null = Some(cursor.string()?),
         "quote" => written.quote = Some(cursor.string()?),
         "escape" => written.escape = Some(cursor.string()?),
-        "encoding" => encoding(cursor)?,
+        "encoding" => written.encoding = Some(Name::new(&cursor.option_value()?, true, position)),
         "force_quote" if cursor.eat_token(&Token::Mul) => {
             written.forced.push((CopyForce::Quote, Vec::new()))
         }
@@ -175,20 +176,6 @@ fn new_option(cursor: &mut Cursor, written: &mut Written) -> Result<(), SqlError
         }
     }
     Ok(())
-}
-
-/// Reads the ENCODING option. Returns an error unless it is UTF-8.
-fn encoding(cursor: &mut Cursor) -> Result<(), SqlError> {
-    let position = cursor.position();
-    let name = cursor.string()?;
-    let letters = name.chars().filter(char::is_ascii_alphanumeric);
-    let letters: String = letters.map(|c| c.to_ascii_lowercase()).collect();
-    if ["utf8", "unicode", "sqlascii"].contains(&letters.as_str()) {
-        return Ok(());
-    }
-    Err(SqlError::unsupported(format!("encoding {name}"))
-        .hint("Convert the data to UTF8.")
-        .at(position))
 }
 
 /// Reads `[true | false | on | off | 1 | 0]`. No value means true.
@@ -240,7 +227,8 @@ fn old_option(cursor: &mut Cursor, written: &mut Written) -> Result<(), SqlError
         }
         "encoding" => {
             cursor.skip(1);
-            return encoding(cursor);
+            written.encoding = Some(Name::new(&cursor.string()?, true, position));
+            return Ok(());
         }
         "binary" => written.format = Some(CopyFormat::Binary),
         _ => return Err(cursor.unexpected()),
@@ -305,6 +293,7 @@ fn settle(written: Written, from_stdin: bool) -> Result<CopyOptions, SqlError> {
         escape,
         freeze: written.freeze,
         checks_header: written.checks_header,
+        encoding: written.encoding,
         forced: Default::default(),
     })
 }

@@ -11,6 +11,8 @@ use bytes::{Bytes, BytesMut};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_parser::ast::{CopyForce, CopyFormat, CopyOptions};
+use shardforge_value::codec::binary::read_text;
+use shardforge_value::codec::encoding::Encoding;
 
 /// The fields of one record; `None` is NULL.
 pub(crate) type Fields<'a> = Vec<Option<Cow<'a, str>>>;
@@ -59,6 +61,11 @@ impl Splitter {
         }
         self.held.extend_from_slice(piece);
         Ok(())
+    }
+
+    /// Whether the end marker was read.
+    pub(super) fn is_finished(&self) -> bool {
+        self.finished
     }
 
     /// Returns the number of the last returned record.
@@ -186,7 +193,7 @@ fn text_fields<'a>(record: &'a [u8], options: &CopyOptions) -> Result<Fields<'a>
         if raw == options.null.as_bytes() {
             fields.push(None);
         } else if plain {
-            fields.push(Some(Cow::Borrowed(utf8(raw)?)));
+            fields.push(Some(Cow::Borrowed(read_text(raw)?)));
         } else {
             fields.push(Some(text(Cow::Owned(unescaped(raw)))?));
         }
@@ -304,26 +311,22 @@ fn csv_field(
 
 fn text(bytes: Cow<'_, [u8]>) -> Result<Cow<'_, str>, SqlError> {
     match bytes {
-        Cow::Borrowed(bytes) => utf8(bytes).map(Cow::Borrowed),
-        Cow::Owned(bytes) => utf8(&bytes).map(|text| Cow::Owned(text.to_owned())),
+        Cow::Borrowed(bytes) => read_text(bytes).map(Cow::Borrowed),
+        Cow::Owned(bytes) => read_text(&bytes).map(|text| Cow::Owned(text.to_owned())),
     }
 }
 
-fn utf8(bytes: &[u8]) -> Result<&str, SqlError> {
-    let bad = |at: usize, bytes: &[u8]| {
-        let shown: Vec<_> =
-            bytes[at..].iter().take(4).map(|byte| format!("0x{byte:02x}")).collect();
-        let message = format!("invalid byte sequence for encoding \"UTF8\": {}", shown.join(" "));
-        SqlError::new(sqlstate::CHARACTER_NOT_IN_REPERTOIRE, message)
-    };
-    if let Some(at) = memchr::memchr(0, bytes) {
-        return Err(bad(at, &bytes[..=at]));
-    }
-    std::str::from_utf8(bytes).map_err(|error| {
-        let at = error.valid_up_to();
-        let len = error.error_len().unwrap_or(4);
-        bad(at, &bytes[..bytes.len().min(at + len)])
-    })
+/// Returns the encoding of the data. As in PostgreSQL, the binary format ignores the option ENCODING.
+///
+/// # Errors
+///
+/// 22023 if the option names no encoding, and 0A000 if that is not supported.
+pub(super) fn encoding(options: &CopyOptions, client: Encoding) -> Result<Encoding, SqlError> {
+    let Some(name) = &options.encoding else { return Ok(client) };
+    let message = "argument to option \"encoding\" must be a valid encoding name";
+    let invalid = || SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message).at(name.position);
+    let named = Encoding::named(&name.text).ok_or_else(invalid)?.supported()?;
+    Ok(if options.format == CopyFormat::Binary { client } else { named })
 }
 
 /// Appends a field; `None` is NULL. With `quotes`, CSV has quotes even if the value needs none.
@@ -396,6 +399,7 @@ mod tests {
         let null = null.to_owned();
         let (quote, escape) = (b'"', b'"');
         CopyOptions {
+            encoding: None,
             format,
             delimiter,
             null,

@@ -26,11 +26,16 @@ use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::counters::RowEvent;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::Field;
+use shardforge_value::codec::encoding::Encoding;
+use shardforge_value::codec::recoding::Recoding;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
 use shardforge_value::types::bounds::InputSize;
 use shardforge_value::types::datetime::Moment;
+
+/// So many bytes in another encoding are converted at once.
+const DECODED_BYTES_MAX: usize = 64 << 10;
 
 /// A running COPY FROM.
 pub(crate) struct CopyIn<'a> {
@@ -43,6 +48,9 @@ pub(crate) struct CopyIn<'a> {
     /// `WHERE`
     filter: Option<Expr>,
     splitter: Splitter,
+    encoding: Encoding,
+    /// The bytes of a character that the next piece completes.
+    undecoded: Vec<u8>,
     /// Reads the rows if the format is binary.
     binary: Option<RowReader>,
     writer: TableWriter<'a>,
@@ -67,6 +75,7 @@ impl<'a> CopyIn<'a> {
             copy,
             &Vec::from_iter(columns.iter().map(|at| &*table.columns[*at].name)),
         )?;
+        let encoding = format::encoding(options, context.facts.style.encoding)?;
         let filter = copy
             .filter
             .as_ref()
@@ -104,6 +113,8 @@ impl<'a> CopyIn<'a> {
             options,
             filter,
             splitter,
+            encoding,
+            undecoded: Vec::new(),
             binary,
             writer,
             skip_header,
@@ -144,13 +155,40 @@ impl<'a> CopyIn<'a> {
     pub(crate) async fn piece(&mut self, bytes: &[u8]) -> Result<(), SqlError> {
         match &mut self.binary {
             Some(reader) => reader.push(bytes)?,
+            None if self.encoding.converts() => return Box::pin(self.encoded_piece(bytes)).await,
             None => self.splitter.push(bytes)?,
         }
         self.records(false).await
     }
 
+    /// Does the same for text in another encoding. It is converted first, because a later byte of a character can equal a delimiter.
+    async fn encoded_piece(&mut self, bytes: &[u8]) -> Result<(), SqlError> {
+        for part in bytes.chunks(DECODED_BYTES_MAX) {
+            let (all, mut text) = ([&self.undecoded, part].concat(), Vec::new());
+            self.undecoded = self.encoding.decode_start(&all, &mut text).to_vec();
+            self.splitter.push(&text)?;
+            self.records(false).await?;
+            let length = self.undecoded.first().map(|first| self.encoding.length(*first));
+            if length.is_some_and(|length| length <= self.undecoded.len()) {
+                self.check_decoded()?;
+            }
+            self.context.pause_if_spent().await;
+        }
+        Ok(())
+    }
+
+    /// Fails if bytes before the end marker are not decoded.
+    fn check_decoded(&mut self) -> Result<(), SqlError> {
+        let rest = std::mem::take(&mut self.undecoded);
+        if rest.is_empty() || self.splitter.is_finished() {
+            return Ok(());
+        }
+        Err(in_line(self.encoding.undecodable(&rest), &self.table.name, self.line() + 1, None))
+    }
+
     /// Inserts the rest of the stream. Returns the total number of rows.
     pub(crate) async fn finish(mut self) -> Result<u64, SqlError> {
+        self.check_decoded()?;
         self.records(true).await?;
         let line = self.line();
         let finished = self.writer.finish().await;
@@ -224,7 +262,16 @@ impl<'a> CopyIn<'a> {
 
     fn next_record(&mut self, at_end: bool) -> Result<Option<Bytes>, SqlError> {
         let Some(reader) = &mut self.binary else { return Ok(self.splitter.next(at_end)) };
-        let next = reader.next(self.columns.len(), at_end);
+        let mut next = reader.next(self.columns.len(), at_end);
+        if self.encoding.converts()
+            && let Ok(Some(record)) = &next
+        {
+            let types = self.columns.iter().map(|at| Some(&self.table.columns[*at].ty));
+            let mut out = Vec::new();
+            next = Recoding::From(self.encoding)
+                .sized(types, record, &mut out)
+                .map(|()| Some(out.into()));
+        }
         next.map_err(|error| in_line(error, &self.table.name, reader.line() + 1, None))
     }
 

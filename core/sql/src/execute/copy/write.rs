@@ -5,13 +5,15 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::binary;
-use super::format::put_field;
+use super::format::{self, put_field};
 use crate::context::execution::ExecContext;
 use crate::context::wire::check_row_length;
 use shardforge_base::error::SqlError;
 use shardforge_base::work;
 use shardforge_parser::ast::{CopyForce, CopyFormat, CopyOptions};
 use shardforge_planner::plan::Field;
+use shardforge_value::codec::encoding::Encoding;
+use shardforge_value::codec::recoding::Recoding;
 use shardforge_value::codec::text::RenderOptions;
 use shardforge_value::datum::Datum;
 
@@ -20,11 +22,17 @@ use shardforge_value::datum::Datum;
 pub(crate) struct CopyOut {
     fields: Rc<[Field]>,
     options: CopyOptions,
+    encoding: Encoding,
 }
 
 impl CopyOut {
-    pub(crate) fn new(fields: Rc<[Field]>, options: CopyOptions) -> Self {
-        Self { fields, options }
+    pub(crate) fn new(
+        fields: Rc<[Field]>,
+        options: CopyOptions,
+        context: &ExecContext,
+    ) -> Result<Self, SqlError> {
+        let encoding = format::encoding(&options, context.facts.style.encoding)?;
+        Ok(Self { fields, options, encoding })
     }
 
     /// Whether the format is binary.
@@ -38,26 +46,41 @@ impl CopyOut {
     }
 
     /// Returns the start of the stream, if the format has one: the names of the columns, if the options request them.
-    pub(crate) fn header(&self) -> Option<Bytes> {
+    pub(crate) fn header(&self) -> Result<Option<Bytes>, SqlError> {
         if self.is_binary() {
-            return Some(binary::header());
+            return Ok(Some(binary::header()));
         }
-        self.options.header.then(|| {
-            let names: Vec<_> = self.fields.iter().map(|field| Some(field.name.clone())).collect();
-            self.line(&names, false)
-        })
+        let names = self.fields.iter().map(|field| Some(field.name.clone()));
+        let line = self.options.header.then(|| self.line(&Vec::from_iter(names), false));
+        line.map(|line| self.recoded(line)).transpose()
+    }
+
+    /// Converts a row to the encoding of the data.
+    fn recoded(&self, row: Bytes) -> Result<Bytes, SqlError> {
+        if !self.encoding.converts() {
+            return Ok(row);
+        }
+        let (recoding, mut out) = (Recoding::To(self.encoding), Vec::new());
+        if self.is_binary() {
+            let (count, values) = row.split_at(2);
+            out.extend_from_slice(count);
+            recoding.sized(self.fields.iter().map(|own| Some(&own.ty)), values, &mut out)?;
+        } else {
+            recoding.value(None, &row, &mut out)?;
+        }
+        Ok(out.into())
     }
 
     /// Returns a row.
     ///
     /// # Errors
     ///
-    /// 54000 if it is too long.
+    /// 54000 if it is too long, and 22P05 if the encoding lacks a character.
     pub(crate) fn row(&self, row: &[Datum], context: &ExecContext) -> Result<Bytes, SqlError> {
         check_row_length(row.iter().map(Datum::size_bytes).sum())?;
         let encoded = self.encoded(row, context);
         work::charge_bytes(encoded.len());
-        Ok(encoded)
+        self.recoded(encoded)
     }
 
     fn encoded(&self, row: &[Datum], context: &ExecContext) -> Bytes {

@@ -1,6 +1,6 @@
 //! Finds the DETAIL and the CONTEXT for a JSON text that the scanner has refused. Valid texts do not pay for them.
 
-use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::escape::{EscapeFault, unicode_escape};
 
 /// CONTEXT shows less than this number of bytes.
@@ -30,8 +30,11 @@ pub(crate) fn escape_error(fault: EscapeFault, type_name: &str) -> SqlError {
         EscapeFault::Pair(true) => "Unicode high surrogate must not follow a high surrogate.",
         EscapeFault::Pair(false) => "Unicode low surrogate must follow a high surrogate.",
         EscapeFault::Code(code) => {
-            return SqlError::new(SqlState::new("22P05"), "unsupported Unicode escape sequence")
-                .detail(format!(r"\u{code:04x} cannot be converted to text."));
+            return SqlError::new(
+                sqlstate::UNTRANSLATABLE_CHARACTER,
+                "unsupported Unicode escape sequence",
+            )
+            .detail(format!(r"\u{code:04x} cannot be converted to text."));
         }
     };
     SqlError::new(

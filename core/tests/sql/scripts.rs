@@ -223,4 +223,5 @@ scripts! {
     adopted_keys: "adopted_keys.slt",
     included_columns: "included_columns.slt",
     encodings: "encodings.slt",
+    extension_members: "extension_members.slt",
 }

@@ -176,6 +176,8 @@ pub enum ExtensionChange {
     Update(Option<String>),
     /// `SET SCHEMA name`
     Schema(Name),
+    /// `ADD object` with `true`, or `DROP object`.
+    Member(CommentTarget, bool),
     /// `ALTER object [NO] DEPENDS ON EXTENSION`: the command tag, the object, and whether it depends.
     Dependent(&'static str, CommentTarget, bool),
 }

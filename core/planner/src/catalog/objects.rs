@@ -90,6 +90,9 @@ pub struct ExtensionDescriptor {
     /// The OIDs of the objects with DEPENDS ON EXTENSION. They may have been dropped.
     #[serde(skip)]
     pub dependents: Vec<u32>,
+    /// The OIDs of the objects that ALTER EXTENSION has added, in ascending order.
+    #[serde(skip)]
+    pub members: Vec<u32>,
 }
 
 /// A column of a view.

@@ -521,6 +521,7 @@ impl Described for ExtensionDescriptor {
 
     fn properties(&mut self, all: &mut PropertyVisitor) {
         all.field("dependents", 0, &mut self.dependents);
+        all.field("members", 0, &mut self.members);
     }
 
     fn key(&self) -> Key {

@@ -26,37 +26,40 @@ const TRIGGER: u32 = 2620;
 const POLICY: u32 = 3256;
 const STATISTICS: u32 = 3381;
 
-pub(super) async fn comment(comment: &Comment, context: &ExecContext) -> Result<(), SqlError> {
-    let catalog = context.open.catalog().await?;
-    let (class, object, part) = match &comment.target {
+/// Returns the class, the OID and the part of an object. The role must own it.
+pub(super) fn locate(
+    target: &CommentTarget,
+    catalog: &Catalog,
+    context: &ExecContext,
+) -> Result<(u32, u32, u32), SqlError> {
+    let (class, object, part) = match target {
         CommentTarget::Object(kind, name) => {
-            let (class, object) = find(context, &catalog, *kind, name)?;
+            let (class, object) = find(context, catalog, *kind, name)?;
             let is_public = object == CommentDescriptor::PUBLIC;
             (class, object, if is_public { context.facts.database.oid } else { 0 })
         }
         CommentTarget::Routine(name) => {
-            let own = super::routine::find(name, context, &catalog)?;
+            let own = super::routine::find(name, context, catalog)?;
             (own.form.class(), own.oid, 0)
         }
         CommentTarget::Trigger(name, table) => {
-            let found = names::find(context, &catalog, table)?
+            let found = names::find(context, catalog, table)?
                 .and_then(|own| catalog.table_or_view(own.oid()));
-            let table =
-                found.cloned().map_or_else(|| names::table(context, &catalog, table), Ok)?;
+            let table = found.cloned().map_or_else(|| names::table(context, catalog, table), Ok)?;
             (TRIGGER, table.triggers[super::trigger::find(&table, name)?].oid, 0)
         }
         CommentTarget::Policy(name, table) => {
-            (POLICY, super::policy::find(name, table, &catalog, context)?, 0)
+            (POLICY, super::policy::find(name, table, catalog, context)?, 0)
         }
         CommentTarget::Statistics(name) => {
-            (STATISTICS, super::statistics::owned(name, &catalog, context)?, 0)
+            (STATISTICS, super::statistics::owned(name, catalog, context)?, 0)
         }
-        CommentTarget::Column(table, column) => column_of(context, &catalog, table, column)?,
+        CommentTarget::Column(table, column) => column_of(context, catalog, table, column)?,
         CommentTarget::DomainConstraint(name, domain) => {
-            (CONSTRAINT, domain_check(context, &catalog, name, domain)?, 0)
+            (CONSTRAINT, domain_check(context, catalog, name, domain)?, 0)
         }
         CommentTarget::Constraint(name, table) => {
-            let table = names::table(context, &catalog, table)?;
+            let table = names::table(context, catalog, table)?;
             let keys = table.indexes.iter().filter(|index| index.constraint).map(|own| own.oid);
             let oids = keys
                 .chain(table.checks.iter().map(|own| own.oid))
@@ -70,7 +73,12 @@ pub(super) async fn comment(comment: &Comment, context: &ExecContext) -> Result<
             (CONSTRAINT, found.1, 0)
         }
     };
-    permit::authorize_comment(context, &catalog, &comment.target, object)?;
+    permit::authorize_comment(context, catalog, target, object)?;
+    Ok((class, object, part))
+}
+
+pub(super) async fn comment(comment: &Comment, context: &ExecContext) -> Result<(), SqlError> {
+    let (class, object, part) = locate(&comment.target, &*context.open.catalog().await?, context)?;
     context.open.change_catalog()?;
     let (txn, wait) = (&context.open.txn, context.facts.wait);
     let text = comment.text.clone().unwrap_or_default();

@@ -7,12 +7,16 @@
 //! PostgreSQL 15, `dependency.c`: `findDependentObjects` and `reportDependentObjects`. The order of the lines in messages
 //! follows from the order in which objects are found.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::mentions::{self, Mentions};
 use super::names;
 use crate::context::execution::ExecContext;
 use crate::pg_catalog::routine_signature;
 use crate::protocol::NoticeSeverity;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Name, ObjectName};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::objects::TypeShape;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_value::types::DataType;
@@ -21,7 +25,7 @@ use shardforge_value::types::DataType;
 const REPORTED_MAX: usize = 100;
 
 /// An object that DROP can remove, by its number.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum Object {
     Schema(u32),
     Extension(u32),
@@ -93,22 +97,22 @@ pub(super) struct Target {
 
 /// Returns the objects to be removed. An object follows those that depend on it.
 pub(super) fn targets(catalog: &Catalog, database: u32, roots: &[Object]) -> Vec<Target> {
-    let mut search = Search { catalog, database, found: Vec::new(), open: roots.to_vec() };
+    let mut search = Search::new(catalog, database, roots);
     for root in roots {
         search.visit(Target { object: *root, because: None, is_part: false });
     }
-    let mut found = search.found;
-    let tables: Vec<Object> = found.iter().map(|target| target.object).collect();
+    let Search { mut found, positions, .. } = search;
     // The columns of a removed table are removed with it.
-    found.retain(|target| {
-        target.object.table().is_none_or(|oid| !tables.contains(&Object::Relation(oid))) && !matches!(target.object, Object::Field(oid, _) if tables.contains(&Object::Type(oid)))
+    found.retain(|target| match target.object {
+        Object::Field(oid, _) => !positions.contains_key(&Object::Type(oid)),
+        other => other.table().is_none_or(|oid| !positions.contains_key(&Object::Relation(oid))),
     });
     found
 }
 
 /// Returns the objects whose definitions name an object.
 pub(super) fn users(catalog: &Catalog, database: u32, oid: u32) -> Vec<Object> {
-    let search = Search { catalog, database, found: Vec::new(), open: Vec::new() };
+    let search = Search::new(catalog, database, &[]);
     let mut all = Vec::from_iter(search.users_of(oid).into_iter().map(|(object, _)| object));
     all.sort_by_key(|own| own.order());
     all
@@ -117,23 +121,44 @@ pub(super) fn users(catalog: &Catalog, database: u32, oid: u32) -> Vec<Object> {
 struct Search<'a> {
     catalog: &'a Catalog,
     database: u32,
+    mentions: BTreeMap<u32, Mentions<'a>>,
+    /// The extension of each object that ALTER EXTENSION has added.
+    members: BTreeMap<Object, Object>,
     found: Vec<Target>,
+    /// The position of each object in `found`.
+    positions: BTreeMap<Object, usize>,
     /// Objects whose dependent objects are being searched, and those that the statement names.
-    open: Vec<Object>,
+    open: BTreeSet<Object>,
 }
 
-impl Search<'_> {
+impl<'a> Search<'a> {
+    fn new(catalog: &'a Catalog, database: u32, roots: &[Object]) -> Self {
+        Self {
+            catalog,
+            database,
+            mentions: mentions::all(catalog, database),
+            members: super::extension::members(catalog, database),
+            found: Vec::new(),
+            positions: BTreeMap::new(),
+            open: roots.iter().copied().collect(),
+        }
+    }
+
+    /// Returns the tables whose definitions contain an OID.
+    fn tables_with(&self, oid: u32) -> impl Iterator<Item = &'a TableDescriptor> {
+        self.mentions.get(&oid).into_iter().flat_map(|own| own.tables.iter().copied())
+    }
+
     /// Adds an object after its dependent objects. The depth of the recursion is that of the search for views on views,
     /// which the binder limits.
     fn visit(&mut self, target: Target) {
-        if let Some(known) = self.found.iter_mut().find(|known| known.object == target.object) {
-            known.is_part |= target.is_part;
+        if let Some(at) = self.positions.get(&target.object) {
+            self.found[*at].is_part |= target.is_part;
             return;
         }
-        if target.because.is_some() && self.open.contains(&target.object) {
+        if !self.open.insert(target.object) && target.because.is_some() {
             return;
         }
-        self.open.push(target.object);
         let mut dependent = self.dependent(target.object);
         dependent.sort_by_key(|(object, _)| std::cmp::Reverse(object.order()));
         for (object, is_part) in dependent {
@@ -141,9 +166,14 @@ impl Search<'_> {
             let whole =
                 object.oid().and_then(|oid| self.catalog.range_of_part(oid)).filter(|_| !is_part);
             let object = whole.map_or(object, Object::Type);
+            // So is a member of an extension.
+            let object = *self.members.get(&object).filter(|_| !is_part).unwrap_or(&object);
             self.visit(Target { object, because: Some(target.object), is_part });
         }
-        self.open.pop();
+        if target.because.is_some() {
+            self.open.remove(&target.object);
+        }
+        self.positions.insert(target.object, self.found.len());
         self.found.push(target);
     }
 
@@ -195,8 +225,7 @@ impl Search<'_> {
                         user.oid().and_then(|oid| self.catalog.range_of_part(oid)) == Some(whole);
                 }
                 found.push((Object::ArrayOf(oid), true));
-                let typed =
-                    self.catalog.tables(self.database).filter(|own| own.of_type == Some(oid));
+                let typed = self.tables_with(oid).filter(|own| own.of_type == Some(oid));
                 found.extend(typed.map(|own| (Object::Relation(own.oid), false)));
                 found.extend(self.columns_of(oid, false));
                 found
@@ -246,6 +275,8 @@ impl Search<'_> {
             .dependents
             .iter()
             .filter_map(|oid| super::extension::declared(self.catalog, self.database, *oid));
+        let members = self.members.iter().filter(|own| *own.1 == Object::Extension(oid));
+        let declared = declared.chain(members.map(|own| *own.0));
         let users = super::extension::dependents(self.catalog, own).into_iter();
         users.map(|user| (user, false)).chain(declared.map(|user| (user, true))).collect()
     }
@@ -266,7 +297,10 @@ impl Search<'_> {
             .map(|own| (Object::Routine(own.oid), false));
         let statistics =
             self.catalog.statistics_objects(self.database).filter(|own| own.1.schema == Some(oid));
+        let extensions = self.catalog.extensions(self.database);
+        let extensions = extensions.filter(|own| own.schema == schema.name);
         relations
+            .chain(extensions.map(|own| (Object::Extension(own.oid), false)))
             .chain(routines)
             .chain(statistics.map(|(table, own)| (Object::Part(table.oid, own.oid), false)))
             .chain(types.map(|definition| (Object::Type(definition.oid), false)))
@@ -275,23 +309,13 @@ impl Search<'_> {
 
     /// Returns the objects whose definitions name an object.
     fn users_of(&self, oid: u32) -> Vec<(Object, bool)> {
-        let (catalog, database) = (self.catalog, self.database);
-        let mut found: Vec<_> = catalog
-            .queries(database)
-            .filter(|view| names::is_used_by(view, oid))
-            .map(|view| Object::Relation(view.oid))
-            .collect();
-        found.extend(
-            catalog
-                .routines(database)
-                .filter(|own| own.uses().contains(&oid))
-                .map(|own| Object::Routine(own.oid)),
-        );
+        let mut found = Vec::new();
+        if let Some(own) = self.mentions.get(&oid) {
+            found.extend(own.queries.iter().copied().map(Object::Relation));
+            found.extend(own.routines.iter().copied().map(Object::Routine));
+        }
         found.extend(self.types_with(oid));
-        for table in catalog
-            .tables_and_views(database)
-            .filter(|table| !table.is_inline() && table.oid != oid)
-        {
+        for table in self.tables_with(oid).filter(|table| !table.is_inline() && table.oid != oid) {
             // The parts and the default of a column of a dropped type are removed with the column.
             for (at, column) in table.columns.iter().enumerate().filter(|(_, column)| {
                 column.user_type() != Some(oid) && !(column.is_computed() && table.parent.is_some())
@@ -312,17 +336,7 @@ impl Search<'_> {
                     })
                     .map(|part| Object::Part(table.oid, part.0)),
             );
-            let mut of_key = table
-                .partitioning
-                .iter()
-                .flat_map(|own| own.key.options.stored())
-                .flat_map(|text| text.uses())
-                .chain(
-                    table
-                        .partitioning
-                        .iter()
-                        .flat_map(|own| own.key.options.tuning.collations.values().copied()),
-                );
+            let mut of_key = mentions::of_partition_key(table);
             found.extend(of_key.any(|used| used == oid).then_some(Object::Relation(table.oid)));
         }
         let of_array = self.array_of(oid).map(|array| self.users_of(array)).unwrap_or_default();
@@ -332,7 +346,7 @@ impl Search<'_> {
     /// Returns the types that name an object. Of a composite type it returns the fields.
     fn types_with(&self, oid: u32) -> Vec<Object> {
         let mut found = Vec::new();
-        for own in self.catalog.types(self.database).map(|own| &own.descriptor) {
+        for own in self.mentions.get(&oid).into_iter().flat_map(|own| &own.types) {
             let TypeShape::Composite(fields) = &own.shape else {
                 found.extend(own.uses().contains(&oid).then_some(Object::Type(own.definition.oid)));
                 continue;
@@ -356,7 +370,9 @@ impl Search<'_> {
     fn columns_of(&self, oid: u32, is_array: bool) -> Vec<(Object, bool)> {
         let array = self.array_of(oid).filter(|_| is_array);
         let mut found = Vec::new();
-        for table in self.catalog.tables(self.database).filter(|table| table.parent.is_none()) {
+        let tables = [oid].into_iter().chain(array).flat_map(|own| self.tables_with(own));
+        let is_table = |oid| self.catalog.table_by_oid(oid).is_some();
+        for table in tables.filter(|table| table.parent.is_none() && is_table(table.oid)) {
             let columns = table.columns.iter().enumerate().filter(|(_, column)| {
                 !is_array && column.tuning.collation == Some(oid)
                     || column.user_type() == Some(oid)
@@ -453,14 +469,16 @@ pub(super) fn describe(context: &ExecContext, catalog: &Catalog, object: Object)
     }
 }
 
-/// Fails with 2BP01 if a statement names a part of a range type without that type.
+/// Fails with 2BP01 if a statement names a part of a range type or a member of an extension without the whole.
 pub(super) fn check_whole(
     context: &ExecContext,
     catalog: &Catalog,
     roots: &[Object],
 ) -> Result<(), SqlError> {
+    let members = super::extension::members(catalog, context.facts.database.oid);
     for root in roots {
         let whole = root.oid().and_then(|oid| catalog.range_of_part(oid)).map(Object::Type);
+        let whole = whole.or(members.get(root).copied());
         if let Some(whole) = whole.filter(|whole| !roots.contains(whole)) {
             let [part, whole] = [*root, whole].map(|own| describe(context, catalog, own));
             let message = format!("cannot drop {part} because {whole} requires it");

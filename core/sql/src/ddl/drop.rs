@@ -3,6 +3,7 @@
 //! The rows of a dropped table remain in the store. No descriptor refers to them, and the table's id is never used
 //! again.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::alter_composite::change_field;
@@ -304,7 +305,8 @@ async fn lock_targets(
     catalog: &Catalog,
     targets: &[Target],
 ) -> Result<Option<Vec<Held>>, SqlError> {
-    let is_target = |oid| targets.iter().any(|target| target.object == Object::Relation(oid));
+    let all = BTreeSet::from_iter(targets.iter().map(|target| target.object));
+    let is_target = |oid| all.contains(&Object::Relation(oid));
     let is_view = |oid| catalog.view_by_oid(oid).is_some();
     let field = |oid, at| depend::field_name(catalog, oid, at).map(Held::Field);
     let (database, mut held) = (context.facts.database.oid, Vec::with_capacity(targets.len()));

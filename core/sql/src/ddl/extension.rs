@@ -2,8 +2,8 @@
 //!
 //! The functions and types of the supported extensions are built in. The row of an extension makes them visible.
 
-use super::depend::Object;
-use super::{lock, names, permit};
+use super::depend::{self, Object};
+use super::{comment, drop, lock, names, permit};
 use crate::context::execution::ExecContext;
 use crate::pg_catalog::{EXTENSIONS, OPERATOR_CLASSES};
 use crate::protocol::NoticeSeverity;
@@ -12,7 +12,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{CommentTarget, CreateExtension, ExtensionChange, Name};
 use shardforge_parser::{TextPart, respelled};
-use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::descriptor::{FIRST_USER_OID, TableDescriptor};
 use shardforge_planner::catalog::index::IndexOptions;
 use shardforge_planner::catalog::lookup::extension_of;
 use shardforge_planner::catalog::objects::{ExtensionDescriptor, TypeShape};
@@ -49,8 +49,9 @@ pub(super) async fn create(
     };
     names::hold_schema(context, &schema).await?;
     let oid = context.new_number().await?;
-    let extension =
-        ExtensionDescriptor { oid, database, name: name.clone(), schema, dependents: Vec::new() };
+    let (name, (dependents, members)) = (name.clone(), Default::default());
+    let extension = ExtensionDescriptor { oid, database, name, schema, dependents, members };
+    let name = &extension.name;
     match rows::insert_described(&context.open.txn, &extension).await {
         Err(TxnError::Duplicate { .. }) => {
             let message = format!("extension \"{name}\" already exists");
@@ -96,8 +97,17 @@ pub(super) async fn alter(
             format!("version \"{version}\" of extension \"{name}\" is already installed"),
         ),
         ExtensionChange::Schema(to) => {
+            if !new.members.is_empty() {
+                return Err(SqlError::unsupported(
+                    "SET SCHEMA for an extension with added members",
+                )
+                .hint("Remove them with ALTER EXTENSION … DROP first."));
+            }
             names::hold_schema(context, &to.text).await?;
             new.schema.clone_from(&to.text);
+        }
+        ExtensionChange::Member(target, adds) => {
+            Box::pin(change_member(&mut new, target, *adds, context)).await?
         }
         ExtensionChange::Dependent(.., depends) => {
             new.dependents
@@ -108,6 +118,70 @@ pub(super) async fn alter(
     rows::replace(&context.open.txn, &locked, &new).await?;
     context.open.catalog_changed();
     Ok(())
+}
+
+/// Returns the object with an OID, if its kind can be a member of an extension.
+fn member(catalog: &Catalog, database: u32, oid: u32) -> Option<Object> {
+    match catalog.relation_by_oid(oid) {
+        _ if oid < FIRST_USER_OID => None,
+        Some(Relation::Index(..)) => None,
+        Some(own) => (!own.schema().starts_with("pg_temp_")).then_some(Object::Relation(oid)),
+        None if catalog.routine(oid).is_some() => Some(Object::Routine(oid)),
+        None if catalog.type_by_oid(oid).is_some() => Some(Object::Type(oid)),
+        None => catalog.schemas(database).any(|own| own.oid == oid).then_some(Object::Schema(oid)),
+    }
+}
+
+/// Returns each object that was added to an extension, with that extension.
+pub(super) fn members(catalog: &Catalog, database: u32) -> BTreeMap<Object, Object> {
+    let all = catalog.extensions(database).flat_map(|own| {
+        let objects = own.members.iter().filter_map(|oid| member(catalog, database, *oid));
+        objects.map(|object| (object, Object::Extension(own.oid)))
+    });
+    all.collect()
+}
+
+/// Adds or removes a member. The role must own it.
+async fn change_member(
+    extension: &mut ExtensionDescriptor,
+    target: &CommentTarget,
+    adds: bool,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let (_, oid, _) = comment::locate(target, &*context.open.catalog().await?, context)?;
+    // The lock excludes a DROP of the object, and its addition to another extension.
+    drop::exclude_references(context, &[oid]).await?;
+    lock::see_dependents(context).await?;
+    let (catalog, database) = (context.open.catalog().await?, extension.database);
+    let (_, oid, part) = comment::locate(target, &catalog, context)?;
+    let Some(object) = member(&catalog, database, oid).filter(|_| part == 0) else {
+        let message = "cannot add an object of this type to an extension";
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+    };
+    let holder = catalog.extensions(database).find(|own| own.members.contains(&oid));
+    let (shown, name) = (depend::describe(context, &catalog, object), &extension.name);
+    let is_home = catalog.schema(database, &extension.schema).is_some_and(|own| own.oid == oid);
+    let message = match (adds, holder, extension.members.binary_search(&oid)) {
+        (true, Some(own), _) => {
+            format!("{shown} is already a member of extension \"{}\"", own.name)
+        }
+        (true, None, _) if is_home => {
+            let schema = &extension.schema;
+            format!(
+                "cannot add schema \"{schema}\" to extension \"{name}\" because the schema contains the extension"
+            )
+        }
+        (true, None, Ok(at) | Err(at)) => {
+            extension.members.insert(at, oid);
+            return Ok(());
+        }
+        (false, _, Ok(at)) => {
+            extension.members.remove(at);
+            return Ok(());
+        }
+        (false, _, Err(_)) => format!("{shown} is not a member of extension \"{name}\""),
+    };
+    Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message))
 }
 
 /// Returns the OID of the object in DEPENDS ON EXTENSION. The role must own it.

@@ -43,6 +43,7 @@ mod lock;
 mod lock_table;
 pub(crate) mod maintenance;
 mod materialized;
+mod mentions;
 mod merge_columns;
 mod names;
 mod owned;

@@ -79,6 +79,11 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
                 edges.add((class, oid, 0), (EXTENSION, extension.oid, 0), "x");
             }
         }
+        for oid in extension.members.iter().copied() {
+            let is_schema = catalog.schemas(database).any(|own| own.oid == oid);
+            let class = if is_schema { SCHEMA } else { edges.class_of(oid) };
+            edges.add((class, oid, 0), (EXTENSION, extension.oid, 0), "e");
+        }
         let all = TYPES.iter().map(|ty| (TYPE, ty.oid)).chain(super::vectors::members()).chain(
             TextDictionary::built_in()
                 .flat_map(|own| [(DICTIONARY, own.oid), (TEMPLATE, own.template)]),

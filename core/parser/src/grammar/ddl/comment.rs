@@ -17,7 +17,8 @@ pub(super) fn comment(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     Ok(Statement::Comment(Comment { target, text }))
 }
 
-fn target(cursor: &mut Cursor) -> Result<CommentTarget, SqlError> {
+/// Parses the kind and the name of an object.
+pub(super) fn target(cursor: &mut Cursor) -> Result<CommentTarget, SqlError> {
     if let Some(kind) = super::linguistic::kind(cursor) {
         return super::linguistic::name(cursor, kind).map(CommentTarget::Routine);
     }

@@ -25,9 +25,10 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<ObjectStatement>, 
 }
 
 fn change(cursor: &mut Cursor) -> Result<ExtensionChange, SqlError> {
-    cursor.refuse(&["ADD", "DROP"]).map_err(|error| {
-        error.hint("The members of an extension are built in. Use DEPENDS ON EXTENSION.")
-    })?;
+    let adds = cursor.eat("add");
+    if adds || cursor.eat("drop") {
+        return super::comment::target(cursor).map(|own| ExtensionChange::Member(own, adds));
+    }
     if cursor.eat_all(&["set", "schema"]) {
         return cursor.name().map(ExtensionChange::Schema);
     }

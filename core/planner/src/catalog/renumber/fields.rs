@@ -57,7 +57,7 @@ macro_rules! fields {
 
 fields! {
     SchemaDescriptor: define(oid) database(database) role(owner), keep(name, exists);
-    ExtensionDescriptor: define(oid) database(database) follow(dependents), keep(name, schema);
+    ExtensionDescriptor: define(oid) database(database) follow(dependents, members), keep(name, schema);
     SequenceDescriptor: define(oid) database(database) role(owner) follow(ty, owned_by),
         keep(schema, name, start, increment, min, max, cache, cycle, sets, is_unlogged);
 

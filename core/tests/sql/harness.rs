@@ -211,12 +211,16 @@ impl World {
     }
 
     pub fn client_with(&mut self, parameters: &[(&str, &str)]) -> Client {
+        self.client_of("", parameters)
+    }
+
+    pub fn client_of(&mut self, database: &str, parameters: &[(&str, &str)]) -> Client {
         let client = self.silent_client();
         let parameters =
             parameters.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         client.send(ClientRequest::Startup {
             user: "postgres".to_owned(),
-            database: String::new(),
+            database: database.to_owned(),
             parameters,
         });
         self.run();

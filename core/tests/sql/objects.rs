@@ -229,3 +229,30 @@ fn comments_end_with_their_database() {
     let all = "select description from pg_description where objoid > 16383";
     assert_eq!(world.query(&client, all), "kept\nSELECT 1\n");
 }
+
+#[test]
+fn a_database_shows_only_the_comments_on_its_own_objects() {
+    let mut world = World::new();
+    let admin = world.client();
+    world.query(&admin, "create database second");
+    let other = world.client_of("second", &[]);
+    let objects = [
+        ("schema s", "schema s"),
+        ("table t (a int constraint positive check (0 < a), b int)", "column t.a"),
+        ("index i on t (a)", "constraint positive on t"),
+        ("domain d int constraint small check (value < 9)", "constraint small on domain d"),
+        ("type e as enum ()", "type e"),
+        ("function f() returns int return 1", "function f"),
+        ("policy p on t", "policy p on t"),
+        ("statistics x on a, b from t", "statistics x"),
+        ("extension ltree", "extension ltree"),
+    ];
+    for (created, commented) in objects {
+        world.query(&other, &format!("create {created}; comment on {commented} is 'private'"));
+    }
+    let count = "select count(*) from pg_description where description = 'private'";
+    assert_eq!(world.query(&other, count), format!("{}\nSELECT 1\n", objects.len()));
+    assert_eq!(world.query(&admin, count), "0\nSELECT 1\n");
+    let by_number = "select count(obj_description(g)) from generate_series(16384, 17000) g";
+    assert_eq!(world.query(&admin, by_number), "0\nSELECT 1\n");
+}

@@ -1,13 +1,17 @@
 //! Comments on objects, and extensions.
 
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
+
 use super::functions::Outcome;
 use super::rows::Source;
 use crate::context::execution::ExecContext;
 use crate::pg_catalog::views;
 use crate::store::large_object;
 use shardforge_base::auth::principal::SUPERUSER_OID;
-use shardforge_planner::catalog::objects::CommentDescriptor;
-use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
+use shardforge_planner::catalog::objects::{CommentDescriptor, TypeShape};
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_value::datum::{Datum, Row};
 
 /// The extensions whose functions exist: names, versions in PostgreSQL 15, and descriptions.
@@ -29,6 +33,48 @@ pub(crate) const EXTENSIONS: &[(&str, &str, &str)] = &[
 
 /// Classes of objects that all databases share: databases and roles.
 const SHARED: [u32; 2] = [1262, 1260];
+
+/// Decides which objects belong to a database. A comment does not store its database.
+struct DatabaseObjects<'a> {
+    catalog: &'a Catalog,
+    database: u32,
+    /// The OIDs of the kinds of objects that the catalog cannot look up.
+    listed: OnceCell<BTreeSet<u32>>,
+}
+
+impl DatabaseObjects<'_> {
+    /// Whether the object of a comment exists in the database, or in all databases.
+    fn have(&self, comment: &CommentDescriptor) -> bool {
+        let (catalog, oid) = (self.catalog, comment.object);
+        let of_relation = catalog.relation_by_oid(oid).map(Relation::database);
+        match of_relation.or_else(|| Some(catalog.routine(oid)?.database)) {
+            Some(own) => own == self.database,
+            None if comment.class == large_object::CLASS => oid == self.database,
+            None => {
+                SHARED.contains(&comment.class)
+                    || oid < FIRST_USER_OID
+                    || catalog.table_of_part(self.database, oid).is_some()
+                    || self.listed.get_or_init(|| self.list()).contains(&oid)
+            }
+        }
+    }
+
+    fn list(&self) -> BTreeSet<u32> {
+        let (catalog, database) = (self.catalog, self.database);
+        let mut all = BTreeSet::from_iter(catalog.schemas(database).map(|own| own.oid));
+        all.extend(catalog.extensions(database).map(|own| own.oid));
+        all.extend(catalog.statistics_objects(database).map(|own| own.1.oid));
+        let protections = catalog.security.protections.values().filter(|own| own.of.0 == database);
+        all.extend(protections.flat_map(|own| &own.policies).map(|own| own.oid));
+        for own in catalog.types(database).map(|own| &own.descriptor) {
+            all.extend([own.definition.oid, own.definition.array_oid]);
+            if let TypeShape::Domain(domain) = &own.shape {
+                all.extend(domain.checks.iter().map(|check| check.oid));
+            }
+        }
+        all
+    }
+}
 
 /// Returns the comment on a column of an object. The column 0 stands for the object.
 pub(super) fn description(
@@ -53,6 +99,9 @@ pub(super) fn description(
         Some(own) => own.iter().find(is_it),
         None => catalog.comments_on(object).find(is_it),
     };
+    let (database, listed) = (context.facts.database.oid, OnceCell::new());
+    let found =
+        found.filter(|own| DatabaseObjects { catalog: &catalog, database, listed }.have(own));
     Ok(found.map_or(Datum::Null, |comment| Datum::text(&comment.text)))
 }
 
@@ -75,7 +124,6 @@ pub(super) fn descriptions(source: &Source<'_>) -> Vec<Row> {
         .catalog
         .comments()
         .filter(|own| own.object != CommentDescriptor::PUBLIC)
-        .filter(|own| own.class != large_object::CLASS || own.object == source.database)
         .chain(&public);
     let line = |comment: &std::rc::Rc<CommentDescriptor>| {
         let line = source
@@ -91,9 +139,12 @@ pub(super) fn descriptions(source: &Source<'_>) -> Vec<Row> {
             false => line.int4("objsubid", comment.part as i32).done(),
         }
     };
+    let (catalog, database) = (&*source.catalog, source.database);
+    let objects = DatabaseObjects { catalog, database, listed: OnceCell::new() };
     let is_wanted = |comment: &&std::rc::Rc<CommentDescriptor>| {
         SHARED.contains(&comment.class) == wants_shared
             && (comment.class == large_object::CLASS || source.wants("objoid", comment.object))
+            && objects.have(comment)
     };
     comments.filter(is_wanted).map(line).collect()
 }

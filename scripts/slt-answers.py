@@ -4,7 +4,8 @@
     PGHOST=127.0.0.1 PGPORT=5432 PGUSER=postgres scripts/slt-answers.py [--check] FILE...
 
 To record a new test, append a block with the statement and the line `----`, and run the script. Each file runs in a
-database of its own, which is dropped at the end. With --check, the script changes nothing, lists the lines that differ,
+database of its own, which is dropped at the end. A first line `# Database: OPTIONS` adds to its CREATE DATABASE.
+With --check, the script changes nothing, lists the lines that differ,
 and fails if there are any.
 
 The server must accept the user without a password. core/tests/sql/scripts.rs describes the format of the files.
@@ -120,9 +121,10 @@ def main():
     for name in names:
         path = pathlib.Path(name)
         database = f"slt_{os.getpid()}"
-        control.answer(f"create database {database} template template0 encoding 'UTF8' lc_collate 'C' lc_ctype 'C.UTF-8'")
-        connection = Connection(database)
         old = path.read_text()
+        options = " ".join(re.findall(r"\A# Database: (.*)", old))
+        control.answer(f"create database {database} template template0 encoding 'UTF8' lc_collate 'C' lc_ctype 'C.UTF-8' {options}")
+        connection = Connection(database)
         new = rewritten(old, connection)
         connection.send(b"X")
         control.answer(f"drop database {database} with (force)")

@@ -20,6 +20,8 @@ mod catalog_cost;
 mod copy_options;
 #[path = "sql/counters.rs"]
 mod counters;
+#[path = "sql/encodings.rs"]
+mod encodings;
 #[path = "sql/harness.rs"]
 mod harness;
 #[path = "sql/indexed.rs"]

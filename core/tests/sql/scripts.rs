@@ -6,7 +6,7 @@ mod script_format;
 use shardforge_core::node::CoreConfig;
 use shardforge_core::sql::protocol::{ClientReply, ClientRequest};
 
-use crate::harness::{World, row_texts};
+use crate::harness::{Client, World, row_texts};
 
 /// Runs a script twice: as usual, and with all writes spilled at once.
 pub fn run(script: &str) {
@@ -17,6 +17,11 @@ pub fn run(script: &str) {
 
 fn run_in(mut world: World, script: &str) {
     let client = world.client();
+    run_with(&mut world, &client, script);
+}
+
+/// Runs a script in a session.
+pub fn run_with(world: &mut World, client: &Client, script: &str) {
     let failures = script_format::differences(script, &mut |sql, input| {
         client.send(ClientRequest::Query(sql.to_owned()));
         world.run();

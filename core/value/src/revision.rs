@@ -13,7 +13,7 @@ pub enum FunctionRevision {
     First,
     /// Before cluster version 11. Values of `tsquery` with other weights or `:*` are not equal.
     Second,
-    /// Before cluster version 12. `lower`, `upper` and `initcap` change all letters, also with the collation `"C"`.
+    /// Before cluster version 12. `lower`, `upper`, `initcap` and ILIKE change all letters, also with the collation `"C"`.
     Third,
     /// That of queries.
     Present,

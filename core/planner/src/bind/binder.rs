@@ -258,6 +258,10 @@ pub(super) struct Binder<'a> {
     pub(super) marked: BTreeSet<String>,
     /// The names of tables whose `ctid` or `xmin` is read. They are found in the same way.
     pub(super) addressed: BTreeSet<String>,
+    /// The collation of strings without their own, unless they sort by their bytes.
+    pub(super) default_collation: Option<&'a crate::catalog::collation::CollationDefinition>,
+    /// The result is only printed. So it keeps the written form where a collation would replace that.
+    pub(super) is_printed: bool,
 }
 
 /// The plan of a query and the columns of its result.
@@ -290,6 +294,10 @@ impl<'a> Binder<'a> {
             recursion_barrier: None,
             marked: BTreeSet::new(),
             addressed: BTreeSet::new(),
+            is_printed: false,
+            default_collation: names
+                .scope()
+                .and_then(|own| own.catalog.default_collation(own.database)),
         }
     }
 

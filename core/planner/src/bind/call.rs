@@ -81,7 +81,7 @@ impl Binder<'_> {
             Choice::Nothing => return Err(no_routine(call, &types, is_procedure).at(position)),
         };
         self.require_function(chosen.function.oid)?;
-        if args.iter().any(|arg| arg.collation.is_some()) {
+        if self.default_collation.is_some() || args.iter().any(|arg| arg.collation.is_some()) {
             return self.collated_call(call, chosen, args, captures, is_procedure, position);
         }
         self.chosen_call(call, chosen, args, captures, is_procedure, position)
@@ -233,7 +233,7 @@ impl Binder<'_> {
                 Expr::Let { values: args.into_iter().map(|own| own.expr).collect(), body }
             }
             Some(value) => Expr::Const(value, candidate.returns.clone()),
-            None if collation.is_some() => {
+            None if self.is_collated(&collation, &candidate.args) => {
                 let args = self.cast_arguments(&candidate, args)?;
                 self.collated_function(&candidate, args, &collation)?
             }

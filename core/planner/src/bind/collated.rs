@@ -3,7 +3,7 @@
 //! So the optimizer and the executor only compare bytes. Equality needs keys only in a nondeterministic collation.
 
 use super::binder::{Binder, Typed};
-use super::collation::{of_field, oid_of, outside, scalar};
+use super::collation::{of_field, oid_of, outside, scalar, takes_default_collation};
 use super::operator::is_textual;
 use crate::catalog::collation::Collation;
 use crate::plan::{Field, JoinType, LogicalPlan};
@@ -82,7 +82,7 @@ impl Binder<'_> {
         ty: &DataType,
         purpose: KeyUse,
     ) -> Result<KeyRule, SqlError> {
-        if collation.is_none() {
+        if !self.is_collated(collation, [ty]) {
             return Ok(KeyRule(None));
         }
         let rule = self.rule(collation, ty, purpose)?;
@@ -104,9 +104,9 @@ impl Binder<'_> {
             let rules = rules.collect::<Result<Vec<_>, _>>()?;
             return Ok(if rules.iter().all(Datum::is_null) { Datum::Null } else { row_of(rules) });
         }
-        let Some(own) =
-            self.locale(collation, "string comparison")?.filter(|_| is_textual(scalar(ty)))
-        else {
+        let has_order =
+            takes_default_collation(ty) || collation.is_some() && is_textual(scalar(ty));
+        let Some(own) = self.locale(collation, "string comparison")?.filter(|_| has_order) else {
             return Ok(Datum::Null);
         };
         // The equality of `citext` ignores collations.
@@ -138,7 +138,9 @@ impl Binder<'_> {
     /// Replaces the operands of a comparison by their keys.
     #[inline]
     pub(super) fn collate_pair(&self, op: &str, both: [&mut Typed; 2]) -> Result<(), SqlError> {
-        if both[0].collation.is_some() || both[1].collation.is_some() {
+        if both[0].collation.is_some()
+            || self.is_collated(&both[1].collation, [&both[0].ty, &both[1].ty])
+        {
             let collation = self.merged(&both[0].collation, &both[1].collation, 0)?;
             for own in both {
                 self.key_rule(&collation, &own.ty, KeyUse::of(op))?.apply(own);

@@ -6,7 +6,9 @@ use super::collated::{KeyUse, nondeterministic};
 use super::collation::{check_collatable, oid_of, scalar};
 use super::registry::{self, Candidate, Choice};
 use crate::catalog::collation::Collation;
-use crate::catalog::collation::{CollationDefinition, DEFAULT_COLLATION, FIRST_LOCALE};
+use crate::catalog::collation::{
+    C_COLLATION, CollationDefinition, DEFAULT_COLLATION, FIRST_LOCALE,
+};
 use crate::plan::Aggregate;
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::FunctionCall;
@@ -26,6 +28,11 @@ fn change_case(value: Expr, function: u32, locale: &CollationDefinition) -> Expr
     Expr::Call { function: FunctionId::CHANGE_CASE, args, ty: DataType::Text }
 }
 
+fn change_ascii_case(value: Expr, function: u32) -> Expr {
+    let args = vec![value, Expr::constant(Datum::Oid(function))];
+    Expr::Call { function: FunctionId::ASCII_CASE, args, ty: DataType::Text }
+}
+
 /// Returns the name of what a function does, if that needs a deterministic collation.
 fn search_of(chosen: &Candidate) -> Option<&'static str> {
     Some(match chosen.function.name {
@@ -37,11 +44,6 @@ fn search_of(chosen: &Candidate) -> Option<&'static str> {
         name if name.ends_with("like") => "LIKE",
         _ => return None,
     })
-}
-
-/// Returns the further argument that gives a routine the collation of its parameters and variables, if it needs one.
-pub(super) fn collation_argument(collation: &Collation) -> Option<Expr> {
-    oid_of(collation).filter(|oid| FIRST_LOCALE <= *oid).map(|oid| Expr::constant(Datum::Oid(oid)))
 }
 
 /// Returns the aggregate for the value that stands for a group, if a key of GROUP BY is a sort key.
@@ -60,6 +62,17 @@ pub(super) fn representative(key: &Expr) -> Option<Aggregate> {
 }
 
 impl Binder<'_> {
+    /// Returns the further argument that gives a routine the collation of its parameters and variables, if it needs one.
+    pub(super) fn collation_argument(&self, collation: &Collation) -> Option<Expr> {
+        let least =
+            if self.default_collation.is_some() { DEFAULT_COLLATION + 1 } else { FIRST_LOCALE };
+        oid_of(collation).filter(|oid| least <= *oid).map(|oid| Expr::constant(Datum::Oid(oid)))
+    }
+
+    fn has_ascii_case(&self, collation: &Collation) -> bool {
+        self.names.scope().is_some_and(|scope| scope.catalog.has_ascii_case(oid_of(collation)))
+    }
+
     /// Returns the call of a scalar function whose arguments have a collation.
     pub(super) fn collated_function(
         &self,
@@ -72,16 +85,11 @@ impl Binder<'_> {
             && self.locale(collation, "string comparison")?.is_some_and(|own| !own.is_deterministic)
         {
             return Err(nondeterministic(what));
-        } else if (LOWER..=INITCAP).contains(&function.oid)
-            && self
-                .names
-                .scope()
-                .is_some_and(|scope| scope.catalog.has_ascii_case(oid_of(collation)))
-        {
-            args.push(Expr::constant(Datum::Oid(function.oid)));
-            return Ok(Expr::Call { function: FunctionId::ASCII_CASE, args, ty: DataType::Text });
+        } else if (LOWER..=INITCAP).contains(&function.oid) && self.has_ascii_case(collation) {
+            return Ok(change_ascii_case(args.swap_remove(0), function.oid));
         } else if (LOWER..=INITCAP).contains(&function.oid)
             && let Some(locale) = self.locale(collation, &format!("{name}() function"))?
+            && (collation.is_some() || locale.is_icu || locale.is_turkic())
         {
             return Ok(change_case(args.swap_remove(0), function.oid, locale));
         } else if name.ends_with("_larger") || name.ends_with("_smaller") {
@@ -140,11 +148,15 @@ impl Binder<'_> {
         };
         match (self.locale(collation, what)?, test) {
             (Some(own), _) if !own.is_deterministic => Err(nondeterministic(what)),
-            (Some(own), Expr::Like { expr, pattern, escape, negated, case_insensitive: true })
-                if own.is_turkic() =>
+            (_, test) if self.is_printed => Ok(test),
+            (own, Expr::Like { expr, pattern, escape, negated, case_insensitive: true })
+                if own.is_some_and(CollationDefinition::is_turkic)
+                    || self.has_ascii_case(collation) =>
             {
-                let [expr, pattern] =
-                    [expr, pattern].map(|value| Box::new(change_case(*value, LOWER, own)));
+                let [expr, pattern] = [expr, pattern].map(|value| match own {
+                    Some(own) if own.is_turkic() => Box::new(change_case(*value, LOWER, own)),
+                    _ => Box::new(change_ascii_case(*value, LOWER)),
+                });
                 Ok(Expr::Like { expr, pattern, escape, negated, case_insensitive: false })
             }
             (_, test) => Ok(test),
@@ -164,11 +176,11 @@ impl Binder<'_> {
         let (collation, kind, name) =
             (self.common_collation(&args)?, chosen.function.aggregate(), chosen.function.name);
         if chosen.routine.as_ref().is_some_and(|own| own.kind() == "aggregate")
-            && collation_argument(&collation).is_some()
+            && self.collation_argument(&collation).is_some()
         {
             return Err(SqlError::unsupported("a user-defined aggregate with this collation")
                 .at(position)
-                .hint("Apply COLLATE \"C\" to its arguments."));
+                .hint("Apply COLLATE \"default\" to its arguments."));
         }
         if matches!(kind, Some(AggregateKind::Min | AggregateKind::Max))
             && self.key_rule(&collation, &args[0].ty, KeyUse::Order)?.0.is_some()
@@ -207,7 +219,7 @@ impl Binder<'_> {
         check_collatable(&value.ty)?;
         let usual = match value.ty {
             DataType::Unknown => None,
-            DataType::Name => Some(950),
+            DataType::Name => Some(C_COLLATION),
             _ => Some(DEFAULT_COLLATION),
         };
         let name = oid_of(&value.collation)

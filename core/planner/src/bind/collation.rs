@@ -12,8 +12,8 @@ use super::names::Names;
 use super::operator::is_textual;
 use super::resolution::NameResolver;
 use crate::catalog::collation::{
-    BUILT_IN_COLLATIONS, Collation, CollationDefinition, DEFAULT_COLLATION, Derivation,
-    FIRST_LOCALE, built_in_collation,
+    BUILT_IN_COLLATIONS, C_COLLATION, Collation, CollationDefinition, DEFAULT_COLLATION,
+    Derivation, FIRST_LOCALE, built_in_collation,
 };
 use crate::catalog::descriptor::TableDescriptor;
 use crate::catalog::stored::{StoredSql, collation_key};
@@ -67,6 +67,11 @@ pub(super) fn oid_of(collation: &Collation) -> Option<u32> {
 /// Returns a type, or that of its elements.
 pub(super) fn scalar(ty: &DataType) -> &DataType {
     ty.innermost()
+}
+
+/// Whether values of a type get the collation of their database, unless they have their own.
+pub fn takes_default_collation(ty: &DataType) -> bool {
+    is_textual(scalar(ty)) && !matches!(scalar(ty), DataType::Name | DataType::InternalChar)
 }
 
 /// Fails with 42804 if a type has no collations.
@@ -150,6 +155,13 @@ impl Typed {
 }
 
 impl<'a> Binder<'a> {
+    /// Returns a binder whose results are only printed.
+    pub(super) fn for_printing(names: &'a dyn Names) -> Self {
+        let mut binder = Self::new(names, &[]);
+        (binder.default_collation, binder.is_printed) = (None, true);
+        binder
+    }
+
     /// Binds `operand COLLATE name`.
     pub(super) fn collate(
         &mut self,
@@ -181,6 +193,17 @@ impl<'a> Binder<'a> {
             && (row.oid != 0 || value.collation.is_none() && !row.rules.is_empty())
         {
             value.collation = self.of_row_type(row);
+        }
+    }
+
+    /// Gives a `name` the collation "C", unless that has the order of the default. The collation outlasts a cast to `text`.
+    #[inline]
+    pub(super) fn collate_name(&self, value: &mut Typed) {
+        if self.default_collation.is_some()
+            && value.collation.is_none()
+            && value.ty == DataType::Name
+        {
+            value.collation = implicit(Some(C_COLLATION));
         }
     }
 
@@ -271,13 +294,30 @@ impl<'a> Binder<'a> {
         Err(self.mismatch("implicit", both).at(position).hint(hint))
     }
 
+    /// Whether a collation, or that of the database, can change an operation on some values.
+    #[inline]
+    pub(super) fn is_collated<'t>(
+        &self,
+        collation: &Collation,
+        types: impl IntoIterator<Item = &'t DataType>,
+    ) -> bool {
+        // A `name` has the collation "C", which wins over the default.
+        collation.is_some()
+            || self.default_collation.is_some()
+                && types.into_iter().all(|ty| *scalar(ty) != DataType::Name)
+    }
+
     /// Returns the definition of the collation of a string. Fails with 42P22 if it has none for the operation `what`.
     pub(super) fn locale(
         &self,
         collation: &Collation,
         what: &str,
     ) -> Result<Option<&'a CollationDefinition>, SqlError> {
-        let Some(oid @ FIRST_LOCALE..) = oid_of(collation) else { return Ok(None) };
+        let oid = match oid_of(collation) {
+            None | Some(DEFAULT_COLLATION) => return Ok(self.default_collation),
+            Some(..FIRST_LOCALE) => return Ok(None),
+            Some(oid) => oid,
+        };
         let of_user = || Some(self.names.scope()?.catalog.collation(oid)?.1);
         BUILT_IN_COLLATIONS.get(&oid).map(|own| &own.1).or_else(of_user).map(Some).ok_or_else(
             || {

@@ -21,6 +21,7 @@ impl Binder<'_> {
         budget::build(size_of::<ast::Expr>() + size_of::<Expr>());
         let mut value = self.expr_level(expr)?;
         self.collate_row(&mut value);
+        self.collate_name(&mut value);
         if value.rules.domain.is_some()
             && matches!(expr.kind, ExprKind::Cast { .. } | ExprKind::Function(_))
         {

@@ -78,7 +78,9 @@ mod window;
 mod with;
 
 pub(crate) use binder::SLOT_BASE;
-pub use collation::{column_collation, key_collation, named_collation, variable_rules};
+pub use collation::{
+    column_collation, key_collation, named_collation, takes_default_collation, variable_rules,
+};
 pub use defined::{bind_function, find_function};
 pub use names::{Names, Relation, ViewColumn};
 pub use polymorphic::{check_determined, is_generic};
@@ -90,7 +92,8 @@ pub use statement::{
 };
 pub use stored::bind_default;
 pub use stored::{
-    StoredKind, bind_conversion, bind_index, bind_stored, bind_written, define, define_into,
+    StoredKind, bind_conversion, bind_for_printing, bind_index, bind_stored, bind_written, define,
+    define_into,
 };
 pub use types::{
     resolve as resolve_type, resolve_reference, restricted, restricted_row, rules_in, rules_of,

@@ -389,7 +389,8 @@ impl Binder<'_> {
                 Vec::new(),
             )));
         }
-        args.extend(super::collated_call::collation_argument(collation));
+        // As in PostgreSQL, a body with RETURN or BEGIN ATOMIC has had its collations since its creation.
+        args.extend(self.collation_argument(collation).filter(|_| routine.resolved.is_none()));
         let ty = if routine.options.returns_set { DataType::array_of(returns) } else { returns };
         let function = caller_for(routine.options.volatility);
         let value = Typed::new(Expr::Call { function, args, ty: ty.clone() }, ty.clone(), position);

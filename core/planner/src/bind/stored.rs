@@ -84,7 +84,23 @@ pub fn bind_stored(
     kind: StoredKind<'_>,
     names: &dyn Names,
 ) -> Result<Bound, SqlError> {
-    let mut binder = Binder::new(names, &[]);
+    bound_by(Binder::new(names, &[]), stored, kind)
+}
+
+/// As [`bind_stored`], for a result that is printed and not evaluated. It has no sort keys for the collation of the database.
+pub fn bind_for_printing(
+    stored: &StoredSql,
+    kind: StoredKind<'_>,
+    names: &dyn Names,
+) -> Result<Bound, SqlError> {
+    bound_by(Binder::for_printing(names), stored, kind)
+}
+
+fn bound_by<'a>(
+    mut binder: Binder<'a>,
+    stored: &'a StoredSql,
+    kind: StoredKind<'_>,
+) -> Result<Bound, SqlError> {
     binder.resolver = NameResolver::of(stored)?;
     let bound = parse_expression(&stored.text).and_then(|expr| binder.of_kind(&expr, kind));
     bound.map_err(SqlError::without_position)

@@ -35,6 +35,8 @@ pub enum Derivation {
 
 /// The OID of the collation `default`.
 pub const DEFAULT_COLLATION: u32 = 100;
+/// The OID of the collation `"C"`.
+pub const C_COLLATION: u32 = 950;
 /// The OID of `und-x-icu`. Collations below it sort by bytes, and exist before cluster version 11.
 pub const FIRST_LOCALE: u32 = 12_343;
 
@@ -80,7 +82,7 @@ pub static BUILT_IN_COLLATIONS: LazyLock<BTreeMap<u32, (String, CollationDefinit
         };
         let plain = [
             (DEFAULT_COLLATION, "default"),
-            (950, "C"),
+            (C_COLLATION, "C"),
             (951, "POSIX"),
             (12_341, "C.utf8"),
             (12_342, "C.UTF-8"),
@@ -171,6 +173,11 @@ impl IndexDescriptor {
 }
 
 impl Catalog {
+    /// Returns the default collation of a database, unless that is the order of bytes.
+    pub fn default_collation(&self, database: u32) -> Option<&CollationDefinition> {
+        self.default_collations.get(&database).map(|own| &**own)
+    }
+
     /// Whether only the letters of ASCII have a case in a collation. `None` stands for the default.
     pub fn has_ascii_case(&self, oid: Option<u32>) -> bool {
         oid.and_then(|oid| self.collation(oid))

@@ -44,6 +44,9 @@ pub struct DatabaseDescriptor {
     /// `LC_COLLATE` and `LC_CTYPE` as they were given, unless they are the default.
     #[serde(skip)]
     pub locales: [Option<String>; 2],
+    /// Its default collation, unless that is the order of bytes.
+    #[serde(skip)]
+    pub collation: Option<super::collation::CollationDefinition>,
     /// Most sessions on one node.
     #[serde(skip)]
     pub connection_limit: Option<u32>,

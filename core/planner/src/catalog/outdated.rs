@@ -35,7 +35,8 @@ impl Catalog {
             let words = BTreeSet::from_iter(text.split(|c: char| !c.is_alphanumeric() && c != '_'));
             has_citext |= words.contains("citext");
             has_collate |= words.contains("collate");
-            changes_case |= ["lower", "upper", "initcap"].iter().any(|name| words.contains(name));
+            changes_case |= text.contains("~~*")
+                || ["lower", "upper", "initcap", "ilike"].iter().any(|name| words.contains(name));
             has_tsquery |= text.contains("tsquery");
             if !is_second && words.iter().any(|word| revision::has_changed(word, has_citext)) {
                 return FunctionRevision::First;

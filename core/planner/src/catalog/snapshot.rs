@@ -124,6 +124,8 @@ pub struct Catalog {
     pub(super) version: u64,
     pub(super) source: CatalogRows,
     pub(super) databases: SharedMap<String, Rc<DatabaseDescriptor>>,
+    /// The default collations of the databases that have one, by their OIDs.
+    pub(super) default_collations: SharedMap<u32, Rc<super::collation::CollationDefinition>>,
     pub(super) schemas: SharedMap<(u32, String), Rc<SchemaDescriptor>>,
     pub(super) relations: SharedMap<u32, Relation>,
     /// Relations by database, schema, name and OID. The index of an inline partition may have the name of another relation.

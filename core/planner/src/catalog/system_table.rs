@@ -213,6 +213,7 @@ impl Described for DatabaseDescriptor {
 
     fn properties(&mut self, all: &mut PropertyVisitor) {
         all.field("locales", 0, &mut self.locales);
+        all.field("default collation", 0, &mut self.collation);
         all.field("connection limit", 0, &mut self.connection_limit);
         all.field("closed", 0, &mut self.is_closed);
         all.field("template", 0, &mut self.is_template);

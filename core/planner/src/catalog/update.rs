@@ -168,6 +168,8 @@ impl Catalog {
         match table {
             SystemTable::Databases => {
                 let own = DatabaseDescriptor::decode(row)?;
+                let collation = own.collation.clone().filter(|_| is_added);
+                self.default_collations.set(own.oid, collation.map(Rc::new));
                 self.databases.set(own.name.clone(), is_added.then(|| Rc::new(own)));
             }
             SystemTable::Principals => {

@@ -11,7 +11,9 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::IndexId;
 use shardforge_parser::ast::{LinguisticOption, ObjectName, PartitionStrategy};
-use shardforge_planner::bind::{bind_index, column_collation, key_collation, named_collation};
+use shardforge_planner::bind::{
+    bind_index, column_collation, key_collation, named_collation, takes_default_collation,
+};
 use shardforge_planner::catalog::collation::{
     BUILT_IN_COLLATIONS, CollationDefinition, DEFAULT_COLLATION, FIRST_LOCALE, IndexCollation,
     built_in_collation,
@@ -100,14 +102,11 @@ pub(super) fn define(
     let (locales, is_deterministic) =
         ([locale("lc_collate")?, locale("lc_ctype")?], flag(options, "deterministic")?);
     let of_library = |locale: &str| {
-        built_in_collation(locale).map(|oid| BUILT_IN_COLLATIONS[&oid].1.tag.clone()).ok_or_else(
-            || {
-                SqlError::new(
-                    sqlstate::INVALID_PARAMETER_VALUE,
-                    format!("could not create locale \"{locale}\": No such file or directory"),
-                )
-            },
-        )
+        library_tag(locale).ok_or_else(|| {
+            let message =
+                format!("could not create locale \"{locale}\": No such file or directory");
+            SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
+        })
     };
     let tag = if is_icu {
         Some(language_tag(&locales[0])?)
@@ -120,6 +119,11 @@ pub(super) fn define(
         ));
     };
     Ok(CollationDefinition { is_icu, locales, tag, is_deterministic })
+}
+
+/// Returns the tag of the order of a locale of the C library, or `None` if there is no such locale.
+pub(super) fn library_tag(locale: &str) -> Option<Option<String>> {
+    built_in_collation(locale).map(|oid| BUILT_IN_COLLATIONS[&oid].1.tag.clone())
 }
 
 /// Returns the collation in a COLLATE clause, and keeps other transactions from dropping it.
@@ -215,7 +219,8 @@ pub(super) fn check_reference(
 /// Sets the [`IndexCollation`] of the indexes of a new or changed table. Rows cannot be stored under sort keys, so such a
 /// primary key becomes a secondary index. The caller rewrites the table after a new primary key or a new collation.
 pub(super) fn settle(table: &mut TableDescriptor, context: &ExecContext) -> Result<(), SqlError> {
-    let has_locale = table.collations().any(|oid| FIRST_LOCALE <= oid);
+    let has_locale = context.facts.database.collation.is_some()
+        || table.collations().any(|oid| FIRST_LOCALE <= oid);
     let is_affected = |own: &IndexDescriptor| {
         let may_collate =
             |text: &StoredSql| text.names_collation() || !text.resolved.types.is_empty();
@@ -293,7 +298,14 @@ fn locales<'a>(
             }
             (None, None) => table.columns[usize::from(key.column)].tuning.collation,
         };
-        all.extend(oid.and_then(|oid| facts.catalog.collation(oid)).map(|own| (at, own.1)));
+        let own = match oid.filter(|oid| *oid != DEFAULT_COLLATION) {
+            Some(oid) => facts.catalog.collation(oid).map(|own| own.1),
+            None => facts
+                .catalog
+                .default_collation(table.database)
+                .filter(|_| takes_default_collation(index.key_type(table, key.column))),
+        };
+        all.extend(own.map(|own| (at, own)));
     }
     Ok(all)
 }
@@ -351,8 +363,12 @@ fn of_index(
 }
 
 /// Whether a field within a type has the collation of a language.
-pub(super) fn has_locale_field(ty: &DataType, catalog: &Catalog) -> bool {
+pub(super) fn has_locale_field(ty: &DataType, catalog: &Catalog, database: u32) -> bool {
+    let has_default = catalog.default_collation(database).is_some();
     ty.has_row(&|row| {
-        (0..row.fields.len()).any(|at| Some(FIRST_LOCALE) <= catalog.field_collation(row, at))
+        row.types().enumerate().any(|(at, ty)| match catalog.field_collation(row, at) {
+            None | Some(DEFAULT_COLLATION) => has_default && takes_default_collation(ty),
+            Some(oid) => FIRST_LOCALE <= oid,
+        })
     })
 }

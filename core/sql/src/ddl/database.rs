@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::large_object::{Sweep, sweep, uses_of};
-use super::{drop, lock, names, template};
+use super::{drop, locale, lock, names, template};
 use crate::context::execution::ExecContext;
 use crate::context::settings::Settings;
 use crate::context::settings::role::authorize_change;
@@ -21,6 +21,7 @@ use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, FIRST_USER_OID
 use shardforge_planner::catalog::objects::DefaultSetting;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::catalog::system_table::{Described, SystemTable};
+use shardforge_value::codec::encoding::Encoding;
 
 pub(super) async fn create(create: &CreateDatabase, context: &ExecContext) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
@@ -40,7 +41,7 @@ pub(super) async fn create(create: &CreateDatabase, context: &ExecContext) -> Re
     let given = create.options.iter().find(|own| own.name.text == "template");
     let given = given.and_then(|own| own.value.as_deref()).filter(|name| *name != "default");
     let source = Box::pin(template::hold(given.unwrap_or("template1"), context)).await?;
-    database.locales = source.as_ref().map(|own| own.locales.clone()).unwrap_or_default();
+    locale::set(&mut database, &create.options, source.as_deref())?;
     for option in &create.options {
         let value = option.value.as_deref().unwrap_or_default();
         match (option.name.text.as_str(), value) {
@@ -61,44 +62,14 @@ pub(super) async fn create(create: &CreateDatabase, context: &ExecContext) -> Re
                     "conflicting or redundant options",
                 ));
             }
-            (
-                kind @ ("lc_collate" | "lc_ctype" | "locale"),
-                "C" | "C.UTF-8" | "C.utf8" | "POSIX",
-            ) => {
-                for (own, locale) in
-                    ["lc_collate", "lc_ctype"].into_iter().zip(&mut database.locales)
-                {
-                    if [own, "locale"].contains(&kind) {
-                        *locale = (value != "C.UTF-8").then(|| value.replace("POSIX", "C"));
-                    }
-                }
-            }
-            ("locale_provider", "libc") => {}
+            (name, _) if locale::OPTIONS.contains(&name) => {}
             _ => set_option(&mut database, option, "CREATE")?, // can also change later
         }
     }
     context.open.change_catalog()?;
     database.oid = context.new_number().await?;
     let Some(source) = source else { return insert(&database, context).await };
-    check_locales(&database, &source)?;
     Box::pin(template::copy(&source, database, context)).await
-}
-
-/// Fails with 22023 if a database has another locale than its template.
-fn check_locales(new: &DatabaseDescriptor, source: &DatabaseDescriptor) -> Result<(), SqlError> {
-    for (at, kind) in ["collation", "LC_CTYPE"].into_iter().enumerate() {
-        let [own, other] = [new, source].map(|own| own.locales[at].as_deref().unwrap_or("C.UTF-8"));
-        if own != other && source.name != "template0" {
-            let message = format!(
-                "new {kind} ({own}) is incompatible with the {kind} of the template database ({other})"
-            );
-            let hint = format!(
-                "Use the same {kind} as in the template database, or use template0 as template."
-            );
-            return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message).hint(hint));
-        }
-    }
-    Ok(())
 }
 
 fn set_option(
@@ -127,7 +98,7 @@ fn set_option(
                 "oid" | "collation_version" => "Only pg_upgrade needs it. Leave it out.",
                 "tablespace" => "The cluster places all data itself.",
                 _ => {
-                    "A database has the encoding UTF8 and the order of bytes. Columns can have other collations."
+                    "A database has the encoding UTF8. Clients can use others with client_encoding."
                 }
             };
             return Err(SqlError::unsupported(what).at(option.name.position).hint(hint));
@@ -154,7 +125,7 @@ pub(super) async fn alter(
     for option in options {
         match option.value {
             Some(_) => set_option(&mut new, option, "ALTER")?,
-            // REFRESH COLLATION VERSION. The order of bytes has no versions.
+            // REFRESH COLLATION VERSION. Each index has its own version.
             None => super::alter_table::notice(context, "version has not changed".to_owned()),
         }
     }
@@ -197,8 +168,8 @@ pub(super) async fn insert(
 }
 
 fn is_utf8(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    matches!(name.as_str(), "utf8" | "utf-8" | "unicode" | "default")
+    let found = name.parse().map_or_else(|_| Encoding::named(name), Encoding::numbered);
+    found == Some(Encoding::UTF8) || name.eq_ignore_ascii_case("default")
 }
 
 pub(super) async fn drop(

@@ -39,6 +39,7 @@ mod inheritance;
 mod large_object;
 mod like;
 mod linguistic;
+mod locale;
 mod lock;
 mod lock_table;
 pub(crate) mod maintenance;

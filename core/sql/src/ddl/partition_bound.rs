@@ -65,7 +65,8 @@ pub(super) fn key(
                 &format!("a {} partition key of type {ty}", strategy.word()),
             )?;
         }
-        if super::collation::has_locale_field(ty, &*context.catalog()?) {
+        if super::collation::has_locale_field(ty, &*context.catalog()?, context.facts.database.oid)
+        {
             return Err(SqlError::unsupported("this collation in a partition key"));
         }
     }

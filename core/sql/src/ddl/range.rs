@@ -10,7 +10,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Name, ObjectName, ParameterMode, RangeAttributes, RoutineOptions};
 use shardforge_planner::bind::{bind_function, find_function, resolve_type, rules_in};
 use shardforge_planner::catalog::authorize::Operation;
-use shardforge_planner::catalog::collation::{FIRST_LOCALE, built_in_collation};
+use shardforge_planner::catalog::collation::{DEFAULT_COLLATION, FIRST_LOCALE, built_in_collation};
 use shardforge_planner::catalog::objects::{RangeDefinition, TypeDescriptor, TypeShape};
 use shardforge_planner::catalog::routine::{RoutineDescriptor, RoutineParameter};
 use shardforge_planner::catalog::routine_form::RoutineForm;
@@ -33,6 +33,10 @@ pub(super) async fn create(
         .names
         .get("collation")
         .map_or(Ok(layout(&bound).2), |name| collation(name, &bound))?;
+    if collation == DEFAULT_COLLATION && context.facts.database.collation.is_some() {
+        return Err(SqlError::unsupported("a range with the collation of this database")
+            .hint("Add COLLATION = \"C\"."));
+    }
     if given.names.contains_key("canonical") {
         return Err(SqlError::unsupported("a canonical function")
             .hint("It needs a function in C. Leave out CANONICAL."));

@@ -32,13 +32,14 @@ pub(super) fn namespaces(source: &Source<'_>) -> Vec<Row> {
 pub(super) fn databases(source: &Source<'_>) -> Vec<Row> {
     let line =
         |database: &std::rc::Rc<shardforge_planner::catalog::descriptor::DatabaseDescriptor>| {
-            source
-                .line()
+            let icu = database.collation.as_ref().filter(|own| own.is_icu);
+            icu.into_iter()
+                .fold(source.line(), |line, own| line.text("daticulocale", &own.locales[0]))
                 .oid("oid", database.oid)
                 .text("datname", &database.name)
                 .oid("datdba", database.owner)
                 .int4("encoding", UTF8)
-                .text("datlocprovider", "c")
+                .text("datlocprovider", if icu.is_some() { "i" } else { "c" })
                 .bool("datistemplate", database.is_template)
                 .bool("datallowconn", !database.is_closed)
                 .int4("datconnlimit", database.connection_limit.map_or(-1, u32::cast_signed))

@@ -14,7 +14,7 @@ use shardforge_parser::{TableMention, table_ends};
 use shardforge_planner::bind::body_references;
 use shardforge_planner::bind::deparse::identifier;
 use shardforge_planner::bind::{Definer, printed_body, printed_policy, printed_view};
-use shardforge_planner::bind::{StoredKind, bind_stored, print};
+use shardforge_planner::bind::{StoredKind, bind_for_printing, print};
 use shardforge_planner::catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, IndexColumn, IndexDescriptor, TableDescriptor,
 };
@@ -133,7 +133,7 @@ fn of_kind(
 ) -> String {
     let Ok(catalog) = context.catalog() else { return stored.over(table) };
     let spelling = spelling(context, &catalog);
-    bind_stored(stored, kind, &spelling.scope)
+    bind_for_printing(stored, kind, &spelling.scope)
         .ok()
         .filter(|_| !stored.names_collation())
         .and_then(|(bound, _)| print::printed(&bound, &table.columns, pretty, spelling).ok())
@@ -154,7 +154,7 @@ pub(super) fn trigger_condition(
     let bound = catalog
         .table_or_view(table.oid)
         .filter(|_| !stored.names_collation())
-        .and_then(|own| bind_stored(stored, StoredKind::Trigger(own), &spelling.scope).ok());
+        .and_then(|own| bind_for_printing(stored, StoredKind::Trigger(own), &spelling.scope).ok());
     let printed = bound.and_then(|(expr, _)| {
         print::printed_with(&expr, (pretty, 0), spelling, &mut |part, _| {
             let shardforge_value::expr::Expr::Column(at) = part else { return None };

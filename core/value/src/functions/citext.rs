@@ -97,15 +97,6 @@ functions!(
     fn larger(left: &Datum, right: &Datum) -> Outcome {
         Ok(if left.compare(right).is_gt() { left } else { right }.clone())
     }
-
-    #[sql(14028 citext_pattern_lt(CITEXT, CITEXT) -> BOOL as "~<~", Immutable)]
-    #[sql(14029 citext_pattern_le(CITEXT, CITEXT) -> BOOL as "~<=~", Immutable)]
-    #[sql(14030 citext_pattern_gt(CITEXT, CITEXT) -> BOOL as "~>~", Immutable)]
-    #[sql(14031 citext_pattern_ge(CITEXT, CITEXT) -> BOOL as "~>=~", Immutable)]
-    fn compare_bytes(function: &FunctionDef, left: &Datum, right: &Datum) -> Outcome {
-        let sign = ['<', '=', '>'][(left.compare(right) as i32 + 1) as usize];
-        Ok(Datum::Bool(function.operators[0].contains(sign)))
-    }
 );
 
 fn as_texts(given: &[Datum]) -> Vec<Datum> {

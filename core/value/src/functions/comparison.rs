@@ -30,6 +30,23 @@ functions!(
         Ok(Datum::Bool(op.holds(image_order(left, right)?)))
     }
 
+    #[sql(2160 text_pattern_lt(TEXT, TEXT) -> BOOL as "~<~", Immutable)]
+    #[sql(2161 text_pattern_le(TEXT, TEXT) -> BOOL as "~<=~", Immutable)]
+    #[sql(2163 text_pattern_ge(TEXT, TEXT) -> BOOL as "~>=~", Immutable)]
+    #[sql(2164 text_pattern_gt(TEXT, TEXT) -> BOOL as "~>~", Immutable)]
+    #[sql(2174 bpchar_pattern_lt(BPCHAR, BPCHAR) -> BOOL as "~<~", Immutable)]
+    #[sql(2175 bpchar_pattern_le(BPCHAR, BPCHAR) -> BOOL as "~<=~", Immutable)]
+    #[sql(2177 bpchar_pattern_ge(BPCHAR, BPCHAR) -> BOOL as "~>=~", Immutable)]
+    #[sql(2178 bpchar_pattern_gt(BPCHAR, BPCHAR) -> BOOL as "~>~", Immutable)]
+    #[sql(14028 citext_pattern_lt(CITEXT, CITEXT) -> BOOL as "~<~", Immutable)]
+    #[sql(14029 citext_pattern_le(CITEXT, CITEXT) -> BOOL as "~<=~", Immutable)]
+    #[sql(14030 citext_pattern_gt(CITEXT, CITEXT) -> BOOL as "~>~", Immutable)]
+    #[sql(14031 citext_pattern_ge(CITEXT, CITEXT) -> BOOL as "~>=~", Immutable)]
+    fn compare_bytes(function: &FunctionDef, left: &Datum, right: &Datum) -> Outcome {
+        let sign = ['<', '=', '>'][(left.compare(right) as i32 + 1) as usize];
+        Ok(Datum::Bool(function.operators[0].contains(sign)))
+    }
+
     #[sql(440 num_nonnulls(ANY) -> INT4, Immutable, lax, variadic)]
     fn num_nonnulls(values: &[Datum]) -> Outcome {
         let count = values.iter().filter(|datum| !datum.is_null()).count();

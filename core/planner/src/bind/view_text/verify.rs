@@ -62,7 +62,7 @@ fn verified(
         return None;
     }
     let binder = |resolver, within| {
-        let mut binder = Binder::new(definer.names, &[]);
+        let mut binder = Binder::for_printing(definer.names);
         (binder.resolver, binder.views.within) = (resolver, within);
         binder.views.is_shallow = true;
         binder

@@ -256,3 +256,28 @@ fn a_database_shows_only_the_comments_on_its_own_objects() {
     let by_number = "select count(obj_description(g)) from generate_series(16384, 17000) g";
     assert_eq!(world.query(&admin, by_number), "0\nSELECT 1\n");
 }
+
+#[test]
+fn a_template_can_be_copied_after_a_schema_change() {
+    let mut world = World::new();
+    let admin = world.client();
+    world.query(&admin, "create database source");
+    let other = world.client_of("source", &[]);
+    world.query(&other, "create table t (a int)");
+    world.query(&other, "alter table t add b int");
+    other.disconnect();
+    world.run();
+    assert_eq!(world.query(&admin, "create database copied template source"), "CREATE DATABASE\n");
+    world.query(&admin, "create role maker createdb; set role maker");
+    assert!(world.query(&admin, "create database template1").starts_with("ERROR 42P04"));
+}
+
+#[test]
+fn definitions_that_could_not_be_evaluated_are_refused() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(&client, "create table t (a int); create view v as select '(1)'::t");
+    for sql in ["alter table t alter a type oid", "create policy p on t using (0 < tableoid)"] {
+        assert!(world.query(&client, sql).starts_with("ERROR 0A000"), "{sql}");
+    }
+}

@@ -228,5 +228,6 @@ scripts! {
     adopted_keys: "adopted_keys.slt",
     included_columns: "included_columns.slt",
     encodings: "encodings.slt",
+    changing_rows: "changing_rows.slt",
     extension_members: "extension_members.slt",
 }

@@ -134,7 +134,13 @@ impl Binder<'_> {
                 *ty = part_type(ty, target)?;
             }
         }
+        if types.contains(&DataType::Interval) {
+            let own = targets.iter().map(|at| self.target.ordinal(*at, "insert into").ok());
+            self.target.inserted =
+                own.map(|at| at.map(|at| table.columns[at].rules).unwrap_or_default()).collect();
+        }
         let (bound, _) = self.nested(|binder| binder.query(query, Some(&types)))?;
+        self.target.inserted.clear();
         check_count(targets.len(), bound.fields.len(), insert, 0)?;
         let targets = self.ordinals(table, &targets[..bound.fields.len()])?;
         let mut exprs = self.defaults_row(table)?;

@@ -72,7 +72,9 @@ impl Binder<'_> {
             let target = targets.and_then(|targets| targets.get(at));
             if value.ty == DataType::Unknown && !is_side {
                 let ty = target.map_or(DataType::Text, DataType::without_modifier);
-                *value = self.coerce(value.clone(), &ty)?;
+                let rules = self.target.inserted.get(at).copied().unwrap_or_default();
+                let given = self.with_interval_fields(value.clone(), &ty, rules)?;
+                *value = self.coerce(given, &ty)?;
                 items.fields[at].ty = ty;
             }
         }

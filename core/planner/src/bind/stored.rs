@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use super::binder::{Binder, Clause, Typed};
-use super::coerce::cast_to;
 use super::from::shift;
 use super::names::{Names, Relation};
 use super::resolution::{Definer, NameResolver};
@@ -15,6 +14,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::{ast, parse_expression};
 use shardforge_value::expr::Expr;
 use shardforge_value::revision;
+use shardforge_value::types::record::TypeRules;
 use shardforge_value::types::{CastContext, DataType};
 
 /// The purpose of a stored expression.
@@ -255,7 +255,7 @@ fn check_computed(expr: &ast::Expr, bound: &Expr, table: &TableDescriptor) -> Re
 pub fn bind_conversion(
     table: &Rc<TableDescriptor>,
     column: usize,
-    (to, using): (&DataType, Option<&ast::Expr>),
+    (to, rules, using): (&DataType, TypeRules, Option<&ast::Expr>),
     names: &dyn Names,
 ) -> Result<Expr, SqlError> {
     let old = &table.columns[column];
@@ -263,6 +263,7 @@ pub fn bind_conversion(
     if let Some(expr) = using {
         return Binder::new(names, &[]).over(expr, Some(table), Clause::Conversion, |binder| {
             let value = binder.expr(expr)?;
+            let value = binder.with_interval_fields(value, to, rules)?;
             let value = binder.try_coerce(value, to, CastContext::Assignment)?;
             value.map(|value| value.expr).ok_or_else(|| {
                 let message = format!(
@@ -277,13 +278,14 @@ pub fn bind_conversion(
     if old.ty == *to {
         return Ok(value.expr);
     }
-    if !shardforge_value::types::can_cast(&old.ty, to, CastContext::Assignment) {
+    let convert = |binder: &mut Binder<'_>| binder.try_coerce(value, to, CastContext::Assignment);
+    let (converted, _) = Binder::new(names, &[]).nested(convert)?;
+    converted.map(|own| own.expr).ok_or_else(|| {
         let message = format!("column \"{name}\" cannot be cast automatically to type {wanted}");
         let quoted = shardforge_base::identifier::quote_ident(name);
-        return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message)
-            .hint(format!("You might need to specify \"USING {quoted}::{}\".", to.name())));
-    }
-    Ok(cast_to(value, to, CastContext::Assignment)?.expr)
+        SqlError::new(sqlstate::DATATYPE_MISMATCH, message)
+            .hint(format!("You might need to specify \"USING {quoted}::{}\".", to.name()))
+    })
 }
 
 /// Returns the bound expressions and predicate of an index. They are kept in the descriptor.

@@ -29,6 +29,8 @@ pub(super) struct TargetPart {
     pub(super) oid: u32,
     /// The condition of the policies for existing rows.
     pub(super) guard: Option<Expr>,
+    /// The rules of the columns of an INSERT, while its query is bound.
+    pub(super) inserted: Vec<shardforge_value::types::record::TypeRules>,
     /// Its names in a resolved body.
     pub(super) former: Option<Box<super::routine_body::FormerTarget>>,
     /// While RETURNING of an UPDATE is bound: its level, and the position of the id of the row.

@@ -35,7 +35,7 @@ pub(super) async fn alter(
         }
         ColumnChange::Default(expr) => {
             check_plain(change, &column, false)?;
-            let text = default::of_column(expr, &column, change.context).await?;
+            let text = default::of_column(expr, &column, None, change.context).await?;
             change.new.columns[ordinal].default = text;
             let of_domain = default_of(column.rules, &*change.context.open.catalog().await?);
             change.new.columns[ordinal].keep_default(of_domain.as_ref());
@@ -230,9 +230,10 @@ async fn set_type(
     let Some(old) = old else {
         return Err(SqlError::unsupported("a type change of a new column"));
     };
+    let rules = rules_in(name, &facts);
     let value = match column.is_computed() {
         true => Expr::Const(Datum::Null, to.clone()), // computed again
-        false => bind_conversion(&change.old.value, old, (&to, using), &facts)?,
+        false => bind_conversion(&change.old.value, old, (&to, rules, using), &facts)?,
     };
     if let (false, Some(text)) = (column.is_computed(), &column.default) {
         bind_default(text, &to, &column.name, &facts).map_err(|_| {
@@ -253,7 +254,6 @@ async fn set_type(
         change_sequences(change, column, &options).await?;
     }
     let is_plain = is_column(&value, old);
-    let rules = rules_in(name, &facts);
     let keeps_rules = rules == column.rules || rules == TypeRules::default();
     change.new.columns[ordinal].rules = rules;
     if column.follows_domain(&facts.catalog) {

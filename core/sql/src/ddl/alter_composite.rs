@@ -114,6 +114,7 @@ pub(super) async fn change_field(
         }
         (AttributeChange::Drop(_), Some(at)) => {
             let ((_, ty), _) = (fields.remove(at), rules.remove(at));
+            super::comment::remove_field(context, oid, at).await?;
             if context.open.catalog().await?.is_stored_type(oid) {
                 gaps.add(at, &ty);
             }

@@ -173,7 +173,7 @@ async fn apply(
         DomainChange::Default(None) => domain.default = None,
         DomainChange::Default(Some(expr)) => {
             let column = ColumnDescriptor { rules: domain.rules, ..table.columns[0].clone() };
-            domain.default = default::of_column(expr, &column, context).await?
+            domain.default = default::of_column(expr, &column, None, context).await?
         }
         DomainChange::NotNull(is_set) => {
             domain.not_null = *is_set;

@@ -175,10 +175,21 @@ fn column_of(
     table: &ObjectName,
     column: &Name,
 ) -> Result<(u32, u32, u32), SqlError> {
-    let relation = names::find(context, catalog, table)?.ok_or_else(|| {
-        let message = format!("relation \"{table}\" does not exist");
-        SqlError::new(sqlstate::UNDEFINED_TABLE, message)
-    })?;
+    let missing = || {
+        let relation = table.name();
+        let message = format!("column \"{column}\" of relation \"{relation}\" does not exist");
+        SqlError::new(sqlstate::UNDEFINED_COLUMN, message)
+    };
+    let Some(relation) = names::find(context, catalog, table)? else {
+        let found = names::find_type(context, catalog, table)?;
+        let Some((oid, TypeShape::Composite(fields))) =
+            found.as_ref().map(|own| (own.definition.oid, &own.shape))
+        else {
+            return Err(names::undefined(table));
+        };
+        let found = fields.iter().zip(1..).find(|own| own.0.0 == column.text);
+        return found.map(|own| (CLASS, oid, own.1)).ok_or_else(missing);
+    };
     let id = match relation {
         Relation::Table(table) => {
             table.ordinal(&column.text).map(|at| u32::from(table.columns[at].id))
@@ -189,12 +200,25 @@ fn column_of(
         }
         Relation::Index(..) | Relation::Sequence(_) => None,
     };
-    let id = id.ok_or_else(|| {
-        let relation = relation.name();
-        let message = format!("column \"{column}\" of relation \"{relation}\" does not exist");
-        SqlError::new(sqlstate::UNDEFINED_COLUMN, message)
-    })?;
-    Ok((CLASS, relation.oid(), id + 1))
+    Ok((CLASS, relation.oid(), id.ok_or_else(missing)? + 1))
+}
+
+/// Removes the comment on the field of a composite type at a position. Those on later fields move with their fields.
+pub(super) async fn remove_field(
+    context: &ExecContext,
+    oid: u32,
+    at: usize,
+) -> Result<(), SqlError> {
+    let (catalog, table) = (context.open.catalog().await?, CommentDescriptor::TABLE);
+    let (txn, wait) = (&context.open.txn, context.facts.wait);
+    for own in catalog.comments_on(oid).filter(|own| own.class == CLASS && at < own.part as usize) {
+        rows::remove(txn, table, own.key(), wait).await?;
+        let moved = CommentDescriptor { part: own.part - 1, ..(**own).clone() };
+        if at < moved.part as usize {
+            rows::put(txn, table, moved.key(), moved.encode(), wait).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Adds a comment on the column of a new table.

@@ -231,7 +231,9 @@ impl<'a> Draft<'a> {
                     sequence::write(self.context, &named).await?;
                     self.context.open.catalog_changed();
                 }
-                described.default = default::of_column(expr, described, self.context).await?;
+                let table = Some(&self.table);
+                described.default =
+                    default::of_column(expr, described, table, self.context).await?;
             }
             ColumnConstraintKind::PrimaryKey(key) => {
                 self.key(name, vec![ordinal], true, key_options(&self.table, "btree", key)?)?

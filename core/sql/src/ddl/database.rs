@@ -155,11 +155,15 @@ pub(super) async fn insert(
     database: &DatabaseDescriptor,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let name = &database.name;
+    let (name, catalog) = (&database.name, context.open.catalog().await?);
+    let message = || format!("database \"{name}\" already exists");
+    // These two always exist in PostgreSQL, and tools of administrators connect to one of them.
+    if matches!(&**name, "template0" | "template1") && !context.authority(&catalog).is_superuser() {
+        return Err(SqlError::new(sqlstate::DUPLICATE_DATABASE, message()));
+    }
     match rows::insert_described(&context.open.txn, database).await {
         Err(TxnError::Duplicate { .. }) => {
-            let message = format!("database \"{name}\" already exists");
-            return Err(SqlError::new(sqlstate::DUPLICATE_DATABASE, message));
+            return Err(SqlError::new(sqlstate::DUPLICATE_DATABASE, message()));
         }
         other => other?,
     }

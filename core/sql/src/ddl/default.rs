@@ -1,6 +1,6 @@
 //! The default of a column, a domain or a parameter.
 
-use super::definition::{is_same, resolve};
+use super::definition::{NewTable, is_same, resolve_with};
 use crate::context::execution::ExecContext;
 use crate::context::wire::text_of;
 use crate::execute::planned::PlanFacts;
@@ -9,17 +9,18 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Expr, ExprKind, Literal, SourceExpr};
 use shardforge_planner::bind::deparse::{Spelling, quoted};
 use shardforge_planner::bind::{Definer, StoredKind, define, define_into, print};
-use shardforge_planner::catalog::descriptor::ColumnDescriptor;
+use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr as BoundExpr;
 use shardforge_value::types::DataType;
 use shardforge_value::types::precision::TimePrecision;
 
-/// Returns the default of a column, or `None` if it is NULL.
+/// Returns the default of a column, or `None` if it is NULL. `table` is needed while it is being created.
 pub(super) async fn of_column(
     source: &SourceExpr,
     column: &ColumnDescriptor,
+    table: Option<&TableDescriptor>,
     context: &ExecContext,
 ) -> Result<Option<StoredSql>, SqlError> {
     // With a modifier, PostgreSQL stores the conversion of NULL. A stored NULL also hides the default of a domain.
@@ -33,13 +34,14 @@ pub(super) async fn of_column(
         let text = quoted(&text_of(&value, &column.ty));
         return Ok(Some(format!("{text}::interval{}", precision.suffix()).as_str().into()));
     }
-    stored(source, column, context).await.map(Some)
+    stored(source, column, table, context).await.map(Some)
 }
 
 /// Resolves a default. Its text has the form of `pg_get_expr` if that form has the same meaning.
 pub(super) async fn stored(
     source: &SourceExpr,
     column: &ColumnDescriptor,
+    table: Option<&TableDescriptor>,
     context: &ExecContext,
 ) -> Result<StoredSql, SqlError> {
     let expr = &source.expr;
@@ -53,19 +55,20 @@ pub(super) async fn stored(
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(position));
     }
     let (facts, kind) = (PlanFacts::of(context).await?, StoredKind::Value(&column.ty));
-    let (written, (bound, ty)) = resolve(source, kind, context)?;
+    let literals = NewTable::of(table, context)?;
+    let (written, (bound, ty)) = resolve_with(source, kind, &literals)?;
     // The bound form contains the present defaults of a routine's parameters.
     let mut routines = written.uses().filter_map(|oid| facts.catalog.routine(oid));
     let has_defaults = routines.any(|own| own.parameters.iter().any(|own| own.default.is_some()));
     drop(routines);
     let again = printed(expr, (&bound, &ty), spelling(context, &facts.catalog))
         .filter(|_| !has_defaults)
-        .and_then(|text| define(&text, kind, Definer::new(&facts, context)).ok())
+        .and_then(|text| define(&text, kind, Definer::new(&facts, &literals)).ok())
         .filter(|(_, (again, _))| is_same(again, &bound));
     let mut stored = again.map_or(written, |(stored, _)| stored);
     // The cast to the column's type reads further literals, such as the fields of a row.
     let assigned = StoredKind::Default(&column.ty, &column.name);
-    define_into(&mut stored, assigned, Definer::new(&facts, context)).map_err(|mut error| {
+    define_into(&mut stored, assigned, Definer::new(&facts, &literals)).map_err(|mut error| {
         error.message = error.message.replace(" but expression ", " but default expression ");
         error.without_position()
     })?;

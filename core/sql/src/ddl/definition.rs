@@ -28,16 +28,22 @@ pub(super) fn resolve(
     kind: StoredKind<'_>,
     context: &ExecContext,
 ) -> Result<Defined, SqlError> {
-    let facts = PlanFacts::held(context)?;
     let table = match kind {
         StoredKind::Check(table) | StoredKind::Computed(table, _) => Some(&**table),
         _ => None, // has no table, or a stored one
     };
-    let table =
-        table.filter(|table| table.oid != 0 && facts.catalog.table_by_oid(table.oid).is_none());
-    let literals = NewTable { table, context };
+    resolve_with(source, kind, &NewTable::of(table, context)?)
+}
+
+/// Does the same for an expression that may name a table which is being created.
+pub(super) fn resolve_with(
+    source: &SourceExpr,
+    kind: StoredKind<'_>,
+    literals: &NewTable<'_>,
+) -> Result<Defined, SqlError> {
+    let (context, facts) = (literals.context, PlanFacts::held(literals.context)?);
     // Positions refer to the text of the expression, and the client expects those in the whole statement.
-    let defined = define(&source.text, kind, Definer::new(&facts, &literals)).map_err(|error| {
+    let defined = define(&source.text, kind, Definer::new(&facts, literals)).map_err(|error| {
         error.with(|fields| {
             fields.position = fields.position.map(|position| position + source.position - 1)
         })
@@ -47,9 +53,22 @@ pub(super) fn resolve(
 }
 
 /// Reads the literals of a table that is being created. Its own name is not in the catalog yet.
-struct NewTable<'a> {
+pub(super) struct NewTable<'a> {
     table: Option<&'a TableDescriptor>,
     context: &'a ExecContext,
+}
+
+impl<'a> NewTable<'a> {
+    /// Returns the reader for the expressions of a table. It may exist already.
+    pub(super) fn of(
+        table: Option<&'a TableDescriptor>,
+        context: &'a ExecContext,
+    ) -> Result<Self, SqlError> {
+        let catalog = context.catalog()?;
+        let is_new =
+            |table: &&TableDescriptor| table.oid != 0 && catalog.table_by_oid(table.oid).is_none();
+        Ok(Self { table: table.filter(is_new), context })
+    }
 }
 
 impl LiteralReader for NewTable<'_> {

@@ -45,7 +45,7 @@ pub(super) async fn create(
             ColumnConstraintKind::Null => {}
             ColumnConstraintKind::NotNull => not_null = true,
             ColumnConstraintKind::Default(expr) => {
-                default = default::of_column(expr, &declared, context).await?
+                default = default::of_column(expr, &declared, None, context).await?
             }
             ColumnConstraintKind::Check(clause) => {
                 let chosen = || {

@@ -505,6 +505,9 @@ pub(super) fn authorize_comment(
         CommentTarget::Object(kind, name) => permit.own_object(*kind, name),
         CommentTarget::DomainConstraint(_, name) => permit.own_object(ObjectKind::Domain, name),
         CommentTarget::Routine(_) => permit.need(Some(oid), Operation::Own),
+        CommentTarget::Column(name, _) if catalog.relation_by_oid(oid).is_none() => {
+            permit.own_object(ObjectKind::Type, name)
+        }
         CommentTarget::Column(table, _)
         | CommentTarget::Constraint(_, table)
         | CommentTarget::Policy(_, table)

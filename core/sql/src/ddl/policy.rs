@@ -20,6 +20,13 @@ async fn condition(
     context: &ExecContext,
 ) -> Result<Option<PolicyCondition>, SqlError> {
     let Some(source) = source else { return Ok(None) };
+    // The condition gets only the columns of a row.
+    let mut named =
+        source.expr.column_references().into_iter().filter_map(|names| names.last().cloned());
+    if let Some(name) = named.find(|own| ["tableoid", "ctid", "xmin"].contains(&&*own.text)) {
+        return Err(SqlError::unsupported(format!("system column \"{name}\" in a policy")));
+    }
+    drop(named);
     let query = format!(
         "SELECT true FROM {}.{} WHERE ({})",
         quote_ident(&table.schema),

@@ -207,7 +207,7 @@ async fn parameters(
             Some(source) if is_generic(&column.ty) => {
                 Some(definition::resolve(source, StoredKind::Value(&DataType::Unknown), context)?.0)
             }
-            Some(source) => Some(default::stored(source, &column, context).await?),
+            Some(source) => Some(default::stored(source, &column, None, context).await?),
             None => None,
         };
         // Such defaults could refer to each other without end.

@@ -127,6 +127,14 @@ pub(super) async fn change_table<'t>(
         .iter()
         .try_for_each(|own| check_acyclic((&new.name, new.oid), &own.ty, &catalog))?;
     let drops = || old.columns.iter().any(|own| new.column_by_id(own.id).is_none());
+    let is_retyped = |own: &ColumnDescriptor| {
+        old.column_by_id(own.id).is_some_and(|was| was.ty.oid() != own.ty.oid())
+    };
+    if new.columns.iter().any(is_retyped)
+        && has_literals(&catalog, context.facts.database.oid, old.oid)
+    {
+        return Err(refused("a literal in a definition"));
+    }
     if old.columns == new.columns
         || !(catalog.is_stored_type(old.oid)
             || drops() && has_literals(&catalog, context.facts.database.oid, old.oid))

@@ -18,7 +18,7 @@ use crate::store::table_access::TableAccess;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::types::{CommandNumber, WriteKind};
+use shardforge_kv::txn::types::{CommandNumber, LockWait, WriteKind};
 use shardforge_planner::catalog::authorize::{Authority, Reach};
 use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, TableDescriptor};
 use shardforge_planner::catalog::index::BuildPhase;
@@ -34,7 +34,7 @@ async fn find(
     let catalog = context.open.catalog().await?;
     let (found, authority) = (catalog.database(name).cloned(), context.authority(&catalog));
     if matches!(name, "template0" | "template1") {
-        // Any role with CREATEDB can take these names. Its objects must not reach the databases of others.
+        // In earlier versions any role with CREATEDB could take these names. Its objects must not reach the databases of others.
         return Ok(found.filter(|own| {
             own.is_template && Authority { role: own.owner, ..authority }.is_superuser()
         }));
@@ -54,6 +54,10 @@ fn in_use(name: &str) -> SqlError {
     SqlError::new(sqlstate::OBJECT_IN_USE, message)
 }
 
+fn is_changing(name: &str) -> SqlError {
+    in_use(name).detail("A schema change is running in it.")
+}
+
 /// As [`find`], and prevents its DROP. The transaction then reads all that the last sessions of the template have committed.
 pub(super) async fn hold(
     name: &str,
@@ -65,6 +69,16 @@ pub(super) async fn hold(
     }
     let txn = &context.open.txn;
     rows::share(txn, SystemTable::Databases, found.key(), context.facts.wait).await?;
+    // A table stays closed after a schema change until its next use.
+    for table in context.open.catalog().await?.tables(found.oid) {
+        context.tick(1).await;
+        if !txn.use_table(table.id, TableUse::Read) {
+            match txn.await_table(table.id, LockWait::No).await {
+                Err(TxnError::LockTimeout) => return Err(is_changing(name)),
+                other => other?,
+            }
+        }
+    }
     txn.renew_timestamp().await?;
     context.open.renew_catalog(&context.services).await?;
     database::check_no_prepared(context, name).await?;
@@ -85,7 +99,7 @@ pub(super) async fn copy(
         context.tick(1).await;
         check_partitioning(table, &mut map)?;
         if has_job(table) || !txn.use_table(table.id, TableUse::Read) {
-            return Err(in_use(&template.name).detail("A schema change is running in it."));
+            return Err(is_changing(&template.name));
         }
     }
     database::insert(&new, context).await?;

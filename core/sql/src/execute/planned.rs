@@ -287,7 +287,13 @@ pub(crate) struct Planned {
 
 /// Whether the columns of two results have the same types.
 pub(crate) fn same_types(left: &[Field], right: &[Field]) -> bool {
-    left.len() == right.len() && left.iter().zip(right).all(|(left, right)| left.ty == right.ty)
+    // A client has only the OID of a composite type, and each value has its own fields.
+    let is_same = |left: &DataType, right: &DataType| match left.innermost() {
+        DataType::Row(row) if row.oid != 0 => left.oid() == right.oid(),
+        _ => left == right,
+    };
+    left.len() == right.len()
+        && left.iter().zip(right).all(|(left, right)| is_same(&left.ty, &right.ty))
 }
 
 /// Plans a statement.

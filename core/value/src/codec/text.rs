@@ -29,6 +29,9 @@ pub trait OidNames {
     fn name_of(&self, ty: &DataType, oid: u32) -> Option<String>;
 }
 
+/// The types of the catalog have lower OIDs than this one, and those of extensions do not.
+const EXTENSION_TYPES_START: u32 = 14_000;
+
 /// Settings for the conversion of values to text.
 #[derive(Clone, Copy)]
 pub struct RenderOptions<'a> {
@@ -188,7 +191,9 @@ fn write_oid(out: &mut String, ty: &DataType, oid: u32, options: &RenderOptions<
         DataType::Reg(oid::REGOPER | oid::REGOPERATOR) if oid == 0 => return out.push('0'),
         _ if oid == 0 => return out.push('-'),
         DataType::Regtype => {
-            if let Some(named) = DataType::from_oid(oid, -1) {
+            // The name of an extension's type may need its schema.
+            let has_schema = EXTENSION_TYPES_START <= oid && options.names.is_some();
+            if let Some(named) = DataType::from_oid(oid, -1).filter(|_| !has_schema) {
                 return out.push_str(&named.base_name());
             }
         }

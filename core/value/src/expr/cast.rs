@@ -166,7 +166,12 @@ fn cast_text(
             Err(_) if let Some(catalog) = context.catalog => catalog.oid_of(to, text),
             other => other,
         },
-        DataType::Array(element) if element.innermost().names_objects() => {
+        DataType::Row(row) if to.contains_names() => {
+            Record::parse_with(row, text, context.style, |field, text| {
+                cast_text(text, &DataType::Unknown, field, false, context)
+            })
+        }
+        DataType::Array(_) if to.contains_names() => {
             let names = DataType::array_of(DataType::Text);
             cast(&parse_text(&names, text, &context.moment())?, &names, to, explicit, context)
         }
@@ -376,7 +381,17 @@ fn cast_record(
     explicit: bool,
     context: &EvalContext<'_>,
 ) -> Result<Datum, SqlError> {
-    if record.values.len() != to.fields.len() {
+    if record.ty.oid != 0 && record.ty.oid == to.oid && record.ty != *to {
+        // The type has changed since a variable got the value.
+        let values =
+            to.types().enumerate().map(|(at, ty)| match to.earlier_position(at, &record.ty) {
+                Some(own) => {
+                    cast(&record.values[own], &record.ty.fields[own].1, ty, explicit, context)
+                }
+                None => Ok(Datum::Null),
+            });
+        return Ok(Record::datum(to, values.collect::<Result<_, _>>()?));
+    } else if record.values.len() != to.fields.len() {
         return Err(SqlError::new(
             sqlstate::DATATYPE_MISMATCH,
             "returned record type does not match expected record type",

@@ -190,6 +190,13 @@ fn is_immutable_cast(from: &DataType, to: &DataType) -> bool {
     // The text of a range consists of those of its bounds.
     match (from, to) {
         (DataType::Range(_), DataType::Range(_)) => return true,
+        // The number of an object does not depend on its name.
+        (own, DataType::Oid | DataType::Int4 | DataType::Int8)
+        | (DataType::Oid | DataType::Int4 | DataType::Int8, own)
+            if own.names_objects() =>
+        {
+            return true;
+        }
         (DataType::Range(_), _) => return false,
         (_, DataType::Range(own)) => {
             return *from == DataType::Unknown

@@ -179,12 +179,12 @@ functions!(
             }
         };
         let (Some(map), mut size) = (map, InputSize::default()) else { return Ok(base.clone()) };
-        for ((name, ty), value) in ty.fields.iter().zip(&mut values) {
+        for (at, ((name, field), value)) in ty.fields.iter().zip(&mut values).enumerate() {
             if let Some(given) = get(map, &Datum::text(name)) {
-                *value =
-                    size.counted(given.as_str().map_or(Ok(Datum::Null), |text| {
-                        parse_text(ty, text, &context.moment())
-                    })?)?;
+                *value = size.counted(given.as_str().map_or(Ok(Datum::Null), |text| {
+                    let interval = ty.interval_at(at, text, context.style);
+                    interval.unwrap_or_else(|| parse_text(field, text, &context.moment()))
+                })?)?;
             }
         }
         Ok(Record::datum(ty, values))

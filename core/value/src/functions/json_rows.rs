@@ -147,10 +147,16 @@ pub(super) fn typed(
                 .flatten()
                 .filter_map(|(key, member)| Some((key?.text()?, member)))
                 .collect();
-            for ((name, ty), field) in row.fields.iter().zip(&mut values) {
-                if let Some(member) = members.get(name.as_str()) {
-                    *field = typed(name, member, ty, field, context)?;
-                }
+            for (at, ((name, ty), field)) in row.fields.iter().zip(&mut values).enumerate() {
+                let Some(member) = members.get(name.as_str()) else { continue };
+                let interval = match (ty, kind(member)) {
+                    (DataType::Interval, JsonKind::String | JsonKind::Number) => {
+                        let text = scalar_text(member)?;
+                        row.interval_at(at, text.as_deref().unwrap_or(member), context.style)
+                    }
+                    _ => None, // has no fields, or is no such text
+                };
+                *field = interval.unwrap_or_else(|| typed(name, member, ty, field, context))?;
             }
             Ok(Record::datum(row, values))
         }

@@ -12,10 +12,12 @@ use super::bounds::InputSize;
 use super::enums::USER_TYPES_START;
 use super::precision::TimePrecision;
 use crate::codec::FieldGaps;
+use crate::codec::style::TextStyle;
 use crate::codec::text::{ParseContext, RenderOptions, parse_text};
 use crate::datum::Datum;
 use crate::expr::CompareOp;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::work;
 
 /// Restrictions of a type that casts and writes apply. Values and plans have only the base type.
 #[derive(
@@ -77,6 +79,13 @@ impl DataType {
         }
     }
 
+    /// Whether its text can contain the name of an object, which only the catalog resolves.
+    pub fn contains_names(&self) -> bool {
+        let is_name =
+            |ty: &Self| ty.innermost().names_objects() || ty.innermost().names_search_objects();
+        is_name(self) || self.has_row(&|row| row.types().any(is_name))
+    }
+
     /// Whether it is the type of the rows of a table or view, or that of their arrays.
     pub fn is_of_relation(&self) -> bool {
         match self {
@@ -117,6 +126,27 @@ pub struct RowType {
 }
 
 impl RowType {
+    /// Reads the text for a field. Returns `None` unless its type is one like `INTERVAL DAY`.
+    pub(crate) fn interval_at(
+        &self,
+        at: usize,
+        text: &str,
+        style: TextStyle,
+    ) -> Option<Result<Datum, SqlError>> {
+        self.rules_at(at).precision?.read(&self.fields[at].1, text, style.interval)
+    }
+
+    /// Returns the position that a field has had in an earlier version of this type, or `None` if it is new.
+    pub(crate) fn earlier_position(&self, at: usize, earlier: &Self) -> Option<usize> {
+        work::charge(self.fields.len() as u64 / 8);
+        let find = |ty: &Self, name: &str| ty.fields.iter().position(|own| own.0 == name);
+        let is_renamed = || {
+            self.gaps == earlier.gaps
+                && earlier.fields.get(at).is_some_and(|own| find(self, &own.0).is_none())
+        };
+        find(earlier, &self.fields[at].0).or_else(|| is_renamed().then_some(at))
+    }
+
     /// Creates a type without a name.
     pub fn new(fields: Vec<(String, DataType)>) -> Self {
         Self {
@@ -189,6 +219,16 @@ impl Record {
         text: &str,
         context: &ParseContext<'_>,
     ) -> Result<Datum, SqlError> {
+        Self::parse_with(ty, text, context.style, |field, text| parse_text(field, text, context))
+    }
+
+    /// Does the same with another function for the texts of the fields.
+    pub(crate) fn parse_with(
+        ty: &Arc<RowType>,
+        text: &str,
+        style: TextStyle,
+        parse: impl Fn(&DataType, &str) -> Result<Datum, SqlError>,
+    ) -> Result<Datum, SqlError> {
         let fields = split_fields(text, ty.fields.len()).map_err(|detail| {
             let message = format!("malformed record literal: \"{text}\"");
             SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, message).detail(detail)
@@ -196,11 +236,7 @@ impl Record {
         let mut size = InputSize::default();
         let values = ty.types().zip(fields).enumerate().map(|(at, (field, text))| {
             let Some(text) = text else { return Ok(Datum::Null) };
-            let interval = ty
-                .rules_at(at)
-                .precision
-                .and_then(|own| own.read(field, &text, context.style.interval));
-            size.counted(interval.unwrap_or_else(|| parse_text(field, &text, context))?)
+            size.counted(ty.interval_at(at, &text, style).unwrap_or_else(|| parse(field, &text))?)
         });
         Ok(Self::datum(ty, values.collect::<Result<_, _>>()?))
     }

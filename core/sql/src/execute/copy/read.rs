@@ -402,8 +402,7 @@ impl<'a> CopyIn<'a> {
 
     /// Converts a field with the help of the catalog, if its type is one like `regclass`.
     fn named_object(&self, ty: &DataType, text: &str) -> Option<Result<Datum, SqlError>> {
-        let own = ty.innermost();
-        (own.names_objects() || own.names_search_objects())
+        ty.contains_names()
             .then(|| planned::assign(&Datum::text(text), &DataType::Text, ty, self.context))
     }
 }

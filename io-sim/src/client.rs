@@ -64,6 +64,10 @@ pub trait ClientScript {
     fn cancel_after(&self) -> Option<Duration> {
         None
     }
+    /// Returns the database for the next connection.
+    fn database(&self) -> String {
+        "postgres".to_owned()
+    }
 }
 
 impl<S: ClientScript + ?Sized> ClientScript for Box<S> {
@@ -81,6 +85,10 @@ impl<S: ClientScript + ?Sized> ClientScript for Box<S> {
 
     fn cancel_after(&self) -> Option<Duration> {
         S::cancel_after(self)
+    }
+
+    fn database(&self) -> String {
+        S::database(self)
     }
 }
 

@@ -78,7 +78,7 @@ impl World {
         self.input(id, Input::ClientConnected { session, origin: Default::default() });
         let request = ClientRequest::Startup {
             user: "postgres".to_owned(),
-            database: "postgres".to_owned(),
+            database: self.clients[number].script.database(),
             parameters: self.clients[number].parameters.clone(),
         };
         self.request(id, session, request);

@@ -84,6 +84,10 @@ pub enum Extra {
     Limits,
     /// No clients of its own. Single shards, kinds of messages and stores fail, and faults aim at the marks of the core.
     Parts,
+    /// Optimistic locks with `xmin`, WHERE CURRENT OF, and a stored row type that changes.
+    Stamps,
+    /// Copies of a database that has the collation of a language.
+    Templates,
 }
 
 /// The extra workloads and faults of a run.
@@ -174,6 +178,8 @@ impl Extra {
         Self::Few,
         Self::Limits,
         Self::Parts,
+        Self::Stamps,
+        Self::Templates,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -208,6 +214,8 @@ impl Extra {
             Self::Online => Some("online builds"),
             Self::Partitions => Some("partitioned tables"),
             Self::Tpcc => Some("tpcc"),
+            Self::Stamps => Some("row stamps"),
+            Self::Templates => Some("templates"),
             Self::Limits => Some("limits"),
             Self::Parts => Some("faults of parts"),
             Self::Vectors => Some("vector indexes"),
@@ -229,6 +237,7 @@ impl Extra {
             Self::Backups | Self::Dependents | Self::Operators | Self::Partitions => 0.07,
             Self::Heap | Self::Savepoints | Self::Upserts | Self::Roles => 0.05,
             Self::Light | Self::Tpcc | Self::Vectors | Self::Blobs => 0.05,
+            Self::Stamps | Self::Templates => 0.05,
         }
     }
 }

@@ -64,9 +64,10 @@ fn add_extras(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut Fault
         plan.calm(run.seed);
     }
     if changes_topology(run) {
-        // An old version cannot create partitions, vector indexes or large objects.
+        // An old version lacks the objects of these workloads.
         let is_new = [Extra::Routines, Extra::Partitions, Extra::Vectors, Extra::Blobs]
             .iter()
+            .chain(&[Extra::Stamps, Extra::Templates])
             .any(|own| extras.contains(own))
             || extras.contains(&Extra::Dependents)
                 && crate::workload::dependents::has_new_kind(run.seed);

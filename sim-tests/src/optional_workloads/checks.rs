@@ -16,7 +16,7 @@ use crate::retry::{ATTEMPT, retry};
 use crate::scenario::id;
 use crate::workload::backups::BackupsClient;
 use crate::workload::{analytics, api, blobs, bulk, large, notify, orphans, partitions};
-use crate::workload::{references, routines, savepoints, schema, tpcc, upserts, vectors};
+use crate::workload::{references, routines, savepoints, schema, stamps, tpcc, upserts, vectors};
 
 impl Extra {
     /// Reads the final state of the workload's tables, and checks the history of its clients.
@@ -76,6 +76,8 @@ impl Extra {
             Self::Partitions => {
                 check_audits(judge, world, history, partitions::AUDITS.map(String::from))
             }
+            Self::Stamps => check_audits(judge, world, history, stamps::AUDITS.map(String::from)),
+            Self::Templates => check_audits(judge, world, history, []),
             Self::Tpcc => check_audits(judge, world, history, tpcc::audits()),
             Self::Vectors => check_audits(judge, world, history, [vectors::audit("[3,4]", 4)]),
             Self::Routines => check_routines(judge, world, history),

@@ -29,10 +29,11 @@ use crate::workload::savepoints::{self, SavepointsClient, SchemaSavepointsClient
 use crate::workload::schema::{self, Builder, Writer};
 use crate::workload::scripted::{Script, ScriptedClient};
 use crate::workload::stale::StaleReadClient;
+use crate::workload::templates::TemplatesClient;
 use crate::workload::two_phase::TwoPhaseRecoveryClient;
 use crate::workload::upserts::{self, UpsertsClient};
 use crate::workload::{analytics, api, blobs, orphans, roles};
-use crate::workload::{partitions, tpcc, vectors};
+use crate::workload::{partitions, stamps, tpcc, vectors};
 
 /// State that all clients of a run share.
 #[derive(Clone)]
@@ -145,6 +146,7 @@ impl Extra {
             Self::Routines => routines::schema(),
             Self::Partitions => partitions::schema(),
             Self::Tpcc => tpcc::schema(),
+            Self::Stamps => stamps::schema(),
             Self::Vectors => vectors::schema(),
             Self::Api => vec![api::SCHEMA.to_owned()],
             Self::Operators => operators::schema(),
@@ -220,6 +222,8 @@ impl Extra {
             }
             Self::Blobs => setting.scripted(first, blobs::transaction),
             Self::Partitions => setting.scripted(first, partitions::transaction),
+            Self::Stamps => setting.scripted(first, stamps::transaction),
+            Self::Templates => vec![Box::new(TemplatesClient::new(setting))],
             Self::Tpcc => setting.scripted(first, tpcc::transaction),
             Self::Vectors => setting.scripted(first, vectors::transaction),
             Self::Routines => setting.numbered(first, (first..first + 5).map(RoutinesClient::new)),

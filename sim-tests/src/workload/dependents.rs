@@ -64,7 +64,7 @@ const KINDS: [Kind; 5] = [
 ];
 
 /// The kinds that an old cluster version cannot create.
-const NEW_KINDS: [Kind; 11] = [
+const NEW_KINDS: [Kind; 13] = [
     Kind {
         create: "CREATE TYPE needed AS RANGE (subtype = int)",
         remove: "DROP TYPE needed",
@@ -141,6 +141,20 @@ const NEW_KINDS: [Kind; 11] = [
         refer: "CREATE TABLE dependent (a int); CREATE STATISTICS own ON (needed(a)) FROM dependent",
         release: "DROP TABLE dependent",
         find: "pg_proc WHERE proname = 'needed'",
+    },
+    Kind {
+        create: "CREATE TABLE needed (a int)",
+        remove: "DROP TABLE needed",
+        refer: "CREATE TABLE dependent (a needed[])",
+        release: "DROP TABLE dependent",
+        find: "pg_class WHERE relname = 'needed'",
+    },
+    Kind {
+        create: "CREATE EXTENSION IF NOT EXISTS unaccent; CREATE TABLE needed (a int)",
+        remove: "DROP TABLE needed",
+        refer: "ALTER EXTENSION unaccent ADD TABLE needed; CREATE TABLE dependent ()",
+        release: "ALTER EXTENSION unaccent DROP TABLE needed; DROP TABLE dependent",
+        find: "pg_class WHERE relname = 'needed'",
     },
 ];
 

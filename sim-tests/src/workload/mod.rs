@@ -27,6 +27,8 @@ pub mod scripted;
 pub mod slots;
 pub mod splits;
 pub mod stale;
+pub mod stamps;
+pub mod templates;
 pub mod topology;
 pub mod tpcc;
 pub mod two_phase;

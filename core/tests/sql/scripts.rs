@@ -228,6 +228,7 @@ scripts! {
     adopted_keys: "adopted_keys.slt",
     included_columns: "included_columns.slt",
     encodings: "encodings.slt",
+    extension_operators: "extension_operators.slt",
     changing_rows: "changing_rows.slt",
     extension_members: "extension_members.slt",
 }

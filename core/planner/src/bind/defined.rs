@@ -120,6 +120,11 @@ fn implied_key(op: &str, [left, right]: [&Typed; 2], position: u32) -> ObjectNam
     single(&format!("{IMPLIED}{} {op} {}", left.declared_oid(), right.declared_oid()), position)
 }
 
+fn operator_name(op: &str, position: u32) -> ObjectName {
+    let parts = op.rsplit_once('.').map_or(vec![op], |(schema, symbol)| vec![schema, symbol]);
+    ObjectName { parts: parts.into_iter().map(|text| Name::new(text, true, position)).collect() }
+}
+
 fn single(text: &str, position: u32) -> ObjectName {
     ObjectName { parts: vec![Name { text: text.to_owned(), position }] }
 }
@@ -256,11 +261,7 @@ impl<'a> Binder<'a> {
         operands: &[&Typed],
         key: &ObjectName,
     ) -> Option<Rc<RoutineDescriptor>> {
-        let parts = op.rsplit_once('.').map_or(vec![op], |(schema, symbol)| vec![schema, symbol]);
-        let name = ObjectName {
-            parts: parts.into_iter().map(|text| Name::new(text, true, key.position())).collect(),
-        };
-        let mut own = self.visible_operators(&name, key);
+        let mut own = self.visible_operators(&operator_name(op, key.position()), key);
         // An operator for domains wins only if the operands have exactly its types.
         let typed = operands.iter().find(|own| own.ty != DataType::Unknown);
         let oids = || {
@@ -368,7 +369,18 @@ impl<'a> Binder<'a> {
         operands: &[&ast::Expr],
         position: u32,
     ) -> Result<&'o str, SqlError> {
+        if 2 < op.len() && op.contains('.') {
+            return Ok(self.qualified_symbol(op, position));
+        }
         if op == STORED_EQUALS { self.stored_equals(operands, position) } else { Ok(op) }
+    }
+
+    /// Returns the name of an operator with a schema. It keeps the schema if a user has defined such an operator.
+    #[cold]
+    fn qualified_symbol<'o>(&self, op: &'o str, position: u32) -> &'o str {
+        let is_defined =
+            !self.visible_operators(&operator_name(op, position), &single(op, position)).is_empty();
+        if is_defined { op } else { self.without_extension_schema(op) }
     }
 
     fn stored_equals(

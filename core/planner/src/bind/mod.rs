@@ -26,6 +26,7 @@ pub mod deparse;
 mod dml;
 mod domain;
 mod expr;
+mod extension_operator;
 mod family;
 mod form;
 mod form_json;

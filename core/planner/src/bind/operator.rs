@@ -72,6 +72,7 @@ impl Binder<'_> {
         if let Some(value) = self.defined_operator(op, &[&left, &right], position)? {
             return Ok(value);
         }
+        let op = if 2 < op.len() { self.without_extension_schema(op) } else { op };
         if let Some(compare) = comparison(op)
             && !left.ty.is_geometric()
             && !right.ty.is_geometric()

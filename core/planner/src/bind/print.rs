@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 
 use super::deparse::{Spelling, quoted};
+use super::extension_operator::{type_oid, unmarked};
 use super::parentheses::{Around, is_simple};
 use super::types::with_precision;
 use crate::catalog::descriptor::ColumnDescriptor;
@@ -117,7 +118,9 @@ impl Printer<'_> {
             }
             Expr::Call { args, .. } => self.call(expr, args)?,
             Expr::Compare { op, left, right } => {
-                self.binary(op.sign(), compared(left), compared(right))?
+                let oids = [left, right].map(|own| type_oid(own));
+                let shown = self.spelling.extension_operator(op.sign(), oids.into_iter().flatten());
+                self.infix((op.sign(), shown), compared(left), compared(right))?
             }
             Expr::And(parts) => self.connective(parts, " AND ", Around::And)?,
             Expr::Or(parts) => self.connective(parts, " OR ", Around::Or)?,
@@ -133,6 +136,9 @@ impl Printer<'_> {
             }
             Expr::MinMax { greatest, args } => {
                 self.listed(if *greatest { "GREATEST" } else { "LEAST" }, args)?;
+            }
+            Expr::Cast { .. } if !std::ptr::eq(unmarked(expr), expr) => {
+                self.operand(unmarked(expr), Around::Other)?
             }
             Expr::Cast { expr, from, to, .. } => self.cast(expr, from, to)?,
             Expr::InList { expr, list, negated } => self.in_list(expr, list, *negated)?,
@@ -203,10 +209,23 @@ impl Printer<'_> {
     }
 
     fn binary(&mut self, name: &'static str, left: &Expr, right: &Expr) -> Result<(), SqlError> {
+        self.infix((name, None), left, right)
+    }
+
+    /// Prints an operator. `qualified` is its name with a schema, which has another precedence.
+    fn infix(
+        &mut self,
+        (name, qualified): (&'static str, Option<String>),
+        left: &Expr,
+        right: &Expr,
+    ) -> Result<(), SqlError> {
+        let around = |first| {
+            if qualified.is_some() { Around::Other } else { Around::Operator { name, first } }
+        };
         self.grouped(|this| {
-            this.operand(left, Around::Operator { name, first: true })?;
-            this.out.push_str(&format!(" {name} "));
-            this.operand(right, Around::Operator { name, first: false })
+            this.operand(unmarked(left), around(true))?;
+            this.out.push_str(&format!(" {} ", qualified.as_deref().unwrap_or(name)));
+            this.operand(right, around(false))
         })
     }
 
@@ -262,7 +281,13 @@ impl Printer<'_> {
         }
         let args = &*written_arguments(*function, args);
         match (call.operator(), args) {
-            (Some(name), [left, right]) => return self.binary(name, left, right),
+            (Some(name), [left, right]) => {
+                return self.infix(
+                    (name, spelling.extension_operator(name, [function.0])),
+                    left,
+                    right,
+                );
+            }
             (Some(name), [operand]) => {
                 return self.grouped(|this| {
                     this.out.push_str(&format!("{name} "));
@@ -400,7 +425,8 @@ impl Printer<'_> {
             } else {
                 this.operand(expr, Around::Operator { name: sign, first: true })?;
             }
-            this.out.push_str(&format!(" {sign} {word} ("));
+            let shown = this.spelling.extension_operator(sign, list.iter().filter_map(type_oid));
+            this.out.push_str(&format!(" {} {word} (", shown.as_deref().unwrap_or(sign)));
             let (open, close) = match (as_text, this.pretty) {
                 (true, false) => ("(ARRAY[", "])::text[]"),
                 (true, true) => ("ARRAY[", "]::text[]"),
@@ -423,7 +449,8 @@ impl Printer<'_> {
         let word = if all { "ALL" } else { "ANY" };
         self.grouped(|this| {
             this.operand(left, Around::Operator { name, first: true })?;
-            this.out.push_str(&format!(" {name} {word} ("));
+            let shown = this.spelling.extension_operator(name, type_oid(array));
+            this.out.push_str(&format!(" {} {word} (", shown.as_deref().unwrap_or(name)));
             this.put(array)?;
             this.out.push(')');
             Ok(())

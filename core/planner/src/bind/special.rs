@@ -243,7 +243,7 @@ impl Binder<'_> {
         }
         let (mut left, mut right) = self.comparable(op, left, right, position)?;
         self.collate_pair(op, [&mut left, &mut right])?;
-        Ok(boolean(Expr::compare(compare, left.expr, right.expr), position))
+        Ok(boolean(Expr::compare(compare, self.marked_operand(left), right.expr), position))
     }
 }
 

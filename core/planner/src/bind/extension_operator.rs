@@ -1,0 +1,65 @@
+//! The schema of an extension's operators, in statements and in printed definitions.
+//!
+//! These operators are built in, and exist whatever the search path is. In PostgreSQL they belong to the schema of their
+//! extension. A dump names that schema, because a restore would otherwise compare `citext` as `text`.
+
+use super::binder::{Binder, Typed};
+use super::deparse::Spelling;
+use crate::catalog::lookup::extension_of;
+use shardforge_base::identifier::quote_ident;
+use shardforge_value::expr::Expr;
+
+impl Binder<'_> {
+    /// Removes the schema from the name of an operator, if an extension is in it. That schema may have changed since a definition.
+    pub(super) fn without_extension_schema<'o>(&self, op: &'o str) -> &'o str {
+        let (Some((schema, symbol)), Some(scope)) = (op.rsplit_once('.'), self.names.scope())
+        else {
+            return op;
+        };
+        let has_extension =
+            scope.catalog.extensions(scope.database).any(|own| own.schema == schema);
+        if has_extension || self.resolver.is_stored() { symbol } else { op }
+    }
+
+    /// Returns the operand of a comparison. For the printer, one with an extension's type gets a cast to that type.
+    #[inline]
+    pub(super) fn marked_operand(&self, value: Typed) -> Expr {
+        if !self.is_printed || extension_of(value.ty.oid()).is_none() {
+            return value.expr;
+        }
+        let (expr, from, to) = (Box::new(value.expr), value.ty.clone(), value.ty);
+        Expr::Cast { expr, from, to, explicit: false }
+    }
+}
+
+/// Removes the cast of [`Binder::marked_operand`].
+pub(super) fn unmarked(operand: &Expr) -> &Expr {
+    match operand {
+        Expr::Cast { expr, from, to, .. } if from == to && extension_of(to.oid()).is_some() => expr,
+        _ => operand,
+    }
+}
+
+/// Returns the OID of an operand's type or of its elements, if the expression shows it.
+pub(super) fn type_oid(operand: &Expr) -> Option<u32> {
+    match operand {
+        Expr::Const(_, ty)
+        | Expr::Cast { to: ty, .. }
+        | Expr::Call { ty, .. }
+        | Expr::Array { element: ty, .. } => Some(ty.innermost().oid()),
+        _ => None,
+    }
+}
+
+impl Spelling<'_> {
+    /// Returns `OPERATOR(schema.name)` if one of some functions or types belongs to an extension outside of the search path.
+    pub(super) fn extension_operator(
+        self,
+        name: &str,
+        oids: impl IntoIterator<Item = u32>,
+    ) -> Option<String> {
+        let schema = oids.into_iter().find_map(|oid| self.scope.extension_schema(oid))?;
+        let is_found = self.scope.path.iter().any(|own| own == schema);
+        (!is_found).then(|| format!("OPERATOR({}.{name})", quote_ident(schema)))
+    }
+}

@@ -11,7 +11,7 @@ use crate::protocol::NoticeSeverity;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, ColumnChange, SequenceOptions, TypeName};
 use shardforge_planner::bind::{StoredKind, bind_conversion, bind_default, rules_in};
-use shardforge_planner::catalog::collation::FIRST_LOCALE;
+use shardforge_planner::catalog::collation::{DEFAULT_COLLATION, FIRST_LOCALE};
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use shardforge_planner::catalog::domain_default::default_of;
 use shardforge_planner::catalog::objects::TypeRules;
@@ -264,8 +264,13 @@ async fn set_type(
     change.context.open.catalog().await?;
     change.new.columns[ordinal].ty = to.clone();
     tuning::retype(&mut change.new.columns[ordinal], collation, change.context)?;
-    let orders = [column, &change.new.columns[ordinal]]
-        .map(|own| own.tuning.collation.filter(|oid| FIRST_LOCALE <= *oid));
+    // The order and the case of letters decide indexes and constraints.
+    let orders = [column, &change.new.columns[ordinal]].map(|own| {
+        let collation = own.tuning.collation.filter(|oid| *oid != DEFAULT_COLLATION);
+        let has_default = change.context.facts.database.collation.is_some();
+        let order = collation.filter(|oid| has_default || FIRST_LOCALE <= *oid);
+        (order, facts.catalog.has_ascii_case(collation))
+    });
     if !(keeps_bytes(&column.ty, &to) && is_plain && keeps_rules && orders[0] == orders[1]) {
         change.converts = true;
         change.values[ordinal] = value;

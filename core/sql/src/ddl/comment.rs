@@ -147,7 +147,7 @@ fn find(
 }
 
 /// Returns the constraints of a domain. Other objects have none.
-fn checks_of(catalog: &Catalog, oid: u32) -> &[CheckDescriptor] {
+pub(super) fn checks_of(catalog: &Catalog, oid: u32) -> &[CheckDescriptor] {
     match catalog.type_by_oid(oid).map(|own| &own.descriptor.shape) {
         Some(TypeShape::Domain(own)) => &own.checks,
         _ => &[],

@@ -38,6 +38,8 @@ pub(super) enum Object {
     RowOf(u32),
     /// A field: the composite type and the position.
     Field(u32, u16),
+    /// A constraint of a domain: the OIDs of the domain and of itself.
+    DomainCheck(u32, u32),
     /// A column: the table and the ordinal.
     Column(u32, u16),
     /// The default of a column.
@@ -77,6 +79,7 @@ impl Object {
             | Self::Relation(oid)
             | Self::Type(oid)
             | Self::ForeignKey(_, oid)
+            | Self::DomainCheck(_, oid)
             | Self::Routine(oid)
             | Self::Part(_, oid) => (oid, 0),
             Self::RowOf(oid) | Self::ArrayOf(oid) => (oid + 1, 0),
@@ -104,7 +107,9 @@ pub(super) fn targets(catalog: &Catalog, database: u32, roots: &[Object]) -> Vec
     let Search { mut found, positions, .. } = search;
     // The columns of a removed table are removed with it.
     found.retain(|target| match target.object {
-        Object::Field(oid, _) => !positions.contains_key(&Object::Type(oid)),
+        Object::Field(oid, _) | Object::DomainCheck(oid, _) => {
+            !positions.contains_key(&Object::Type(oid))
+        }
         other => other.table().is_none_or(|oid| !positions.contains_key(&Object::Relation(oid))),
     });
     found
@@ -167,7 +172,8 @@ impl<'a> Search<'a> {
                 object.oid().and_then(|oid| self.catalog.range_of_part(oid)).filter(|_| !is_part);
             let object = whole.map_or(object, Object::Type);
             // So is a member of an extension.
-            let object = *self.members.get(&object).filter(|_| !is_part).unwrap_or(&object);
+            let extension = self.members.get(&object).filter(|own| !self.open.contains(own));
+            let (object, is_part) = extension.map_or((object, is_part), |own| (*own, false));
             self.visit(Target { object, because: Some(target.object), is_part });
         }
         if target.because.is_some() {
@@ -241,6 +247,7 @@ impl<'a> Search<'a> {
             Object::Routine(oid) => [self.users_of(oid), self.columns_of(oid, false)].concat(),
             Object::Part(table, oid) => self.keys_on(table, oid),
             Object::Field(..)
+            | Object::DomainCheck(..)
             | Object::Column(..)
             | Object::Default(..)
             | Object::ForeignKey(..) => Vec::new(),
@@ -343,12 +350,21 @@ impl<'a> Search<'a> {
         found.into_iter().map(|object| (object, false)).chain(of_array).collect()
     }
 
-    /// Returns the types that name an object. Of a composite type it returns the fields.
+    /// Returns the types that name an object. Of a composite type it returns the fields, and of a domain the constraints.
     fn types_with(&self, oid: u32) -> Vec<Object> {
         let mut found = Vec::new();
         for own in self.mentions.get(&oid).into_iter().flat_map(|own| &own.types) {
             let TypeShape::Composite(fields) = &own.shape else {
-                found.extend(own.uses().contains(&oid).then_some(Object::Type(own.definition.oid)));
+                let (mut bare, mut checks) = ((*own).clone(), Vec::new());
+                if let TypeShape::Domain(domain) = &mut bare.shape {
+                    checks = std::mem::take(&mut domain.checks);
+                }
+                checks.retain(|check| check.expr.uses().any(|used| used == oid));
+                found.extend(
+                    checks.iter().map(|it| Object::DomainCheck(own.definition.oid, it.oid)),
+                );
+                found
+                    .extend(bare.uses().contains(&oid).then_some(Object::Type(own.definition.oid)));
                 continue;
             };
             for (at, (_, ty)) in fields.iter().enumerate() {
@@ -426,6 +442,12 @@ pub(super) fn describe(context: &ExecContext, catalog: &Catalog, object: Object)
             let field = field_name(catalog, oid, at).map(|own| own.1.text).unwrap_or_default();
             format!("column {field} of composite type {}", name(&DataType::Regtype, oid))
         }
+        Object::DomainCheck(domain, oid) => {
+            format!(
+                "constraint {}",
+                check_name(catalog, domain, oid).map(|own| own.1.text).unwrap_or_default()
+            )
+        }
         Object::RowOf(oid) | Object::Type(oid) => format!("type {}", name(&DataType::Regtype, oid)),
         Object::ArrayOf(oid) => format!("type {}[]", name(&DataType::Regtype, oid)),
         Object::Column(table, at) => column(table, at),
@@ -495,6 +517,15 @@ pub(super) fn field_name(catalog: &Catalog, oid: u32, at: u16) -> Option<(Object
     let [schema, ty, field] = [&row.schema, &row.name, &row.fields.get(usize::from(at))?.0]
         .map(|own| Name::new(own, true, 0));
     Some((ObjectName { parts: vec![schema, ty] }, field))
+}
+
+/// Returns the names of a domain and of its constraint with an OID.
+pub(super) fn check_name(catalog: &Catalog, domain: u32, oid: u32) -> Option<(ObjectName, Name)> {
+    let own = &catalog.type_by_oid(domain)?.descriptor.definition;
+    let check = super::comment::checks_of(catalog, domain).iter().find(|own| own.oid == oid)?;
+    let [schema, ty, check] =
+        [&own.schema, &own.name, &check.name].map(|own| Name::new(own, true, 0));
+    Some((ObjectName { parts: vec![schema, ty] }, check))
 }
 
 /// Reports the dependent objects among `targets`.

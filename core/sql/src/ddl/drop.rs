@@ -20,7 +20,7 @@ use crate::store::rows::{self, Locked};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_parser::ast::{AttributeChange, Drop, Name, ObjectKind, ObjectName};
+use shardforge_parser::ast::{AttributeChange, DomainChange, Drop, Name, ObjectKind, ObjectName};
 use shardforge_planner::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use shardforge_planner::catalog::objects::{
     ExtensionDescriptor, SchemaDescriptor, TypeDescriptor, TypeShape, ViewDescriptor,
@@ -289,6 +289,8 @@ enum Held {
     Extension(Locked<ExtensionDescriptor>),
     /// A composite type and its field.
     Field((ObjectName, Name)),
+    /// A domain and its constraint.
+    DomainCheck((ObjectName, Name)),
     /// Tables that lose the default of a column.
     /// Or another part of a table, with the descriptor that its ordinal refers to.
     Part(Rc<TableDescriptor>, Object),
@@ -309,11 +311,15 @@ async fn lock_targets(
     let is_target = |oid| all.contains(&Object::Relation(oid));
     let is_view = |oid| catalog.view_by_oid(oid).is_some();
     let field = |oid, at| depend::field_name(catalog, oid, at).map(Held::Field);
+    let check = |oid, own| depend::check_name(catalog, oid, own).map(Held::DomainCheck);
     let (database, mut held) = (context.facts.database.oid, Vec::with_capacity(targets.len()));
     for target in targets {
         let locked = match target.object {
             Object::ArrayOf(_) | Object::RowOf(_) => continue,
             Object::Field(oid, at) => lock::user_type(context, oid).await?.and(field(oid, at)),
+            Object::DomainCheck(oid, own) => {
+                lock::user_type(context, oid).await?.and(check(oid, own))
+            }
             Object::Column(table, _) | Object::Default(table, _) | Object::ForeignKey(table, _)
                 if is_target(table) =>
             {
@@ -354,25 +360,36 @@ async fn lock_targets(
                     }
                     lock_partition(table, parent, context).await?
                 }
-                Some(Relation::Table(_)) => lock::table(context, oid)
-                    .await?
-                    .filter(|now| now.value.parent.is_none())
-                    .map(Held::Table),
-                Some(Relation::View(_)) => {
-                    let find = |catalog: &Catalog| Ok(catalog.view_by_oid(oid).cloned());
-                    lock::bind(context, find).await?.map(Held::View)
-                }
-                Some(Relation::Sequence(_)) => {
-                    let find = |catalog: &Catalog| Ok(catalog.sequence_by_oid(oid).cloned());
-                    lock::bind(context, find).await?.map(Held::Sequence)
-                }
-                Some(Relation::Index(..)) | None => None,
+                found => lock_relation(found, oid, context).await?,
             },
         };
         let Some(locked) = locked else { return Ok(None) };
         held.push(locked);
     }
     Ok(Some(held))
+}
+
+/// Locks a relation that is no partition. Returns `None` if it does not exist any more.
+async fn lock_relation(
+    found: Option<&Relation>,
+    oid: u32,
+    context: &ExecContext,
+) -> Result<Option<Held>, SqlError> {
+    Ok(match found {
+        Some(Relation::Table(_)) => lock::table(context, oid)
+            .await?
+            .filter(|now| now.value.parent.is_none())
+            .map(Held::Table),
+        Some(Relation::View(_)) => {
+            let find = |catalog: &Catalog| Ok(catalog.view_by_oid(oid).cloned());
+            lock::bind(context, find).await?.map(Held::View)
+        }
+        Some(Relation::Sequence(_)) => {
+            let find = |catalog: &Catalog| Ok(catalog.sequence_by_oid(oid).cloned());
+            lock::bind(context, find).await?.map(Held::Sequence)
+        }
+        Some(Relation::Index(..)) | None => None,
+    })
 }
 
 /// Locks a partition after its table, as all users of both do. `kept` is that table, unless it is removed too.
@@ -395,8 +412,11 @@ async fn remove_all(context: &ExecContext, all: &[Held]) -> Result<(), SqlError>
     let mut has_changed = false;
     for held in all {
         context.tick(LOOKUP_ROWS).await;
-        // The loss of a field or column gives the tables that store its rows a new version.
-        has_changed |= matches!(held, Held::Field(_) | Held::Part(_, Object::Column(..)));
+        // The loss of a field, a column or the constraint of a domain gives the tables that store its rows a new version.
+        has_changed |= matches!(
+            held,
+            Held::Field(_) | Held::DomainCheck(_) | Held::Part(_, Object::Column(..))
+        );
         match held {
             Held::Table(own) if has_changed => {
                 remove(context, &Held::Partition(own.value.oid, None)).await?
@@ -429,6 +449,11 @@ async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
             Box::pin(change_field(ty, name, &AttributeChange::Drop(true), context))
                 .await
                 .map(|_| ())
+        }
+        Held::DomainCheck((domain, name)) => {
+            context.open.catalog_changed();
+            let change = DomainChange::Drop(name.clone(), false);
+            Box::pin(super::alter_domain::alter(domain, &change, context)).await
         }
         Held::Schema(schema) => schema::remove(context, schema).await,
         Held::ForeignKey(table, key) => foreign_key::remove(context, *table, *key).await,

@@ -1,6 +1,6 @@
 //! Policies of row-level security.
 
-use super::{grant, lock, names, view};
+use super::{depend, grant, lock, names, view};
 use crate::context::execution::ExecContext;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -216,6 +216,11 @@ pub(super) async fn remove_unused(
             return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
                 .hint("Use DROP ... CASCADE to drop the dependent objects too."));
         } else if old.policies.iter().any(is_broken) || old.lists.keys().any(is_dropped) {
+            for policy in old.policies.iter().filter(|policy| is_broken(policy)) {
+                let table = depend::describe(context, &now, depend::Object::Relation(oid));
+                let message = format!("drop cascades to policy {} on {table}", policy.name);
+                super::alter_table::notice(context, message);
+            }
             grant::edit(old.of, context, |own| {
                 own.policies.retain(|policy| !is_broken(policy));
                 own.lists.retain(|column, _| !is_dropped(column));

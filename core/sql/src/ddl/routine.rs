@@ -19,7 +19,6 @@ use shardforge_parser::ast::{
 use shardforge_planner::bind::{StoredKind, is_generic, resolve_reference, rules_of};
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::ColumnDescriptor;
-use shardforge_planner::catalog::objects::TypeShape;
 use shardforge_planner::catalog::routine::{RoutineDescriptor, RoutineParameter};
 use shardforge_planner::catalog::routine_form::RoutineForm;
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -402,20 +401,6 @@ pub(super) async fn drop(
         let (mut roots, mut missing) = (Vec::new(), Vec::new());
         for name in names {
             match find(name, context, catalog) {
-                Ok(routine)
-                    if options.cascade
-                        && catalog.types(routine.database).any(|ty| {
-                            ty.descriptor.uses().contains(&routine.oid)
-                                && !matches!(ty.descriptor.shape, TypeShape::Composite(_))
-                                && catalog.domain_collation(Some(ty.descriptor.definition.oid))
-                                    != Some(routine.oid)
-                        }) =>
-                {
-                    return Err(SqlError::unsupported(
-                        "DROP … CASCADE of a function that a domain uses",
-                    )
-                    .hint("Drop the domain first."));
-                }
                 Ok(routine)
                     if name.kind == RoutineKind::Function && routine.form.is_aggregate() =>
                 {

@@ -285,17 +285,6 @@ pub(crate) struct Planned {
     pub(crate) tuned_for: (u64, DisabledMethods),
 }
 
-/// Whether the columns of two results have the same types.
-pub(crate) fn same_types(left: &[Field], right: &[Field]) -> bool {
-    // A client has only the OID of a composite type, and each value has its own fields.
-    let is_same = |left: &DataType, right: &DataType| match left.innermost() {
-        DataType::Row(row) if row.oid != 0 => left.oid() == right.oid(),
-        _ => left == right,
-    };
-    left.len() == right.len()
-        && left.iter().zip(right).all(|(left, right)| is_same(&left.ty, &right.ty))
-}
-
 /// Plans a statement.
 ///
 /// # Errors

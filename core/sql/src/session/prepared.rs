@@ -10,7 +10,6 @@ use crate::context::telemetry::StatementCounters;
 use crate::context::wire::Formats;
 use crate::execute::cursor::Cursor;
 use crate::execute::planned::Planned;
-use crate::execute::planned::same_types;
 use crate::protocol::FieldDescription;
 use shardforge_parser::ast::{Runner, Statement};
 use shardforge_planner::catalog::objects::TypeRules;
@@ -97,6 +96,17 @@ impl Prepared {
         }
         Some(describe(fields, formats))
     }
+}
+
+/// Whether the columns of two results have the same types.
+fn same_types(left: &[Field], right: &[Field]) -> bool {
+    // A client has only the OID of a composite type, and each value has its own fields.
+    let is_same = |left: &DataType, right: &DataType| match left.innermost() {
+        DataType::Row(row) if row.oid != 0 => left.oid() == right.oid(),
+        _ => left == right,
+    };
+    left.len() == right.len()
+        && left.iter().zip(right).all(|(left, right)| is_same(&left.ty, &right.ty))
 }
 
 /// A statement with values for its parameters.

@@ -145,6 +145,7 @@ impl Encoding {
             ("EUC_CN", [0xa1, 0xaa]) => Some('\u{2015}'),
             ("EUC_KR" | "UHC", [0xa2, 0xe8]) => Some('\u{327e}'),
             // The library has the supersets of Windows.
+            ("GBK" | "EUC_CN", [0xa2, 0xe3]) | ("EUC_JP", [0xf9..=0xfc, _]) => None,
             ("EUC_CN" | "EUC_KR", [0..=0xa0, _] | [_, 0..=0xa0]) => None,
             _ => found.filter(|own| !('\u{e000}'..='\u{f8ff}').contains(own)),
         }

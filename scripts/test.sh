@@ -58,7 +58,7 @@ stage_clippy() {
 # common crates, and cargo would compile these crates and the core again.
 stage_house() { cargo test --locked "${not_server[@]}" --test house --test purity; }
 
-stage_tests() { cargo test --locked "${not_server[@]}"; }
+stage_tests() { cargo test --locked --no-fail-fast "${not_server[@]}"; }
 
 # The seeds come from the commit's files, so a rebase without changes keeps them. An archive has no commit.
 stage_campaign() {

@@ -18,6 +18,10 @@ if [[ ${1:-} == --probes ]]; then
     git ls-files --cached --others --exclude-standard | cargo run --quiet --locked -p shardforge-instrument -- "$sources"
     export SHARDFORGE_PROBES=$sources/probes.tsv CARGO_TARGET_DIR=$sources/target
 fi
-# With a test among the targets, cargo chooses the features of scripts/test.sh, and reuses its crates.
-cargo build --locked --manifest-path "$sources/Cargo.toml" --profile "$profile" --workspace --exclude shardforge-io-real --bin campaign --test purity
+targets=(-p sim-tests)
+if [[ $profile == dev ]]; then
+    # With a test among the targets, cargo chooses the features of scripts/test.sh, and reuses its crates.
+    targets=(--workspace --exclude shardforge-io-real --test purity)
+fi
+cargo build --locked --manifest-path "$sources/Cargo.toml" --profile "$profile" "${targets[@]}" --bin campaign
 exec "$CARGO_TARGET_DIR/${profile/#dev/debug}/campaign" "$@"

@@ -32,6 +32,8 @@ const ONLY_FOR_TESTS: [&str; 8] = [
     "/consistency.rs",
     "/comparison.rs",
 ];
+/// A file takes a multiple of so many numbers. So most changes of one file leave the copies of the others as they are.
+const FILE_NUMBERS: usize = 128;
 
 fn update(path: &Path, content: &[u8]) -> io::Result<()> {
     if fs::read(path).is_ok_and(|old| old == content) {
@@ -56,8 +58,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         {
             let (text, probes) = rewrite::instrument(str::from_utf8(&content)?, count)
                 .map_err(|error| format!("{name}: {error}"))?;
-            count += probes.len();
+            let numbers = probes.len().next_multiple_of(FILE_NUMBERS);
+            count += numbers;
             table.extend(probes.iter().map(|probe| probe.row(&name)));
+            table += &"lines\t\t\t\t\n".repeat(numbers - probes.len());
             content = text.into_bytes();
         }
         update(&folder.join(name), &content)?;

@@ -136,7 +136,10 @@ impl Replica {
                     || guards.iter().any(|(span, _)| table_of(&span.start) == table)
             })
         });
-        let found = found.map(|record| record.txn).inspect(|user| self.abort_if_abandoned(*user));
+        let found = found.map(|record| record.txn);
+        // The abort borrows the state of the machine too.
+        drop(spills);
+        found.inspect(|user| self.abort_if_abandoned(*user));
         Ok(ShardResponse::Users(found.into_iter().collect()))
     }
 

@@ -94,17 +94,11 @@ impl View<'_> {
         Ok(())
     }
 
-    /// Checks that the reader has not lost its batches. A shard has no record of that once its threshold has passed the reader.
+    /// Checks that the reader has not lost its batches.
     fn check_reader(&self) -> Verdict {
         let Self { reader, shard, at, .. } = self;
         let is_aborted = shard.spills.get(reader).is_some_and(|it| it.phase == SpillPhase::Aborted);
-        let is_running =
-            || self.model.snapshots.get(reader).is_some_and(|at| shard.threshold < *at);
-        ensure!(
-            !(is_aborted && is_running()),
-            ServedReads,
-            "{reader} reads without its aborted batches"
-        );
+        ensure!(!is_aborted, ServedReads, "{reader} reads without its aborted batches");
         ensure!(*at <= self.model.oracle_limit, Timestamps, "{reader} reads at the future {at}");
         Ok(())
     }

@@ -40,13 +40,15 @@ fn a_schema_change_that_has_lost_its_locks_reports_a_conflict_and_no_violation()
 }
 
 /// The check of a foreign key did not find the row that its own transaction had moved, and reported 23503.
+/// VACUUM removes the shard's record of the abort.
 #[test]
 fn a_transaction_whose_spilled_rows_were_aborted_cannot_read_on() {
-    for query in [
+    let queries = [
         "SELECT v FROM t WHERE id = 1",
         "SELECT v FROM t",
         "SELECT v FROM t WHERE id = 1 FOR KEY SHARE",
-    ] {
+    ];
+    for (query, later) in queries.into_iter().flat_map(|own| [(own, "SELECT 1"), (own, "VACUUM")]) {
         let mut cluster = Cluster::of(3);
         cluster.config.spill_bytes = 1;
         let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
@@ -60,13 +62,15 @@ fn a_transaction_whose_spilled_rows_were_aborted_cannot_read_on() {
         ] {
             loser.rows(&mut world, sql);
         }
-        inject(&mut world, Fault::Pause(NodeId::machine(3), Duration::from_secs(4)));
+        inject(&mut world, Fault::Pause(NodeId::machine(3), Duration::from_secs(9)));
         world.run_for(Duration::from_secs(3));
         other.rows(&mut world, "SELECT FROM t FOR UPDATE");
+        world.run_for(Duration::from_secs(3));
+        other.rows(&mut world, later);
         let outcome = loser.ask(&mut world, query);
         assert!(
             matches!(&outcome, Outcome::Failed { error, .. } if error.message.contains("was lost") || format!("{:?}", error.detail).contains("was lost")),
-            "{query}: {outcome:?}"
+            "{query} after {later}: {outcome:?}"
         );
     }
 }

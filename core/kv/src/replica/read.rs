@@ -76,7 +76,7 @@ impl Replica {
             return None;
         }
         let version = self.ports.machine.newest().borrow().version(read.key, read.at)?;
-        self.leader.borrow_mut().tscache.raise(read.key, read.at, Some(read.reader));
+        self.leader.borrow_mut().tscache.raise(read.key, read.at, Some(read.reader.id));
         Some(version.map(stored))
     }
 
@@ -99,7 +99,7 @@ impl Replica {
         let newest = self.ports.machine.newest().borrow();
         let piece = newest.ranges().scan(read.span, read.at, read.reverse, read.rows_max)?;
         let covered = read.span.scanned(piece.resume.as_ref(), read.reverse);
-        self.leader.borrow_mut().tscache.raise_span(&covered, read.at, Some(read.reader));
+        self.leader.borrow_mut().tscache.raise_span(&covered, read.at, Some(read.reader.id));
         piece.rows().for_each(visit);
         Some(piece.resume)
     }
@@ -117,7 +117,7 @@ impl Replica {
         if self.config.row_cache_bytes == 0
             || self.latched([key], at).is_some()
             || self.is_spilled(key, body.at)
-            || self.has_lost_writes(body.txn.id)
+            || self.has_lost_writes(body.txn)
             || (locking
                 && self.guard_of(body.txn.id, [key].into_iter(), LockMode::Exclusive).is_some())
         {

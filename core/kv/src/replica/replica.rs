@@ -243,14 +243,14 @@ impl Replica {
         }
 
         match &request.body {
-            RequestBody::Get(body) => Ok(self.unless_lost(body.txn.id, self.get(body).await?)),
+            RequestBody::Get(body) => Ok(self.unless_lost(body.txn, self.get(body).await?)),
             RequestBody::BeginAndGet { read, catalog_version } => {
                 self.begin_and_get(read, *catalog_version).await
             }
-            RequestBody::Scan(body) => Ok(self.unless_lost(body.txn.id, self.scan(body).await?)),
+            RequestBody::Scan(body) => Ok(self.unless_lost(body.txn, self.scan(body).await?)),
             RequestBody::Stale(read) => Box::pin(self.read_stale(read)).await,
             RequestBody::Block(body) => {
-                Ok(self.unless_lost(body.txn.id, Box::pin(self.read_block(body)).await?))
+                Ok(self.unless_lost(body.txn, Box::pin(self.read_block(body)).await?))
             }
             RequestBody::WrittenKeys(body) => Box::pin(self.written_keys(body, None)).await,
             RequestBody::WrittenSince(own) => {

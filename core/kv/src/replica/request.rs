@@ -54,7 +54,7 @@ pub struct KeyRead<'a> {
     /// The requested shard.
     pub shard: ShardId,
     /// The reading transaction.
-    pub reader: TxnId,
+    pub reader: TxnRef,
     /// The key.
     pub key: &'a Key,
     /// The reader's timestamp.
@@ -67,7 +67,7 @@ pub struct SpanRead<'a> {
     /// The requested shard.
     pub shard: ShardId,
     /// The reading transaction.
-    pub reader: TxnId,
+    pub reader: TxnRef,
     /// The keys to scan, all of one table or index.
     pub span: &'a Span,
     /// The reader's timestamp.

@@ -222,7 +222,7 @@ impl Replica {
         // After an error the statement sends the read by itself, and can wait for locks.
         let response = self.get(&GetBody { at: grant.first, ..read.clone() }).await;
         // B154: a reader whose batches are aborted gets the row without its own writes.
-        let has_lost = bug!(self.config.faults, 154, false, self.has_lost_writes(read.txn.id));
+        let has_lost = bug!(self.config.faults, 154, false, self.has_lost_writes(read.txn));
         Ok(ShardResponse::Begun(grant, response.ok().filter(|_| !has_lost).map(Box::new)))
     }
 

@@ -112,7 +112,7 @@ impl Transaction {
             Ok(_) | Err(_) => sound = false, // `scan` reports the error
         };
         let read = |shard: usize, span: &Span, rows_max, visit: &mut dyn FnMut(RowRef<'_>)| {
-            let (shard, reader) = (shards[shard], self.id);
+            let (shard, reader) = (shards[shard], self.as_ref());
             self.count_read(shard, false);
             router.try_scan(&SpanRead { shard, reader, span, at, reverse, rows_max }, visit)
         };

@@ -14,14 +14,14 @@ use crate::knob;
 use crate::replica::error::{Disposition, ReplicaError};
 use crate::replica::range_cache::RowRef;
 use crate::replica::request::{
-    KeyRead, RequestBody, ShardRequest, ShardResponse, SpanRead, StoredVersion,
+    KeyRead, RequestBody, ShardRequest, ShardResponse, SpanRead, StoredVersion, TxnRef,
 };
 use crate::shard::cache::ShardCache;
 use crate::shard::map::{FIRST_EPOCH, Succession};
 use crate::shard::split::Split;
 use crate::step::StepHandle;
 use shardforge_base::buggify::Faults;
-use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId, TxnId};
+use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
@@ -312,7 +312,7 @@ impl Router {
     pub(super) fn try_read(
         &self,
         shard: ShardId,
-        reader: TxnId,
+        reader: TxnRef,
         key: &Key,
         at: Timestamp,
     ) -> Option<Option<StoredVersion>> {

@@ -15,7 +15,9 @@ use super::types::{CommandNumber, Found, GetRequest, Isolation, LockWait, ReadMa
 use super::waits::Slices;
 use crate::mvcc::version;
 use crate::replica::error::ReplicaError;
-use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, StoredVersion, Wait};
+use crate::replica::request::{
+    GetBody, LockMode, RequestBody, ShardResponse, StoredVersion, TxnRef, Wait,
+};
 use shardforge_base::id::{SYSTEM_SHARD, ShardId, TableId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::routing::{IndexRef, Route};
@@ -86,7 +88,8 @@ impl TxnSource {
         if grant.catalog_version != catalog_version {
             return None;
         }
-        let (reader, at) = (self.fresh_id(), grant.first);
+        let at = grant.first;
+        let reader = TxnRef { id: self.fresh_id(), start: at, replays: 0 };
         let shard = self.router.cache().map().route_row(index_ref, hash);
         found_at(self.router.try_read(shard, reader, key, at)?, key, at)
     }
@@ -339,7 +342,7 @@ impl Transaction {
     ) -> Option<Option<Found>> {
         let (shard, ReadPoint { at, .. }) = self.target_now(index_ref, route, key, command)?;
         let router = &self.source.router;
-        let found = found_at(router.try_read(shard, self.id, key, at)?, key, at)?;
+        let found = found_at(router.try_read(shard, self.as_ref(), key, at)?, key, at)?;
         if !self.options.read_only {
             let mut state = self.state.borrow_mut();
             state.reads.note(shard, index_ref, Span::point(key.clone()), at);

@@ -15,7 +15,7 @@ use shardforge_kv::replica::range_cache::RowRef;
 use shardforge_kv::replica::replica::Replica;
 use shardforge_kv::replica::request::{
     GetBody, KeyRead, LockMode, RequestBody, ScanBody, ShardRequest, ShardResponse, SpanRead,
-    StoredVersion, TxnRef, Wait,
+    StoredVersion, Wait,
 };
 use shardforge_kv::txn::inspector::Inspector;
 
@@ -57,7 +57,7 @@ pub(super) fn try_read(
 ) -> Option<Option<StoredVersion>> {
     let version = replica.try_read(read)?;
     let request = RequestBody::Get(GetBody {
-        txn: TxnRef { id: read.reader, ..TxnRef::default() },
+        txn: read.reader,
         index_ref: IndexRef::default(),
         keys: vec![read.key.clone()],
         at: read.at,
@@ -85,7 +85,7 @@ pub(super) fn try_scan(
         visit(row);
     })?;
     let request = RequestBody::Scan(ScanBody {
-        txn: TxnRef { id: read.reader, ..TxnRef::default() },
+        txn: read.reader,
         index_ref: IndexRef::default(),
         span: read.span.clone(),
         at: read.at,

@@ -195,14 +195,27 @@ impl Replica {
         self.ports.machine.spills().record(txn).map(|record| record.phase)
     }
 
-    /// Whether this shard has aborted the batches of a transaction. Its reads would lack its own writes.
+    /// Whether this shard may have aborted the batches of a transaction. Its reads would lack its own writes.
+    ///
+    /// The record of an abort ends when the threshold passes it. A statement at READ COMMITTED can still read above that
+    /// threshold. The threshold passes the start of a running transaction only if its node was declared dead.
     #[inline]
-    pub(in crate::replica) fn has_lost_writes(&self, txn: TxnId) -> bool {
-        self.phase_of(txn) == Some(SpillPhase::Aborted)
+    pub(in crate::replica) fn has_lost_writes(&self, txn: TxnRef) -> bool {
+        if let Some(phase) = self.phase_of(txn.id) {
+            return phase == SpillPhase::Aborted;
+        }
+        // B155: a reader whose record of an abort has expired gets rows without its own writes.
+        bug!(self.config.faults, 155, false, txn.start <= self.ports.machine.threshold())
+            && txn.start != Timestamp::ZERO
+            && self.shard() != SYSTEM_SHARD
     }
 
     /// Returns the response to a read, unless the reader has lost its writes.
-    pub(in crate::replica) fn unless_lost(&self, txn: TxnId, rows: ShardResponse) -> ShardResponse {
+    pub(in crate::replica) fn unless_lost(
+        &self,
+        txn: TxnRef,
+        rows: ShardResponse,
+    ) -> ShardResponse {
         if self.has_lost_writes(txn) { ShardResponse::Commit(LOST) } else { rows }
     }
 

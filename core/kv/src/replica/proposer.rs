@@ -14,6 +14,7 @@ use crate::knob;
 use crate::raft::{ApplyAnswer, ProposeError};
 use crate::shard::map::FIRST_EPOCH;
 use crate::step::channel::oneshot;
+use shardforge_base::bug;
 use shardforge_base::id::TxnId;
 use shardforge_base::limit;
 
@@ -101,6 +102,17 @@ impl Proposer {
     }
 }
 
+/// Proposes the queue of its replica when it is dropped.
+struct WaitingPart<'a>(Option<&'a Replica>);
+
+impl Drop for WaitingPart<'_> {
+    fn drop(&mut self) {
+        if let Some(replica) = self.0 {
+            replica.propose_queued();
+        }
+    }
+}
+
 impl Replica {
     /// Proposes a part that was evaluated in `term`, and waits for its outcome. The proposal and its `tail` complete
     /// even if this future is dropped.
@@ -120,14 +132,18 @@ impl Replica {
     }
 
     /// As [`Self::propose`], but the part travels in the entry of the next proposal if one follows soon. If this
-    /// future is dropped, it may wait for that proposal for any time.
+    /// future is dropped, the part is proposed at once.
     pub(super) async fn propose_with_next(
         &self,
         term: u64,
         part: Part,
     ) -> Result<(), ReplicaError> {
         let mut answer = self.enqueue(term, part, Tail::default())?;
-        let answer = match self.ports.clock.timeout(knob::entry_sharing_wait(), &mut answer).await {
+        // B156: the part of a dropped request stays in the queue.
+        let mut waiting = WaitingPart(bug!(self.config.faults, 156, None, Some(self)));
+        let shared = self.ports.clock.timeout(knob::entry_sharing_wait(), &mut answer).await;
+        waiting.0 = None;
+        let answer = match shared {
             Ok(answer) => answer,
             Err(_) => {
                 self.propose_queued();

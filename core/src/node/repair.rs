@@ -167,8 +167,12 @@ async fn repair(shared: &Shared, host: &ShardHost, source: NodeId) -> Result<(),
             host.store.condition.is_damaged() && !host.group.is_installing(),
             "the leader has sent a snapshot",
         )?;
+        // The end of the repair lets the store flush, which shortens the log. A detached store cannot flush.
+        // B157: a detached store with a long log is never repaired.
+        let is_detached = host.store.condition.is_detached.get();
         require(
-            host.unflushed_bytes() < shared.config.log_transfer_bytes,
+            bug!(shared.config.faults, 157, false, is_detached)
+                || host.unflushed_bytes() < shared.config.log_transfer_bytes,
             "the log grows too fast",
         )?;
         require(machine.flushed.borrow().position <= last, "it is too old")

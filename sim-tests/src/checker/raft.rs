@@ -156,6 +156,12 @@ impl Group {
         if look.old.is_some_and(|(life, old)| *life == look.life && same(old)) {
             return Vec::new();
         }
+        // The purge of the log follows the installation of a snapshot. Until then the log may have entries of a lost term.
+        let RaftStatus { applied, snapshot, role, .. } = *look.status;
+        let is_replaced = applied.is_some_and(|at| term_at(at.index) != Some(at.term));
+        if is_replaced && applied == snapshot && role != Role::Leader {
+            return Vec::new();
+        }
         let from = look.old.map_or(0, |(_, old)| end(old).saturating_sub(8));
         let mut news = Vec::new();
         for index in from..end(look.status) {
@@ -297,6 +303,11 @@ mod tests {
         installing.status.committed = at(2, 4);
         let ahead = seen(1, 2, Leader, &[1, 2, 2, 2], 4);
         assert_eq!(verdict(&[ahead, behind, installing]), None);
+        // The snapshot is installed, and the log is not purged yet.
+        let mut installed = seen(2, 2, Follower, &[1, 1], 1);
+        let RaftStatus { committed, applied, snapshot, .. } = &mut installed.status;
+        (*committed, *applied, *snapshot) = (at(2, 4), at(2, 4), at(2, 4));
+        assert_eq!(verdict(&[seen(1, 2, Leader, &[1, 2, 2, 2], 4), installed]), None);
         // Purged entries cannot be compared.
         let mut purged = seen(1, 2, Follower, &[], 0);
         purged.status.purged = at(1, 5);

@@ -413,7 +413,10 @@ impl RaftGroup {
         if !matches!(self.0.step.timeout(wait, reached).await, Ok(Ok(()))) {
             return bug!(self.0.config.faults, 31, ProposeError::Lost, ProposeError::Unknown);
         }
-        match self.0.log.borrow().term_at(place.index) {
+        // The purge of the log follows the installation of a snapshot. Until then the log may have entries of a lost term.
+        let log = self.0.log.borrow();
+        let is_applied = |at: LogPosition| log.term_at(at.index) == Some(at.term);
+        match log.term_at(place.index).filter(|_| self.applied().is_some_and(is_applied)) {
             Some(term) if term != place.term => ProposeError::Lost,
             // B31: a command that may have been committed is reported as lost.
             _ => bug!(self.0.config.faults, 31, ProposeError::Lost, ProposeError::Unknown),

@@ -18,8 +18,6 @@ use crate::parts::one_of;
 use crate::shadow::Shadow;
 
 const SECTOR: usize = 512;
-/// Initial capacity of a segment's buffer: the segment size of most simulated clusters.
-const SEGMENT_BYTES: usize = 1 << 20;
 /// How many positions a bit flip tries in order to hit a sector that is not all zeros. A flip in padding tests
 /// nothing.
 const FLIP_TRIES: usize = 32;
@@ -65,10 +63,13 @@ pub struct Disk {
 }
 
 fn put(files: &mut BTreeMap<LogFile, Vec<u8>>, write: &LogWrite) {
-    let file = files.entry(write.file).or_insert_with(|| match write.file {
-        LogFile::Segment(_) => Vec::with_capacity(SEGMENT_BYTES), // segments grow to this size
-        LogFile::Votes(_) => Vec::new(),
-    });
+    // A segment grows to about the size of the one before it.
+    let before = match write.file {
+        LogFile::Segment(number) => files.get(&LogFile::Segment(number.wrapping_sub(1))),
+        LogFile::Votes(_) => None,
+    };
+    let bytes = before.map_or(0, Vec::len);
+    let file = files.entry(write.file).or_insert_with(|| Vec::with_capacity(bytes));
     let start = usize::try_from(write.offset).unwrap_or(usize::MAX);
     if matches!(write.file, LogFile::Votes(_)) {
         file.clear();

@@ -39,7 +39,7 @@ knobs! {
     /// Idle time after which the log is sealed.
     log_seal_after: Duration = 5, 1..=2_000;
     /// Size of a batch of the log. More records are written in several batches.
-    log_batch_bytes_max: usize = 32 << 20, 100..=20_000;
+    log_batch_bytes_max: usize = 32 << 20, 4_096..=20_000;
     /// Number of segments above which the oldest one should be freed.
     log_segments_max: u64 = 8, 2..=8;
     /// Versions above the threshold that are passed one by one. Then a seek skips the others of the key.

@@ -1,19 +1,19 @@
-//! Records which code a simulated run reaches, and switches one mutant on.
+//! Records which code a simulated run reaches, and switches mutants on.
 //!
 //! Only an instrumented copy of the sources calls these functions: see `docs/simulation/campaigns.md`. The state belongs to
 //! the process, so a process makes one run.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU32};
 
 const PROBES: usize = 1 << u16::BITS;
 
 static REACHED: [AtomicBool; PROBES] = [const { AtomicBool::new(false) }; PROBES];
-static MUTANT: AtomicU32 = AtomicU32::new(u32::MAX);
+static MUTATED: [AtomicBool; PROBES] = [const { AtomicBool::new(false) }; PROBES];
 
 /// Switches on the mutant of this probe.
 pub fn mutate(probe: u16) {
-    MUTANT.store(probe.into(), Relaxed);
+    MUTATED[usize::from(probe)].store(true, Relaxed);
 }
 
 /// Returns the probes that were reached, in ascending order. The probe of a mutant is reached when the mutant would act.
@@ -31,7 +31,7 @@ pub fn reach(probe: u16) {
 #[inline(always)]
 pub fn keeps(probe: u16) -> bool {
     reach(probe);
-    MUTANT.load(Relaxed) != probe as u32
+    !MUTATED[probe as usize].load(Relaxed)
 }
 
 /// Returns `value`. The mutant `probe` makes it always true, and the next one always false.

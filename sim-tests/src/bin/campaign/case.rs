@@ -41,9 +41,9 @@ pub(crate) struct Case {
     /// A planted bug, such as B07.
     #[arg(long, value_parser = crate::hunt::bug_number)]
     pub(crate) bug: Option<u16>,
-    /// The number of a mutant in this build.
-    #[arg(long)]
-    pub(crate) mutant: Option<u16>,
+    /// The numbers of mutants in this build.
+    #[arg(long, value_delimiter = ',')]
+    pub(crate) mutant: Vec<u16>,
 }
 
 pub(crate) fn workload_names(text: &str) -> Result<String, &'static str> {
@@ -68,7 +68,7 @@ impl Case {
             ("reset", list(&self.reset)),
             ("mute", list(&self.mute)),
             ("bug", list(self.bug)),
-            ("mutant", list(self.mutant)),
+            ("mutant", list(&self.mutant)),
         ];
         let given = flags.iter().filter(|(_, value)| !value.is_empty());
         given.fold(self.seed.to_string(), |text, (name, value)| format!("{text} --{name} {value}"))
@@ -76,7 +76,7 @@ impl Case {
 
     /// Returns the command that repeats the run.
     pub(crate) fn command(&self) -> String {
-        let build = if self.mutant.is_some() { " --probes" } else { "" };
+        let build = if self.mutant.is_empty() { "" } else { " --probes" };
         format!("scripts/campaign.sh{build} replay {}", self.arguments())
     }
 
@@ -170,7 +170,7 @@ impl Replay {
                 Outcome { failure: Some(line), ..Outcome::default() }
             }
         };
-        if self.case.mutant.is_none() && self.case.bug.is_none() {
+        if self.case.mutant.is_empty() && self.case.bug.is_none() {
             outcome.probes = probe::reached().collect();
         }
         let time = clock_gettime(ClockId::ProcessCPUTime);
@@ -179,9 +179,9 @@ impl Replay {
 
     pub(crate) fn run(self) -> Fallible<bool> {
         self.limit.map(limit_process).transpose()?;
-        if let Some(mutant) = self.case.mutant {
+        if !self.case.mutant.is_empty() {
             crate::probes::required()?;
-            probe::mutate(mutant);
+            self.case.mutant.iter().copied().for_each(probe::mutate);
         }
         if self.json {
             let outcome = self.outcome();

@@ -34,6 +34,7 @@ impl FromIterator<u16> for ProbeSet {
 }
 
 /// A row of `probes.tsv`.
+#[derive(Clone)]
 pub(crate) struct ProbeSite {
     pub(crate) number: u16,
     pub(crate) file: String,

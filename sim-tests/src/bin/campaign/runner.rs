@@ -26,7 +26,7 @@ const RUN_SECONDS_MAX: u64 = 300;
 pub(crate) struct Runner {
     /// A copy of this program. A build may replace the original during a campaign.
     program: PathBuf,
-    jobs: NonZero<usize>,
+    pub(crate) jobs: NonZero<usize>,
     /// Each line has the arguments of a run, a tab, and its outcome.
     journal: File,
     /// The offsets and lengths of the outcomes in the journal.

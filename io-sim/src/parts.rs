@@ -26,7 +26,7 @@ use crate::degradation::Degradation;
 use crate::fault::{Fault, FaultClass, FaultPlan, LoneHolder};
 use crate::world::{Event, World};
 
-pub(crate) use draw::one_of;
+pub use draw::one_of;
 pub use kinds::PeerMessageKind;
 pub use messages::{AffectedLinks, MessageFault, MessageHarm};
 pub use stores::{StoreFault, StoreHarm, StoreOperation};

@@ -1,6 +1,5 @@
 //! The names of all checkers, and the violations that they report.
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::panic::resume_unwind;
@@ -195,17 +194,16 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Collects violations. The first one of a checker that is not muted ends the run.
+/// Decides about violations. The first one of a checker that is not muted ends the run.
 #[derive(Clone, Debug, Default)]
 pub struct Judge {
     muted: Rc<BTreeSet<Checker>>,
-    heard: Rc<RefCell<BTreeSet<Checker>>>,
 }
 
 impl Judge {
-    /// Creates a judge that only records the violations of the muted checkers.
+    /// Creates a judge that ignores the violations of the muted checkers.
     pub fn muting(muted: BTreeSet<Checker>) -> Self {
-        Self { muted: Rc::new(muted), heard: Rc::default() }
+        Self { muted: Rc::new(muted) }
     }
 
     /// Ends the run with a violation unless `right` holds. Call it from callbacks that cannot return an error.
@@ -219,7 +217,7 @@ impl Judge {
     ///
     /// # Errors
     ///
-    /// The violation. Violations of muted checkers are recorded instead.
+    /// The violation, if its checker is not muted.
     pub fn admit(
         &self,
         right: bool,
@@ -232,23 +230,15 @@ impl Judge {
         self.hear(Err(Violation::new(checker, what())))
     }
 
-    /// Records the violation of a muted checker and returns `Ok`. Passes all other results on.
+    /// Returns `Ok` for the violation of a muted checker. Passes all other results on.
     ///
     /// # Errors
     ///
     /// The violation, if its checker is not muted.
     pub fn hear(&self, verdict: Result<(), Violation>) -> Result<(), Violation> {
         match verdict {
-            Err(violation) if self.muted.contains(&violation.checker) => {
-                self.heard.borrow_mut().insert(violation.checker);
-                Ok(())
-            }
+            Err(violation) if self.muted.contains(&violation.checker) => Ok(()),
             other => other,
         }
-    }
-
-    /// Returns the muted checkers that reported a violation.
-    pub fn heard(&self) -> BTreeSet<Checker> {
-        self.heard.borrow().clone()
     }
 }

@@ -1,12 +1,9 @@
 //! The history of a run: the transactions of all clients with their times, results and outcomes.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
 use shardforge_core::base::time::Mono;
 
-use crate::model::Realm;
 use crate::workload::backups::BackupsClient;
 
 /// One operation of a list-append transaction.
@@ -249,8 +246,6 @@ pub struct History {
     pub odd_errors: BTreeSet<(String, String)>,
     /// The last complete backup.
     pub backup: Option<BackupsClient>,
-    /// The generated tables with their histories.
-    pub(crate) realms: Vec<Rc<RefCell<Realm>>>,
     /// The number of acknowledged transactions of all workloads.
     pub(crate) acknowledged: usize,
 }

@@ -23,6 +23,8 @@ const VARIANTS: usize = 3;
 const SHARES: [f64; 4] = [0.05, 0.15, 0.3, 0.6];
 /// With megabytes of rows, sizes and counts are at least this part of those in production. Smaller batches take minutes.
 const LARGE_DATA_DIVISOR: u32 = 16;
+/// The time that a schema change with parts of 100 bytes needs for its commit.
+const LONG_COMMIT_MS: u32 = 500;
 
 const fn size(name: &'static str, production: usize, range: RangeInclusive<u32>) -> Knob {
     Knob { name, is_time: false, production: production as u32, range }
@@ -135,9 +137,11 @@ pub fn drawn_limits(run: &Run) -> DrawnLimits {
         let is_uniform = rng.chance(0.5) || UNIFORM_KNOBS.contains(&knob.name);
         drawn.0.insert(knob.name, if is_uniform { [values[0]; VARIANTS] } else { values });
     }
-    // A move must end while the clients write. So the log must hold all that they write during its snapshot.
-    if extras.contains(&Extra::Topology) {
-        drawn.0.remove("log_transfer_bytes");
+    // Small parts are sent in many rounds. A shard that searches for the outcome before the last one aborts each attempt.
+    if drawn.0.contains_key("commit_piece_bytes")
+        && let Some(values) = drawn.0.get_mut("outcome_report_timeout")
+    {
+        *values = values.map(|ms| ms.max(LONG_COMMIT_MS));
     }
     drawn.bounded()
 }

@@ -17,10 +17,10 @@ use shardforge_io_sim::{ClientScript, FaultClass, FaultPlan, Rows, World};
 
 use crate::application::{Application, Experience};
 use crate::checker::watch::Watch;
-use crate::checker::{bank, converged, predicate, retained, serial, unlocked};
+use crate::checker::{bank, converged, predicate, reports, retained, serial, unlocked};
 use crate::finding::{Checker, Judge, Violation};
 use crate::history::History;
-use crate::model;
+use crate::model::{self, Realms};
 use crate::named::Named;
 use crate::optional_workloads::{Extra, Extras, Setting};
 use crate::retry::{retry, wait};
@@ -60,7 +60,7 @@ pub struct Run {
     pub record: bool,
     /// The checkers that run.
     pub depth: Depth,
-    /// Checkers whose violations are recorded without ending the run.
+    /// Checkers whose violations do not end the run.
     pub muted: BTreeSet<Checker>,
     /// Workloads and faults in addition to the standard ones.
     pub extras: Extras,
@@ -131,8 +131,6 @@ pub struct Report {
     pub errors: BTreeMap<String, u64>,
     /// The number of hits of each mark that a node has passed.
     pub marks: BTreeMap<&'static str, u64>,
-    /// Muted checkers that reported a violation.
-    pub heard: BTreeSet<Checker>,
     /// The lines of the trace, if they were kept.
     pub lines: Vec<String>,
     /// What the clients of a scenario or an application have seen.
@@ -157,8 +155,6 @@ pub struct Finding {
     pub violation: Violation,
     /// The enabled fault classes.
     pub classes: Vec<FaultClass>,
-    /// Muted checkers that reported a violation before.
-    pub heard: BTreeSet<Checker>,
     /// The simulated time.
     pub at: Mono,
     /// The lines of the trace, if they were kept.
@@ -186,17 +182,12 @@ pub fn run(run: &Run) -> Result<Report, Box<Finding>> {
     let verdict = catch_unwind(attacked).unwrap_or_else(|thrown| Err(violation(thrown.as_ref())));
     let lines = world.trace().lines().to_vec();
     match verdict {
-        Ok(report) => Ok(Report {
-            lines,
-            recording: world.recording.take(),
-            heard: judge.heard(),
-            classes: plan.classes,
-            ..report
-        }),
+        Ok(report) => {
+            Ok(Report { lines, recording: world.recording.take(), classes: plan.classes, ..report })
+        }
         Err(violation) => Err(Box::new(Finding {
             violation: crate::limits::reported(run, violation),
             classes: plan.classes,
-            heard: judge.heard(),
             at: world.now(),
             recording: world.recording.take(),
             lines,
@@ -219,22 +210,21 @@ pub(crate) fn violation(thrown: &(dyn Any + Send)) -> Violation {
     Violation::new(Checker::NoPanic, text.unwrap_or_else(|| "a panic without a message".to_owned()))
 }
 
-/// Creates the generated tables, and returns the state that the clients share.
-fn prepare(
-    seed: u64,
-    world: &mut World,
-    plan: &FaultPlan,
-    extras: &BTreeSet<Extra>,
-) -> Result<Setting, Violation> {
-    let setting = Setting::new(seed);
-    setting.history.borrow_mut().realms = model::create(seed, world, extras)?;
+/// Returns the state that the clients share.
+fn prepare(seed: u64, world: &World, plan: &FaultPlan, extras: &BTreeSet<Extra>) -> Setting {
     let rhythm =
         || Rc::new(Rhythm::draw(seed, world.now(), plan, SAFETY_PHASE + plan.extra_length));
     let rhythm = extras.contains(&Extra::Bursts).then(rhythm);
-    Ok(Setting { is_light: extras.contains(&Extra::Light), rhythm, ..setting })
+    Setting { is_light: extras.contains(&Extra::Light), rhythm, ..Setting::new(seed) }
 }
 
-fn add_clients(world: &mut World, setting: &Setting, extras: &BTreeSet<Extra>, is_standard: bool) {
+fn add_clients(
+    world: &mut World,
+    setting: &Setting,
+    realms: &Realms,
+    extras: &BTreeSet<Extra>,
+    is_standard: bool,
+) {
     let managed = |client, script| -> Box<dyn ClientScript> {
         match extras.contains(&Extra::TwoPhase) {
             true => Box::new(TwoPhaseClient::new(setting, client, script)),
@@ -250,7 +240,7 @@ fn add_clients(world: &mut World, setting: &Setting, extras: &BTreeSet<Extra>, i
             false => world.add_client(managed(client, script(setting, client))),
         }
     }
-    for (number, client) in model::clients(setting) {
+    for (number, client) in model::clients(realms, setting) {
         world.add_client(managed(number, client));
     }
     for extra in extras {
@@ -289,9 +279,10 @@ fn attack(
     for extra in &extras {
         retry(world, &extra.schema())?;
     }
-    let setting = prepare(run.seed, world, plan, &extras)?;
+    let realms = model::create(run.seed, world, &extras)?;
+    let setting = prepare(run.seed, world, plan, &extras);
     let Setting { history, stop, .. } = &setting;
-    add_clients(world, &setting, &extras, is_standard);
+    add_clients(world, &setting, &realms, &extras, is_standard);
     let observers = Observers::start(run, world, &setting)?;
     world.schedule(plan);
     world.run_for(run.named.as_ref().map_or(SAFETY_PHASE + plan.extra_length, Named::length));
@@ -299,7 +290,8 @@ fn attack(
     *setting.healed.borrow_mut() = true;
     world.run_for(AFTER_HEAL);
     if changes_topology(run) {
-        judge.hear(topology::finish(run.seed, world))?;
+        let has_short_log = crate::limits::drawn_limits(run).0.contains_key("log_transfer_bytes");
+        judge.hear(topology::finish(run.seed, world, has_short_log.then_some(stop)))?;
     }
     *stop.borrow_mut() = true;
     let answered = wait(world, World::clients_done);
@@ -307,6 +299,7 @@ fn attack(
         judge.admit(answered, Checker::Liveness, || "a client got no answer".to_owned())?;
         check_clients(judge, world, &history.borrow())?;
         extras.iter().try_for_each(|extra| extra.check(judge, world, &history.borrow()))?;
+        model::check(&realms, judge, world)?;
         judge.hear(unlocked::check(world))?;
     }
     if changes_topology(run) {
@@ -316,9 +309,10 @@ fn attack(
     judge.hear(converged::check(world))?;
     if run.is_inspected() && answered {
         judge.hear(invariants::idle::check(world))?;
+        judge.hear(reports::check(run.seed, world))?;
     }
     let summary = observers.map_or(Ok(Vec::new()), |observers| observers.check(run, world))?;
-    let report = report(world, &history.borrow());
+    let report = report(world, &history.borrow(), &realms);
     Ok(Report { summary, ..report })
 }
 
@@ -406,11 +400,11 @@ pub(crate) fn id(row: &[Option<String>]) -> u64 {
     cell.and_then(|text| text.parse().ok()).unwrap_or(u64::MAX)
 }
 
-fn report(world: &World, history: &History) -> Report {
+fn report(world: &World, history: &History, realms: &Realms) -> Report {
     Report {
         trace: (world.trace().hash(), world.trace().count()),
         committed: history.committed_count(),
-        undecided: history.realms.iter().filter(|own| own.borrow().is_undecided).count(),
+        undecided: realms.iter().filter(|own| own.borrow().is_undecided).count(),
         faults: world.fault_count,
         simulated_s: world.now().0 as f64 / 1e9,
         inputs: world.handled,

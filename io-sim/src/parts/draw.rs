@@ -37,8 +37,8 @@ const STORE_ERRORS: [StoreHarm; 4] =
     [StoreHarm::Refuse, StoreHarm::Io, StoreHarm::Damage, StoreHarm::Damage];
 
 /// Returns a random item of a list that is not empty.
-pub(crate) fn one_of<T: Copy>(rng: &mut Rng, items: &[T]) -> T {
-    items[rng.below(items.len() as u64) as usize]
+pub fn one_of<T: Clone>(rng: &mut Rng, items: &[T]) -> T {
+    items[rng.below(items.len() as u64) as usize].clone()
 }
 
 /// A plan that gets further faults.

@@ -15,6 +15,7 @@ pub mod placed;
 pub mod predicate;
 pub mod purged;
 pub mod raft;
+pub mod reports;
 pub mod retained;
 pub mod serial;
 pub mod tables;

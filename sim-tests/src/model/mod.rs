@@ -16,4 +16,4 @@ mod terms;
 mod tests;
 mod transactions;
 
-pub(crate) use realm::{Realm, check, clients, create};
+pub(crate) use realm::{Realms, check, clients, create};

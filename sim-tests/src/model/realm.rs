@@ -16,7 +16,7 @@ use super::state::{Sentence, Tables, Verb};
 use super::terms::{Drawing, one_of};
 use super::transactions::{Agenda, Guarantee, audit, overwrite, single_query};
 use crate::finding::{Checker, Judge, Violation};
-use crate::history::{History, Span, TxnOutcome};
+use crate::history::{Span, TxnOutcome};
 use crate::optional_workloads::{Extra, Setting};
 use crate::retry::{retry, wait};
 use crate::workload::scripted::once;
@@ -107,6 +107,9 @@ impl Realm {
     }
 }
 
+/// The realms of a run.
+pub(crate) type Realms = Vec<Rc<RefCell<Realm>>>;
+
 /// Creates the tables of the realms among `extras`.
 ///
 /// # Errors
@@ -116,7 +119,7 @@ pub(crate) fn create(
     seed: u64,
     world: &mut World,
     extras: &BTreeSet<Extra>,
-) -> Result<Vec<Rc<RefCell<Realm>>>, Violation> {
+) -> Result<Realms, Violation> {
     let create = |extra| {
         let realm = Realm::new(seed, extra, world.topology().version < ClusterVersion::NEWEST);
         retry(world, &once(&realm.design.tables[0].name, &realm.schema))?;
@@ -130,9 +133,9 @@ pub(crate) fn create(
 }
 
 /// Returns the clients of all realms, with their numbers.
-pub(crate) fn clients(setting: &Setting) -> Vec<(usize, Box<dyn ClientScript>)> {
+pub(crate) fn clients(realms: &Realms, setting: &Setting) -> Vec<(usize, Box<dyn ClientScript>)> {
     let mut all: Vec<(usize, Box<dyn ClientScript>)> = Vec::new();
-    for realm in &setting.history.borrow().realms {
+    for realm in realms {
         let count = realm.borrow_mut().rng.between(2, 6) as usize;
         let first = realm.borrow().extra.first_client();
         for number in first..first + count {
@@ -163,18 +166,14 @@ fn visit(world: &mut World, realm: &Rc<RefCell<Realm>>) -> bool {
         })
 }
 
-/// Checks the final state and the history of a realm.
+/// Checks the final state and the history of each realm.
 ///
 /// # Errors
 ///
 /// The first violation of a checker that is not muted.
-pub(crate) fn check(
-    extra: Extra,
-    judge: &Judge,
-    world: &mut World,
-    history: &History,
-) -> Result<(), Violation> {
-    for realm in history.realms.iter().filter(|own| own.borrow().extra == extra) {
+pub(crate) fn check(realms: &Realms, judge: &Judge, world: &mut World) -> Result<(), Violation> {
+    for realm in realms {
+        let extra = realm.borrow().extra;
         let indexes = format!(
             "SELECT unnest(shardforge_check_table(oid)) FROM pg_class WHERE relkind = 'r' AND relname ILIKE '{extra:?}%'"
         );

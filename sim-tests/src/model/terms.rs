@@ -1,6 +1,7 @@
 //! The parts of statements: values, conditions and assignments. Each has a text and a meaning.
 
 use shardforge_core::base::rng::Rng;
+pub(super) use shardforge_io_sim::parts::one_of;
 
 use super::design::{RealmDesign, TableDesign};
 use super::state::{A, B, BODY, J, K, NAMES, Number, R, Sentence, Tuple, V, with};
@@ -18,10 +19,6 @@ pub(super) const COLUMNS: &[usize] = &[K, J, A, B, R, V, BODY];
 const PRIME: i32 = 999_983;
 /// An archive writes one table for so many transactions.
 const TURN: i32 = 20;
-
-pub(super) fn one_of<T: Clone>(rng: &mut Rng, items: &[T]) -> T {
-    items[rng.below(items.len() as u64) as usize].clone()
-}
 
 pub(super) fn list(items: impl IntoIterator<Item = String>) -> String {
     Vec::from_iter(items).join(", ")

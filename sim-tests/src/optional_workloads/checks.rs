@@ -79,7 +79,6 @@ impl Extra {
             Self::Tpcc => check_audits(judge, world, history, tpcc::audits()),
             Self::Vectors => check_audits(judge, world, history, [vectors::audit("[3,4]", 4)]),
             Self::Routines => check_routines(judge, world, history),
-            Self::Model | Self::Archive => crate::model::check(self, judge, world, history),
             _ => Ok(()),
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! The disk is destroyed without other faults. Together with a second damaged log, acknowledged entries could be lost.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use shardforge_core::base::format::ClusterVersion;
@@ -85,10 +86,13 @@ pub fn plan(
 
 /// Completes the upgrade, and waits for the end of all moves. In some runs a node then loses its disk.
 ///
+/// A move cannot end while the clients write more than `log_transfer_bytes` during each of its snapshots. A run with a small
+/// limit passes `stop`, which is set if the moves take too long. In other runs they must end while the clients write.
+///
 /// # Errors
 ///
 /// If the moves do not end.
-pub fn finish(seed: u64, world: &mut World) -> Result<(), Violation> {
+pub fn finish(seed: u64, world: &mut World, stop: Option<&RefCell<bool>>) -> Result<(), Violation> {
     if world.topology().version < ClusterVersion::NEWEST {
         for id in world.ids() {
             world.change(Change::Install(id, ClusterVersion::NEWEST));
@@ -101,7 +105,7 @@ pub fn finish(seed: u64, world: &mut World) -> Result<(), Violation> {
             world.run_for(Duration::from_millis(500));
         }
     }
-    settle(world)?;
+    settle(world, stop)?;
     let mut rng = Rng::stream(seed, "destroyed disk");
     let members: Vec<NodeId> = world.members().iter().map(|host| host.id).collect();
     let is_whole = |world: &World| {
@@ -114,18 +118,19 @@ pub fn finish(seed: u64, world: &mut World) -> Result<(), Violation> {
         let down = Duration::from_millis(rng.below(4_000));
         world.change(Change::Destroy(victim, down));
         world.run_for(down + Duration::from_secs(3));
-        settle(world)?;
+        settle(world, stop)?;
     }
     Ok(())
 }
 
 /// Waits until the topology is complete and stays as it is.
-fn settle(world: &mut World) -> Result<(), Violation> {
+fn settle(world: &mut World, stop: Option<&RefCell<bool>>) -> Result<(), Violation> {
     for _ in 0..WAITS_MAX * 4 {
         let is_placed = (0..WAITS_MAX).any(|_| {
             let is_placed = wait(world, |world| placed::check(world).is_ok());
             if !is_placed {
                 world.set_snapshot_rate(SNAPSHOT_RATES[1]);
+                stop.inspect(|stop| *stop.borrow_mut() = true);
             }
             is_placed
         });

@@ -89,7 +89,7 @@ fn statements_that_would_damage_data_or_block_the_node_are_refused() {
     );
     let nested = format!("select {}1{}", "row(".repeat(16), ")".repeat(16));
     for (sql, state) in [
-        (&nested, "54001"),
+        (nested.as_str(), "54001"),
         ("select xmax from t", "0A000"),
         ("truncate only p", "42809"),
         ("alter table p alter k type int using k + 1", "42P16"),

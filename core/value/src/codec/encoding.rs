@@ -5,7 +5,7 @@
 //!
 //! # Source
 //!
-//! PostgreSQL 15, "Character Set Support". The library follows the Encoding Standard of WHATWG, and [`Encoding::correction`]
+//! PostgreSQL 15, "Character Set Support". The library follows the Encoding Standard of WHATWG, and the method `correction`
 //! has the differences.
 
 use std::sync::OnceLock;

@@ -493,7 +493,8 @@ fn comment() -> CommentDescriptor {
 
 fn extension() -> ExtensionDescriptor {
     let (name, schema) = ("uuid-ossp".to_owned(), "public".to_owned());
-    ExtensionDescriptor { oid: 16_430, database: 5, name, schema, dependents: Vec::new() }
+    let (dependents, members) = Default::default();
+    ExtensionDescriptor { oid: 16_430, database: 5, name, schema, dependents, members }
 }
 
 fn catalog() -> [Case; 16] {

@@ -134,6 +134,7 @@ pub(super) fn cast_to(
         Expr::Const(datum, _) => Some(datum.clone()),
         _ => None, // computed
     };
+    let is_named = names_object(&expr);
     let cast_expr = Expr::Cast {
         expr: Box::new(expr),
         from: ty.clone(),
@@ -142,7 +143,7 @@ pub(super) fn cast_to(
     };
     let zone = Zone::default();
     let surroundings = EvalContext::new(&zone);
-    let folded = const_fold(cast_expr, &surroundings);
+    let folded = if is_named { cast_expr } else { const_fold(cast_expr, &surroundings) };
     if let (Expr::Cast { explicit, .. }, Some(datum)) = (&folded, &literal)
         && is_session_independent(to)
         && ty == DataType::Unknown
@@ -151,6 +152,15 @@ pub(super) fn cast_to(
         return Err(located(error, datum, to, position, &surroundings));
     }
     Ok(Typed::new(folded, to.clone(), position).collated(collation))
+}
+
+/// Whether an expression contains a constant such as `'t'::regclass`. A dump needs its name, so only the optimizer folds it.
+fn names_object(expr: &Expr) -> bool {
+    let mut is_named = false;
+    expr.walk(&mut |part| {
+        is_named |= matches!(part, Expr::Const(_, ty) if ty.innermost().names_objects());
+    });
+    is_named
 }
 
 /// Whether a type has a maximum length that an implicit cast enforces.

@@ -1,12 +1,15 @@
 //! Builds a join whose condition contains subqueries.
 //!
 //! The subqueries of an inner join are computed for each pair of rows, as in WHERE. In a left join a row without a match
-//! remains, so the subqueries are computed on the right side. Values of the left row are passed as parameters.
+//! remains, so each subquery is computed on one side. One that reads only the left row is computed there. The others are
+//! computed on the right side, and get the values of the left row as parameters.
 
 use super::apply::{apply, conjuncts, has_subquery};
 use super::binder::{Binder, SLOT_BASE};
+use super::target::moved;
 use crate::plan::{JoinType, LogicalPlan, Subquery};
 use shardforge_base::error::SqlError;
+use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 
 impl Binder<'_> {
@@ -17,9 +20,14 @@ impl Binder<'_> {
         left: LogicalPlan,
         right: LogicalPlan,
         mut on: Option<Expr>,
-        mut lateral: Vec<(usize, Expr)>,
+        lateral: Vec<(usize, Expr)>,
     ) -> Result<LogicalPlan, SqlError> {
-        let (left_width, width) = (left.width(), left.width() + right.width());
+        let width = left.width() + right.width();
+        if kind == JoinType::Left
+            && let Some(condition) = on.take_if(|on| has_subquery(on))
+        {
+            return Ok(self.left_join(left, right, condition, lateral));
+        }
         let join = |right, on, lateral| {
             let (left, right) = (Box::new(left), Box::new(right));
             LogicalPlan::Join { kind, left, right, on, lateral }
@@ -27,32 +35,59 @@ impl Binder<'_> {
         let Some(condition) = on.as_mut().filter(|on| has_subquery(on)) else {
             return Ok(join(right, on, lateral));
         };
-        match kind {
-            JoinType::Inner => {
-                let pairs = join(right, None, lateral);
-                let input = Box::new(self.apply_subqueries(pairs, &mut conjuncts(condition)));
-                let predicate = condition.clone();
-                Ok(LogicalPlan::Filter { input, predicate }.trimmed(width))
-            }
-            JoinType::Left => {
-                let pending = &mut self.level().subqueries;
-                let pairs = LogicalPlan::Values { rows: Vec::new(), width };
-                let LogicalPlan::Apply { mut subqueries, .. } =
-                    apply(pairs, pending, &mut conjuncts(condition))
-                else {
-                    return Ok(join(right, on, lateral)); // never: there is a subquery
-                };
-                for expr in subqueries.iter_mut().flat_map(Subquery::operands) {
-                    self.move_to_right(expr, left_width, &mut lateral);
-                }
-                let right = LogicalPlan::Apply { input: Box::new(right), subqueries };
-                Ok(join(right, on, lateral).trimmed(width))
-            }
-            JoinType::Right | JoinType::Full | JoinType::Semi | JoinType::Anti => {
-                self.detach([condition])?;
-                Ok(join(right, on, lateral))
+        if kind != JoinType::Inner {
+            self.detach([condition])?;
+            return Ok(join(right, on, lateral));
+        }
+        let pairs = join(right, None, lateral);
+        let input = Box::new(self.apply_subqueries(pairs, &mut conjuncts(condition)));
+        Ok(LogicalPlan::Filter { input, predicate: condition.clone() }.trimmed(width))
+    }
+
+    fn left_join(
+        &mut self,
+        left: LogicalPlan,
+        mut right: LogicalPlan,
+        mut on: Expr,
+        mut lateral: Vec<(usize, Expr)>,
+    ) -> LogicalPlan {
+        let (left_width, width) = (left.width(), left.width() + right.width());
+        let pairs = LogicalPlan::Values { rows: Vec::new(), width };
+        let mut all = match apply(pairs, &mut self.level().subqueries, &mut conjuncts(&mut on)) {
+            LogicalPlan::Apply { subqueries, .. } => subqueries,
+            _ => Vec::new(), // another operator computes them
+        };
+        let are_left = of_left_row(&mut all, left_width, width);
+        let (mut of_left, mut of_right, mut ranks) = (Vec::new(), Vec::new(), Vec::new());
+        for (subquery, is_left) in all.into_iter().zip(&are_left) {
+            let side = if *is_left { &mut of_left } else { &mut of_right };
+            ranks.push(side.len());
+            side.push(subquery);
+        }
+        for expr in of_right.iter_mut().flat_map(Subquery::operands) {
+            self.move_to_right(expr, left_width, &mut lateral);
+        }
+        // The right side runs again for each left row. The other conditions let it use an index, and precede its subqueries.
+        let runs_again = !lateral.is_empty() && !of_right.is_empty();
+        for part in conjuncts(&mut on).into_iter().filter(|_| runs_again) {
+            if !part.is_volatile() && part.columns().iter().all(|at| *at < width) {
+                let mut predicate = std::mem::replace(part, Expr::constant(Datum::Bool(true)));
+                self.move_to_right(&mut predicate, left_width, &mut lateral);
+                right = LogicalPlan::Filter { input: Box::new(right), predicate };
             }
         }
+        let added = of_left.len();
+        let place = |at: usize| match at.checked_sub(width) {
+            None if at < left_width => at,
+            None => at + added,
+            Some(own) if are_left[own] => left_width + ranks[own],
+            Some(own) => width + added + ranks[own],
+        };
+        moved(&mut on, &place);
+        let (left, right) = (with_subqueries(left, of_left), with_subqueries(right, of_right));
+        let join = LogicalPlan::Join { kind: JoinType::Left, left, right, on: Some(on), lateral };
+        let exprs = (0..width).map(|at| Expr::Column(place(at))).collect();
+        LogicalPlan::Project { input: Box::new(join), exprs }
     }
 
     /// Converts an expression over a pair of rows to one over the right row. Columns of the left row become
@@ -87,4 +122,24 @@ impl Binder<'_> {
         });
         *expr = Expr::Param(slot);
     }
+}
+
+/// Returns for each subquery whether it can run once for each left row. A pair of rows has `width` columns.
+fn of_left_row(all: &mut [Subquery<LogicalPlan>], left_width: usize, width: usize) -> Vec<bool> {
+    let columns =
+        |own: &mut Subquery<_>| Vec::from_iter(own.operands().flat_map(|it| it.columns()));
+    // The operand of a comparison can be another subquery.
+    let are_separate = all.iter_mut().flat_map(columns).all(|at| at < width);
+    let is_left = |own: &mut Subquery<LogicalPlan>| {
+        are_separate
+            && !own.is_deferred
+            && columns(own).into_iter().max().is_some_and(|last| last < left_width)
+            && !own.plan.has_expr(Expr::is_volatile)
+    };
+    all.iter_mut().map(is_left).collect()
+}
+
+fn with_subqueries(input: LogicalPlan, subqueries: Vec<Subquery<LogicalPlan>>) -> Box<LogicalPlan> {
+    let input = Box::new(input);
+    if subqueries.is_empty() { input } else { Box::new(LogicalPlan::Apply { input, subqueries }) }
 }

@@ -78,6 +78,25 @@ impl Rng {
     }
 }
 
+/// The generator of `random()` after `setseed`: xoroshiro128** (Blackman and Vigna, 2019), which PostgreSQL 15 has too.
+#[derive(Clone, Copy, Debug)]
+pub struct SeededRng([u64; 2]);
+
+impl SeededRng {
+    /// Creates a generator from a seed between -1 and 1.
+    pub fn new(seed: f64) -> Self {
+        let mut state = ((seed * ((1u64 << 52) - 1) as f64) as i64).cast_unsigned();
+        Self(std::array::from_fn(|_| splitmix64(&mut state)))
+    }
+
+    /// Returns a number in `[0, 1)`.
+    pub fn unit(&mut self) -> f64 {
+        let (first, mixed) = (self.0[0], self.0[0] ^ self.0[1]);
+        self.0 = [first.rotate_left(24) ^ mixed ^ (mixed << 16), mixed.rotate_left(37)];
+        (first.wrapping_mul(5).rotate_left(7).wrapping_mul(9) >> 12) as f64 / (1u64 << 52) as f64
+    }
+}
+
 /// A generator whose numbers do not reveal other ones: SHA-256 of a secret, a seed and a counter.
 #[derive(Clone, Debug)]
 pub struct SecretRng {

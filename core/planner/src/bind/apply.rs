@@ -108,7 +108,11 @@ impl Applied<'_> {
         if let SubqueryKind::Compare { left, .. } = &mut subquery.kind {
             self.place_part(left, is_branch);
         }
-        let is_volatile = (is_branch || subquery.kind == SubqueryKind::Scalar)
+        let is_volatile = (is_branch
+            || matches!(
+                subquery.kind,
+                SubqueryKind::Scalar | SubqueryKind::Array(_) | SubqueryKind::Nested(_)
+            ))
             && subquery.plan.has_expr(Expr::is_volatile);
         subquery.is_deferred = is_branch || is_volatile;
         let mut value = Expr::Column(self.width + self.subqueries.len());

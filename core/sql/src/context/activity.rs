@@ -30,6 +30,7 @@ pub struct Activity {
     /// The status after the last statement. `None` while one runs.
     idle: Cell<Option<TransactionStatus>>,
     pub(crate) changed: Cell<Wall>,
+    /// The text of the statement. It is whole only while the statement runs.
     pub(crate) query: RefCell<String>,
     pub(crate) query_start: Cell<Option<Wall>>,
     /// The OID of the index that it builds, and the number of rows that have their entries.
@@ -60,7 +61,7 @@ impl Activity {
     pub fn begin(&self, sql: &str, now: Wall) {
         let mut query = self.query.borrow_mut();
         query.clear();
-        query.push_str(&sql[..sql.floor_char_boundary(QUERY_BYTES)]);
+        query.push_str(sql);
         self.query_start.set(Some(now));
         self.idle.set(None);
         self.changed.set(now);
@@ -71,6 +72,15 @@ impl Activity {
         if self.idle.replace(Some(status)) != Some(status) {
             self.changed.set(now);
         }
+        if 2 * QUERY_BYTES < self.query.borrow().capacity() {
+            self.query.replace(self.shown_query());
+        }
+    }
+
+    /// Returns the start of the last statement.
+    pub(crate) fn shown_query(&self) -> String {
+        let query = self.query.borrow();
+        query[..query.floor_char_boundary(QUERY_BYTES)].to_owned()
     }
 
     /// Sets the open transaction.
@@ -170,7 +180,7 @@ impl SessionView {
             changed: activity.changed.get(),
             client: activity.client.borrow().clone(),
             state: activity.state().to_owned(),
-            query: activity.query.borrow().clone(),
+            query: activity.shown_query(),
             query_start: activity.query_start.get(),
             awaits_lock: activity.awaits_lock(),
             open,

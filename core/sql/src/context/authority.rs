@@ -259,8 +259,7 @@ impl SessionState {
         self.info = Rc::new(SessionInfo {
             user: user.name.clone(),
             session_user: self.settings.roles().session.name.clone(),
-            database: self.database.name.clone(),
-            backend_pid: self.info.backend_pid,
+            ..(*self.info).clone()
         });
         self.user = user;
     }

@@ -12,7 +12,7 @@ pub(crate) mod role;
 mod size;
 mod system;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -42,6 +42,8 @@ struct Values {
     /// The values in the order of the table. `None` means the default.
     known: Vec<Option<Rc<str>>>,
     custom: BTreeMap<String, Rc<str>>,
+    /// The custom parameters that the session has ever set. No rollback removes one: it is then empty, as in PostgreSQL.
+    declared: Rc<RefCell<BTreeSet<String>>>,
     server: Rc<RefCell<ServerSettings>>,
     roles: role::SessionRoles,
     /// The values of ALTER SYSTEM. A parameter has that source while it shares one of them.
@@ -136,6 +138,7 @@ impl Settings {
         let values = Rc::new(Values {
             known,
             custom: BTreeMap::new(),
+            declared: Rc::default(),
             server: Rc::default(),
             of_system: Vec::new(),
             is_of_call: false,
@@ -243,6 +246,7 @@ impl Settings {
             if !self.now.custom.contains_key(&name.to_ascii_lowercase()) && !name.contains('.') {
                 return Err(unrecognized(name));
             }
+            self.declare(name)?;
             self.save_for_rollback(block);
             let initial = self.initial.custom.get(&name.to_ascii_lowercase()).cloned();
             let value = initial.unwrap_or_else(|| Rc::from(""));
@@ -359,16 +363,23 @@ impl Settings {
             return Err(SqlError::new(sqlstate::CANT_CHANGE_RUNTIME_PARAM, message));
         }
         check_custom_name(name)?;
-        let name = name.to_ascii_lowercase();
-        if CUSTOM_MAX <= self.now.custom.len() && !self.now.custom.contains_key(&name) {
-            let message = "too many custom parameters";
-            return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message));
-        }
+        let name = self.declare(name)?;
         self.save_for_rollback(in_block);
         self.store(scope, |values| {
             values.custom.insert(name.clone(), Rc::from(value));
         });
         Ok(())
+    }
+
+    /// Makes a custom parameter exist for the rest of the session. Returns its name in lower case.
+    fn declare(&self, name: &str) -> Result<String, SqlError> {
+        let (name, mut all) = (name.to_ascii_lowercase(), self.now.declared.borrow_mut());
+        if CUSTOM_MAX <= all.len() && !all.contains(&name) {
+            let message = "too many custom parameters";
+            return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message));
+        }
+        all.insert(name.clone());
+        Ok(name)
     }
 
     fn save_for_rollback(&mut self, in_block: bool) {
@@ -458,6 +469,9 @@ impl SettingsView {
             Some(at) => Ok(displayed(&SETTINGS[at], self.value(at))),
             None => match self.now.custom.get(&name.to_ascii_lowercase()) {
                 Some(value) => Ok(value.to_string()),
+                None if self.now.declared.borrow().contains(&name.to_ascii_lowercase()) => {
+                    Ok(String::new())
+                }
                 None => Err(unrecognized(name)),
             },
         }

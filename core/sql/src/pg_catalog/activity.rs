@@ -47,6 +47,13 @@ pub(super) fn own_address(context: &ExecContext, of_server: bool, part: usize) -
     Ok(if part == 0 { address(host) } else { port.parse().map_or(Datum::Null, Datum::Int4) })
 }
 
+/// Returns the whole text that the client has sent.
+pub(super) fn own_query(context: &ExecContext) -> Outcome {
+    let clients = context.services.clients.borrow();
+    let own = clients.get(&context.facts.info.backend_pid.cast_unsigned());
+    Ok(own.map_or(Datum::Null, |own| Datum::text(&own.activity.query.borrow())))
+}
+
 pub(super) async fn activity(source: &Source<'_>) -> Vec<Row> {
     let line = |session: &SessionView| {
         let database = source.catalog.database(&session.database).map_or(0, |d| d.oid);

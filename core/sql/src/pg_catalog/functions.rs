@@ -60,6 +60,7 @@ implementations! {
     inet_client_port(2197) => activity::own_address(false, 1);
     inet_server_addr(2198) => activity::own_address(true, 0);
     inet_server_port(2199) => activity::own_address(true, 1);
+    current_query(817) => activity::own_query();
     pg_trigger_depth(3163) => server::trigger_depth();
     txid_current(2943) => server::transaction_number(true, _);
     txid_current_if_assigned(3348) => server::transaction_number(false, _);

@@ -120,7 +120,7 @@ impl Session {
         let query = if error.state == sqlstate::SYNTAX_ERROR {
             String::new()
         } else {
-            fingerprint(&self.activity.query.borrow())
+            fingerprint(&self.activity.shown_query())
         };
         let (block, is_conflict) = (self.transactions.block, error.state.0.starts_with(b"40"));
         let aborts = block != Block::Failed

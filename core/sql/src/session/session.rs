@@ -425,7 +425,7 @@ impl Session {
     pub(super) fn info(&self) -> Rc<SessionInfo> {
         let mut cached = self.info.borrow_mut();
         let roles = self.settings.roles();
-        cached.take_if(|info| {
+        let former = cached.take_if(|info| {
             info.user != roles.current.name || info.session_user != roles.session.name
         });
         let info = cached.get_or_insert_with(|| {
@@ -434,6 +434,7 @@ impl Session {
                 session_user: roles.session.name.clone(),
                 database: self.database.name.clone(),
                 backend_pid: i32::try_from(self.process).unwrap_or(0),
+                seeded: former.map(|own| Rc::clone(&own.seeded)).unwrap_or_default(),
             })
         });
         Rc::clone(info)

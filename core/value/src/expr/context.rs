@@ -1,6 +1,7 @@
 //! Context of an evaluation: parameters, session, time and catalog functions.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 
 use crate::codec::style::TextStyle;
 use crate::codec::text::{OidNames, RenderOptions};
@@ -11,7 +12,7 @@ use crate::search::dictionary::TextDictionary;
 use crate::types::DataType;
 use crate::types::datetime::{Moment, Zone};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::rng::SecretRng;
+use shardforge_base::rng::{SecretRng, SeededRng};
 
 /// Functions that need the catalog or a session. `sql` implements them.
 pub trait Catalog: OidNames {
@@ -34,7 +35,7 @@ pub trait Catalog: OidNames {
     /// # Errors
     ///
     /// 42704 if there is none with this OID.
-    fn text_mapping(&self, oid: u32) -> Result<std::rc::Rc<TextMapping>, SqlError>;
+    fn text_mapping(&self, oid: u32) -> Result<Rc<TextMapping>, SqlError>;
 
     /// Returns a text search dictionary.
     ///
@@ -55,6 +56,8 @@ pub struct SessionInfo {
     pub database: String,
     /// `pg_backend_pid()`.
     pub backend_pid: i32,
+    /// The generator of `random()` after `setseed`. Keys and UUIDs never come from it.
+    pub seeded: Rc<Cell<Option<SeededRng>>>,
 }
 
 /// The values that an expression can read in addition to its row.

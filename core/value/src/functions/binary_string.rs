@@ -62,6 +62,11 @@ functions!(
         Ok(Datum::Bytea(bytes.into()))
     }
 
+    #[sql(1810 bit_length(BYTEA) -> INT4, Immutable)]
+    fn bit_length(bytes: &[u8]) -> Outcome {
+        Ok(int(bytes.len() * 8))
+    }
+
     #[sql(720 octet_length(BYTEA) -> INT4, Immutable)]
     #[sql(2010 length(BYTEA) -> INT4, Immutable)]
     fn length(bytes: &[u8]) -> Outcome {

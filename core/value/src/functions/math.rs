@@ -3,6 +3,7 @@
 use std::f64::consts::PI;
 
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_base::rng::SeededRng;
 
 use super::registry::{Outcome, beyond, int};
 use crate::datum::{Array, Datum};
@@ -179,8 +180,25 @@ functions!(
 
     #[sql(1598 random() -> FLOAT8, Volatile)]
     fn random(context: &EvalContext<'_>) -> Outcome {
+        if let Some(session) = context.session
+            && let Some(mut rng) = session.seeded.get()
+        {
+            let number = rng.unit();
+            session.seeded.set(Some(rng));
+            return Ok(Datum::Float8(number));
+        }
         let bits = context.random_bits()? >> 11;
         Ok(Datum::Float8(bits as f64 / (1u64 << 53) as f64))
+    }
+
+    #[sql(1599 setseed(FLOAT8) -> VOID, Volatile)]
+    fn set_seed(seed: f64, context: &EvalContext<'_>) -> Outcome {
+        if !(-1.0..=1.0).contains(&seed) {
+            let message = format!("setseed parameter {seed} is out of allowed range [-1,1]");
+            return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
+        }
+        context.session()?.seeded.set(Some(SeededRng::new(seed)));
+        Ok(Datum::text(""))
     }
 
     #[sql(232 dpow(FLOAT8, FLOAT8) -> FLOAT8 as "^", Immutable)]

@@ -13,6 +13,7 @@ const CHARACTERS_PER_UNIT: usize = 32;
 
 functions!(
     #[sql(1317 length(TEXT) -> INT4, Immutable)]
+    #[sql(1257 textlen(TEXT) -> INT4, Immutable)]
     #[sql(1318 length(BPCHAR) -> INT4, Immutable)]
     #[sql(1367 character_length(BPCHAR) -> INT4, Immutable)]
     #[sql(1369 character_length(TEXT) -> INT4, Immutable)]

@@ -57,6 +57,7 @@ functions!(
     }
 
     #[sql(745 current_user() -> NAME, Stable)]
+    #[sql(710 getpgusername() -> NAME, Stable)]
     fn current_user(context: &EvalContext<'_>) -> Outcome {
         text(context.session()?.user.as_str())
     }
@@ -85,6 +86,7 @@ functions!(
 
 declarations! {
     #[sql(1216 col_description(OID, INT4) -> TEXT, Stable)]
+    #[sql(817 current_query() -> TEXT, Volatile, lax)]
     #[sql(1402 current_schema() -> NAME, Stable)]
     #[sql(1403 current_schemas(BOOL) -> NAME_ARRAY, Stable)]
     #[sql(1081 format_type(OID, INT4) -> TEXT, Stable, lax)]

@@ -12,6 +12,7 @@ insert into people (name) values ('new') returning *;
 insert into people (name) values ('p1') on conflict do nothing returning *;
 insert into spread values ('glad', '(1,a)', 5) returning tableoid::regclass;
 insert into links (target, object) values ('stays', 0) returning *;
+select upsert();
 delete from people where id = 6;
 update parent set a = 2 returning *;
 select count(person), total(id), 1 ### 2, max(room::int), newest() from stays where to_tsvector('words', note) @@ 'katz';

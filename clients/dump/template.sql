@@ -25,6 +25,8 @@ create table spread (m mood, p pair, person int references people) partition by 
 create table spread_a partition of spread for values in ('(1,a)') partition by hash (m);
 create table spread_b partition of spread_a for values with (modulus 1, remainder 0);
 insert into spread values ('sad', '(1,a)', 5);
+create function upsert() returns void begin atomic insert into texts values (1) on conflict on constraint texts_pkey do nothing; end;
+alter table texts rename constraint texts_pkey to texts_key;
 create table made as select id from people;
 create view listing as select relname, 'sad'::mood from pg_class, information_schema.schemata where oid = 'people'::regclass and schema_name = 'ef';
 create extension hstore;

@@ -66,7 +66,7 @@ pub struct TableMention {
 struct Bracket {
     /// The token before the opening parenthesis, in lower case.
     opener: String,
-    /// The tokens define the columns of JSON_TABLE or XMLTABLE.
+    /// The tokens define the columns of JSON_TABLE, XMLTABLE or a function in FROM.
     has_columns: bool,
     has_select: bool,
     /// The tokens belong to a select list or to FROM.
@@ -188,6 +188,9 @@ fn copy(
         if let Some(alias) = track(&mut brackets, scan, first, former_name.take()) {
             out.put(bytes.end, bytes.end, &format!(" AS {alias}"));
         }
+        if let Some(own) = brackets.last_mut().filter(|_| scan.raw(first) == "(") {
+            own.has_columns |= opens_definitions(cursor);
+        }
         let Some(name) = name_at(cursor) else {
             let value = string_of(&cursor.parser.token_at(first).token);
             let part = value.map(|value| TextPart::Literal(scan.position(first), value));
@@ -220,6 +223,21 @@ fn copy(
     }
     out.put(text.len(), text.len(), "");
     out.new
+}
+
+/// Whether the next token opens a column definition list, as in `f() AS t(a integer)`.
+fn opens_definitions(cursor: &mut Cursor) -> bool {
+    let (scan, open) = (cursor.scan, cursor.index());
+    let is = |back: usize, word: &str| scan.raw(open.wrapping_sub(back)).eq_ignore_ascii_case(word);
+    if !(is(2, ")") || is(2, "as") && is(3, ")")) {
+        return false;
+    }
+    cursor.skip(1);
+    let is_definition = cursor.at_name() && cursor.name().is_ok() && cursor.type_name().is_ok();
+    let ends =
+        [",", ")", "collate"].iter().any(|own| scan.raw(cursor.index()).eq_ignore_ascii_case(own));
+    cursor.seek(open);
+    is_definition && ends
 }
 
 /// Returns the token after the present item of a select list, and the name of its column. Returns `None` unless a type or

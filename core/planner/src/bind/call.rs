@@ -8,9 +8,10 @@ use super::coerce::cast_to;
 use super::registry::{self, Candidate, Choice};
 use super::routine::unnamed;
 use super::types::{restricted, restricted_row};
+use crate::catalog::lookup::extension_of;
 use crate::catalog::routine_form::RoutineForm;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{ExprKind, FunctionCall, ObjectName};
+use shardforge_parser::ast::{ExprKind, FunctionCall, ObjectName, TypeName};
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::{self, BindHook, FunctionDef, Implementation};
 use shardforge_value::types::type_table::oid;
@@ -39,7 +40,11 @@ impl Binder<'_> {
         }
         let has_routines = !routines.is_empty();
         let built_in = self.built_ins_named(&call.name, has_routines);
-        let built_in = if is_procedure && has_routines { &[] } else { built_in };
+        let built_in = if is_procedure && has_routines { &[] } else { &built_in[..] };
+        let is_unknown = is_built_in && built_in.is_empty();
+        if let Some(value) = is_unknown.then(|| self.user_cast(call, position)).flatten() {
+            return value;
+        }
         let given = if is_built_in {
             arranged(built_in, &call.args, position)?
         } else {
@@ -65,14 +70,8 @@ impl Binder<'_> {
             return cast_call(self, &call.name, args, &types, position);
         }
 
-        let schema = call.name.schema().map(|schema| schema.text.as_str());
-        let visible = built_in.iter().filter(|def| self.sees(def.oid, schema));
-        let candidates = visible.filter_map(|def| match call.variadic {
-            true => Candidate::new(def, def.args).filter(|own| own.args.len() == args.len()),
-            false => registry::spelled_out(def, args.len()),
-        });
-        let chosen = match self.choose_call(call, candidates.collect(), &routines, (&args, &types))
-        {
+        let candidates = self.candidates(call, built_in, args.len());
+        let chosen = match self.choose_call(call, candidates, &routines, (&args, &types)) {
             Choice::One(chosen) => *chosen,
             Choice::Ambiguous => return Err(ambiguous(&call.name.to_string(), &types, position)),
             Choice::Nothing if is_built_in && is_plain(call) => {
@@ -81,10 +80,29 @@ impl Binder<'_> {
             Choice::Nothing => return Err(no_routine(call, &types, is_procedure).at(position)),
         };
         self.require_function(chosen.function.oid)?;
+        if let Some(schema) = call.name.schema().filter(|_| is_member(chosen.function)) {
+            self.require_schema(&call.name, &schema.text)?;
+        }
         if self.default_collation.is_some() || args.iter().any(|arg| arg.collation.is_some()) {
             return self.collated_call(call, chosen, args, captures, is_procedure, position);
         }
         self.chosen_call(call, chosen, args, captures, is_procedure, position)
+    }
+
+    /// Returns the built-in functions that a call with `count` arguments can mean.
+    fn candidates(
+        &self,
+        call: &FunctionCall,
+        all: &[&'static FunctionDef],
+        count: usize,
+    ) -> Vec<Candidate> {
+        let schema = call.name.schema().map(|schema| schema.text.as_str());
+        let visible = all.iter().filter(|def| self.sees(def.oid, schema));
+        let fitting = visible.filter_map(|def| match call.variadic {
+            true => Candidate::new(def, def.args).filter(|own| own.args.len() == count),
+            false => registry::spelled_out(def, count),
+        });
+        fitting.collect()
     }
 
     /// Binds a call whose overload is chosen. [`Self::aggregate`] describes `captures`.
@@ -126,18 +144,32 @@ impl Binder<'_> {
         }
     }
 
-    /// Returns the built-in functions that a name can refer to. Routines in its schema hide them.
+    /// Returns the built-in functions that a name can refer to. Routines in its schema hide all but the members of extensions in it.
     pub(super) fn built_ins_named(
         &self,
         name: &ObjectName,
         has_routines: bool,
-    ) -> &'static [&'static FunctionDef] {
-        let is_hidden =
-            has_routines && (name.schema().is_some() || self.resolved_routine(name).is_some());
-        if is_hidden || !self.can_be_built_in(name) {
-            return &[];
+    ) -> Cow<'static, [&'static FunctionDef]> {
+        if has_routines && self.resolved_routine(name).is_some() || !self.can_be_built_in(name) {
+            return Cow::Borrowed(&[]);
         }
-        functions::candidates(&name.name().text)
+        let all = functions::candidates(&name.name().text);
+        let Some(schema) = name.schema().filter(|_| has_routines) else { return all.into() };
+        let home = |def: &FunctionDef| self.names.scope()?.extension_schema(def.oid);
+        all.iter().copied().filter(|def| home(def) == Some(schema.text.as_str())).collect()
+    }
+
+    /// Binds a call such as `mood('sad')`, which is a cast to a user's type. Returns `None` for other calls.
+    #[cold]
+    fn user_cast(&mut self, call: &FunctionCall, position: u32) -> Option<Result<Typed, SqlError>> {
+        let ([operand], true) = (&call.args[..], is_plain(call) && !call.variadic) else {
+            return None;
+        };
+        let ty = TypeName { name: call.name.clone(), modifiers: vec![], array: false, position };
+        let to = self.data_type(&ty).ok()?;
+        let is_own = self.type_rules(&ty).domain.is_some()
+            || to.user_oid().is_some() && !matches!(to, DataType::Row(_));
+        is_own.then(|| self.restricted_cast(operand, &ty, position))
     }
 
     fn can_be_built_in(&self, name: &ObjectName) -> bool {
@@ -264,6 +296,11 @@ impl Binder<'_> {
     }
 }
 
+/// Whether a function belongs to an extension.
+fn is_member(function: &FunctionDef) -> bool {
+    extension_of(function.oid).is_some()
+}
+
 pub(super) fn types_of(args: &[Typed]) -> Vec<DataType> {
     args.iter().map(|arg| arg.ty.clone()).collect()
 }
@@ -330,6 +367,7 @@ fn cast_call(
     if let [ty] = types
         && binder.can_be_built_in(name)
         && let Ok(to) = DataType::from_sql_name(&name.name().text, &[])
+        && binder.sees(to.oid(), name.schema().map(|own| own.text.as_str()))
         && can_cast(ty, &to, CastContext::Explicit)
         && (binder.resolver.is_stored() || !matches!(ty, DataType::Row(_)))
         && let Some(arg) = args.into_iter().next()
@@ -366,5 +404,6 @@ fn wrong_kind(call: &FunctionCall, types: &[DataType], is_call: bool) -> SqlErro
 
 /// Whether `name('literal')` is a cast, although functions have that name too.
 fn casts_literals(name: &str) -> bool {
-    DataType::from_sql_name(name, &[]).is_ok_and(|ty| ty.is_geometric() || ty.oid() == oid::PG_LSN)
+    DataType::from_sql_name(name, &[])
+        .is_ok_and(|ty| ty.is_geometric() || matches!(ty.oid(), oid::PG_LSN | oid::HSTORE))
 }

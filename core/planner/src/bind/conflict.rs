@@ -8,12 +8,14 @@ use std::rc::Rc;
 
 use super::apply::apply_with;
 use super::binder::{Binder, Clause};
+use super::resolution::NameResolver;
 use super::scope::ColumnOrigin;
 
 use super::statement::{BoundConflict, BoundConflictUpdate};
 
 use crate::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use crate::catalog::index::FIRST_EXPRESSION;
+use crate::catalog::stored::arbiter_key;
 use crate::plan::LogicalPlan;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -22,6 +24,25 @@ use shardforge_parser::ast::{ConflictTarget, ConflictUpdate, Name, OnConflict};
 use shardforge_value::expr::Expr;
 
 impl Binder<'_> {
+    /// Returns the position of the index of ON CONSTRAINT. The body of a routine keeps that constraint under any name.
+    fn named_arbiter(&mut self, table: &TableDescriptor, name: &Name) -> Result<usize, SqlError> {
+        let key = arbiter_key(name.position);
+        let recorded = self.resolver.resolved().and_then(|own| own.routines.get(&key)).copied();
+        let recorded = recorded.filter(|oid| table.indexes.iter().any(|own| own.oid == *oid));
+        let is_named = |index: &IndexDescriptor| {
+            index.constraint && recorded.map_or(index.name == name.text, |oid| oid == index.oid)
+        };
+        let Some(&at) = chosen(table, is_named).first() else {
+            let message =
+                format!("constraint \"{name}\" for table \"{}\" does not exist", table.name);
+            return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+        };
+        if let NameResolver::New { resolved, .. } = &mut self.resolver {
+            resolved.routines.insert(key, table.indexes[at].oid);
+        }
+        Ok(at)
+    }
+
     /// Binds ON CONFLICT of an INSERT.
     pub(super) fn on_conflict(
         &mut self,
@@ -42,17 +63,7 @@ impl Binder<'_> {
             ConflictTarget::Keys(keys, predicate) => {
                 self.indexes_on(table, keys, predicate.as_deref())?
             }
-            ConflictTarget::Constraint(name) => {
-                let found = chosen(table, |index| index.constraint && index.name == name.text);
-                if found.is_empty() {
-                    let message = format!(
-                        "constraint \"{name}\" for table \"{}\" does not exist",
-                        table.name
-                    );
-                    return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
-                }
-                found
-            }
+            ConflictTarget::Constraint(name) => vec![self.named_arbiter(table, name)?],
         };
         let is_refused = |index: &&IndexDescriptor| {
             !index.unique && (index.options.deferred.is_some() || clause.update.is_some())

@@ -52,8 +52,9 @@ pub fn find_function(
 ) -> Option<u32> {
     let binder = Binder::new(names, &[]);
     let mut routines = binder.routines_named(name).ok()?;
-    let built_in = binder.built_ins_named(name, !routines.is_empty()).iter();
+    let built_in = binder.built_ins_named(name, !routines.is_empty());
     let built_in = built_in
+        .iter()
         .filter(|def| !def.combines_rows() && !def.returns_set() && !def.variadic)
         .filter_map(|def| registry::spelled_out(def, types.len()));
     routines.retain(|own| {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::catalog::lookup::{CatalogScope, extension_of};
-use crate::catalog::stored::{IMPLIED, StoredSql, call_key, collation_key, type_key};
+use crate::catalog::stored::{IMPLIED, StoredSql, arbiter_key, call_key, collation_key, type_key};
 use shardforge_base::codec::Reader;
 use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::{Name, ObjectName};
@@ -54,6 +54,9 @@ impl Spelling<'_> {
             }
             TextPart::Function(name) => match resolved.routines.get(&call_key(name)) {
                 Some(oid) => Some(self.routine_name(*oid)),
+                None if functions::candidates(&name.name().text).is_empty() => {
+                    Some(self.defined_type(resolved.types.get(&type_key(name))?.0))
+                }
                 None => {
                     let function = functions::candidates(&name.name().text).first()?;
                     self.extension_member(function.oid, function.name)
@@ -71,6 +74,11 @@ impl Spelling<'_> {
                 let mut fields = resolved.fields.iter();
                 let ((table, _), id) = fields.find(|((_, own), _)| *own == name.name().text)?;
                 Some(quote_ident(&catalog.table_by_oid(*table)?.column_by_id(*id)?.name))
+            }
+            TextPart::Name(name)
+                if let Some(oid) = resolved.routines.get(&arbiter_key(name.position())) =>
+            {
+                Some(quote_ident(catalog.relation_by_oid(*oid)?.name()))
             }
             TextPart::Name(name) => match resolved.routines.get(&collation_key(name)) {
                 Some(oid) => self.scope.shown_collation(*oid),

@@ -333,7 +333,7 @@ impl Binder<'_> {
     }
 
     /// Binds a cast, and applies the precision or domain that it names.
-    fn restricted_cast(
+    pub(super) fn restricted_cast(
         &mut self,
         operand: &ast::Expr,
         ty: &TypeName,

@@ -5,9 +5,33 @@
 
 use super::binder::{Binder, Typed};
 use super::deparse::Spelling;
+use super::operator::{comparison, pattern_flags};
 use crate::catalog::lookup::extension_of;
+use crate::catalog::routine::RoutineDescriptor;
+use crate::catalog::routine_form::RoutineForm;
 use shardforge_base::identifier::quote_ident;
 use shardforge_value::expr::Expr;
+use shardforge_value::functions::{self, FunctionDef};
+use shardforge_value::types::type_table::oid;
+
+/// Whether an extension has a function or an operator with the name and the argument types of a routine.
+pub fn repeats_member(routine: &RoutineDescriptor, extension: &str) -> bool {
+    let (name, types) = (routine.name.as_str(), Vec::from_iter(routine.declared_oids()));
+    let is_member = |oid: u32| extension_of(oid) == Some(extension);
+    let is_same = |def: &FunctionDef| is_member(def.oid) && def.args == types;
+    if !matches!(routine.form, RoutineForm::Operator(..)) {
+        return routine.form.is_callable()
+            && functions::candidates(name).iter().any(|def| is_same(def));
+    }
+    // Comparisons and patterns have no overloads.
+    let is_special = match types[..] {
+        [oid::CITEXT, oid::CITEXT | oid::TEXT] if pattern_flags(name).is_some() => true,
+        [left, right] => left == right && comparison(name).is_some(),
+        _ => false,
+    };
+    is_special && is_member(types[0])
+        || functions::operators(name).iter().any(|own| is_same(own.function))
+}
 
 impl Binder<'_> {
     /// Removes the schema from the name of an operator, if an extension is in it. That schema may have changed since a definition.

@@ -83,6 +83,7 @@ pub use collation::{
     column_collation, key_collation, named_collation, takes_default_collation, variable_rules,
 };
 pub use defined::{bind_function, find_function};
+pub use extension_operator::repeats_member;
 pub use names::{Names, Relation, ViewColumn};
 pub use polymorphic::{check_determined, is_generic};
 pub use resolution::{Definer, LiteralReader};

@@ -4,6 +4,7 @@ use super::binder::{Binder, Typed};
 
 use super::expr::boolean;
 use super::registry::{self, Choice};
+use crate::catalog::routine_form::RoutineForm;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, ExprKind, Literal};
 use shardforge_value::datum::Datum;
@@ -99,8 +100,42 @@ impl Binder<'_> {
 
         match registry::choose_operator(op, &types, |oid| self.sees(oid, None)) {
             Choice::One(candidate) => self.call_candidate(&candidate, vec![left, right], position),
+            Choice::Nothing if let Some(to) = self.cast_operands(op, &types) => {
+                let (left, right) = (self.coerce(left, &to[0])?, self.coerce(right, &to[1])?);
+                self.binary_typed(op, left, right, position)
+            }
             choice => Err(no_operator(op, &types, position, &choice)),
         }
+    }
+
+    /// Returns the operand types for which a built-in operator exists, if exactly one implicit cast of a user leads to them.
+    #[cold]
+    fn cast_operands(&self, op: &str, types: &[DataType; 2]) -> Option<[DataType; 2]> {
+        let scope = self.names.scope()?;
+        let targets = scope.catalog.operators(scope.database).filter_map(|own| {
+            let RoutineForm::Cast(_, CastContext::Implicit) = own.form else { return None };
+            own.signature().nth(1)
+        });
+        let mut found = Vec::new();
+        for (to, at) in targets.flat_map(|to| [(to, 0), (to, 1)]) {
+            let mut new = types.clone();
+            new[at] = to.clone();
+            let exists = || match comparison(op) {
+                Some(_) => comparison_type(&new[0], &new[1]).is_some(),
+                None if pattern_flags(op).is_some() && new.iter().all(is_textual) => true,
+                None => {
+                    let choice = registry::choose_operator(op, &new, |oid| self.sees(oid, None));
+                    matches!(choice, Choice::One(_))
+                }
+            };
+            if self.cast_for(&types[at], to, CastContext::Implicit).is_some()
+                && exists()
+                && !found.contains(&new)
+            {
+                found.push(new);
+            }
+        }
+        found.pop().filter(|_| found.is_empty())
     }
 
     /// Converts the value that a pattern is matched against. A `char(n)` keeps its padding.
@@ -182,6 +217,9 @@ impl Binder<'_> {
         if left.ty == DataType::Xid && right.ty == DataType::Int4 && matches!(op, "=" | "<>") {
             return Ok((left, self.coerce(right, &DataType::Oid)?));
         }
+        if self.prefers_text(&left, &right) || self.prefers_text(&right, &left) {
+            return Ok((self.coerce(left, &DataType::Text)?, self.coerce(right, &DataType::Text)?));
+        }
         match comparison_type(&left.ty, &right.ty) {
             Some(ty) => {
                 // Integers of different widths can be compared without a cast.
@@ -197,8 +235,26 @@ impl Binder<'_> {
                 };
                 Ok((left, right))
             }
+            None if let Some(to) = self.cast_operands(op, &[left.ty.clone(), right.ty.clone()]) => {
+                let (left, right) = (self.coerce(left, &to[0])?, self.coerce(right, &to[1])?);
+                self.comparable(op, left, right, position)
+            }
             None => Err(no_operator(op, &[left.ty, right.ty], position, &Choice::Nothing)),
         }
+    }
+
+    /// Whether an enum is compared with a literal as text. An implicit cast to `text` has that effect in PostgreSQL.
+    #[inline]
+    fn prefers_text(&self, value: &Typed, literal: &Typed) -> bool {
+        // A definition of an earlier program has read the literal as a label.
+        let is_label = || {
+            let mut all =
+                self.resolver.resolved().into_iter().flat_map(|own| own.literals.values());
+            self.resolver.is_stored() && all.any(|own| own.positions.contains(&literal.position))
+        };
+        matches!((&value.ty, &literal.ty), (DataType::Enum(_), DataType::Unknown))
+            && self.cast_for(&value.ty, &DataType::Text, CastContext::Implicit).is_some()
+            && !is_label()
     }
 
     fn coerce_comparand(&mut self, value: Typed, ty: &DataType) -> Result<Typed, SqlError> {

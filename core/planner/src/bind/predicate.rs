@@ -209,9 +209,9 @@ impl Binder<'_> {
             let (op, pattern) = (if negated { "!~~" } else { "~~" }, self.expr(pattern)?);
             return Ok(self.binary_typed(op, value, pattern, operand.position)?.expr);
         }
-        let value = Self::textual(value)?;
+        let value = self.textual(value)?;
         let ignores_case = value.ty.oid() == oid::CITEXT;
-        let pattern = Self::textual(self.expr(pattern)?)?;
+        let pattern = self.expr(pattern).and_then(|own| self.textual(own))?;
         let collation = self.common_collation([&value, &pattern])?;
         let pattern = self.coerce(pattern, &DataType::Text)?.expr;
         let escape = escape.map(|escape| self.text(escape)).transpose()?;
@@ -233,12 +233,15 @@ impl Binder<'_> {
 
     /// Binds the escape character of a pattern.
     fn text(&mut self, expr: &ast::Expr) -> Result<Expr, SqlError> {
-        let value = Self::textual(self.expr(expr)?)?;
+        let value = self.expr(expr).and_then(|own| self.textual(own))?;
         Ok(self.coerce(value, &DataType::Text)?.expr)
     }
 
-    fn textual(value: Typed) -> Result<Typed, SqlError> {
+    fn textual(&mut self, value: Typed) -> Result<Typed, SqlError> {
         if !is_textual(&value.ty) {
+            if self.cast_for(&value.ty, &DataType::Text, CastContext::Implicit).is_some() {
+                return self.coerce(value, &DataType::Text);
+            }
             let message = format!("operator does not exist: {} ~~ unknown", value.ty.base_name());
             return Err(SqlError::new(sqlstate::UNDEFINED_FUNCTION, message)
                 .at(value.position)

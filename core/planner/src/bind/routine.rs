@@ -126,6 +126,10 @@ impl Binder<'_> {
         ranked.sort_by(|one, other| (&one.0, one.1).cmp(&(&other.0, other.1)));
         for same in ranked.chunk_by(|one, other| one.0 == other.0) {
             let (declared, rank, own) = &same[0];
+            // `pg_catalog` comes first in the search path.
+            if all.iter().any(|first| first.routine.is_none() && first.args == *declared) {
+                continue;
+            }
             tied.extend(same.get(1).filter(|next| next.1 == *rank).map(|_| own.oid));
             all.extend(self.routine_candidate(own, declared.clone(), types));
         }

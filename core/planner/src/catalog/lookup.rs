@@ -146,6 +146,12 @@ impl<'a> CatalogScope<'a> {
             .map(|known| known.schema.as_str())
     }
 
+    /// Whether an extension in a schema has a type with this name.
+    pub fn has_extension_type(self, schema: &str, name: &str) -> bool {
+        DataType::from_sql_name(name, &[])
+            .is_ok_and(|ty| self.extension_schema(ty.oid()) == Some(schema))
+    }
+
     /// Whether a built-in object exists, and is in the schema if one is given. Only members of extensions can be missing.
     pub fn has_built_in(self, oid: u32, schema: Option<&str>) -> bool {
         extension_of(oid).is_none()

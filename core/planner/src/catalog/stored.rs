@@ -49,7 +49,8 @@ pub struct Resolutions {
     /// the id `u16::MAX` means that the other entries of the table are all columns that it had.
     pub fields: BTreeMap<(u32, String), u16>,
     /// By the position and the name of a call: the OID of the user-defined routine. In the body of a routine, a relation has an
-    /// entry with an empty name. So has a parameter, with the OID 0. A collation has an entry with the name `COLLATE`.
+    /// entry with an empty name. So has a parameter, with the OID 0. A collation has an entry with the name `COLLATE`,
+    /// and the constraint of ON CONFLICT one with the name `ON CONSTRAINT`.
     pub routines: BTreeMap<(u32, String), u32>,
     /// By the parts of a name: the OID of the user-defined type, and whether the name is that of its arrays.
     pub types: BTreeMap<Vec<String>, (u32, bool)>,
@@ -118,6 +119,11 @@ pub fn call_key(name: &ObjectName) -> (u32, String) {
 /// Returns the key of a collation in [`Resolutions::routines`].
 pub(crate) fn collation_key(name: &ObjectName) -> (u32, String) {
     (name.position(), "COLLATE".to_owned())
+}
+
+/// Returns the key of the constraint of ON CONFLICT in [`Resolutions::routines`].
+pub(crate) fn arbiter_key(position: u32) -> (u32, String) {
+    (position, "ON CONSTRAINT".to_owned())
 }
 
 impl StoredSql {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use super::change::{TableChange, owned_sequences};
 use super::create_table::Draft;
 use super::inheritance;
-use super::{alter_column, drop, foreign_key, lock, names, sequence};
+use super::{alter_column, depend, drop, foreign_key, lock, names, sequence};
 use super::{parameters, tuning, typed_table};
 use crate::context::current_row::check_no_cursor;
 use crate::context::execution::ExecContext;
@@ -427,7 +427,7 @@ async fn drop_constraint(
     Ok(())
 }
 
-/// Removes the index at a position, and with `cascade` the foreign keys and views that need it.
+/// Removes the index at a position, and with `cascade` the foreign keys, views and routines that need it.
 pub(super) async fn drop_key(
     change: &mut TableChange<'_>,
     at: usize,
@@ -438,19 +438,26 @@ pub(super) async fn drop_key(
     let (oid, catalog) = (change.new.indexes[at].oid, change.context.open.catalog().await?);
     let keys = change.references_to(None, Some(oid)).await?;
     let views = catalog.queries(change.new.database);
-    let views: Vec<_> = views.filter(|view| names::is_used_by(view, oid)).collect();
+    let views = views.filter(|view| names::is_used_by(view, oid));
+    let routines = catalog.routines(change.new.database);
+    let routines = routines.filter(|own| own.uses().into_iter().any(|used| used == oid));
+    let routines = routines.map(|own| {
+        (own.oid, depend::describe(change.context, &catalog, depend::Object::Routine(own.oid)))
+    });
+    let users =
+        Vec::from_iter(views.map(|own| (own.oid, format!("view {}", own.name))).chain(routines));
     let what = format!("constraint {name} on table {}", change.new.name);
     let of_keys = keys.iter().map(|key| (foreign_key::shown(key), format!("index {name}")));
-    let of_views = views.iter().map(|view| (format!("view {}", view.name), what.clone()));
-    let dependents: Vec<_> = of_keys.chain(of_views).collect();
+    let of_users = users.iter().map(|(_, shown)| (shown.clone(), what.clone()));
+    let dependents: Vec<_> = of_keys.chain(of_users).collect();
     if !dependents.is_empty() && !cascade {
         return Err(foreign_key::depended_on(&what, dependents));
     }
     for (dependent, _) in dependents {
         notice(change.context, format!("drop cascades to {dependent}"));
     }
-    for view in views {
-        drop::cascade_to(change.context, view.oid).await?;
+    for (user, _) in users {
+        drop::cascade_to(change.context, user).await?;
     }
     change.remove_references(&keys).await?;
     change.remove_index(at).await

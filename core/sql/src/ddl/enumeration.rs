@@ -75,7 +75,7 @@ pub(super) fn check_free(
     let database = context.facts.database.oid;
     let relation = catalog.relation(database, &[], Some(schema), name);
     let is_type = relation.is_some_and(|relation| relation.index().is_none());
-    if is_type || catalog.user_type(database, &[], Some(schema), name).is_some() {
+    if is_type || names::check_no_type(context, catalog, schema, name).is_err() {
         return Err(already_exists(name));
     }
     Ok(())

@@ -12,15 +12,18 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{CommentTarget, CreateExtension, ExtensionChange, Name};
 use shardforge_parser::{TextPart, respelled};
+use shardforge_planner::bind::repeats_member;
 use shardforge_planner::catalog::descriptor::{FIRST_USER_OID, TableDescriptor};
 use shardforge_planner::catalog::index::IndexOptions;
 use shardforge_planner::catalog::lookup::extension_of;
 use shardforge_planner::catalog::objects::{ExtensionDescriptor, TypeShape};
+use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::catalog::stored::{StoredSql, call_key, type_key};
 use shardforge_value::functions::candidates;
 use shardforge_value::types::DataType;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 pub(super) async fn create(
     create: &CreateExtension,
@@ -47,7 +50,9 @@ pub(super) async fn create(
         Some(schema) => schema.text.clone(),
         None => names::schema_for_new(context, &catalog, &names::single(name))?,
     };
-    names::hold_schema(context, &schema).await?;
+    if let Some(own) = enter_schema(name, &schema, context).await? {
+        return Err(super::routine::already_exists(&own));
+    }
     let oid = context.new_number().await?;
     let (name, (dependents, members)) = (name.clone(), Default::default());
     let extension = ExtensionDescriptor { oid, database, name, schema, dependents, members };
@@ -61,6 +66,18 @@ pub(super) async fn create(
     }
     context.open.catalog_changed();
     Ok(())
+}
+
+/// Holds the new schema of an extension. Returns a routine in it that has the name and the argument types of a member.
+async fn enter_schema(
+    extension: &str,
+    schema: &str,
+    context: &ExecContext,
+) -> Result<Option<Rc<RoutineDescriptor>>, SqlError> {
+    names::hold_schema(context, schema).await?;
+    let catalog = context.open.catalog().await?;
+    let mut routines = catalog.routines(context.facts.database.oid);
+    Ok(routines.find(|own| own.schema == schema && repeats_member(own, extension)).cloned())
 }
 
 pub(super) async fn alter(
@@ -103,7 +120,12 @@ pub(super) async fn alter(
                 )
                 .hint("Remove them with ALTER EXTENSION … DROP first."));
             }
-            names::hold_schema(context, &to.text).await?;
+            if let Some(own) = enter_schema(&name.text, &to.text, context).await? {
+                let shown = depend::describe(context, &catalog, Object::Routine(own.oid));
+                let shown = shown.replacen(&format!("{to}."), "", 1);
+                let message = format!("{shown} already exists in schema \"{to}\"");
+                return Err(SqlError::new(sqlstate::DUPLICATE_FUNCTION, message));
+            }
             new.schema.clone_from(&to.text);
         }
         ExtensionChange::Member(target, adds) => {

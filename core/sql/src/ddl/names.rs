@@ -128,7 +128,9 @@ pub(super) fn check_no_type(
     schema: &str,
     name: &str,
 ) -> Result<(), SqlError> {
-    if catalog.user_type(context.facts.database.oid, &[], Some(schema), name).is_none() {
+    if catalog.user_type(context.facts.database.oid, &[], Some(schema), name).is_none()
+        && !scope(context, catalog).has_extension_type(schema, name)
+    {
         return Ok(());
     }
     let message = format!("type \"{name}\" already exists");

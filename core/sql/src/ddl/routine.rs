@@ -166,25 +166,33 @@ async fn insert(new: &RoutineDescriptor, context: &ExecContext) -> Result<(), Sq
     new.has_declared_key |= 0 < new.count_domains()
         && (ClusterVersion::COLLATIONS <= version || new.form != RoutineForm::Code)
         || others.iter().any(|own| own.key() == new.key());
+    let mut extensions = catalog.extensions(new.database).filter(|own| own.schema == new.schema);
     let exists = others.iter().any(|own| own.is_named_like(&new))
+        || extensions.any(|own| shardforge_planner::bind::repeats_member(&new, &own.name))
         || match rows::insert_described(&context.open.txn, &new).await {
             Err(TxnError::Duplicate { .. }) => true,
             other => other.map(|()| false)?,
         };
-    if exists && new.form.linguistic_kind().is_some() {
-        let message =
-            format!("{} \"{}\" already exists in schema \"{}\"", new.kind(), new.name, new.schema);
-        return Err(SqlError::new(sqlstate::DUPLICATE_OBJECT, message));
-    } else if exists {
-        let message = if new.form.is_callable() {
-            format!("function \"{}\" already exists with same argument types", new.name)
-        } else {
-            format!("{} {} already exists", new.kind(), new.name)
-        };
-        return Err(SqlError::new(sqlstate::DUPLICATE_FUNCTION, message));
+    if exists {
+        return Err(already_exists(&new));
     }
     context.open.catalog_changed();
     Ok(())
+}
+
+/// Returns the error for a routine whose name and argument types are in use.
+pub(super) fn already_exists(new: &RoutineDescriptor) -> SqlError {
+    if new.form.linguistic_kind().is_some() {
+        let message =
+            format!("{} \"{}\" already exists in schema \"{}\"", new.kind(), new.name, new.schema);
+        return SqlError::new(sqlstate::DUPLICATE_OBJECT, message);
+    }
+    let message = if new.form.is_callable() {
+        format!("function \"{}\" already exists with same argument types", new.name)
+    } else {
+        format!("{} {} already exists", new.kind(), new.name)
+    };
+    SqlError::new(sqlstate::DUPLICATE_FUNCTION, message)
 }
 
 async fn parameters(

@@ -140,6 +140,16 @@ pub const BUGS: &[Bug] = &[
     bug(190, "a read of a dropped index or of a truncated table stays valid"),
     bug(191, "ROLLBACK TO empties the read set"),
     bug(192, "rows that were only locked are not checked in the other shards"),
+    bug(200, "the question for an outcome does not wait for the last attempt"),
+    bug(201, "the recovery of a commit takes one part for all parts in its shard"),
+    bug(202, "a step of the collection ends between a tombstone and the rows it hides"),
+    bug(203, "a merged shard has the threshold of its lower parent"),
+    bug(204, "the row cache takes a version that was removed during its read"),
+    bug(205, "a backward scan that stops early is not protected"),
+    bug(206, "a block of a sequence is used although its reservation may have failed"),
+    bug(207, "an index entry with the same key keeps its old value"),
+    bug(208, "a deferred check is not repeated after ROLLBACK TO"),
+    bug(209, "a follower uses a closed timestamp one entry too early"),
 ];
 
 #[cfg(test)]

@@ -80,6 +80,8 @@ impl Replica {
     pub fn closed_timestamp(&self) -> Option<Timestamp> {
         let (ClosedTimestamps { reached, next }, applied) =
             (self.closed.get(), self.applied_index());
+        // B209: a follower uses a closed timestamp one entry too early.
+        let applied = bug!(self.config.faults, 209, applied + 1, applied);
         [next, reached].into_iter().find(|(_, index)| *index <= applied).map(|(at, _)| at)
     }
 

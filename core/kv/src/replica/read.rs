@@ -242,6 +242,8 @@ impl Replica {
             versions.extend(expect_versions(reply, keys.len()));
         }
         let mut newest = self.ports.machine.newest().borrow_mut();
+        // B204: the stamp of the row cache is taken after the read of the store.
+        let stamp = bug!(self.config.faults, 204, newest.stamp(), stamp);
         for (key, version) in keys.iter().zip(&versions) {
             newest.found(stamp, key, version.as_ref());
         }
@@ -413,7 +415,9 @@ impl Replica {
         };
         self.check_age(body.at)?;
         if resume.is_some() {
-            let covered = body.span.scanned(resume.as_ref(), body.reverse);
+            // B205: a backward scan that stops early protects the wrong end of its span.
+            let reverse = bug!(self.config.faults, 205, false, body.reverse);
+            let covered = body.span.scanned(resume.as_ref(), reverse);
             self.leader.borrow_mut().tscache.shrink(mark, covered);
         }
         let live = rows.into_iter().filter(|(_, version)| !is_tombstone(&version.value));

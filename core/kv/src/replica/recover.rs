@@ -174,7 +174,10 @@ impl Replica {
         crate::mark!(RecoveryBegun, self.shard(), first.txn.node);
         let mut committed = true;
         for (piece, other) in (0..).zip(&first.participants) {
-            if other.shard == self.shard() && parts.iter().any(|part| part.piece == piece) {
+            if other.shard == self.shard()
+                // B201: one prepared part counts for all parts in this shard.
+                && bug!(self.config.faults, 201, true, parts.iter().any(|part| part.piece == piece))
+            {
                 continue;
             }
             let body = RequestBody::Resolve(ResolveBody {

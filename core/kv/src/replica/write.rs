@@ -491,7 +491,9 @@ impl Replica {
         // From now on no transaction, including this one, can write the key at one of these timestamps.
         self.leader.borrow_mut().tscache.raise(&body.key, last.next(), None);
         crate::mark!(OutcomeAsked, self.shard(), body.txn.node);
-        while let Some(event) = self.latches.decided([&body.key].into_iter(), last) {
+        // B200: the answer does not wait for a proposal of the last attempt.
+        let awaited = bug!(self.config.faults, 200, last.previous(), last);
+        while let Some(event) = self.latches.decided([&body.key].into_iter(), awaited) {
             crate::mark!(OutcomeAwaited, self.shard(), body.txn.node);
             event.wait().await;
             self.still(term)?;

@@ -75,7 +75,8 @@ pub fn collect(
     let (mut passed, mut newer, mut removed) = (0, 0, 0);
     let (mut key, mut rule) = (Vec::<u8>::new(), KeyRule::default());
     while let Some((found, at)) = current_version(&cursor)? {
-        if found != key {
+        // B202: a step ends between a tombstone and the versions that it hides.
+        if found != key || bug!(faults, 202, knob::versions_collected_max() <= passed, false) {
             if *span.end.0 <= *found {
                 break;
             }

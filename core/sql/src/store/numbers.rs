@@ -382,7 +382,12 @@ async fn take_values(
     let after = bug!(source.faults(), 150, after.map(|it| it - sequence.increment), after);
     rows::put(&txn, table, key, encode_next(after), lock_wait()).await?;
     shardforge_kv::mark!(SequenceReserving, shardforge_base::id::SYSTEM_SHARD);
-    txn.commit().await?;
+    match txn.commit().await {
+        // B206: a block is used although the outcome of its reservation is unknown.
+        Err(TxnError::Unknown) if bug!(source.faults(), 206, true, false) => {}
+        Err(error) => return Err(error),
+        Ok(_) => {}
+    }
     shardforge_kv::mark!(SequenceReserved, shardforge_base::id::SYSTEM_SHARD);
     Ok(Some(Block { sets, ..block }))
 }

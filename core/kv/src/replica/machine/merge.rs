@@ -75,7 +75,9 @@ impl Machine {
             HASHES,
             to_versioned(format::HASHES, &(freezes[0].merge.hashes(), false)),
         );
-        let threshold = low.threshold.max(high.threshold);
+        // B203: the child has the threshold of its lower parent.
+        let threshold =
+            bug!(parents[0].faults, 203, low.threshold, low.threshold.max(high.threshold));
         batch.put(Family::Meta, THRESHOLD, to_versioned(format::THRESHOLD, &threshold));
         let mut fences = BTreeMap::<TableId, Fence>::new();
         for (table, fence) in low.fences.iter().chain(&high.fences) {

@@ -10,6 +10,7 @@ use crate::context::references::{ConstraintModes, ForeignKeyId, KeyValues, Pendi
 use crate::execute::exclusion::check_new;
 use crate::execute::trigger;
 use crate::store::table_access::TableAccess;
+use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_value::datum::Row;
@@ -52,11 +53,10 @@ pub(crate) async fn settle_deferred(
     }
     // ROLLBACK TO can undo the changes or release the locks on which a check relies. So it is repeated at the commit.
     let deferred = context.open.deferred();
-    let pending = if context.open.txn.savepoint_count() == 0 {
-        deferred.take()
-    } else {
-        deferred.borrow().clone()
-    };
+    // B208: a deferred check is not repeated after ROLLBACK TO.
+    let is_final =
+        bug!(context.services.config.faults, 208, true, context.open.txn.savepoint_count() == 0);
+    let pending = if is_final { deferred.take() } else { deferred.borrow().clone() };
     if pending.is_empty() {
         return Ok(());
     }

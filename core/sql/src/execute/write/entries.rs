@@ -152,7 +152,11 @@ impl TableWriter<'_> {
             // B79: a row that leaves a partial index keeps its entry.
             let gone = bug!(self.context.services.config.faults, 79, come.as_ref().and(gone), gone);
             if let Some(gone) = gone {
-                if come.as_ref().is_some_and(|come| gone.key == come.key && gone.row == come.row) {
+                let faults = &self.context.services.config.faults;
+                if come.as_ref().is_some_and(|come| {
+                    // B207: an entry with the same key keeps its old value.
+                    gone.key == come.key && bug!(faults, 207, true, gone.row == come.row)
+                }) {
                     continue;
                 }
                 self.remove_entry(at, gone.key, gone.hash);

@@ -129,6 +129,7 @@ pub const BUGS: &[Bug] = &[
     bug(155, "a reader lacks its aborted batches once their record has expired"),
     bug(156, "the outcome of a dropped request is not proposed"),
     bug(157, "a detached store with a long log is never repaired"),
+    bug(158, "a leader whose resignation for a split times out never serves again"),
     bug(170, "a refresh does not search the spans beyond its limit"),
     bug(171, "a shortened list of the catalog's changes counts as complete"),
     bug(172, "a leader assumes that all voters have its election timeout"),

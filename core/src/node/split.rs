@@ -64,8 +64,16 @@ async fn advance(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
         // The copies have to flush the store, and writers wait for them.
         if host.group.leads().is_some() && !host.store.condition.is_damaged() {
             host.flush().await;
-            let retired = host.replica.retire(split, shared.me());
-            let _ = shared.step.timeout(knob::split_retire_timeout(), retired).await;
+            let (resigned, limit) =
+                (host.replica.resign_for_split(shared.me()), knob::split_retire_timeout());
+            // B158: the timeout also ends the resignation.
+            bug!(
+                shared.config.faults,
+                158,
+                shared.step.timeout(limit, resigned).await.unwrap_or_default(),
+                resigned.await
+            );
+            let _ = shared.step.timeout(limit, host.replica.retire(split)).await;
         } else {
             host.flush_wanted.set(true);
         }

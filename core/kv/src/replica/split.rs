@@ -19,12 +19,9 @@ use shardforge_base::bug;
 use shardforge_base::id::NodeId;
 
 impl Replica {
-    /// Stops serving, and retires the shard. `me` is this node. After an error, call it again while this node leads.
-    ///
-    /// # Errors
-    ///
-    /// Those of a proposal.
-    pub async fn retire(&self, split: Split, me: NodeId) -> Result<(), ReplicaError> {
+    /// Stops serving, and keeps the locks for the children. `me` is this node. The wait is short. The future must not be
+    /// dropped, or else this leader neither serves nor retires in its term.
+    pub async fn resign_for_split(&self, me: NodeId) {
         // B94: the leader goes on serving.
         let resigned = bug!(
             self.config.faults,
@@ -35,6 +32,14 @@ impl Replica {
         if let Some(locks) = resigned {
             self.handover.bequeathed.replace(locks);
         }
+    }
+
+    /// Retires the shard after [`Self::resign_for_split`]. After an error, call both again while this node leads.
+    ///
+    /// # Errors
+    ///
+    /// Those of a proposal.
+    pub async fn retire(&self, split: Split) -> Result<(), ReplicaError> {
         let term = self.handover.bequeathed.borrow().0;
         if self.led_term() != Some(term) {
             return Err(self.not_leader());

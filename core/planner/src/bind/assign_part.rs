@@ -8,6 +8,7 @@ use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::FunctionId;
 use shardforge_value::types::record::Record;
+use shardforge_value::types::type_table::oid;
 use shardforge_value::types::{CastContext, DataType};
 
 impl Binder<'_> {
@@ -72,6 +73,7 @@ impl Binder<'_> {
             args.push(Expr::constant(Datum::array((**element).clone(), Vec::new())));
             args.extend([Expr::constant(Datum::Bool(is_slice)), number(step.len())]);
         }
+        args.extend((ty.oid() == oid::HSTORE).then(|| Expr::constant(Datum::Bool(true))));
         for part in step {
             match part {
                 ColumnPart::Index(index) => {
@@ -95,7 +97,8 @@ impl Binder<'_> {
     ) -> Result<Expr, SqlError> {
         let Some(bound) = bound else { return Ok(Expr::constant(Datum::Bool(false))) };
         let value = self.expr(bound)?;
-        let is_key = *within == DataType::Jsonb && value.ty.category() != b'N';
+        let is_key = *within == DataType::Jsonb && value.ty.category() != b'N'
+            || within.oid() == oid::HSTORE;
         self.assign(value, if is_key { &DataType::Text } else { &DataType::Int4 }, "subscript")
     }
 }
@@ -146,6 +149,7 @@ fn inner_type(ty: &DataType, step: &[ColumnPart], name: &Name) -> Result<DataTyp
             "jsonb subscript does not support slices".to_owned()
         }
         (DataType::Array(_) | DataType::Jsonb, _) => return Ok(ty.clone()),
+        (_, [ColumnPart::Index(_)]) if ty.oid() == oid::HSTORE => return Ok(DataType::Text),
         (DataType::Compound(_) | DataType::Int2Vector | DataType::OidVector, _) => {
             return Err(SqlError::unsupported(format!(
                 "an assignment to a subscript of type {ty}"

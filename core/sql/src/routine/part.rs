@@ -9,6 +9,7 @@ use shardforge_value::functions::with_part;
 use shardforge_value::types::DataType;
 use shardforge_value::types::bounds::check_size;
 use shardforge_value::types::record::Record;
+use shardforge_value::types::type_table::oid;
 
 fn is_field(step: &TargetStep) -> bool {
     matches!(step, TargetStep::Field(_))
@@ -65,6 +66,10 @@ impl CallFrame {
                 if is_slice { ty.clone() } else { (**element).clone() }
             }
             (DataType::Jsonb, _) if !is_slice => DataType::Jsonb,
+            (_, [TargetStep::Index(_)]) if ty.oid() == oid::HSTORE => {
+                path.push(Datum::Bool(true));
+                DataType::Text
+            }
             _ => return Err(SqlError::unsupported("an assignment to this subscript")),
         };
         for step in run {
@@ -82,7 +87,8 @@ impl CallFrame {
                     continue;
                 };
                 let value = self.value(site).await?;
-                let is_key = ty == DataType::Jsonb && value.1.category() != b'N';
+                let is_key =
+                    ty == DataType::Jsonb && value.1.category() != b'N' || ty.oid() == oid::HSTORE;
                 let value =
                     self.convert(value, if is_key { &DataType::Text } else { &DataType::Int4 })?;
                 path.push(value);

@@ -1,4 +1,4 @@
-//! Assignments to parts of arrays, records and `jsonb` values.
+//! Assignments to parts of arrays, records, `hstore` and `jsonb` values.
 
 use crate::types::record::Record;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -6,7 +6,8 @@ use shardforge_base::limit;
 
 use super::registry::Outcome;
 use crate::datum::Datum;
-use crate::types::bounds::{Allowance, ArrayBuilder, check_size};
+use crate::types::bounds::{Allowance, ArrayBuilder, check_array, check_size};
+use crate::types::compound::{Compound, hstore};
 use crate::types::dimensions::too_many_dimensions;
 use crate::types::json::{Change, canonical, follow, parts};
 
@@ -36,6 +37,7 @@ functions!(
 ///
 /// * a record of nulls, and the position of a field;
 /// * an empty array, whether the part is a slice, the number of dimensions, and a subscript or two bounds for each;
+/// * `true`, and a key of an `hstore`;
 /// * all subscripts of a `jsonb` value.
 pub fn with_part(old: &Datum, path: &[Datum], new: &Datum) -> Outcome {
     match path {
@@ -56,6 +58,17 @@ pub fn with_part(old: &Datum, path: &[Datum], new: &Datum) -> Outcome {
                     array.with_element(subscripts, with_part(element, rest, new)?)
                 }
             }
+        }
+        [Datum::Bool(true), Datum::Null] => {
+            let message = "hstore subscript in assignment must not be null";
+            Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message))
+        }
+        [Datum::Bool(true), key] => {
+            // The first pair with a key remains.
+            let former = old.get::<&Compound>().into_iter().flat_map(hstore::pairs);
+            let all =
+                hstore::datum([(key.clone(), new.clone())].into_iter().chain(former).collect());
+            check_array(all.size_bytes()).map(|()| all)
         }
         _ if path.iter().any(Datum::is_null) => {
             let message = "jsonb subscript in assignment must not be null";

@@ -4,18 +4,20 @@ use std::borrow::Cow;
 
 use super::arguments::{arranged, positional_count};
 use super::binder::{Binder, Typed};
+use super::cast_call::{cast_call, casts_literals};
 use super::coerce::cast_to;
+use super::extension_operator::extension_with;
 use super::registry::{self, Candidate, Choice};
 use super::routine::unnamed;
 use super::types::{restricted, restricted_row};
 use crate::catalog::lookup::extension_of;
 use crate::catalog::routine_form::RoutineForm;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{ExprKind, FunctionCall, ObjectName, TypeName};
+use shardforge_parser::ast::{ExprKind, FunctionCall, ObjectName};
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::{self, BindHook, FunctionDef, Implementation};
 use shardforge_value::types::type_table::oid;
-use shardforge_value::types::{CastContext, DataType, can_cast};
+use shardforge_value::types::{CastContext, DataType};
 
 impl Binder<'_> {
     /// Binds a call of a function of any kind.
@@ -25,8 +27,8 @@ impl Binder<'_> {
         if call.bare && !is_procedure {
             return self.bare_call(name, position);
         }
-        let routines = self.routines_named(&call.name)?;
-        let is_built_in = routines.is_empty() && !is_procedure;
+        let mut routines = self.routines_named(&call.name)?;
+        let mut is_built_in = routines.is_empty() && !is_procedure;
         if is_built_in
             && is_plain(call)
             && call.name.schema().is_none()
@@ -41,8 +43,8 @@ impl Binder<'_> {
         let has_routines = !routines.is_empty();
         let built_in = self.built_ins_named(&call.name, has_routines);
         let built_in = if is_procedure && has_routines { &[] } else { &built_in[..] };
-        let is_unknown = is_built_in && built_in.is_empty();
-        if let Some(value) = is_unknown.then(|| self.user_cast(call, position)).flatten() {
+        let cast = || self.user_cast(call, has_routines, position);
+        if let Some(value) = (!is_procedure && built_in.is_empty()).then(cast).flatten() {
             return value;
         }
         let given = if is_built_in {
@@ -66,6 +68,9 @@ impl Binder<'_> {
                 all.map(|arg| binder.expr(arg)).collect::<Result<Vec<_>, _>>()
             })?;
         let types = types_of(&args);
+        if has_routines && !is_procedure && self.casts_first(call, &types, &routines) {
+            (routines, is_built_in) = (Vec::new(), true);
+        }
         if is_built_in && is_plain(call) && types == [DataType::Unknown] && casts_literals(name) {
             return cast_call(self, &call.name, args, &types, position);
         }
@@ -79,14 +84,18 @@ impl Binder<'_> {
             }
             Choice::Nothing => return Err(no_routine(call, &types, is_procedure).at(position)),
         };
-        self.require_function(chosen.function.oid)?;
-        if let Some(schema) = call.name.schema().filter(|_| is_member(chosen.function)) {
-            self.require_schema(&call.name, &schema.text)?;
-        }
+        self.require_call(call, chosen.function)?;
         if self.default_collation.is_some() || args.iter().any(|arg| arg.collation.is_some()) {
             return self.collated_call(call, chosen, args, captures, is_procedure, position);
         }
         self.chosen_call(call, chosen, args, captures, is_procedure, position)
+    }
+
+    /// Requires EXECUTE on a built-in function. A qualified member of an extension also needs USAGE on its schema.
+    fn require_call(&self, call: &FunctionCall, function: &FunctionDef) -> Result<(), SqlError> {
+        self.require_function(function.oid)?;
+        let schema = call.name.schema().filter(|_| extension_of(function.oid).is_some());
+        schema.map_or(Ok(()), |own| self.require_schema(&call.name, &own.text))
     }
 
     /// Returns the built-in functions that a call with `count` arguments can mean.
@@ -155,24 +164,18 @@ impl Binder<'_> {
         }
         let all = functions::candidates(&name.name().text);
         let Some(schema) = name.schema().filter(|_| has_routines) else { return all.into() };
-        let home = |def: &FunctionDef| self.names.scope()?.extension_schema(def.oid);
+        let home = |def: &FunctionDef| {
+            let (scope, name) = self.names.scope().zip(extension_with(def))?;
+            scope
+                .catalog
+                .extensions(scope.database)
+                .find(|own| own.name == name)
+                .map(|own| own.schema.as_str())
+        };
         all.iter().copied().filter(|def| home(def) == Some(schema.text.as_str())).collect()
     }
 
-    /// Binds a call such as `mood('sad')`, which is a cast to a user's type. Returns `None` for other calls.
-    #[cold]
-    fn user_cast(&mut self, call: &FunctionCall, position: u32) -> Option<Result<Typed, SqlError>> {
-        let ([operand], true) = (&call.args[..], is_plain(call) && !call.variadic) else {
-            return None;
-        };
-        let ty = TypeName { name: call.name.clone(), modifiers: vec![], array: false, position };
-        let to = self.data_type(&ty).ok()?;
-        let is_own = self.type_rules(&ty).domain.is_some()
-            || to.user_oid().is_some() && !matches!(to, DataType::Row(_));
-        is_own.then(|| self.restricted_cast(operand, &ty, position))
-    }
-
-    fn can_be_built_in(&self, name: &ObjectName) -> bool {
+    pub(super) fn can_be_built_in(&self, name: &ObjectName) -> bool {
         name.schema()
             .is_none_or(|schema| self.resolver.is_stored() || self.has_built_ins(&schema.text))
     }
@@ -296,17 +299,12 @@ impl Binder<'_> {
     }
 }
 
-/// Whether a function belongs to an extension.
-fn is_member(function: &FunctionDef) -> bool {
-    extension_of(function.oid).is_some()
-}
-
 pub(super) fn types_of(args: &[Typed]) -> Vec<DataType> {
     args.iter().map(|arg| arg.ty.clone()).collect()
 }
 
 /// Whether a call has none of the clauses of aggregates and window functions.
-fn is_plain(call: &FunctionCall) -> bool {
+pub(super) fn is_plain(call: &FunctionCall) -> bool {
     let orders = !call.order_by.is_empty() || !call.within_group.is_empty();
     !(call.star || call.distinct || call.filter.is_some() || call.over.is_some() || orders)
 }
@@ -356,28 +354,6 @@ pub(super) fn no_function(name: &str, types: &[DataType], position: u32) -> SqlE
     )
 }
 
-/// Binds a call such as `int4(x)`, which is a cast.
-fn cast_call(
-    binder: &mut Binder<'_>,
-    name: &ObjectName,
-    args: Vec<Typed>,
-    types: &[DataType],
-    position: u32,
-) -> Result<Typed, SqlError> {
-    if let [ty] = types
-        && binder.can_be_built_in(name)
-        && let Ok(to) = DataType::from_sql_name(&name.name().text, &[])
-        && binder.sees(to.oid(), name.schema().map(|own| own.text.as_str()))
-        && can_cast(ty, &to, CastContext::Explicit)
-        && (binder.resolver.is_stored() || !matches!(ty, DataType::Row(_)))
-        && let Some(arg) = args.into_iter().next()
-    {
-        let to = to.without_modifier();
-        return binder.converted(arg, &to, CastContext::Explicit);
-    }
-    Err(no_function(&name.to_string(), types, position))
-}
-
 /// Returns the error for a call that no routine matches. It shows the names of the arguments.
 fn no_routine(call: &FunctionCall, types: &[DataType], is_procedure: bool) -> SqlError {
     let kind = if is_procedure { "procedure" } else { "function" };
@@ -400,10 +376,4 @@ fn wrong_kind(call: &FunctionCall, types: &[DataType], is_call: bool) -> SqlErro
     };
     let message = format!("{} {verb} a procedure", shown(&call.name.to_string(), types));
     SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).hint(hint)
-}
-
-/// Whether `name('literal')` is a cast, although functions have that name too.
-fn casts_literals(name: &str) -> bool {
-    DataType::from_sql_name(name, &[])
-        .is_ok_and(|ty| ty.is_geometric() || matches!(ty.oid(), oid::PG_LSN | oid::HSTORE))
 }

@@ -14,11 +14,16 @@ use shardforge_value::expr::Expr;
 use shardforge_value::functions::{self, FunctionDef};
 use shardforge_value::types::type_table::oid;
 
+/// Returns the extension that has a function. One function is in `pg_catalog` too.
+pub(super) fn extension_with(function: &FunctionDef) -> Option<&'static str> {
+    extension_of(function.oid).or((function.name == "gen_random_uuid").then_some("pgcrypto"))
+}
+
 /// Whether an extension has a function or an operator with the name and the argument types of a routine.
 pub fn repeats_member(routine: &RoutineDescriptor, extension: &str) -> bool {
     let (name, types) = (routine.name.as_str(), Vec::from_iter(routine.declared_oids()));
     let is_member = |oid: u32| extension_of(oid) == Some(extension);
-    let is_same = |def: &FunctionDef| is_member(def.oid) && def.args == types;
+    let is_same = |def: &FunctionDef| extension_with(def) == Some(extension) && def.args == types;
     if !matches!(routine.form, RoutineForm::Operator(..)) {
         return routine.form.is_callable()
             && functions::candidates(name).iter().any(|def| is_same(def));

@@ -14,6 +14,7 @@ mod assign;
 mod assign_part;
 mod binder;
 mod call;
+mod cast_call;
 mod coerce;
 mod collated;
 mod collated_call;

@@ -458,7 +458,8 @@ impl Binder<'_> {
         if right.expr != Expr::Column(0) {
             plan = LogicalPlan::Project { input: Box::new(plan), exprs: vec![right.expr] };
         }
-        let kind = SubqueryKind::Compare { left: left.expr, op: compare, all, by_fields };
+        let kind =
+            SubqueryKind::Compare { left: self.marked_operand(left), op: compare, all, by_fields };
         let expr = self.add_subquery(kind, plan, outer, Some(query));
         Ok(boolean(expr, position))
     }

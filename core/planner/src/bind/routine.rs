@@ -126,9 +126,13 @@ impl Binder<'_> {
         ranked.sort_by(|one, other| (&one.0, one.1).cmp(&(&other.0, other.1)));
         for same in ranked.chunk_by(|one, other| one.0 == other.0) {
             let (declared, rank, own) = &same[0];
-            // `pg_catalog` comes first in the search path.
-            if all.iter().any(|first| first.routine.is_none() && first.args == *declared) {
-                continue;
+            let is_built_in =
+                |first: &Candidate| first.routine.is_none() && first.args == *declared;
+            if let Some(at) = all.iter().position(is_built_in) {
+                if !self.precedes_built_ins(&own.schema) {
+                    continue;
+                }
+                all.remove(at);
             }
             tied.extend(same.get(1).filter(|next| next.1 == *rank).map(|_| own.oid));
             all.extend(self.routine_candidate(own, declared.clone(), types));
@@ -185,6 +189,13 @@ impl Binder<'_> {
                 &[]
             });
         }
+    }
+
+    /// Whether the search path names `pg_catalog` after a schema. Otherwise it comes first.
+    fn precedes_built_ins(&self, schema: &str) -> bool {
+        let path = self.names.scope().map_or(&[][..], |scope| scope.path);
+        let end = path.iter().position(|own| own == "pg_catalog").unwrap_or(0);
+        path[..end].iter().any(|own| own == schema)
     }
 
     /// Whether built-in functions can be named with a schema.

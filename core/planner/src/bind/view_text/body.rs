@@ -26,6 +26,7 @@ pub fn printed_body(
     let binder = |resolver| {
         let mut binder = binder_for(routine, definer.names);
         (binder.resolver, binder.views.is_shallow) = (resolver, true);
+        (binder.default_collation, binder.is_printed) = (None, true);
         binder
     };
     let stored = || binder(NameResolver::Stored(resolved.clone()));

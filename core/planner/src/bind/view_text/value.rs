@@ -3,7 +3,9 @@
 use super::from::PrintedColumn;
 use super::query::{Printed, QueryPrinter, ResultForm, listed, unprintable};
 use crate::bind::binder::SET_BASE;
+use crate::bind::extension_operator::{type_oid, unmarked};
 use crate::bind::print::printed_with;
+use crate::plan::SubqueryKind;
 use shardforge_base::budget;
 use shardforge_base::error::SqlError;
 use shardforge_base::identifier::quote_ident;
@@ -158,9 +160,15 @@ impl QueryPrinter<'_, '_> {
     }
 
     fn syntax(&mut self, source: &ast::Expr, indent: usize) -> Printed {
+        let qualified = source.subquery().and_then(|own| self.extension_comparison(own));
         let query = source.subquery().map(|own| self.query(own, ResultForm::default(), indent));
         let query = query.transpose()?.unwrap_or_default();
         Ok(match &source.kind {
+            ExprKind::InQuery { operand: left, .. } | ExprKind::AnyAllQuery { left, .. }
+                if let Some((bound, words)) = qualified =>
+            {
+                format!("({} {words} ({query}))", self.bound(&bound, Some(&**left), indent)?)
+            }
             ExprKind::ScalarQuery(_) => format!("({query})"),
             ExprKind::ArrayQuery(_) => format!("ARRAY({query})"),
             ExprKind::Exists(_) => format!("(EXISTS ({query}))"),
@@ -193,12 +201,37 @@ impl QueryPrinter<'_, '_> {
         })
     }
 
+    /// Returns the left operand and the words of a comparison with a subquery, if its operator needs the schema of an extension.
+    fn extension_comparison(&self, query: &ast::Query) -> Option<(Expr, String)> {
+        let level = self.binder.levels.last()?;
+        let (number, _) = level.subquery_sources.iter().rfind(|own| std::ptr::eq(own.1, query))?;
+        let SubqueryKind::Compare { left, op, all, .. } =
+            &level.subqueries.get(*number)?.as_ref()?.kind
+        else {
+            return None;
+        };
+        let operator = self.spelling.extension_operator(op.sign(), type_oid(left))?;
+        Some((unmarked(left).clone(), format!("{operator} {}", if *all { "ALL" } else { "ANY" })))
+    }
+
+    /// Returns the name of a built-in aggregate. An overload of an extension may need its schema.
+    fn aggregate_name(&mut self, name: &str, args: &[ast::Expr]) -> Printed {
+        for def in functions::candidates(name) {
+            if let (Some(shown), [arg]) = (self.spelling.extension_member(def.oid, name), args)
+                && def.args == [self.binder.value(arg)?.ty.oid()]
+            {
+                return Ok(shown);
+            }
+        }
+        Ok(quote_ident(name))
+    }
+
     fn call(&mut self, call: &FunctionCall, indent: usize) -> Printed {
         let mut out =
             match (self.binder.resolved_routine(&call.name), call.name.name().text.as_str()) {
                 (Some(oid), _) => self.spelling.routine_name(oid),
                 (None, "grouping") => "GROUPING".to_owned(),
-                (None, name) => quote_ident(name),
+                (None, name) => self.aggregate_name(name, &call.args)?,
             };
         out += if call.distinct {
             "(DISTINCT "

@@ -1,0 +1,106 @@
+//! Binds calls that have the name of a type, and decides between such a cast and the routines with that name.
+//!
+//! # Source
+//!
+//! PostgreSQL 15, chapter 10.3. Most casts are functions of `pg_catalog` there, so they precede the routines of users.
+
+use std::rc::Rc;
+
+use super::binder::{Binder, Typed};
+use super::call::{is_plain, no_function};
+use crate::catalog::routine::RoutineDescriptor;
+use shardforge_base::error::SqlError;
+use shardforge_parser::ast::{ExprKind, FunctionCall, Literal, ObjectName, TypeName};
+use shardforge_value::types::type_table::oid;
+use shardforge_value::types::{CastContext, DataType, can_cast};
+
+impl Binder<'_> {
+    /// Binds a call such as `mood('sad')`, which is a cast to a user's type. Returns `None` for other calls. If routines have
+    /// the name too, only a literal is cast.
+    pub(super) fn user_cast(
+        &mut self,
+        call: &FunctionCall,
+        has_routines: bool,
+        position: u32,
+    ) -> Option<Result<Typed, SqlError>> {
+        let ([operand], true) = (&call.args[..], self.may_be_cast(call)) else { return None };
+        if has_routines && !matches!(operand.kind, ExprKind::Literal(Literal::String(_))) {
+            return None;
+        }
+        let ty = TypeName { name: call.name.clone(), modifiers: vec![], array: false, position };
+        let is_domain = self.type_rules(&ty).domain.is_some();
+        // A definition must not record a table that has the name of a routine.
+        let to = match self.resolver.is_stored() {
+            true => self.data_type(&ty),
+            false => super::types::resolve(&ty, self.names),
+        };
+        let is_own = to.is_ok_and(|to| {
+            is_domain || to.user_oid().is_some() && !matches!(to, DataType::Row(_))
+        });
+        is_own.then(|| self.restricted_cast(operand, &ty, position))
+    }
+
+    fn may_be_cast(&self, call: &FunctionCall) -> bool {
+        let is_named = call.args.iter().any(|own| matches!(own.kind, ExprKind::Named { .. }));
+        is_plain(call) && !call.variadic && !is_named && self.resolved_routine(&call.name).is_none()
+    }
+
+    /// Whether a call is a cast to a built-in type, although routines have its name.
+    pub(super) fn casts_first(
+        &self,
+        call: &FunctionCall,
+        types: &[DataType],
+        routines: &[&Rc<RoutineDescriptor>],
+    ) -> bool {
+        let [from] = types else { return false };
+        let Ok(to) = DataType::from_sql_name(&call.name.name().text, &[]) else { return false };
+        let is_visible = match (call.name.schema(), self.names.scope()) {
+            (Some(schema), Some(scope)) => scope.extension_schema(to.oid()) == Some(&schema.text),
+            _ => self.sees(to.oid(), None),
+        };
+        let is_exact = || routines.iter().any(|own| own.declared_oids().eq([from.oid()]));
+        is_visible
+            && self.may_be_cast(call)
+            && !matches!(from, DataType::Row(_))
+            && can_cast(from, &to, CastContext::Explicit)
+            && (has_function(from, &to) || !is_exact())
+    }
+}
+
+/// Whether PostgreSQL has a function for a cast. The other casts convert the text of the value, and an exact routine precedes them.
+fn has_function(from: &DataType, to: &DataType) -> bool {
+    match (from.oid(), to.oid()) {
+        (oid::BOOL | oid::INET | oid::XML, oid::TEXT)
+        | (oid::BOOL | oid::INET | oid::BPCHAR, oid::CITEXT)
+        | (oid::TEXT, oid::REGCLASS | oid::XML) => true,
+        _ => from.is_string() == to.is_string(),
+    }
+}
+
+/// Binds a call such as `int4(x)`, which is a cast.
+pub(super) fn cast_call(
+    binder: &mut Binder<'_>,
+    name: &ObjectName,
+    args: Vec<Typed>,
+    types: &[DataType],
+    position: u32,
+) -> Result<Typed, SqlError> {
+    if let [ty] = types
+        && binder.can_be_built_in(name)
+        && let Ok(to) = DataType::from_sql_name(&name.name().text, &[])
+        && binder.sees(to.oid(), name.schema().map(|own| own.text.as_str()))
+        && can_cast(ty, &to, CastContext::Explicit)
+        && (binder.resolver.is_stored() || !matches!(ty, DataType::Row(_)))
+        && let Some(arg) = args.into_iter().next()
+    {
+        let to = to.without_modifier();
+        return binder.converted(arg, &to, CastContext::Explicit);
+    }
+    Err(no_function(&name.to_string(), types, position))
+}
+
+/// Whether `name('literal')` is a cast, although functions have that name too.
+pub(super) fn casts_literals(name: &str) -> bool {
+    DataType::from_sql_name(name, &[])
+        .is_ok_and(|ty| ty.is_geometric() || matches!(ty.oid(), oid::PG_LSN | oid::HSTORE))
+}

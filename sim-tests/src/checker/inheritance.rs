@@ -38,6 +38,10 @@ pub fn check(judge: &Judge, host: &Host, shard: ShardId, status: &RaftStatus) {
             false => missing(whole, store, [own, hashes]),
         };
         let problem = problem.or_else(|| {
+            let (own, least) = (child.threshold(), machine(parent, whole)?.threshold());
+            (own < least).then(|| format!("its threshold {own} is below {least}"))
+        });
+        let problem = problem.or_else(|| {
             let (checker, what) = check_trimmed(shard, store).err()?;
             (checker != Checker::Convergence).then_some(what)
         });

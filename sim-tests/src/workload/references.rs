@@ -72,6 +72,23 @@ impl ReferencesClient {
         self.client * 1_000_000 + self.count
     }
 
+    /// Adds a change that may violate a deferred key, and a repair behind a savepoint. An early check may pass before the repair is undone.
+    fn undo_repair(&mut self, rng: &mut Rng) {
+        let (parent, kid) = (rng.below(PARENTS), self.new_row());
+        let repair = match rng.below(2) {
+            0 => format!("DELETE FROM kids WHERE id = {kid}"),
+            _ => format!(
+                "INSERT INTO parents VALUES ({parent}, {}) ON CONFLICT DO NOTHING",
+                parent * CODES
+            ),
+        };
+        let insert = format!("INSERT INTO kids VALUES ({kid}, {parent})");
+        self.statements.extend([insert, "SAVEPOINT s".to_owned(), repair]);
+        for last in ["SET CONSTRAINTS ALL IMMEDIATE", "ROLLBACK TO s"] {
+            self.statements.extend(rng.chance(0.7).then(|| last.to_owned()));
+        }
+    }
+
     fn change(&mut self, rng: &mut Rng) -> String {
         let parent = rng.below(PARENTS);
         let code = parent * CODES + rng.below(CODES);
@@ -114,6 +131,10 @@ impl Work for ReferencesClient {
         self.statements = vec![format!("SET TRANSACTION ISOLATION LEVEL {level}")];
         if rng.chance(0.3) {
             self.statements.push("SET CONSTRAINTS ALL DEFERRED".to_owned());
+            if rng.chance(0.4) {
+                self.undo_repair(rng);
+                return false;
+            }
         }
         for _ in 0..1 + rng.below(3) {
             let change = self.change(rng);

@@ -27,7 +27,7 @@ import report
 HERE = Path(__file__).parent
 COUNTS = HERE / "counts.txt"
 # The most statements that can be equal by chance. A sample depends on the generated keys of the rows.
-VARYING = {"tablesample": 16}
+VARYING = {"tablesample": 8}
 # The files about features that docs/SQL.md excludes.
 EXCLUDED = {
     "C functions": "create_function_c create_type indirect_toast",

@@ -86,7 +86,7 @@ impl Shadow {
             }
             LogRecord::GroupRemoved => self.removed.push((shard, std::mem::take(group))),
             LogRecord::Suspect { .. } => group.has_lost = group.has_lost.or(Some(false)),
-            LogRecord::Trusted => group.has_lost = None,
+            LogRecord::Trusted { .. } => group.has_lost = None,
             LogRecord::NodeMeta { .. } => {}
         }
     }

@@ -321,7 +321,8 @@ fn raft_state(
             let message =
                 format!("{shard}: entries up to index {lost} removed with the torn log tail");
             shared.log(LogLevel::Warn, message);
-            shared.outbox.append(shard, [LogRecord::Trusted], None);
+            let last = group.entries.last().map(|entry| entry.position).or(group.purged);
+            shared.outbox.append(shard, [LogRecord::Trusted { last }], None);
             log.suspect = false;
         }
         Trust::Torn { .. } | Trust::Damaged { .. } => {

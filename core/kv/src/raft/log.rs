@@ -348,7 +348,12 @@ impl LogHandle {
     /// Records that no acknowledged entry is missing, so that the node may vote after its next start.
     pub(super) fn trust(&self) {
         self.count_change();
-        self.write(vec![LogRecord::Trusted], Durable::nobody());
+        let last = self.borrow().last();
+        self.write(vec![LogRecord::Trusted { last }], Durable::nobody());
+        // The record also ends the doubt about the vote, whose earlier record can still be damaged.
+        if let Some(ballot) = self.0.written.get() {
+            self.write_vote(ballot, Durable::nobody());
+        }
     }
 
     /// Returns the entries from `start` to before `end`: at most `bytes_max` bytes, but at least one entry.

@@ -148,7 +148,8 @@ async fn keep(
     // A replica with rows keeps a vote all the time, or else a start would drop its store.
     let end =
         salvage.last.map_or(LogRecord::GroupRemoved, |_| LogRecord::Truncate { from: added.index });
-    shared.persist(shard, vec![end, LogRecord::Purge { up_to: last }, LogRecord::Trusted]).await;
+    let trusted = LogRecord::Trusted { last: Some(last) };
+    shared.persist(shard, vec![end, LogRecord::Purge { up_to: last }, trusted]).await;
     // The vote file may be durable before the log.
     shared.persist(shard, vec![vote]).await;
     Ok(())

@@ -324,7 +324,7 @@ mod tests {
             LogRecord::GroupRemoved,
             LogRecord::NodeMeta { key: 3, bytes: Bytes::from_static(b"meta") },
             LogRecord::Suspect { damaged: true, vote_lost: false, lost_to: Some(4) },
-            LogRecord::Trusted,
+            LogRecord::Trusted { last: Some(LogPosition { term: 2, index: 6 }) },
         ];
         let of = |(i, record)| {
             let node = matches!(record, LogRecord::NodeMeta { .. });

@@ -394,7 +394,7 @@ fn distrust_survives_restarts_until_it_is_lifted() {
         let entry = |index| LogRecord::entry(2, index, &[0]);
         let mut records: Vec<_> = (4..10).map(|i| (g, entry(i))).collect();
         if lift {
-            records.push((g, LogRecord::Trusted));
+            records.push((g, LogRecord::Trusted { last: Some(LogPosition { term: 2, index: 9 }) }));
         }
         let plan = writer.append(records);
         disk.take(plan);

@@ -53,7 +53,10 @@ pub enum LogRecord {
         lost_to: Option<u64>,
     },
     /// The group has recovered all data that it may have acknowledged (see `raft::survey`).
-    Trusted,
+    Trusted {
+        /// The end of its log at that time. Earlier programs do not write it.
+        last: Option<LogPosition>,
+    },
 }
 
 /// Larger numbers are never written. Only forged or damaged bytes contain them.
@@ -96,7 +99,10 @@ impl LogRecord {
                 term: 0,
                 index: lost_to.unwrap_or(0),
             },
-            Self::Trusted => of(KIND_TRUSTED, 0, 0),
+            Self::Trusted { last: None } => of(KIND_TRUSTED, 0, 0),
+            Self::Trusted { last: Some(at) } => {
+                RecordFields { flags: 1, ..of(KIND_TRUSTED, at.term, at.index) }
+            }
         }
     }
 
@@ -114,7 +120,7 @@ impl LogRecord {
             | Self::Purge { .. }
             | Self::GroupRemoved
             | Self::Suspect { .. }
-            | Self::Trusted => [&[], &[]],
+            | Self::Trusted { .. } => [&[], &[]],
         }
     }
 
@@ -170,7 +176,9 @@ impl LogRecord {
                 vote_lost: flags & 2 != 0,
                 lost_to: (flags & 4 != 0).then_some(index),
             },
-            KIND_TRUSTED => Self::Trusted,
+            KIND_TRUSTED => {
+                Self::Trusted { last: (flags & 1 != 0).then_some(LogPosition { term, index }) }
+            }
             _ => return Err(CodecError::Malformed("record kind")),
         };
         Ok((record, 0))

@@ -331,6 +331,7 @@ impl<'a> Walk<'a> {
     }
 
     fn run(&mut self, faults: &Faults) -> End {
+        self.replay.faults.clone_from(faults);
         loop {
             match self.probe() {
                 Probe::Valid(at, header) => {

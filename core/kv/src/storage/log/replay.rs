@@ -12,6 +12,8 @@ use super::format::{Body, FoundRecord};
 use super::record::{KIND_ENTRY, KIND_META, KIND_VOTE, LogRecord, NODE, RecordFields};
 use super::usage::Usage;
 use super::votes::{States, VoteCopy};
+use shardforge_base::bug;
+use shardforge_base::buggify::Faults;
 use shardforge_base::id::ShardId;
 
 /// Whether a group's recovered state is complete.
@@ -99,6 +101,7 @@ pub(super) struct Replay {
     life: u64,
     /// Whether the unreadable records may include a vote.
     blind_to_votes: bool,
+    pub(super) faults: Faults,
 }
 
 impl Replay {
@@ -188,6 +191,9 @@ impl Replay {
             self.states.remove(id, number);
             return;
         }
+        // Without unreadable records, entries are missing only if their segment was deleted after a later purge.
+        // B159: the record that ends a suspicion also covers later damage.
+        let checks_end = bug!(self.faults, 159, false, self.blind_in.is_some());
         let group = self.group(id);
         match record {
             LogRecord::Entry(entry)
@@ -216,7 +222,11 @@ impl Replay {
                     s.vote_lost |= vote_lost;
                 }
             }
-            LogRecord::Trusted => {
+            // Earlier records may have been damaged after this one was written. If they held the last entries, no gap shows it.
+            LogRecord::Trusted { last: Some(last) } if checks_end && group.last() != Some(last) => {
+                group.suspect(true, Some(last.index));
+            }
+            LogRecord::Trusted { .. } => {
                 group.suspicion = None;
                 group.vote_in_doubt = false;
             }
@@ -292,6 +302,11 @@ impl Group {
         s.lost_to = s.lost_to.max(lost_to);
     }
 
+    /// The position of the highest entry, or else of the last purged one.
+    fn last(&self) -> Option<LogPosition> {
+        self.entries.values().next_back().map(|(entry, _)| entry.position).or(self.purged)
+    }
+
     /// Repeats an unreadable truncation, if `position` contradicts an entry from before a hole.
     fn remove_replaced(&mut self, position: LogPosition) {
         let old = self.entries.get(&position.index);
@@ -355,14 +370,38 @@ mod tests {
         LogRecord::Entry(LogEntry { position, kind: EntryKind::MEMBERSHIP, payload: Bytes::new() })
     }
 
-    /// Replays three entries of term 1, unreadable records, and `later`. Returns the terms of the entries.
-    fn terms_after_hole(later: &[LogRecord]) -> Vec<u64> {
+    /// Replays three entries of term 1, unreadable records, and `later`.
+    fn after_hole(later: &[LogRecord]) -> RecoveredGroup {
         let (mut replay, shard) = (Replay::default(), ShardId(1));
         (0..3).for_each(|index| replay.record(1, shard, entry(1, index), 0));
         replay.blind_damage(0, false);
         later.iter().for_each(|record| replay.record(1, shard, record.clone(), 0));
+        replay.finish(&Copies { best: None, broken: 0 })[&shard].clone()
+    }
+
+    fn terms_after_hole(later: &[LogRecord]) -> Vec<u64> {
+        after_hole(later).entries.iter().map(|entry| entry.position.term).collect()
+    }
+
+    #[test]
+    fn trust_does_not_cover_the_later_loss_of_the_last_entries() {
+        let trust = |term, index| {
+            after_hole(&[LogRecord::Trusted { last: Some(LogPosition { term, index }) }]).trust
+        };
+        assert_eq!(trust(1, 2), Trust::Whole);
+        assert_eq!(trust(1, 3), Trust::Damaged { lost_to: Some(3), vote_lost: false });
+        assert_eq!(trust(2, 2), Trust::Damaged { lost_to: Some(2), vote_lost: false });
+        assert_eq!(after_hole(&[LogRecord::Trusted { last: None }]).trust, Trust::Whole);
+    }
+
+    #[test]
+    fn trust_holds_after_the_segment_of_its_entries_was_deleted() {
+        let (mut replay, up_to) = (Replay::default(), LogPosition { term: 1, index: 8 });
+        let suspect = LogRecord::Suspect { damaged: false, vote_lost: false, lost_to: None };
+        let all = [suspect, LogRecord::Trusted { last: Some(up_to) }, LogRecord::Purge { up_to }];
+        all.into_iter().for_each(|record| replay.record(2, ShardId(1), record, 0));
         let groups = replay.finish(&Copies { best: None, broken: 0 });
-        groups[&shard].entries.iter().map(|entry| entry.position.term).collect()
+        assert_eq!(groups[&ShardId(1)].trust, Trust::Whole);
     }
 
     #[test]

@@ -61,7 +61,7 @@ impl Usage {
                 self.group(group);
             }
             LogRecord::Suspect { .. } => self.group(group).suspect = Some(record.clone()),
-            LogRecord::Trusted => self.group(group).suspect = None,
+            LogRecord::Trusted { .. } => self.group(group).suspect = None,
         }
     }
 

@@ -25,6 +25,8 @@ const SHARES: [f64; 4] = [0.05, 0.15, 0.3, 0.6];
 const LARGE_DATA_DIVISOR: u32 = 16;
 /// The time that a schema change with parts of 100 bytes needs for its commit.
 const LONG_COMMIT_MS: u32 = 500;
+/// A wait for room in the log that such a commit survives.
+const SHORT_POLL_MS: u32 = 20;
 
 const fn size(name: &'static str, production: usize, range: RangeInclusive<u32>) -> Knob {
     Knob { name, is_time: false, production: production as u32, range }
@@ -142,6 +144,12 @@ pub fn drawn_limits(run: &Run) -> DrawnLimits {
         && let Some(values) = drawn.0.get_mut("outcome_report_timeout")
     {
         *values = values.map(|ms| ms.max(LONG_COMMIT_MS));
+    }
+    // A small log takes few parts between two polls. With slow polls, no attempt of a commit ends in time.
+    if ["commit_piece_bytes", "log_memory_bytes"].iter().all(|name| drawn.0.contains_key(name))
+        && let Some(values) = drawn.0.get_mut("durable_poll_every")
+    {
+        *values = values.map(|ms| ms.min(SHORT_POLL_MS));
     }
     drawn.bounded()
 }

@@ -130,6 +130,8 @@ pub const BUGS: &[Bug] = &[
     bug(156, "the outcome of a dropped request is not proposed"),
     bug(157, "a detached store with a long log is never repaired"),
     bug(158, "a leader whose resignation for a split times out never serves again"),
+    bug(159, "the end of a suspicion also covers later damage to the last entries"),
+    bug(160, "a second retirement shares the entry of the first"),
     bug(170, "a refresh does not search the spans beyond its limit"),
     bug(171, "a shortened list of the catalog's changes counts as complete"),
     bug(172, "a leader assumes that all voters have its election timeout"),

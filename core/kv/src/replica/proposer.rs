@@ -15,6 +15,7 @@ use crate::raft::{ApplyAnswer, ProposeError};
 use crate::shard::map::FIRST_EPOCH;
 use crate::step::channel::oneshot;
 use shardforge_base::bug;
+use shardforge_base::buggify::Faults;
 use shardforge_base::id::TxnId;
 use shardforge_base::limit;
 
@@ -78,7 +79,7 @@ impl Proposer {
 
     /// Removes the parts of the next entry from the queue. Returns `None` if none is due or too many entries are
     /// in flight.
-    fn next_batch(&mut self) -> Option<(u64, Vec<Part>, Vec<Tail>)> {
+    fn next_batch(&mut self, faults: &Faults) -> Option<(u64, Vec<Part>, Vec<Tail>)> {
         if !self.is_due || knob::entries_in_flight_max() <= self.in_flight {
             return None;
         }
@@ -87,7 +88,10 @@ impl Proposer {
         while let Some(next) = self.queue.front() {
             let size = next.part.size();
             let full = knob::entry_parts_max() <= parts.len() || PART_BYTES_MAX < bytes + size;
-            if next.term != term || (full && !parts.is_empty()) {
+            // A retirement is proposed again after a timeout. Only the start of an entry checks that the shard is open.
+            // B160: a part can follow the last one in its entry.
+            let is_closed = bug!(faults, 160, false, parts.last().is_some_and(is_last));
+            if next.term != term || is_closed || (full && !parts.is_empty()) {
                 break;
             }
             let Some(next) = self.queue.pop_front() else { break };
@@ -100,6 +104,11 @@ impl Proposer {
         self.is_due = !self.queue.is_empty();
         Some((term, parts, tails))
     }
+}
+
+/// Whether a part closes its shard for further ones.
+fn is_last(part: &Part) -> bool {
+    matches!(part, Part::Retire(_) | Part::Freeze(_))
 }
 
 /// Proposes the queue of its replica when it is dropped.
@@ -159,9 +168,8 @@ impl Replica {
         part: Part,
         mut tail: Tail,
     ) -> Result<oneshot::Receiver<Result<(), ReplicaError>>, ReplicaError> {
-        // The locks that the leader has exported would not cover the part, and no part may follow the last one in its entry.
-        let is_last = matches!(part, Part::Retire(_) | Part::Freeze(_));
-        if self.handover.successor_in(term).is_some() && !is_last
+        // The locks that the leader has exported would not cover the part.
+        if self.handover.successor_in(term).is_some() && !is_last(&part)
             || !self.ports.machine.accepts(std::slice::from_ref(&part))
         {
             return Err(ReplicaError::NotReady);
@@ -193,7 +201,7 @@ impl Replica {
     /// Proposes entries as long as the limits allow it.
     fn propose_batches(&self) {
         loop {
-            let batch = self.proposer.borrow_mut().next_batch();
+            let batch = self.proposer.borrow_mut().next_batch(&self.config.faults);
             let (Some((term, parts, tails)), Some(me)) = (batch, self.me()) else { return };
             self.ports.clock.spawn_detached(me.run_batch(term, parts, tails));
         }

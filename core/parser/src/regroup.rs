@@ -15,7 +15,7 @@ use shardforge_base::limit;
 /// The operators of one token by the number of their comparison in IN or BETWEEN. A single operator has no number.
 type MarkedOperators<'a> = BTreeMap<Option<usize>, &'a str>;
 
-/// Returns a mark for [`with_schemas`], which must precede a symbol, `[NOT] IN` or `[NOT] BETWEEN`. No text contains its
+/// Returns a mark for [`with_schemas`], which must precede a symbol or a predicate such as `[NOT] IN`. No text contains its
 /// zero characters.
 pub fn operator_mark(number: Option<usize>, schema: &str, symbol: &str) -> String {
     let number = number.map(|own| own.to_string()).unwrap_or_default();
@@ -77,14 +77,9 @@ fn rewritten(
         cursor.seek(at);
         let (left, negated) = (texts.take(whole.start..at)?, cursor.eat("not"));
         let new = if let Some(operator) = operators.get(&None) {
-            let mut quantifier = if cursor.at_word("in") { "ANY" } else { "" };
-            cursor.skip(1);
-            if matches!(cursor.keyword(), "any" | "some" | "all") {
-                quantifier = cursor.keyword();
-                cursor.skip(1);
-            }
-            let right = texts.take(cursor.index()..whole.end)?;
-            format!("{}{left} {operator} {quantifier}{right}", if negated { "NOT " } else { "" })
+            // The operator of NOT LIKE contains the negation.
+            let not = if negated && cursor.at_word("in") { "NOT " } else { "" };
+            format!("{not}{left} {operator} {}", right_operand(cursor, &mut texts, whole.end)?)
         } else {
             let mut out = String::new();
             let all = comparisons(cursor, &mut texts, negated, whole.end)?;
@@ -100,6 +95,33 @@ fn rewritten(
     }
     cursor.seek(scan.places.len());
     Some(texts.0.as_flattened().concat() + text.get(copied..)?)
+}
+
+/// Reads an operator up to the token `end`. Returns the text that follows its symbol.
+fn right_operand(cursor: &mut Cursor, texts: &mut TokenTexts, end: usize) -> Option<String> {
+    let (is_similar, is_like) =
+        (cursor.eat("similar"), cursor.at_word("like") || cursor.at_word("ilike"));
+    let mut quantifier = if cursor.at_word("in") { "ANY" } else { "" };
+    cursor.skip(1);
+    if matches!(cursor.keyword(), "any" | "some" | "all") {
+        quantifier = cursor.keyword();
+        cursor.skip(1);
+    }
+    let (start, mut depth) = (cursor.index(), 0);
+    let escape = (start..end).find(|at| {
+        let token = cursor.scan.raw(*at);
+        depth += i32::from(matches!(token, "(" | "[")) - i32::from(matches!(token, ")" | "]"));
+        (is_like || is_similar) && depth == 0 && start < *at && token.eq_ignore_ascii_case("escape")
+    });
+    let mut right = texts.take(start..escape.unwrap_or(end))?;
+    if let Some(at) = escape {
+        right = format!("{right}, {}", texts.take(at + 1..end)?);
+    }
+    Some(match (is_similar, escape) {
+        (true, _) => format!("pg_catalog.similar_to_escape({right})"),
+        (false, Some(_)) => format!("pg_catalog.like_escape({right})"),
+        (false, None) => format!("{quantifier}{right}"),
+    })
 }
 
 /// Reads IN or BETWEEN up to the token `end`. Returns for each comparison the text before it, its symbol and its right

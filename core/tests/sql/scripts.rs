@@ -236,4 +236,10 @@ scripts! {
     extension_operators: "extension_operators.slt",
     changing_rows: "changing_rows.slt",
     extension_members: "extension_members.slt",
+    members_in_keys: "members_in_keys.slt",
+    growing_values: "growing_values.slt",
+    parent_rows: "parent_rows.slt",
+    restored_members: "restored_members.slt",
+    printed_collations: "printed_collations.slt",
+    reserved_names: "reserved_names.slt",
 }

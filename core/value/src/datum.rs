@@ -11,6 +11,7 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -138,6 +139,18 @@ pub struct Array {
     pub lengths: Box<[usize]>,
     /// The lower bound of each dimension, unless all are 1.
     pub lows: Box<[i32]>,
+    pub(crate) bytes: ItemBytes,
+}
+
+/// The memory of the elements of an array, or 0 before its first use. Each row that shares an array counts it again.
+#[derive(Debug, Default)]
+pub(crate) struct ItemBytes(pub(crate) AtomicUsize);
+
+/// A copy of an array may get other elements.
+impl Clone for ItemBytes {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
 }
 
 /// Serialized form of an array: the element type, and the elements in the format of the row codec.
@@ -297,7 +310,7 @@ impl Datum {
             Self::Bytea(bytes) => bytes.len() + 16,
             Self::Compound(value) => 48 + value.parts.iter().map(Self::size_bytes).sum::<usize>(),
             Self::Numeric(number) => number.digits().len() * 2 + 16,
-            Self::Array(array) => 48 + array.items.iter().map(Self::size_bytes).sum::<usize>(),
+            Self::Array(array) => 48 + array.item_bytes(),
             Self::Record(record) => 48 + fields_bytes(&record.values),
             _ => 0, // stored without an allocation
         };

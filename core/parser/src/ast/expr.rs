@@ -82,14 +82,28 @@ pub struct FunctionCall {
     pub over: Option<Box<Window>>,
     /// Whether there are no parentheses, as in `current_date` and `current_user`.
     pub bare: bool,
+    /// Whether the name comes from the grammar, as in `COALESCE(…)` and `AT TIME ZONE`. No routine can take such a call.
+    pub is_keyword: bool,
 }
 
 impl FunctionCall {
     /// Creates a call without clauses.
     pub fn plain(name: ObjectName, args: Vec<Expr>) -> Self {
-        let (variadic, star, distinct, order_by, within_group, filter, over, bare) =
+        let (variadic, star, distinct, order_by, within_group, filter, over, bare, is_keyword) =
             Default::default();
-        Self { name, args, variadic, star, distinct, order_by, within_group, filter, over, bare }
+        Self {
+            name,
+            args,
+            variadic,
+            star,
+            distinct,
+            order_by,
+            within_group,
+            filter,
+            over,
+            bare,
+            is_keyword,
+        }
     }
 }
 

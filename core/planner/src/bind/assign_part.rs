@@ -74,6 +74,7 @@ impl Binder<'_> {
             args.extend([Expr::constant(Datum::Bool(is_slice)), number(step.len())]);
         }
         args.extend((ty.oid() == oid::HSTORE).then(|| Expr::constant(Datum::Bool(true))));
+        args.extend(ty.geometric_part().map(|_| Expr::constant(Datum::Int2(0))));
         for part in step {
             match part {
                 ColumnPart::Index(index) => {
@@ -150,6 +151,7 @@ fn inner_type(ty: &DataType, step: &[ColumnPart], name: &Name) -> Result<DataTyp
         }
         (DataType::Array(_) | DataType::Jsonb, _) => return Ok(ty.clone()),
         (_, [ColumnPart::Index(_)]) if ty.oid() == oid::HSTORE => return Ok(DataType::Text),
+        (_, [ColumnPart::Index(_)]) if let Some(part) = ty.geometric_part() => return Ok(part),
         (DataType::Compound(_) | DataType::Int2Vector | DataType::OidVector, _) => {
             return Err(SqlError::unsupported(format!(
                 "an assignment to a subscript of type {ty}"

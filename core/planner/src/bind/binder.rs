@@ -262,6 +262,8 @@ pub(super) struct Binder<'a> {
     pub(super) default_collation: Option<&'a crate::catalog::collation::CollationDefinition>,
     /// The result is only printed. So it keeps the written form where a collation would replace that.
     pub(super) is_printed: bool,
+    /// The built-in functions and operators of the text so far, if they are wanted.
+    pub(super) members: Option<Box<super::members::MemberUses>>,
 }
 
 /// The plan of a query and the columns of its result.
@@ -295,6 +297,7 @@ impl<'a> Binder<'a> {
             marked: BTreeSet::new(),
             addressed: BTreeSet::new(),
             is_printed: false,
+            members: None,
             default_collation: names
                 .scope()
                 .and_then(|own| own.catalog.default_collation(own.database)),

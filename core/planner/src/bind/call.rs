@@ -19,6 +19,9 @@ use shardforge_value::functions::{self, BindHook, FunctionDef, Implementation};
 use shardforge_value::types::type_table::oid;
 use shardforge_value::types::{CastContext, DataType};
 
+/// The OID of `unaccent(text, text)`.
+const UNACCENT_BY_TEXT: u32 = 14501;
+
 impl Binder<'_> {
     /// Binds a call of a function of any kind.
     pub(super) fn call(&mut self, call: &FunctionCall, position: u32) -> Result<Typed, SqlError> {
@@ -27,18 +30,10 @@ impl Binder<'_> {
         if call.bare && !is_procedure {
             return self.bare_call(name, position);
         }
-        let mut routines = self.routines_named(&call.name)?;
+        let mut routines = self.routines_for(call)?;
         let mut is_built_in = routines.is_empty() && !is_procedure;
-        if is_built_in
-            && is_plain(call)
-            && call.name.schema().is_none()
-            && !call.variadic
-            && let Some(value) = self.grammar_function(name, &call.args, position)?
-        {
+        if is_built_in && let Some(value) = self.special_call(call, position)? {
             return Ok(value);
-        }
-        if is_built_in && let Some(kind) = super::form::plain_form(call) {
-            return self.form(kind, call, &Default::default());
         }
         let has_routines = !routines.is_empty();
         let built_in = self.built_ins_named(&call.name, has_routines);
@@ -68,14 +63,19 @@ impl Binder<'_> {
                 all.map(|arg| binder.expr(arg)).collect::<Result<Vec<_>, _>>()
             })?;
         let types = types_of(&args);
-        if has_routines && !is_procedure && self.casts_first(call, &types, &routines) {
-            (routines, is_built_in) = (Vec::new(), true);
+        let candidates = self.candidates(call, built_in, &types);
+        if has_routines && !is_procedure {
+            if let Some(cast) = self.cast_before_routines(call, &args, &routines, position) {
+                return cast;
+            }
+            self.remove_reserved(call, &candidates, &mut routines, (&args, &types));
+            if routines.is_empty() || self.casts_first(call, &types, &routines) {
+                (routines, is_built_in) = (Vec::new(), true);
+            }
         }
         if is_built_in && is_plain(call) && types == [DataType::Unknown] && casts_literals(name) {
             return cast_call(self, &call.name, args, &types, position);
         }
-
-        let candidates = self.candidates(call, built_in, args.len());
         let chosen = match self.choose_call(call, candidates, &routines, (&args, &types)) {
             Choice::One(chosen) => *chosen,
             Choice::Ambiguous => return Err(ambiguous(&call.name.to_string(), &types, position)),
@@ -85,10 +85,27 @@ impl Binder<'_> {
             Choice::Nothing => return Err(no_routine(call, &types, is_procedure).at(position)),
         };
         self.require_call(call, chosen.function)?;
+        self.trace_function(call.name.position(), chosen.function.oid);
         if self.default_collation.is_some() || args.iter().any(|arg| arg.collation.is_some()) {
             return self.collated_call(call, chosen, args, captures, is_procedure, position);
         }
         self.chosen_call(call, chosen, args, captures, is_procedure, position)
+    }
+
+    /// Binds a call that has no overloads, such as COALESCE or JSON_ARRAY. Returns `None` for other calls.
+    #[inline]
+    fn special_call(
+        &mut self,
+        call: &FunctionCall,
+        position: u32,
+    ) -> Result<Option<Typed>, SqlError> {
+        if let Some(kind) = super::form::plain_form(call) {
+            return self.form(kind, call, &Default::default()).map(Some);
+        }
+        if !is_plain(call) || call.name.schema().is_some() || call.variadic {
+            return Ok(None);
+        }
+        self.grammar_function(&call.name.name().text, &call.args, position)
     }
 
     /// Requires EXECUTE on a built-in function. A qualified member of an extension also needs USAGE on its schema.
@@ -98,20 +115,32 @@ impl Binder<'_> {
         schema.map_or(Ok(()), |own| self.require_schema(&call.name, &own.text))
     }
 
-    /// Returns the built-in functions that a call with `count` arguments can mean.
+    /// Returns the built-in functions that a call with arguments of these types can mean.
     fn candidates(
         &self,
         call: &FunctionCall,
         all: &[&'static FunctionDef],
-        count: usize,
+        types: &[DataType],
     ) -> Vec<Candidate> {
-        let schema = call.name.schema().map(|schema| schema.text.as_str());
-        let visible = all.iter().filter(|def| self.sees(def.oid, schema));
+        let (schema, count) = (call.name.schema().map(|schema| schema.text.as_str()), types.len());
+        let visible = all.iter().filter(|def| {
+            self.sees(def.oid, schema) && (def.oid != UNACCENT_BY_TEXT || self.names_by_text(types))
+        });
         let fitting = visible.filter_map(|def| match call.variadic {
             true => Candidate::new(def, def.args).filter(|own| own.args.len() == count),
             false => registry::spelled_out(def, count),
         });
         fitting.collect()
+    }
+
+    /// Whether the first argument of `unaccent` is `text`. Earlier programs stored a literal with that type, which PostgreSQL lacks.
+    #[cold]
+    fn names_by_text(&self, types: &[DataType]) -> bool {
+        let mut literals = self.resolver.resolved().into_iter().flat_map(|own| own.literals.keys());
+        types.first() != Some(&DataType::Unknown)
+            || self.resolver.is_stored()
+                && !self.is_printed
+                && literals.all(|(_, ty, _)| *ty != oid::REGDICTIONARY)
     }
 
     /// Binds a call whose overload is chosen. [`Self::aggregate`] describes `captures`.

@@ -2,12 +2,13 @@
 //!
 //! # Source
 //!
-//! PostgreSQL 15, chapter 10.3. Most casts are functions of `pg_catalog` there, so they precede the routines of users.
+//! PostgreSQL 15, chapter 10.3. A cast precedes each routine that does not have exactly the type of the argument.
 
 use std::rc::Rc;
 
 use super::binder::{Binder, Typed};
 use super::call::{is_plain, no_function};
+use super::operator::is_textual;
 use crate::catalog::routine::RoutineDescriptor;
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::{ExprKind, FunctionCall, Literal, ObjectName, TypeName};
@@ -16,7 +17,7 @@ use shardforge_value::types::{CastContext, DataType, can_cast};
 
 impl Binder<'_> {
     /// Binds a call such as `mood('sad')`, which is a cast to a user's type. Returns `None` for other calls. If routines have
-    /// the name too, only a literal is cast.
+    /// the name too, it only casts a literal.
     pub(super) fn user_cast(
         &mut self,
         call: &FunctionCall,
@@ -27,17 +28,50 @@ impl Binder<'_> {
         if has_routines && !matches!(operand.kind, ExprKind::Literal(Literal::String(_))) {
             return None;
         }
+        let (ty, _) = self.user_type_named(call, position)?;
+        Some(self.restricted_cast(operand, &ty, position))
+    }
+
+    /// Binds a call as a cast to a user's type, if no routine has exactly its argument and the cast needs no function.
+    pub(super) fn cast_before_routines(
+        &mut self,
+        call: &FunctionCall,
+        args: &[Typed],
+        routines: &[&Rc<RoutineDescriptor>],
+        position: u32,
+    ) -> Option<Result<Typed, SqlError>> {
+        let ([arg], true) = (args, self.may_be_cast(call)) else { return None };
+        let (ty, to) = self.user_type_named(call, position)?;
+        let is_direct = arg.ty.oid() == to.oid() || is_textual(&arg.ty) || is_textual(&to);
+        if !is_direct
+            || matches!(arg.ty, DataType::Row(_)) && is_textual(&to)
+            || !can_cast(&arg.ty, &to, CastContext::Explicit)
+            || routines.iter().any(|own| own.declared_oids().eq([arg.declared_oid()]))
+        {
+            return None;
+        }
+        let cast = self.data_type(&ty).and_then(|to| match arg.ty == to {
+            true => Ok(arg.clone()),
+            false => self.converted(arg.clone(), &to, CastContext::Explicit),
+        });
+        Some(cast.map(|value| self.restricted_by(value, &ty)))
+    }
+
+    /// Returns the domain or other type of a user that has the name of a call. It cannot be a composite type.
+    fn user_type_named(
+        &mut self,
+        call: &FunctionCall,
+        position: u32,
+    ) -> Option<(TypeName, DataType)> {
         let ty = TypeName { name: call.name.clone(), modifiers: vec![], array: false, position };
         let is_domain = self.type_rules(&ty).domain.is_some();
         // A definition must not record a table that has the name of a routine.
         let to = match self.resolver.is_stored() {
-            true => self.data_type(&ty),
-            false => super::types::resolve(&ty, self.names),
+            true => self.data_type(&ty).ok()?,
+            false => super::types::resolve(&ty, self.names).ok()?,
         };
-        let is_own = to.is_ok_and(|to| {
-            is_domain || to.user_oid().is_some() && !matches!(to, DataType::Row(_))
-        });
-        is_own.then(|| self.restricted_cast(operand, &ty, position))
+        (is_domain || to.user_oid().is_some() && !matches!(to, DataType::Row(_)))
+            .then_some((ty, to))
     }
 
     fn may_be_cast(&self, call: &FunctionCall) -> bool {
@@ -54,26 +88,19 @@ impl Binder<'_> {
     ) -> bool {
         let [from] = types else { return false };
         let Ok(to) = DataType::from_sql_name(&call.name.name().text, &[]) else { return false };
-        let is_visible = match (call.name.schema(), self.names.scope()) {
-            (Some(schema), Some(scope)) => scope.extension_schema(to.oid()) == Some(&schema.text),
-            _ => self.sees(to.oid(), None),
-        };
-        let is_exact = || routines.iter().any(|own| own.declared_oids().eq([from.oid()]));
-        is_visible
+        self.sees_type(&call.name, &to)
             && self.may_be_cast(call)
             && !matches!(from, DataType::Row(_))
             && can_cast(from, &to, CastContext::Explicit)
-            && (has_function(from, &to) || !is_exact())
+            && !routines.iter().any(|own| own.declared_oids().eq([from.oid()]))
     }
-}
 
-/// Whether PostgreSQL has a function for a cast. The other casts convert the text of the value, and an exact routine precedes them.
-fn has_function(from: &DataType, to: &DataType) -> bool {
-    match (from.oid(), to.oid()) {
-        (oid::BOOL | oid::INET | oid::XML, oid::TEXT)
-        | (oid::BOOL | oid::INET | oid::BPCHAR, oid::CITEXT)
-        | (oid::TEXT, oid::REGCLASS | oid::XML) => true,
-        _ => from.is_string() == to.is_string(),
+    /// Whether a name can refer to a built-in type.
+    pub(super) fn sees_type(&self, name: &ObjectName, ty: &DataType) -> bool {
+        match (name.schema(), self.names.scope()) {
+            (Some(schema), Some(scope)) => scope.extension_schema(ty.oid()) == Some(&schema.text),
+            _ => self.sees(ty.oid(), None),
+        }
     }
 }
 

@@ -38,7 +38,7 @@ impl Binder<'_> {
             return self.defined_cast(cast, value, to, context).map(Some);
         }
         if !can_cast(&value.ty, to, context) {
-            return Ok(None);
+            return Ok(self.parent_row(&value, to));
         }
         if value.ty.oid() == to.oid() && to.typmod() == -1 && !matches!(to, DataType::Row(_)) {
             return Ok(Some(Typed { ty: to.clone(), ..value }));

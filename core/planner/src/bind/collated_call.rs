@@ -66,7 +66,9 @@ impl Binder<'_> {
     pub(super) fn collation_argument(&self, collation: &Collation) -> Option<Expr> {
         let least =
             if self.default_collation.is_some() { DEFAULT_COLLATION + 1 } else { FIRST_LOCALE };
-        oid_of(collation).filter(|oid| least <= *oid).map(|oid| Expr::constant(Datum::Oid(oid)))
+        oid_of(collation)
+            .filter(|oid| least <= *oid && !self.is_printed)
+            .map(|oid| Expr::constant(Datum::Oid(oid)))
     }
 
     fn has_ascii_case(&self, collation: &Collation) -> bool {

@@ -11,6 +11,7 @@ use super::binder::{Binder, Clause, Typed};
 use super::names::Names;
 use super::operator::is_textual;
 use super::resolution::NameResolver;
+use super::written::with_collate;
 use crate::catalog::collation::{
     BUILT_IN_COLLATIONS, C_COLLATION, Collation, CollationDefinition, DEFAULT_COLLATION,
     Derivation, FIRST_LOCALE, built_in_collation,
@@ -183,6 +184,7 @@ impl<'a> Binder<'a> {
         if let NameResolver::New { resolved, .. } = &mut self.resolver {
             resolved.routines.insert(collation_key(name), oid);
         }
+        let operand = if self.is_printed { with_collate(operand, oid) } else { operand };
         Ok(operand.collated(Some(Arc::new(Derivation::Explicit(oid, position)))))
     }
 
@@ -302,7 +304,7 @@ impl<'a> Binder<'a> {
         types: impl IntoIterator<Item = &'t DataType>,
     ) -> bool {
         // A `name` has the collation "C", which wins over the default.
-        collation.is_some()
+        collation.is_some() && !self.is_printed
             || self.default_collation.is_some()
                 && types.into_iter().all(|ty| *scalar(ty) != DataType::Name)
     }

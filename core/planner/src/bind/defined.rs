@@ -183,6 +183,7 @@ impl<'a> Binder<'a> {
         let direct =
             Vec::from_iter(items.drain(..steps.clauses.direct.unwrap_or(0).min(items.len())));
         let (ty, names) = (Arc::new(RowType::new(fields[direct.len()..].to_vec())), self.names);
+        let is_continued = call.over.is_some() && items.iter().any(|own| !own.columns().is_empty());
         let row = vec![Typed::new(
             Expr::Row { ty: Arc::clone(&ty), items, is_whole: true },
             DataType::Row(ty),
@@ -206,7 +207,10 @@ impl<'a> Binder<'a> {
             volatility = volatility.max(own.options.volatility);
         }
         fields.insert(0, field(&state)?);
-        let shape = Datum::array(DataType::Row(Arc::new(RowType::new(fields))), Vec::new());
+        let shape = Datum::array(
+            DataType::Row(Arc::new(RowType::new(fields))),
+            vec![Datum::Null; is_continued.into()],
+        );
         let (args, ty) = (
             Vec::from_iter(
                 [Expr::constant(Datum::Oid(routine.oid)), rows.expr]
@@ -460,6 +464,16 @@ impl<'a> Binder<'a> {
                 && own.signature().map(DataType::oid).eq([from.oid(), to.oid()])
         });
         found.map(|own| (own, key))
+    }
+
+    /// Whether a user has defined a cast to a type of a user.
+    pub(super) fn is_cast_target(&self, ty: &DataType) -> bool {
+        let Some(scope) = self.names.scope().filter(|_| ty.user_oid().is_some()) else {
+            return false;
+        };
+        scope.catalog.operators(scope.database).any(|own| {
+            matches!(own.form, RoutineForm::Cast(..)) && own.signature().nth(1) == Some(ty)
+        })
     }
 
     /// Applies a cast that [`Self::cast_for`] has returned.

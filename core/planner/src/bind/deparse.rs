@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::members::MemberUses;
+use super::stored::StoredKind;
 use crate::catalog::lookup::{CatalogScope, extension_of};
 use crate::catalog::stored::{IMPLIED, StoredSql, arbiter_key, call_key, collation_key, type_key};
 use shardforge_base::codec::Reader;
@@ -27,7 +29,7 @@ impl Spelling<'_> {
     /// no function, type or field. [`respelled`] describes `tables`.
     pub fn shown(
         self,
-        stored: &StoredSql,
+        (stored, members): (&StoredSql, &MemberUses),
         tables: &BTreeMap<u32, (usize, String)>,
         column: impl Fn(&ObjectName) -> Option<String>,
     ) -> String {
@@ -48,7 +50,8 @@ impl Spelling<'_> {
                 relation(name)
             }
             TextPart::Function(name) | TextPart::Name(name)
-                if let Some(text) = self.marked(stored, name.position(), &name.name().text) =>
+                if let Some(text) =
+                    self.marked((stored, members), name.position(), &name.name().text) =>
             {
                 Some(text)
             }
@@ -59,7 +62,8 @@ impl Spelling<'_> {
                 }
                 None => {
                     let function = functions::candidates(&name.name().text).first()?;
-                    self.extension_member(function.oid, function.name)
+                    let chosen = members.functions.get(&name.position());
+                    self.extension_member(*chosen.unwrap_or(&function.oid), function.name)
                 }
             },
             TextPart::Type(name) => match resolved.types.get(&type_key(name)) {
@@ -84,7 +88,7 @@ impl Spelling<'_> {
                 Some(oid) => self.scope.shown_collation(*oid),
                 None => column(name),
             },
-            TextPart::Symbol(position, text) => self.marked(stored, position, text),
+            TextPart::Symbol(position, text) => self.marked((stored, members), position, text),
             TextPart::Literal(position, written) => {
                 let ((text, oid, typmod), bytes) = *literals.get(&position)?;
                 let ty = catalog.data_type(*oid, *typmod).filter(|_| text == written)?;
@@ -95,23 +99,36 @@ impl Spelling<'_> {
     }
 
     /// Returns a token with marks for its operators, or `None` if none of them needs its schema.
-    fn marked(self, stored: &StoredSql, position: u32, token: &str) -> Option<String> {
+    fn marked(
+        self,
+        (stored, members): (&StoredSql, &MemberUses),
+        position: u32,
+        token: &str,
+    ) -> Option<String> {
+        let has_schema = token.eq_ignore_ascii_case("operator");
+        let built_in = members.operators.range((position, None)..=(position, Some(usize::MAX)));
+        let built_in = built_in.filter_map(|((_, number), (oid, symbol))| {
+            let schema = self.hidden_extension(*oid).filter(|_| !has_schema)?;
+            Some(operator_mark(*number, &quote_ident(schema), symbol))
+        });
         let all = stored.resolved.routines.range((position, String::new())..);
         let marks = all.take_while(|(key, _)| key.0 == position).filter_map(|((_, key), oid)| {
             let own = self.scope.catalog.routine(*oid)?;
             let number = key.strip_prefix(IMPLIED).and_then(|own| own.parse().ok());
-            let is_bare =
-                number.is_some() || *key == own.name && !token.eq_ignore_ascii_case("operator");
+            let is_bare = number.is_some() || *key == own.name && !has_schema;
             (own.kind() == "operator" && is_bare && !self.scope.path.contains(&own.schema))
                 .then(|| operator_mark(number, &quote_ident(&own.schema), &own.name))
         });
-        let marks = String::from_iter(marks);
+        // Of two marks for one comparison the later one counts.
+        let marks = String::from_iter(built_in.chain(marks));
         (!marks.is_empty()).then(|| marks + token)
     }
 
     /// Returns an expression that has no columns.
     pub fn value(self, stored: &StoredSql) -> String {
-        self.shown(stored, &BTreeMap::new(), |_| None)
+        let kind = StoredKind::Value(&DataType::Unknown);
+        let members = MemberUses::of_expression(stored, kind, &self.scope);
+        self.shown((stored, &members), &BTreeMap::new(), |_| None)
     }
 
     /// Returns the name of a type with its modifier.

@@ -293,6 +293,8 @@ impl Binder<'_> {
             // The strings get the element type, and are not text first.
             (ExprKind::Array(items), DataType::Array(element))
                 if !element.is_string() && items.iter().any(is_string)
+                    || self.is_cast_target(element)
+                        && !matches!(items[0].kind, ExprKind::Array(_))
                     || to.is_nested() && !matches!(items[0].kind, ExprKind::Array(_)) =>
             {
                 let mut cast = Vec::with_capacity(items.len());
@@ -327,7 +329,7 @@ impl Binder<'_> {
         if !shardforge_value::types::can_cast(&from, &to, CastContext::Explicit)
             && !self.is_former_row(&value, &to)
         {
-            return Err(cannot_cast(&from, &to, position));
+            return self.parent_row(&value, &to).ok_or_else(|| cannot_cast(&from, &to, position));
         }
         self.converted(Typed { position: at, ..value }, &to, CastContext::Explicit)
     }
@@ -339,9 +341,14 @@ impl Binder<'_> {
         ty: &TypeName,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        let (value, rules) = (self.cast(operand, ty, position)?, self.type_rules(ty));
+        self.cast(operand, ty, position).map(|value| self.restricted_by(value, ty))
+    }
+
+    /// Applies the precision or domain of a type to a value that was cast to it.
+    pub(super) fn restricted_by(&self, value: Typed, ty: &TypeName) -> Typed {
+        let rules = self.type_rules(ty);
         let expr = super::types::restricted_row(value.expr, &value.ty);
-        Ok(Typed { expr: restricted(expr, &value.ty, rules), rules, ..value })
+        Typed { expr: restricted(expr, &value.ty, rules), rules, ..value }
     }
 }
 

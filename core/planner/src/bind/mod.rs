@@ -42,10 +42,12 @@ mod insert;
 mod join_condition;
 mod literal;
 mod local;
+mod members;
 mod merge;
 mod names;
 mod operator;
 mod output;
+mod parent_row;
 mod parentheses;
 mod polymorphic;
 mod predicate;
@@ -53,6 +55,7 @@ pub mod print;
 mod query;
 mod registry;
 mod repeats;
+mod reserved;
 mod resolution;
 mod routine;
 mod routine_body;
@@ -78,6 +81,7 @@ mod view;
 mod view_text;
 mod window;
 mod with;
+mod written;
 
 pub(crate) use binder::SLOT_BASE;
 pub use collation::{
@@ -85,6 +89,7 @@ pub use collation::{
 };
 pub use defined::{bind_function, find_function};
 pub use extension_operator::repeats_member;
+pub use members::MemberUses;
 pub use names::{Names, Relation, ViewColumn};
 pub use polymorphic::{check_determined, is_generic};
 pub use resolution::{Definer, LiteralReader};

@@ -78,12 +78,14 @@ impl Binder<'_> {
             && !left.ty.is_geometric()
             && !right.ty.is_geometric()
         {
+            self.trace_comparison((position, None), op, [&left.ty, &right.ty]);
             return self.compare(op, compare, left, right, position);
         }
         if let Some((negated, case_insensitive)) = pattern_flags(op)
             && is_textual(&left.ty)
             && is_textual(&right.ty)
         {
+            self.trace_operator((position, None), op, left.ty.oid());
             let case_insensitive = case_insensitive || left.ty.oid() == oid::CITEXT;
             let collation = self.common_collation([&left, &right])?;
             let is_like = op.contains("~~");
@@ -99,7 +101,10 @@ impl Binder<'_> {
         let types = [left.ty.clone(), right.ty.clone()];
 
         match registry::choose_operator(op, &types, |oid| self.sees(oid, None)) {
-            Choice::One(candidate) => self.call_candidate(&candidate, vec![left, right], position),
+            Choice::One(candidate) => {
+                self.trace_operator((position, None), op, candidate.function.oid);
+                self.call_candidate(&candidate, vec![left, right], position)
+            }
             Choice::Nothing if let Some(to) = self.cast_operands(op, &types) => {
                 let (left, right) = (self.coerce(left, &to[0])?, self.coerce(right, &to[1])?);
                 self.binary_typed(op, left, right, position)
@@ -110,20 +115,24 @@ impl Binder<'_> {
 
     /// Returns the operand types for which a built-in operator exists, if exactly one implicit cast of a user leads to them.
     #[cold]
-    fn cast_operands(&self, op: &str, types: &[DataType; 2]) -> Option<[DataType; 2]> {
+    fn cast_operands<const N: usize>(
+        &self,
+        op: &str,
+        types: &[DataType; N],
+    ) -> Option<[DataType; N]> {
         let scope = self.names.scope()?;
         let targets = scope.catalog.operators(scope.database).filter_map(|own| {
             let RoutineForm::Cast(_, CastContext::Implicit) = own.form else { return None };
             own.signature().nth(1)
         });
         let mut found = Vec::new();
-        for (to, at) in targets.flat_map(|to| [(to, 0), (to, 1)]) {
+        for (to, at) in targets.flat_map(|to| (0..N).map(move |at| (to, at))) {
             let mut new = types.clone();
             new[at] = to.clone();
-            let exists = || match comparison(op) {
-                Some(_) => comparison_type(&new[0], &new[1]).is_some(),
-                None if pattern_flags(op).is_some() && new.iter().all(is_textual) => true,
-                None => {
+            let exists = || match &new[..] {
+                [left, right] if comparison(op).is_some() => comparison_type(left, right).is_some(),
+                [_, _] if pattern_flags(op).is_some() && new.iter().all(is_textual) => true,
+                _ => {
                     let choice = registry::choose_operator(op, &new, |oid| self.sees(oid, None));
                     matches!(choice, Choice::One(_))
                 }
@@ -165,9 +174,22 @@ impl Binder<'_> {
         if let Some(value) = self.defined_operator(op, &[&operand], position)? {
             return Ok(value);
         }
-        let types = [operand.ty.clone()];
+        let (op, types) = (self.without_extension_schema(op), [operand.ty.clone()]);
         match registry::choose_operator(op, &types, |oid| self.sees(oid, None)) {
-            Choice::One(candidate) => self.call_candidate(&candidate, vec![operand], position),
+            Choice::One(candidate) => {
+                self.trace_operator((position, None), op, candidate.function.oid);
+                self.call_candidate(&candidate, vec![operand], position)
+            }
+            Choice::Nothing
+                if let Some([to]) = self.cast_operands(op, &types)
+                    && let Choice::One(candidate) =
+                        registry::choose_operator(op, std::slice::from_ref(&to), |oid| {
+                            self.sees(oid, None)
+                        }) =>
+            {
+                let operand = self.coerce(operand, &to)?;
+                self.call_candidate(&candidate, vec![operand], position)
+            }
             choice => Err(no_operator(op, &types, position, &choice)),
         }
     }

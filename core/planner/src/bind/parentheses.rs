@@ -1,6 +1,7 @@
 //! Decides which operands of a printed expression need parentheses.
 
 use shardforge_value::expr::Expr;
+use shardforge_value::functions::FunctionId;
 
 /// The expression around an operand, as far as it decides about parentheses.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -37,6 +38,7 @@ pub(super) fn is_simple(expr: &Expr, around: Around) -> bool {
         | Expr::Array { .. }
         | Expr::Subscript { .. }
         | Expr::Slice { .. } => true,
+        Expr::Call { function: FunctionId::COLLATE, .. } => false,
         Expr::Call { .. } => match (expr.operator(), around) {
             (None, _) => true,
             (Some(name), Around::Operator { name: outer, first }) => binds(name, outer, first),

@@ -10,6 +10,7 @@ use super::operator::{comparison_type, is_textual};
 use super::registry::{self, Choice};
 use super::row::is_constructor;
 use super::types;
+use crate::catalog::lookup::extension_of;
 use crate::plan::{LogicalPlan, SubqueryKind};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, ExprKind, LikeKind, Query};
@@ -92,7 +93,8 @@ impl Binder<'_> {
                 self.between([operand, low, high], (*negated, *is_symmetric), position)
             }
             ExprKind::Like { kind, operand, pattern, escape, negated } => {
-                let like = self.like(*kind, [operand, pattern], escape.as_deref(), *negated)?;
+                let operands = [&**operand, pattern];
+                let like = self.like((*kind, *negated), operands, escape.as_deref(), position)?;
                 Ok(boolean(like, position))
             }
             ExprKind::AnyAll { op, all, left, right } => {
@@ -125,6 +127,9 @@ impl Binder<'_> {
                 true => [(first, "<", CompareOp::Lt), (first + 1, ">", CompareOp::Gt)],
                 false => [(first, ">=", CompareOp::Ge), (first + 1, "<=", CompareOp::Le)],
             };
+            let symbols = if negated { ["<", ">"] } else { [">=", "<="] };
+            self.trace_comparison((position, Some(first)), symbols[0], [&value.ty, &low.ty]);
+            self.trace_comparison((position, Some(first + 1)), symbols[1], [&value.ty, &high.ty]);
             let both = vec![
                 self.numbered_comparison(one, [value.clone(), low], position)?,
                 self.numbered_comparison(other, [value, high], position)?,
@@ -196,10 +201,10 @@ impl Binder<'_> {
 
     fn like(
         &mut self,
-        kind: LikeKind,
+        (kind, negated): (LikeKind, bool),
         [operand, pattern]: [&ast::Expr; 2],
         escape: Option<&ast::Expr>,
-        negated: bool,
+        position: u32,
     ) -> Result<Expr, SqlError> {
         let value = self.expr(operand)?;
         if value.ty == DataType::Bytea && kind == LikeKind::Like {
@@ -211,6 +216,12 @@ impl Binder<'_> {
         }
         let value = self.textual(value)?;
         let ignores_case = value.ty.oid() == oid::CITEXT;
+        let symbol = match kind {
+            LikeKind::Like => "!~~",
+            LikeKind::ILike => "!~~*",
+            LikeKind::SimilarTo => "!~",
+        };
+        self.trace_operator((position, None), &symbol[usize::from(!negated)..], value.ty.oid());
         let pattern = self.expr(pattern).and_then(|own| self.textual(own))?;
         let collation = self.common_collation([&value, &pattern])?;
         let pattern = self.coerce(pattern, &DataType::Text)?.expr;
@@ -269,6 +280,9 @@ impl Binder<'_> {
             && compares_in(&ty, &operand, &items)
             && items.iter().all(|item| item.collation.is_none() || item.expr.columns().is_empty())
         {
+            for at in (0..items.len()).filter(|_| extension_of(ty.oid()).is_some()) {
+                self.trace_comparison((position, Some(at)), op, [&ty, &ty]);
+            }
             let collation = self.common_collation([&operand].into_iter().chain(&items))?;
             let rule = self.key_rule(&collation, &ty, KeyUse::Equality)?;
             let expr = Box::new(rule.key(self.coerce(operand, &ty)?.expr));
@@ -288,6 +302,7 @@ impl Binder<'_> {
             let differs =
                 negated && (is_defined || self.implies_operator("=", [&operand, &item], position));
             let how = if differs { (at, op, CompareOp::Ne) } else { (at, "=", CompareOp::Eq) };
+            self.trace_comparison((position, Some(at)), op, [&operand.ty, &item.ty]);
             let test = self.numbered_comparison(how, [operand.clone(), item], position)?;
             tests.push(if differs { Expr::Not(Box::new(test)) } else { test });
         }
@@ -343,6 +358,7 @@ impl Binder<'_> {
                 return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
             }
         };
+        self.trace_comparison((position, None), op, [&left.ty, array.ty.innermost()]);
         self.collate_pair(op, [&mut left, &mut array])?;
         let (left, array) = (Box::new(left.expr), Box::new(array.expr));
         Ok(boolean(Expr::AnyAll { op: compare, left, array, all }, position))
@@ -453,6 +469,7 @@ impl Binder<'_> {
             return Err(SqlError::unsupported(what).at(position));
         };
         let (mut left, mut right) = self.comparable(op, left, column, position)?;
+        self.trace_comparison((position, None), op, [&left.ty, &right.ty]);
         self.collate_pair(op, [&mut left, &mut right])?;
         let mut plan = bound.plan;
         if right.expr != Expr::Column(0) {

@@ -4,19 +4,18 @@
 //!
 //! PostgreSQL 15, `ruleutils.c`: `get_rule_expr`, `get_const_expr`, `isSimpleNode`.
 
-use std::borrow::Cow;
-
 use super::deparse::{Spelling, quoted};
 use super::extension_operator::{type_oid, unmarked};
 use super::parentheses::{Around, is_simple};
 use super::types::with_precision;
+use super::written::{compared, has_added_argument, is_now, system_name, written_arguments};
 use crate::catalog::descriptor::ColumnDescriptor;
 use shardforge_base::error::SqlError;
 use shardforge_base::identifier::quote_ident;
 use shardforge_base::stack;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
-use shardforge_value::functions::{self, BindHook, FunctionId};
+use shardforge_value::functions::{self, FunctionId};
 use shardforge_value::types::DataType;
 use shardforge_value::types::precision::TimePrecision;
 
@@ -32,7 +31,7 @@ pub fn printed(
     spelling: Spelling<'_>,
 ) -> Result<String, SqlError> {
     printed_with(expr, (pretty, 0), spelling, &mut |part, _| {
-        let Expr::Column(at) = part else { return None };
+        let Expr::Column(at) = part else { return system_name(part).map(|own| Ok(own.1.into())) };
         Some(Ok(quote_ident(columns.get(*at).map_or("?", |column| column.name.as_str()))))
     })
 }
@@ -185,6 +184,9 @@ impl Printer<'_> {
                     Err(_) => typed(&value.to_string(), ty),
                 }
             }
+            (Datum::Oid(value @ ..0x8000_0000), DataType::Oid) => {
+                self.casted(&value.to_string(), ty)
+            }
             (Datum::Numeric(_), DataType::Numeric { .. }) => {
                 let text = text();
                 match text.parse::<i32>() {
@@ -245,8 +247,11 @@ impl Printer<'_> {
                     with_precision(ty, TimePrecision((*digits).clamp(0, most) as u8)),
                 );
             }
-            (FunctionId::SORT_KEY | FunctionId::CHANGE_CASE, _) => {
-                return Err(SqlError::unsupported("COLLATE in the catalog"));
+            (FunctionId::COLLATE, [value, Expr::Const(Datum::Oid(oid), _)]) => {
+                return self.collated(value, *oid);
+            }
+            (FunctionId::SORT_KEY | FunctionId::CHANGE_CASE | FunctionId::SYSTEM_COLUMN, _) => {
+                return Err(SqlError::unsupported("this kind of expression in the catalog"));
             }
             (FunctionId::ASCII_CASE, [_, Expr::Const(Datum::Oid(oid), _)]) => {
                 return self.listed(
@@ -289,14 +294,25 @@ impl Printer<'_> {
                 );
             }
             (Some(name), [operand]) => {
+                let shown = spelling.extension_operator(name, [function.0]);
                 return self.grouped(|this| {
-                    this.out.push_str(&format!("{name} "));
+                    this.out.extend([shown.as_deref().unwrap_or(name), " "]);
                     this.operand(operand, Around::Operator { name, first: false })
                 });
             }
             _ => {} // a function
         }
         self.named_call(*function, args)
+    }
+
+    fn collated(&mut self, value: &Expr, oid: u32) -> Result<(), SqlError> {
+        let name = self.spelling.scope.shown_collation(oid);
+        let name = name.ok_or_else(|| SqlError::unsupported("this collation in the catalog"))?;
+        self.grouped(|this| {
+            this.operand(value, Around::Other)?;
+            this.out.extend([" COLLATE ", &name]);
+            Ok(())
+        })
     }
 
     fn named_call(&mut self, function: FunctionId, args: &[Expr]) -> Result<(), SqlError> {
@@ -545,47 +561,6 @@ impl Printer<'_> {
         self.out.push(']');
         Ok(())
     }
-}
-
-/// Removes an implicit cast between dates and timestamps. PostgreSQL has operators for these pairs.
-fn compared(operand: &Expr) -> &Expr {
-    match operand {
-        Expr::Cast {
-            expr,
-            from: DataType::Date | DataType::Timestamp,
-            to: DataType::Timestamp | DataType::Timestamptz,
-            explicit: false,
-            ..
-        }
-        | Expr::Cast { expr, from: DataType::Name, to: DataType::Text, explicit: false, .. } => {
-            expr
-        }
-        _ => operand,
-    }
-}
-
-/// Whether the binder gives a function an argument that a text cannot have.
-fn has_added_argument(function: FunctionId) -> bool {
-    let hook = functions::by_id(function).and_then(|def| def.hook);
-    matches!(hook, Some(BindHook::PopulateRecord | BindHook::EnumRange | BindHook::CollationName))
-}
-
-fn is_now(expr: &Expr) -> bool {
-    let Expr::Call { function, .. } = expr else { return false };
-    functions::by_id(*function).is_some_and(|def| def.name == "now")
-}
-
-/// Returns the arguments of a call without the casts that [`BindHook::CastToText`] has added.
-fn written_arguments(function: FunctionId, args: &[Expr]) -> Cow<'_, [Expr]> {
-    let Some(def) = functions::by_id(function).filter(|def| def.hook == Some(BindHook::CastToText))
-    else {
-        return args.into();
-    };
-    let written = |(arg, ty): (&Expr, &u32)| match arg {
-        Expr::Cast { expr, .. } if *ty != DataType::Text.oid() => (**expr).clone(),
-        _ => arg.clone(), // was text before
-    };
-    args.iter().zip(def.args).map(written).collect()
 }
 
 fn integer(value: i64) -> String {

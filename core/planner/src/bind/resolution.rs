@@ -10,6 +10,7 @@ use super::binder::{Binder, Typed};
 use super::coerce::cast_to;
 use super::names::Names;
 use super::types::{self, built_in, built_in_rules, rules_in};
+use super::written::cast_within_collate;
 use crate::catalog::lookup::extension_of;
 use crate::catalog::objects::{TypeRules, TypeShape};
 use crate::catalog::routine::RoutineDescriptor;
@@ -315,6 +316,11 @@ impl<'a> Binder<'a> {
             }
             let cast = cast_to(value, to, context)?;
             return self.check_literal(&cast).map(|()| cast);
+        }
+        if self.is_printed
+            && let Some(cast) = cast_within_collate(&value, |own| self.converted(own, to, context))
+        {
+            return cast;
         }
         self.convert_fields(&mut value, to, context)?;
         let (Expr::Const(Datum::Text(text), _), DataType::Unknown) = (&value.expr, &value.ty)

@@ -140,8 +140,10 @@ impl Binder<'_> {
         let fits = |(from, to): (&DataType, &DataType)| {
             can_cast(from, to, CastContext::Implicit)
                 || self.cast_for(from, to, CastContext::Implicit).is_some()
+                || self.inherited_fields(from, to).is_some()
         };
-        let has_casts = self.has_operators();
+        let has_casts =
+            self.has_operators() || types.iter().any(|ty| matches!(ty, DataType::Row(_)));
         let mut converted = Vec::from_iter(
             all.iter().filter(|own| has_casts && types.iter().zip(&own.args).all(fits)).cloned(),
         );
@@ -192,7 +194,7 @@ impl Binder<'_> {
     }
 
     /// Whether the search path names `pg_catalog` after a schema. Otherwise it comes first.
-    fn precedes_built_ins(&self, schema: &str) -> bool {
+    pub(super) fn precedes_built_ins(&self, schema: &str) -> bool {
         let path = self.names.scope().map_or(&[][..], |scope| scope.path);
         let end = path.iter().position(|own| own == "pg_catalog").unwrap_or(0);
         path[..end].iter().any(|own| own == schema)
@@ -285,7 +287,7 @@ impl Binder<'_> {
     /// Returns the name of the only output parameter of the routines that a call may refer to.
     pub(super) fn output_name(&self, call: &FunctionCall) -> Option<String> {
         let routine = self
-            .routines_named(&call.name)
+            .routines_for(call)
             .ok()?
             .into_iter()
             .find(|routine| places(routine, call).is_some())?;

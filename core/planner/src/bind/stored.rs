@@ -7,6 +7,7 @@ use super::from::shift;
 use super::names::{Names, Relation};
 use super::resolution::{Definer, NameResolver};
 use super::table::relation_scope;
+use super::written::collated_operand;
 use crate::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use crate::catalog::index::BoundIndex;
 use crate::catalog::stored::StoredSql;
@@ -87,13 +88,16 @@ pub fn bind_stored(
     bound_by(Binder::new(names, &[]), stored, kind)
 }
 
-/// As [`bind_stored`], for a result that is printed and not evaluated. It has no sort keys for the collation of the database.
+/// As [`bind_stored`], for a result that is printed and not evaluated. It has COLLATE clauses in place of sort keys.
 pub fn bind_for_printing(
     stored: &StoredSql,
     kind: StoredKind<'_>,
     names: &dyn Names,
 ) -> Result<Bound, SqlError> {
-    bound_by(Binder::for_printing(names), stored, kind)
+    let (bound, ty) = bound_by(Binder::for_printing(names), stored, kind)?;
+    // The collation of a key follows its expression.
+    let key = collated_operand(&bound).filter(|_| matches!(kind, StoredKind::Key(_)));
+    Ok((key.map(|own| own.0.clone()).unwrap_or(bound), ty))
 }
 
 fn bound_by<'a>(
@@ -130,7 +134,11 @@ pub fn bind_written(
 }
 
 impl Binder<'_> {
-    fn of_kind(&mut self, expr: &ast::Expr, kind: StoredKind<'_>) -> Result<Bound, SqlError> {
+    pub(super) fn of_kind(
+        &mut self,
+        expr: &ast::Expr,
+        kind: StoredKind<'_>,
+    ) -> Result<Bound, SqlError> {
         let condition =
             |binder: &mut Self, what| Ok((binder.condition(expr, what)?, DataType::Bool));
         match kind {

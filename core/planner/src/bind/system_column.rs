@@ -56,6 +56,9 @@ impl Binder<'_> {
             return Err(SqlError::new(sqlstate::AMBIGUOUS_COLUMN, message).at(position));
         }
         self.require(first.table_oid, Operation::Column(privilege::SELECT, number));
+        if self.is_printed {
+            return Ok(Some(self.printed_system_column(depth, &first, (number, name))));
+        }
         let tid = DataType::compound(oid::TID);
         if number == XMIN
             && let Some(expr) = self.stamp(depth, &first, position)
@@ -99,6 +102,22 @@ impl Binder<'_> {
             }
         };
         Ok(Some(Typed::new(expr, ty, position)))
+    }
+
+    /// Returns a system column of the table with the column `first`, in the form for printing.
+    fn printed_system_column(
+        &mut self,
+        depth: usize,
+        first: &ScopeColumn,
+        (number, name): (i16, &Name),
+    ) -> Typed {
+        let ty = match number {
+            TABLE_OID => DataType::Oid,
+            CTID => DataType::compound(oid::TID),
+            _ => DataType::Xid,
+        };
+        let first = self.found(depth, first.index, first.ty.clone(), name.position).expr;
+        Typed::new(super::written::system_column(first, &name.text, &ty), ty, name.position)
     }
 
     /// Returns the `attnum` of the system column with a name. `is_bare` means that no table precedes the name.

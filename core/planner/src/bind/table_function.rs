@@ -285,8 +285,14 @@ fn hook_of(call: &SetCall) -> Option<BindHook> {
 /// Replaces `unnest(a, b)` by `unnest(a), unnest(b)`.
 fn arrays_apart(call: &FunctionCall) -> Vec<FunctionCall> {
     match call.args.len() {
-        2.. if call.name.name().text == "unnest" => {
-            let one = |arg: &_| FunctionCall { args: vec![Clone::clone(arg)], ..call.clone() };
+        2.. if call.name.name().text == "unnest"
+            && call.name.schema().is_none_or(|own| own.text == "pg_catalog") =>
+        {
+            let one = |arg: &_| FunctionCall {
+                args: vec![Clone::clone(arg)],
+                is_keyword: true,
+                ..call.clone()
+            };
             call.args.iter().map(one).collect()
         }
         _ => vec![call.clone()],

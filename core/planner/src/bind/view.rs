@@ -49,7 +49,7 @@ pub(super) struct ViewState {
     /// Whether other views are bound as tables. Such a plan can only be compared.
     pub(super) is_shallow: bool,
     /// Number of views around the query that is being bound.
-    depth: usize,
+    pub(super) depth: usize,
     /// Total length of the queries of all views so far, in bytes.
     bytes: usize,
     /// What the query of a new view refers to. `None` in other statements.

@@ -11,6 +11,7 @@ use shardforge_value::functions::{FunctionId, candidates};
 use shardforge_value::revision::FunctionRevision;
 use shardforge_value::terms::TermKind;
 use shardforge_value::types::DataType;
+use shardforge_value::types::compound::range::member_oid;
 use shardforge_value::types::type_table::oid;
 
 /// A key whose column is this number plus `n` is expression `n` of its index.
@@ -294,6 +295,7 @@ pub fn overlap_function(ty: u32) -> Option<FunctionId> {
         oid::POLYGON => "poly_overlap",
         oid::CIRCLE => "circle_overlap",
         oid::INET | oid::CIDR => "network_overlap",
+        _ if member_oid(ty).is_some() => "multirange_overlaps_multirange",
         _ => return None,
     };
     candidates(name).first().map(|own| FunctionId(own.oid))

@@ -79,6 +79,8 @@ pub(crate) struct ExecContext {
     /// The OIDs of the roles and other objects to which a schema change refers.
     pub(crate) named_objects: RefCell<Vec<u32>>,
     notices: RefCell<Vec<(NoticeSeverity, SqlError)>>,
+    /// The last states of user-defined aggregates.
+    pub(crate) aggregates: RefCell<Vec<crate::routine::aggregate::KeptState>>,
     /// The settings after the calls of `set_config` in this statement.
     settings: RefCell<SettingsView>,
     /// These calls, which the session repeats at the end of the statement.
@@ -122,6 +124,7 @@ impl ExecContext {
             references: RefCell::default(),
             named_objects: RefCell::default(),
             notices: RefCell::default(),
+            aggregates: RefCell::default(),
             settings,
             setting_changes: RefCell::default(),
             memory_bytes: Cell::new(0),

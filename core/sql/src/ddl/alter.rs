@@ -101,9 +101,14 @@ fn indexed_table(
 }
 
 fn generated_name(create: &CreateIndex, table: &TableDescriptor, catalog: &Catalog) -> String {
-    let keys = create.columns.iter().map(|key| crate::pg_catalog::key_name(&key.value.expr));
-    let names: Vec<_> =
-        keys.chain(create.key.include.iter().map(|name| name.text.as_str())).collect();
+    let keys = Vec::from_iter(
+        create.columns.iter().map(|key| crate::pg_catalog::key_name(&key.value.expr)),
+    );
+    let names: Vec<_> = keys
+        .iter()
+        .map(String::as_str)
+        .chain(create.key.include.iter().map(|name| name.text.as_str()))
+        .collect();
     names::choose(
         catalog,
         table.database,

@@ -27,7 +27,6 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::{IndexId, TableId};
 use shardforge_parser::ast::Name;
 use shardforge_planner::bind::{bind_default, restricted};
-use shardforge_planner::catalog::descriptor::IndexColumn;
 use shardforge_planner::catalog::descriptor::IndexDescriptor;
 use shardforge_planner::catalog::descriptor::{DroppedColumn, SequenceDescriptor, TableDescriptor};
 use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions};
@@ -228,19 +227,8 @@ impl<'a> TableChange<'a> {
                 .await;
         }
         let (context, table) = (self.context, &mut self.new);
-        let word = |key: &IndexColumn| match table.columns.get(usize::from(key.column)) {
-            Some(column) => Ok(column.name.clone()),
-            None => shardforge_parser::parse_expression(
-                &index.options.expressions[usize::from(key.column - FIRST_EXPRESSION)].0.text,
-            )
-            .map(|expr| crate::pg_catalog::key_name(&expr).to_owned()),
-        };
-        let words = index.columns.iter().map(word).collect::<Result<Vec<_>, _>>()?;
-        let included =
-            options.include.iter().filter_map(|id| Some(&*table.column_by_id(*id)?.name));
-        let words = super::index::joined_names(&Vec::from_iter(
-            words.iter().map(String::as_str).chain(included),
-        ));
+        let words =
+            super::index::key_words(table, index.columns.iter().map(|key| key.column), &options);
         let name = names::choose(
             &*context.open.catalog().await?,
             table.database,

@@ -460,19 +460,7 @@ pub(super) fn add_key(
             name
         }
         None => {
-            let joined: Vec<_> = columns
-                .iter()
-                .map(|at| {
-                    table
-                        .columns
-                        .get(usize::from(*at))
-                        .map_or("expr", |column| column.name.as_str())
-                })
-                .chain(
-                    options.include.iter().filter_map(|id| Some(&*table.column_by_id(*id)?.name)),
-                )
-                .collect();
-            let joined = super::index::joined_names(&joined);
+            let joined = super::index::key_words(table, columns.iter().copied(), &options);
             let parts = if primary {
                 (table.name.as_str(), "", "pkey")
             } else {

@@ -110,8 +110,11 @@ pub(super) fn resolve_again(
         let (_, (again, _)) = define(&text, StoredKind::Key(before)).ok()?;
         (is_same(&again, &bound) && !stored.names_collation()).then_some(text)
     };
-    let written =
-        || spelling.shown(stored, &BTreeMap::new(), |name| stored.column_name(name, before));
+    let written = || {
+        spelling.shown((stored, &Default::default()), &BTreeMap::new(), |name| {
+            stored.column_name(name, before)
+        })
+    };
     // The expression of a computed column does not read that column.
     let text = if let StoredKind::Computed(..) = kind { None } else { typed() };
     define(&text.unwrap_or_else(written), kind).map_err(SqlError::without_position)

@@ -46,6 +46,13 @@ pub(super) async fn create(
             SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(create.name.position);
         return Err(error.hint("The view pg_available_extensions lists the extensions."));
     }
+    // PostgreSQL does not mark these two as trusted.
+    if matches!(name.as_str(), "bloom" | "pg_stat_statements")
+        && !context.authority(&catalog).is_superuser()
+    {
+        let error = context.denied(format!("permission denied to create extension \"{name}\""));
+        return Err(error.hint("Must be superuser to create this extension."));
+    }
     let schema = match &create.schema {
         Some(schema) => schema.text.clone(),
         None => names::schema_for_new(context, &catalog, &names::single(name))?,

@@ -76,6 +76,9 @@ pub(super) fn describe_keys(
 
     for key in keys {
         let (stored, (bound, ty)) = resolve(&key.value, StoredKind::Key(table), context)?;
+        if let Some(operator) = options.operators.get_mut(columns.len()) {
+            remove_schema(operator, &ty, context)?;
+        }
         if options.has_entries() && !is_shape(options, columns.len(), &ty) || ty.is_transient() {
             check_type(&ty)?;
         }
@@ -125,6 +128,22 @@ pub(super) fn describe_keys(
     }
     options.is_revised = is_revised(options, context);
     Ok(columns)
+}
+
+/// Removes the schema from an operator of an exclusion constraint, if the extension with the type of the key is in it.
+fn remove_schema(
+    operator: &mut String,
+    ty: &DataType,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let catalog = context.catalog()?;
+    let home = crate::pg_catalog::scope(context, &catalog).extension_schema(ty.oid());
+    if let Some((schema, symbol)) = operator.rsplit_once('.')
+        && home == Some(schema)
+    {
+        *operator = symbol.to_owned();
+    }
+    Ok(())
 }
 
 /// Returns [`IndexOptions::is_revised`] for an index that is built now.
@@ -334,6 +353,22 @@ pub(super) fn check_keys(table: &TableDescriptor, index: &IndexDescriptor) -> Re
         }
     }
     Ok(())
+}
+
+/// Returns the part of a generated name that stands for the keys and the included columns of an index.
+pub(super) fn key_words(
+    table: &TableDescriptor,
+    keys: impl IntoIterator<Item = u16>,
+    options: &IndexOptions,
+) -> String {
+    let word = |at: u16| match at.checked_sub(FIRST_EXPRESSION) {
+        Some(at) => crate::pg_catalog::stored_key_name(&options.expressions[usize::from(at)].0),
+        None => table.columns[usize::from(at)].name.clone(),
+    };
+    let included =
+        options.include.iter().filter_map(|id| Some(table.column_by_id(*id)?.name.clone()));
+    let words = Vec::from_iter(keys.into_iter().map(word).chain(included));
+    joined_names(&Vec::from_iter(words.iter().map(String::as_str)))
 }
 
 /// Joins the names of columns for the name of their index. A repeated one gets a number.

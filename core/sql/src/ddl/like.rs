@@ -164,10 +164,8 @@ impl Draft<'_> {
         for mut index in std::mem::take(&mut self.indexes) {
             index.options.is_revised = super::index::is_revised(&index.options, self.context);
             let table = &mut self.table;
-            let name =
-                |at: u16| table.columns.get(usize::from(at)).map_or("expr", |column| &column.name);
-            let columns: Vec<&str> = index.columns.iter().map(|key| name(key.column)).collect();
-            let joined = columns.join("_");
+            let keys = index.columns.iter().map(|key| key.column);
+            let joined = super::index::key_words(table, keys, &index.options);
             let parts = (table.name.as_str(), joined.as_str(), "idx");
             let name = names::choose(self.catalog, table.database, &table.schema, parts, &taken);
             let oid = self.context.new_number().await?;

@@ -14,11 +14,12 @@ use shardforge_parser::{TableMention, table_ends};
 use shardforge_planner::bind::body_references;
 use shardforge_planner::bind::deparse::identifier;
 use shardforge_planner::bind::{Definer, printed_body, printed_policy, printed_view};
-use shardforge_planner::bind::{StoredKind, bind_for_printing, print};
+use shardforge_planner::bind::{MemberUses, StoredKind, bind_for_printing, print};
 use shardforge_planner::catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, IndexColumn, IndexDescriptor, TableDescriptor,
 };
 use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions};
+use shardforge_planner::catalog::lookup::extension_of;
 use shardforge_planner::catalog::objects::{ViewDescriptor, ViewTable, ViewUse};
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
@@ -64,16 +65,26 @@ pub(super) fn index(
     )
 }
 
+/// Returns the extension that has an operator class. Each name in it contains that of its type or of its method.
+fn class_extension(name: &str) -> Option<&'static str> {
+    let words = [
+        ("trgm", "pg_trgm"),
+        ("citext", "citext"),
+        ("hstore", "hstore"),
+        ("ltree", "ltree"),
+        ("gist_", "btree_gist"),
+    ];
+    let of_vectors = || extension_of(operator_class(&DataType::Text, Some(name)));
+    words.into_iter().find(|own| name.contains(own.0)).map(|own| own.1).or_else(of_vectors)
+}
+
 fn class_name(context: &ExecContext, name: &str) -> String {
-    let qualified =
-        || {
-            let catalog = context.catalog().ok()?;
-            let scope = scope(context, &catalog);
-            Some(scope.qualified(
-                scope.extension_schema(operator_class(&DataType::Text, Some(name)))?,
-                name,
-            ))
-        };
+    let qualified = || {
+        let (catalog, extension) = (context.catalog().ok()?, class_extension(name)?);
+        let scope = scope(context, &catalog);
+        let own = catalog.extensions(scope.database).find(|own| own.name == extension)?;
+        Some(scope.qualified(&own.schema, name))
+    };
     qualified().unwrap_or_else(|| identifier(name))
 }
 
@@ -135,10 +146,11 @@ fn of_kind(
     let spelling = spelling(context, &catalog);
     bind_for_printing(stored, kind, &spelling.scope)
         .ok()
-        .filter(|_| !stored.names_collation())
         .and_then(|(bound, _)| print::printed(&bound, &table.columns, pretty, spelling).ok())
         .unwrap_or_else(|| {
-            spelling.shown(stored, &BTreeMap::new(), |name| stored.column_name(name, table))
+            let members = MemberUses::of_expression(stored, kind, &spelling.scope);
+            spelling
+                .shown((stored, &members), &BTreeMap::new(), |name| stored.column_name(name, table))
         })
 }
 
@@ -151,10 +163,8 @@ pub(super) fn trigger_condition(
 ) -> String {
     let Ok(catalog) = context.catalog() else { return stored.text.clone() };
     let (spelling, width) = (spelling(context, &catalog), table.columns.len());
-    let bound = catalog
-        .table_or_view(table.oid)
-        .filter(|_| !stored.names_collation())
-        .and_then(|own| bind_for_printing(stored, StoredKind::Trigger(own), &spelling.scope).ok());
+    let kind = catalog.table_or_view(table.oid).map(StoredKind::Trigger);
+    let bound = kind.and_then(|kind| bind_for_printing(stored, kind, &spelling.scope).ok());
     let printed = bound.and_then(|(expr, _)| {
         print::printed_with(&expr, (pretty, 0), spelling, &mut |part, _| {
             let shardforge_value::expr::Expr::Column(at) = part else { return None };
@@ -164,7 +174,8 @@ pub(super) fn trigger_condition(
         .ok()
     });
     printed.unwrap_or_else(|| {
-        spelling.shown(stored, &BTreeMap::new(), |name| {
+        let members = kind.map(|kind| MemberUses::of_expression(stored, kind, &spelling.scope));
+        spelling.shown((stored, &members.unwrap_or_default()), &BTreeMap::new(), |name| {
             Some(format!("{}.{}", name.schema()?, stored.column_name(name, table)?))
         })
     })
@@ -206,6 +217,12 @@ pub(super) fn constraint(
             .map(|(at, (own, operator))| {
                 let collate = super::tuning::collate_clause(context, index, at)
                     + &class_clause(context, index, at);
+                let ty = index.key_type(table, own.column);
+                let qualified =
+                    context.catalog().ok().filter(|_| ty.element().is_none()).and_then(|catalog| {
+                        spelling(context, &catalog).extension_operator(operator, [ty.oid()])
+                    });
+                let operator = qualified.as_ref().unwrap_or(operator);
                 format!("{}{collate} WITH {operator}", key(context, table, index, own, pretty))
             })
             .collect();
@@ -252,7 +269,8 @@ pub(super) fn view(
         _ => None, // has no schema
     };
     let tables = tables_of(context, catalog, view);
-    let query = spelling(context, catalog).shown(&view.query, &tables, column);
+    let members = MemberUses::of_view(view, &names);
+    let query = spelling(context, catalog).shown((&view.query, &members), &tables, column);
     if !shardforge_planner::bind::renames_columns(view, &super::scope(context, catalog)) {
         return format!(" {query};");
     }
@@ -285,7 +303,8 @@ pub(super) fn policy_condition(
             false => format!("{}.{own}", identifier(&table.name)),
         })
     };
-    let query = spelling(context, catalog).shown(&view.query, &tables, column);
+    let members = MemberUses::of_view(view, &names);
+    let query = spelling(context, catalog).shown((&view.query, &members), &tables, column);
     let text = query.split_once("WHERE ").unwrap_or_default().1;
     // The query has added parentheses. A condition from a dump has its own.
     let is_enclosed = |own: &&str| inside(own).is_some_and(|own| parse_expression(own).is_ok());
@@ -308,7 +327,8 @@ pub(super) fn body(context: &ExecContext, routine: &RoutineDescriptor) -> Option
     let parts = changed_parts(context, &catalog, routine).unwrap_or_default();
     // The parts contain the names of fields. Several relations can have a column with one name.
     body.resolved.fields.clear();
-    Some(spelling(context, &catalog).shown(&body, &parts, |_| None))
+    let members = MemberUses::of_body(&shared, &names);
+    Some(spelling(context, &catalog).shown((&body, &members), &parts, |_| None))
 }
 
 /// Returns the ends and the new texts of the names in a body by their positions. Returns `None` if no relation has changed.

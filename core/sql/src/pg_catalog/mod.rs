@@ -56,6 +56,6 @@ pub(crate) use routines::routine_signature;
 pub(crate) use rows::rows;
 pub(crate) use signatures::find as find_signature;
 pub(crate) use statistics::bytes_of_pages;
-pub(crate) use tuning::key_name;
+pub(crate) use tuning::{key_name, stored_key_name};
 pub(crate) use types::layout;
 pub(crate) use views::{View, by_oid as view_by_oid, find_view, named_view, view};

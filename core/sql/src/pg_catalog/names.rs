@@ -122,6 +122,11 @@ pub(crate) fn name_of(context: &ExecContext, ty: &DataType, oid: u32) -> Option<
                 return Some(scope(context, &catalog).qualified(&own.schema, &own.name));
             }
             let registered = functions::by_id(functions::FunctionId(oid)).map(|def| def.name);
+            if let Some((name, schema)) =
+                registered.zip(scope(context, &catalog).extension_schema(oid))
+            {
+                return Some(scope(context, &catalog).qualified(schema, name));
+            }
             let built_in = || {
                 TRIGGER_FUNCTIONS
                     .iter()

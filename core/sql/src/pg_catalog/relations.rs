@@ -185,14 +185,9 @@ fn index_attributes(
     table: &TableDescriptor,
     index: &IndexDescriptor,
 ) -> Vec<Row> {
-    let parsed = Vec::from_iter(
-        index
-            .options
-            .expressions
-            .iter()
-            .map(|(own, _)| shardforge_parser::parse_expression(&own.text)),
-    );
-    let mut words = parsed.iter().map(|own| own.as_ref().map_or("expr", super::tuning::key_name));
+    let all = index.options.expressions.iter().map(|(own, _)| super::tuning::stored_key_name(own));
+    let all = Vec::from_iter(all);
+    let mut words = all.iter().map(String::as_str);
     let keys = index.columns.iter().enumerate().map(|(at, key)| {
         let column = table.columns.get(usize::from(key.column));
         let name = column.map(|own| own.name.as_str()).or_else(|| words.next()).unwrap_or_default();

@@ -6,11 +6,13 @@ use super::rows::Source;
 use super::types::layout;
 use crate::context::execution::ExecContext;
 use shardforge_base::error::SqlError;
-use shardforge_parser::ast::{Expr, ExprKind};
+use shardforge_parser::ast::{Expr, column_name};
+use shardforge_parser::parse_expression;
 use shardforge_planner::bind::deparse::{identifier, quoted};
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::snapshot::Relation;
+use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_planner::catalog::tuning::ColumnTuning;
 use shardforge_planner::catalog::tuning::{STATISTICS_KINDS, StatisticsObject};
 use shardforge_value::datum::Datum;
@@ -212,12 +214,11 @@ impl Line {
 }
 
 /// Returns the word for a key in the generated name of an index.
-pub(crate) fn key_name(expr: &Expr) -> &str {
-    match &expr.kind {
-        ExprKind::Column(names) => names.last().map_or("expr", |name| &name.text),
-        kind if let Some(call) = kind.call() => &call.name.name().text,
-        ExprKind::Cast { operand, .. } | ExprKind::Collate { operand, .. } => key_name(operand),
+pub(crate) fn key_name(expr: &Expr) -> String {
+    Some(column_name(expr)).filter(|own| own != "?column?").unwrap_or_else(|| "expr".to_owned())
+}
 
-        _ => "expr",
-    }
+/// Does the same for a stored key.
+pub(crate) fn stored_key_name(stored: &StoredSql) -> String {
+    parse_expression(&stored.text).map_or_else(|_| "expr".to_owned(), |own| key_name(&own))
 }

@@ -135,7 +135,7 @@ pub(super) async fn call(
     let routine = find(&catalog, oid)?;
     context.authorize(&catalog, Operation::Whole(privilege::EXECUTE), oid)?;
     if let RoutineForm::Aggregate(steps, _) = &routine.form {
-        return Box::pin(super::aggregate::compute(steps, &args, context)).await;
+        return Box::pin(super::aggregate::compute((oid, steps), &args, context)).await;
     }
     if let (RoutineForm::Constructor, DataType::Range(ty)) = (&routine.form, &routine.returns) {
         return ty.construct(&args);

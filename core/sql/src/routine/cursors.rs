@@ -65,13 +65,17 @@ impl CallFrame {
         }
         let (name, result) =
             (self.cursor_name(variable)?, self.query_as(query, usize::MAX, true).await?);
-        self.add_cursor(name, result, scroll)
+        let text = match query {
+            CodeQuery::Static(site) => &*self.compiled.code.sites[*site].source.text,
+            CodeQuery::Dynamic(..) => "",
+        };
+        self.add_cursor((name, text), result, scroll)
     }
 
-    /// Makes a result a cursor of the transaction.
+    /// Makes a result a cursor of the transaction. `pg_cursors` shows `text` as its statement.
     pub(super) fn add_cursor(
         &self,
-        name: String,
+        (name, text): (String, &str),
         result: ResultRows,
         scroll: Scroll,
     ) -> Result<RoutineCursor, SqlError> {
@@ -99,7 +103,7 @@ impl CallFrame {
         memory.add(bytes_of(&rows))?;
         let line = objects.add_cursor(CursorLine {
             name: name.clone(),
-            statement: "".into(),
+            statement: text.into(),
             is_holdable: false,
             is_binary: false,
             tracking: result.tracking.map(|own| *own).unwrap_or_default(),

@@ -371,6 +371,9 @@ impl CallFrame {
         value: TypedValue,
     ) -> Result<(), SqlError> {
         let steps = &target.subscripts[..];
+        if !steps.is_empty() && self.is_element(target) {
+            return Box::pin(self.assign_element(target, value)).await;
+        }
         let mut slot = self.slots[target.variable].clone();
         match (&target.field, &slot.ty) {
             (None, _) if slot.is_open && steps.is_empty() => {

@@ -3,13 +3,14 @@
 use super::call::restrict_fields;
 use super::frame::{CallFrame, TypedValue};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::plpgsql::program::TargetStep;
+use shardforge_parser::plpgsql::program::{AssignTarget, TargetStep};
 use shardforge_value::datum::Datum;
 use shardforge_value::functions::with_part;
 use shardforge_value::types::DataType;
 use shardforge_value::types::bounds::check_size;
 use shardforge_value::types::record::Record;
 use shardforge_value::types::type_table::oid;
+use std::sync::Arc;
 
 fn is_field(step: &TargetStep) -> bool {
     matches!(step, TargetStep::Field(_))
@@ -33,6 +34,43 @@ impl CallFrame {
             return restrict_fields(value, whole, &self.context).await;
         }
         Ok(value)
+    }
+
+    /// Whether a target is an element of an array without a domain.
+    pub(super) fn is_element(&self, target: &AssignTarget) -> bool {
+        let slot = &self.slots[target.variable];
+        target.field.is_none()
+            && slot.is_plain()
+            && matches!(slot.ty, DataType::Array(_))
+            && target.subscripts.iter().all(|own| matches!(own, TargetStep::Index(_)))
+    }
+
+    /// Assigns to such a target. An array that nothing else refers to is changed in place, so a loop fills it in linear time.
+    pub(super) async fn assign_element(
+        &mut self,
+        target: &AssignTarget,
+        new: TypedValue,
+    ) -> Result<(), SqlError> {
+        let (ty, mut path) = (self.slots[target.variable].ty.clone(), Vec::new());
+        let element = self.extend_path(&mut path, ty, &target.subscripts).await?;
+        let new = self.checked(new, &element).await?;
+        let (slot, subscripts) =
+            (&mut self.slots[target.variable], &path[path.len() - target.subscripts.len()..]);
+        let most = slot.value.size_bytes() + new.size_bytes();
+        self.context.charge(new.size_bytes())?;
+        let is_set = match &mut slot.value {
+            Datum::Array(own) => {
+                Arc::get_mut(own).map_or(Ok(false), |own| own.set_element(subscripts, &new))
+            }
+            _ => Ok(false),
+        };
+        self.context.release(most - slot.value.size_bytes());
+        if is_set? {
+            return Ok(());
+        }
+        let mut slot = slot.clone();
+        slot.value = with_part(&slot.value, &path, &new)?;
+        self.store(target.variable, slot).await
     }
 
     /// Adds a field, or a run of subscripts, to a path. Returns the type of that part.
@@ -69,6 +107,10 @@ impl CallFrame {
             (_, [TargetStep::Index(_)]) if ty.oid() == oid::HSTORE => {
                 path.push(Datum::Bool(true));
                 DataType::Text
+            }
+            (_, [TargetStep::Index(_)]) if let Some(part) = ty.geometric_part() => {
+                path.push(Datum::Int2(0));
+                part
             }
             _ => return Err(SqlError::unsupported("an assignment to this subscript")),
         };

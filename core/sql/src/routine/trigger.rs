@@ -76,7 +76,9 @@ pub(super) async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<Dat
     let arguments = match items.is_empty() {
         true => Datum::Null,
         false => {
-            Datum::Array(Arc::new(Array { lows: [0].into(), ..Array::flat(DataType::Text, items) }))
+            let mut array = Array::flat(DataType::Text, items);
+            array.lows = [0].into();
+            Datum::Array(Arc::new(array))
         }
     };
     let others = texts

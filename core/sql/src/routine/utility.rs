@@ -63,7 +63,7 @@ impl CallFrame {
                 let result = self
                     .statement(&query, Rc::clone(&context.parameters), plan, usize::MAX)
                     .await?;
-                self.add_cursor(own.name.text.clone(), result, own.scroll)?;
+                self.add_cursor((own.name.text.clone(), ""), result, own.scroll)?;
                 context.open.volatile.forbid_repeat();
             }
             Statement::Fetch(own) => {

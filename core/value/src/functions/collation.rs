@@ -1,12 +1,13 @@
 //! The functions by which the binder applies a collation.
 
 use super::hook::BindHook;
-use super::registry::{Outcome, call_id, text};
+use super::registry::{FunctionDef, Outcome, call_id, text};
 use crate::collation::{row_of, sort_key};
 use crate::datum::Datum;
 use crate::expr::EvalContext;
 use crate::revision::{self, FunctionRevision};
 use crate::types::bounds::Allowance;
+use shardforge_base::error::SqlError;
 
 const LOWER: u32 = 870;
 const UPPER: u32 = 871;
@@ -15,6 +16,13 @@ functions!(
     #[sql(9213 collate(ANY, ANY) -> ANY, Immutable, internal)]
     fn key(value: &Datum, rule: &Datum) -> Outcome {
         sort_key(value, rule, &Allowance::begin())
+    }
+
+    /// Both only occur in expressions that are printed.
+    #[sql(9571 with_collate(ANY, ANY) -> ANY, Immutable, internal)]
+    #[sql(9572 system_column(ANY, ANY) -> ANY, Immutable, internal)]
+    fn printed(function: &FunctionDef) -> Outcome {
+        Err(SqlError::unsupported(function.name))
     }
 
     #[sql(9340 with_key(ANY, ANY) -> RECORD, Immutable, internal)]

@@ -108,6 +108,8 @@ impl DataType {
                     | oid::PG_LSN
                     | oid::XID8
                     | oid::TIMETZ
+                    | oid::CITEXT
+                    | oid::HSTORE
             ),
             _ => self.is_sortable() && self.element().is_none(),
         }

@@ -45,32 +45,35 @@ functions!(
     #[sql(4246 range_overlaps_multirange(ANYRANGE, ANYMULTIRANGE) -> BOOL as "&&", Immutable)]
     #[sql(4247 multirange_overlaps_range(ANYMULTIRANGE, ANYRANGE) -> BOOL as "&&", Immutable)]
     #[sql(4248 multirange_overlaps_multirange(ANYMULTIRANGE, ANYMULTIRANGE) -> BOOL as "&&", Immutable)]
-    fn overlaps(a: RangeSet, b: RangeSet) -> Outcome {
+    fn overlaps(a: &Compound, b: &Compound) -> Outcome {
+        let (a, b) =
+            (RangeSet::within(a, &RangeValue::of(b)), RangeSet::within(b, &RangeValue::of(a)));
         Ok(Datum::Bool(!a.intersection(&b).ranges.is_empty()))
     }
 
     #[sql(4250 multirange_contains_range(ANYMULTIRANGE, ANYRANGE) -> BOOL as "@>", Immutable)]
     #[sql(4251 multirange_contains_multirange(ANYMULTIRANGE, ANYMULTIRANGE) -> BOOL as "@>", Immutable)]
     #[sql(4541 range_contains_multirange(ANYRANGE, ANYMULTIRANGE) -> BOOL as "@>", Immutable)]
-    fn contains(outer: RangeSet, inner: RangeSet) -> Outcome {
-        Ok(Datum::Bool(inner.without(&outer).ranges.is_empty()))
+    fn contains(outer: &Compound, inner: &Compound) -> Outcome {
+        let outer = RangeSet::within(outer, &RangeValue::of(inner));
+        Ok(Datum::Bool(RangeSet::of(inner).without(&outer).ranges.is_empty()))
     }
 
     #[sql(4253 range_contained_by_multirange(ANYRANGE, ANYMULTIRANGE) -> BOOL as "<@", Immutable)]
     #[sql(4254 multirange_contained_by_multirange(ANYMULTIRANGE, ANYMULTIRANGE) -> BOOL as "<@", Immutable)]
     #[sql(4542 multirange_contained_by_range(ANYMULTIRANGE, ANYRANGE) -> BOOL as "<@", Immutable)]
-    fn contained(inner: RangeSet, outer: RangeSet) -> Outcome {
+    fn contained(inner: &Compound, outer: &Compound) -> Outcome {
         contains(outer, inner)
     }
 
     #[sql(4249 multirange_contains_elem(ANYMULTIRANGE, ANYELEMENT) -> BOOL as "@>", Immutable)]
-    fn contains_value(outer: RangeSet, value: &Datum) -> Outcome {
-        let before = RangeEdge::Beside(value.clone(), false);
-        Ok(Datum::Bool(outer.ranges.iter().any(|own| own.low <= before && before < own.high)))
+    fn contains_value(outer: &Compound, value: &Datum) -> Outcome {
+        let [low, high] = [false, true].map(|side| RangeEdge::Beside(value.clone(), side));
+        Ok(Datum::Bool(!RangeSet::within(outer, &RangeValue { low, high }).ranges.is_empty()))
     }
 
     #[sql(4252 elem_contained_by_multirange(ANYELEMENT, ANYMULTIRANGE) -> BOOL as "<@", Immutable)]
-    fn value_contained(value: &Datum, outer: RangeSet) -> Outcome {
+    fn value_contained(value: &Datum, outer: &Compound) -> Outcome {
         contains_value(outer, value)
     }
 );

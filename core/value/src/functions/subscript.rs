@@ -1,4 +1,4 @@
-//! Assignments to parts of arrays, records, `hstore` and `jsonb` values.
+//! Assignments to parts of arrays, records, geometric, `hstore` and `jsonb` values.
 
 use crate::types::record::Record;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -9,6 +9,7 @@ use crate::datum::Datum;
 use crate::types::bounds::{Allowance, ArrayBuilder, check_array, check_size};
 use crate::types::compound::{Compound, hstore};
 use crate::types::dimensions::too_many_dimensions;
+use crate::types::geometry::shape::Figure;
 use crate::types::json::{Change, canonical, follow, parts};
 
 functions!(
@@ -38,6 +39,7 @@ functions!(
 /// * a record of nulls, and the position of a field;
 /// * an empty array, whether the part is a slice, the number of dimensions, and a subscript or two bounds for each;
 /// * `true`, and a key of an `hstore`;
+/// * an `int2`, and the subscript of a geometric value;
 /// * all subscripts of a `jsonb` value.
 pub fn with_part(old: &Datum, path: &[Datum], new: &Datum) -> Outcome {
     match path {
@@ -59,6 +61,7 @@ pub fn with_part(old: &Datum, path: &[Datum], new: &Datum) -> Outcome {
                 }
             }
         }
+        [Datum::Int2(_), at] => with_coordinates(old, at, new),
         [Datum::Bool(true), Datum::Null] => {
             let message = "hstore subscript in assignment must not be null";
             Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message))
@@ -80,6 +83,18 @@ pub fn with_part(old: &Datum, path: &[Datum], new: &Datum) -> Outcome {
             Ok(Datum::Json(canonical(&text)?.into()))
         }
     }
+}
+
+/// Replaces a number or a point of a geometric value. As in PostgreSQL, nothing changes if the old or the new value is null.
+fn with_coordinates(old: &Datum, at: &Datum, new: &Datum) -> Outcome {
+    let Some(at) = at.as_i64() else {
+        let message = "array subscript in assignment must not be null";
+        return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message));
+    };
+    let (Datum::Compound(own), false) = (old, new.is_null()) else { return Ok(old.clone()) };
+    usize::try_from(at).ok().and_then(|at| Figure::with_part(own, at, new)).ok_or_else(|| {
+        SqlError::new(sqlstate::ARRAY_SUBSCRIPT_ERROR, "array subscript out of range")
+    })
 }
 
 /// Sets a member of a JSON value, and creates the objects and arrays on its path.

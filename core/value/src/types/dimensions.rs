@@ -10,6 +10,7 @@ use crate::datum::{Array, Datum};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Maximum number of dimensions, as in PostgreSQL.
 pub const DIMENSIONS_MAX: usize = 6;
@@ -19,7 +20,46 @@ pub(crate) const REVERSED_BOUNDS: &str = "upper bound cannot be less than lower 
 impl Array {
     /// An array with one dimension that begins at 1.
     pub fn flat(element: DataType, items: Vec<Datum>) -> Self {
-        Self { element, items, lengths: Box::default(), lows: Box::default() }
+        let (lengths, lows, bytes) = Default::default();
+        Self { element, items, lengths, lows, bytes }
+    }
+
+    /// The memory of the elements.
+    pub(crate) fn item_bytes(&self) -> usize {
+        let mut bytes = self.bytes.0.load(Ordering::Relaxed);
+        if bytes == 0 {
+            bytes = self.items.iter().map(Datum::size_bytes).sum();
+            self.bytes.0.store(bytes, Ordering::Relaxed);
+        }
+        bytes
+    }
+
+    /// Replaces an element, or adds one after the end of the only dimension, without a copy of the others. Returns false
+    /// and changes nothing for other subscripts.
+    ///
+    /// # Errors
+    ///
+    /// 54000 if the array gets too large. It is unchanged then.
+    pub fn set_element(&mut self, subscripts: &[Datum], new: &Datum) -> Result<bool, SqlError> {
+        let place = self.place(subscripts, 1);
+        let is_next = match (subscripts, self.lower_bounds()) {
+            ([Datum::Int4(at)], [low]) if *at < i32::MAX => {
+                i64::from(*at) - i64::from(*low) == self.items.len() as i64
+            }
+            _ => false,
+        };
+        if place.is_none() && !is_next {
+            return Ok(false);
+        }
+        let old = place.map_or(0, |at| self.items[at].size_bytes());
+        let bytes = self.item_bytes() - old + new.size_bytes();
+        check_array(bytes)?;
+        match place {
+            Some(at) => self.items[at] = new.clone(),
+            None => self.items.push(new.clone()),
+        }
+        *self.bytes.0.get_mut() = bytes;
+        Ok(true)
     }
 
     /// The lower bound of each dimension.
@@ -86,10 +126,9 @@ impl Array {
     /// An array of the same shape with other elements.
     pub fn with_items(&self, element: DataType, items: Vec<Datum>) -> Datum {
         Datum::Array(Arc::new(Self {
-            element,
-            items,
             lengths: self.lengths.clone(),
             lows: self.lows.clone(),
+            ..Self::flat(element, items)
         }))
     }
 

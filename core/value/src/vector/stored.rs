@@ -63,6 +63,7 @@ impl StoredDatum {
                 items: all(items),
                 lengths,
                 lows,
+                bytes: Default::default(),
             })),
             Self::Record(at, values) => {
                 let DataType::Row(ty) = &types[at] else { unreachable!("a record has a row type") };

@@ -114,10 +114,13 @@ pub(super) fn special(cursor: &mut Cursor) -> Result<Option<Expr>, SqlError> {
             return Ok(Some(expression(FunctionCall { bare: true, ..call })));
         }
         ("extract", true) => extract,
-        ("overlay", true) => overlay,
+        ("coalesce" | "greatest" | "grouping" | "least" | "nullif", true) => {
+            |cursor: &mut Cursor| cursor.list(Cursor::expr)
+        }
+        ("overlay", true) => return keywords_or_list(cursor, name, overlay).map(Some),
         ("normalize", true) => normalize,
         ("position", true) => position_of,
-        ("substring", true) => substring,
+        ("substring", true) => return keywords_or_list(cursor, name, substring).map(Some),
         ("trim", true) => {
             name = match cursor.keyword_at(2) {
                 "leading" => "ltrim",
@@ -161,10 +164,28 @@ fn extract(cursor: &mut Cursor) -> Result<Vec<Expr>, SqlError> {
     Ok(vec![field, cursor.expr()?])
 }
 
-/// Parses `string PLACING new FROM start [FOR count]`, or a list.
+/// Parses a call that has an ordinary list, or one argument and those that `further` reads.
+fn keywords_or_list(
+    cursor: &mut Cursor,
+    name: &str,
+    further: fn(&mut Cursor) -> Result<Vec<Expr>, SqlError>,
+) -> Result<Expr, SqlError> {
+    let mut call = keyword_call(name, cursor.position(), Vec::new());
+    cursor.skip(1);
+    cursor.enclosed(|cursor| {
+        call.args = cursor.list(argument)?;
+        let rest = if call.args.len() == 1 { further(cursor)? } else { Vec::new() };
+        call.is_keyword = !rest.is_empty();
+        call.args.extend(rest);
+        Ok(())
+    })?;
+    Ok(expression(call))
+}
+
+/// Parses `PLACING new FROM start [FOR count]`, if it is next.
 fn overlay(cursor: &mut Cursor) -> Result<Vec<Expr>, SqlError> {
-    let mut args = cursor.list(argument)?;
-    if args.len() == 1 && cursor.eat("placing") {
+    let mut args = Vec::new();
+    if cursor.eat("placing") {
         args.push(cursor.expr()?);
         cursor.expect("from")?;
         args.push(cursor.expr()?);
@@ -192,24 +213,19 @@ fn position_of(cursor: &mut Cursor) -> Result<Vec<Expr>, SqlError> {
     Ok(vec![cursor.restricted_expr()?, part])
 }
 
-/// Parses a string with `FROM start` and `FOR count` in any order, or a list.
+/// Parses `SIMILAR pattern ESCAPE character`, or `FROM start` and `FOR count` in any order.
 fn substring(cursor: &mut Cursor) -> Result<Vec<Expr>, SqlError> {
-    let mut args = cursor.list(argument)?;
-    if args.len() == 1 {
-        if let Some(pattern) = cursor.expr_after("similar")? {
-            cursor.expect("escape")?;
-            args.extend([pattern, cursor.expr()?]);
-            return Ok(args);
-        }
-        match (cursor.expr_after("from")?, cursor.expr_after("for")?) {
-            (None, Some(count)) => {
-                let start = cursor.expr_after("from")?;
-                args.extend([start.unwrap_or_else(|| number(1, count.position)), count]);
-            }
-            (start, count) => args.extend(start.into_iter().chain(count)),
-        }
+    if let Some(pattern) = cursor.expr_after("similar")? {
+        cursor.expect("escape")?;
+        return Ok(vec![pattern, cursor.expr()?]);
     }
-    Ok(args)
+    Ok(match (cursor.expr_after("from")?, cursor.expr_after("for")?) {
+        (None, Some(count)) => {
+            let start = cursor.expr_after("from")?;
+            vec![start.unwrap_or_else(|| number(1, count.position)), count]
+        }
+        (start, count) => start.into_iter().chain(count).collect(),
+    })
 }
 
 /// Parses `[BOTH | LEADING | TRAILING] [[characters] FROM] string [, characters]`.
@@ -230,7 +246,8 @@ pub(crate) fn named_call(name: &str, position: u32, args: Vec<Expr>) -> Expr {
 
 /// Returns a call without clauses whose name is a keyword.
 pub(super) fn keyword_call(name: &str, position: u32, args: Vec<Expr>) -> FunctionCall {
-    FunctionCall::plain(ObjectName { parts: vec![Name::new(name, false, position)] }, args)
+    let name = ObjectName { parts: vec![Name::new(name, false, position)] };
+    FunctionCall { is_keyword: true, ..FunctionCall::plain(name, args) }
 }
 
 pub(super) fn expression(call: FunctionCall) -> Expr {
@@ -239,6 +256,6 @@ pub(super) fn expression(call: FunctionCall) -> Expr {
 
 /// Parses CAST in FROM, as a call that returns its argument.
 pub(crate) fn table_cast(cursor: &mut Cursor) -> Result<FunctionCall, SqlError> {
-    let name = Name::new("coalesce", false, cursor.position());
-    Ok(FunctionCall::plain(ObjectName { parts: vec![name] }, vec![super::operand::word(cursor)?]))
+    let position = cursor.position();
+    Ok(keyword_call("coalesce", position, vec![super::operand::word(cursor)?]))
 }

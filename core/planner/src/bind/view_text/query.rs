@@ -4,6 +4,7 @@ use super::from::{FromItem, PrintedColumn};
 use crate::bind::binder::{Binder, Clause, Level};
 use crate::bind::deparse::Spelling;
 use crate::bind::query::ordinal;
+use crate::bind::written::collated_operand;
 use crate::catalog::objects::ViewField;
 use crate::plan::{Field, LogicalPlan};
 use shardforge_base::budget;
@@ -282,7 +283,7 @@ impl<'a, 's> QueryPrinter<'a, 's> {
                     (_, false) => format!(",{}", line(indent + 4, &text)),
                 };
                 let name = form.columns.get(at).map_or(&field.name, |own| &own.name);
-                let implied = self.column(&value.expr).map(|own| own.name.as_str());
+                let implied = self.column_name(&value.expr).map(|own| own.1);
                 if implied.or((!form.has_names).then_some("?column?")) != Some(name.as_str()) {
                     out.extend([" AS ", &quote_ident(name)]);
                 }
@@ -293,9 +294,10 @@ impl<'a, 's> QueryPrinter<'a, 's> {
     }
 
     fn as_key(&self, value: &Expr, text: String) -> String {
-        let is_plain = self.column(value).is_some() || matches!(value, Expr::Const(..));
-        let is_call =
-            matches!(value, Expr::Call { .. } | Expr::Column(_)) && value.operator().is_none();
+        let is_plain = self.column_name(value).is_some() || matches!(value, Expr::Const(..));
+        let is_call = matches!(value, Expr::Call { .. } | Expr::Column(_))
+            && value.operator().is_none()
+            && collated_operand(value).is_none();
         if !is_plain && (self.pretty || is_call) { format!("({text})") } else { text }
     }
 

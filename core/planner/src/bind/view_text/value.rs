@@ -5,6 +5,7 @@ use super::query::{Printed, QueryPrinter, ResultForm, listed, unprintable};
 use crate::bind::binder::SET_BASE;
 use crate::bind::extension_operator::{type_oid, unmarked};
 use crate::bind::print::printed_with;
+use crate::bind::written::system_name;
 use crate::plan::SubqueryKind;
 use shardforge_base::budget;
 use shardforge_base::error::SqlError;
@@ -48,8 +49,7 @@ impl QueryPrinter<'_, '_> {
     fn needs_syntax(&self, part: &ast::Expr) -> Result<bool, SqlError> {
         match &part.kind {
             ExprKind::Function(call) => {
-                let (name, routines) =
-                    (&call.name.name().text, self.binder.routines_named(&call.name)?);
+                let (name, routines) = (&call.name.name().text, self.binder.routines_for(call)?);
                 let built_in = functions::candidates(name);
                 if built_in.iter().any(|def| {
                     matches!(
@@ -70,13 +70,6 @@ impl QueryPrinter<'_, '_> {
                     || built_in.iter().any(|def| def.combines_rows())
                     || routines.iter().any(|own| own.form.is_aggregate()))
             }
-            ExprKind::Column(names)
-                if names.last().is_some_and(|own| {
-                    matches!(own.text.as_str(), "tableoid" | "ctid" | "xmin" | "xmax")
-                }) =>
-            {
-                Err(unprintable())
-            }
             ExprKind::Row(_) => Ok(true),
             ExprKind::Field { .. } => Ok(!part.is_all_fields()),
             _ => Ok(false),
@@ -92,12 +85,9 @@ impl QueryPrinter<'_, '_> {
         let text =
             printed_with(value, (self.pretty, indent), self.spelling, &mut |part, indent| {
                 budget::search(written.len());
-                if let Some(own) = self.column(part) {
-                    let table = own
-                        .table
-                        .iter()
-                        .filter(|_| self.bare_depth != Some(self.binder.levels.len()));
-                    let names = table.chain([&own.name]).map(|name| quote_ident(name));
+                if let Some((table, name)) = self.column_name(part) {
+                    let table = table.filter(|_| self.bare_depth != Some(self.binder.levels.len()));
+                    let names = table.into_iter().chain([name]).map(quote_ident);
                     return Some(Ok(Vec::from_iter(names).join(".")));
                 } else if let Some((_, source)) = written.iter().find(|own| own.0 == *part) {
                     return Some(self.syntax(source, indent));
@@ -127,6 +117,13 @@ impl QueryPrinter<'_, '_> {
             name if self.tables.is_empty() => quote_ident(name),
             name => format!("{}.{}", quote_ident(&routine.name), quote_ident(name)),
         })
+    }
+
+    /// Returns the item of FROM and the name of the column or system column that an expression consists of.
+    pub(super) fn column_name<'e>(&'e self, value: &'e Expr) -> Option<(Option<&'e str>, &'e str)> {
+        let system = system_name(value);
+        let own = self.column(system.map_or(value, |own| own.0))?;
+        Some((own.table.as_deref(), system.map_or(&own.name, |own| own.1)))
     }
 
     /// Returns the column that an expression consists of.

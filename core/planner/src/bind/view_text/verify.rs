@@ -17,7 +17,7 @@ use shardforge_value::expr::{CompareOp, Expr};
 use shardforge_value::types::DataType;
 
 /// Words of the clauses that a syntax tree or a plan does not keep.
-const LOST_WORDS: [&str; 3] = ["collate", "tablesample", "not materialized"];
+const LOST_WORDS: [&str; 2] = ["tablesample", "not materialized"];
 
 /// Returns the query of a view, or `None` if it has a part that cannot be printed.
 pub fn printed_view(

@@ -31,6 +31,19 @@ impl RangeSet {
         Self { member, ranges: value.items(0).iter().filter_map(|own| own.get().ok()).collect() }
     }
 
+    /// Converts only those ranges of a value that have values between two edges. It finds them by a binary search.
+    pub(crate) fn within(value: &Compound, span: &RangeValue) -> Self {
+        let Some(member) = member_oid(value.oid) else { return Self::of(value) };
+        let range = |own: &Datum| own.get::<RangeValue>().ok();
+        let all = value.items(0);
+        let all =
+            &all[all.partition_point(|own| range(own).is_some_and(|own| own.high <= span.low))..];
+        let all =
+            &all[..all.partition_point(|own| range(own).is_some_and(|own| own.low < span.high))];
+        work::charge(1 + all.len() as u64);
+        Self { member, ranges: all.iter().filter_map(range).collect() }
+    }
+
     /// Returns the union of ranges or multiranges. `member` matters only if there are none.
     pub(crate) fn union(mut member: u32, values: &[Datum]) -> Result<Datum, SqlError> {
         let mut ranges = Vec::new();

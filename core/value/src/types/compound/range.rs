@@ -31,7 +31,7 @@ pub fn subtype(oid: u32) -> Option<DataType> {
 }
 
 /// Returns the OID of the ranges in a multirange, or `None` if the OID is that of another value.
-pub(crate) fn member_oid(multirange: u32) -> Option<u32> {
+pub fn member_oid(multirange: u32) -> Option<u32> {
     let built_in = RANGES.iter().find(|own| own[2] == multirange).map(|own| own[0]);
     built_in.or((multirange == oid::ANYMULTIRANGE).then_some(oid::ANYRANGE))
 }

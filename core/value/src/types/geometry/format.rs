@@ -94,6 +94,20 @@ impl Figure {
         }
     }
 
+    /// Returns a value in which such a part is replaced. Returns `None` if it has no such part, or if the result is invalid.
+    pub(crate) fn with_part(value: &Compound, at: usize, new: &Datum) -> Option<Datum> {
+        let ([Datum::Bytea(old)], mut part) = (value.parts.as_slice(), Vec::new()) else {
+            return None;
+        };
+        match new {
+            Datum::Compound(point) => point.write_binary(&mut part),
+            number => part.extend(number.get::<f64>().ok()?.to_be_bytes()),
+        }
+        let mut bytes = old.to_vec();
+        bytes.chunks_exact_mut(part.len()).nth(at)?.copy_from_slice(&part);
+        Self::receive(value.oid, &bytes)
+    }
+
     /// Returns the text format. `digits` is the setting `extra_float_digits`.
     pub(crate) fn text(&self, digits: i32) -> String {
         let shown = |number: f64| {

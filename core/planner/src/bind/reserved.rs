@@ -1,0 +1,93 @@
+//! Keeps routines from taking the calls that PostgreSQL gives to a function of `pg_catalog`.
+//!
+//! Some of these functions are missing here, and others are casts or have a more general signature. So a role with CREATE on a
+//! schema in the search path could otherwise run its code in the statements of other roles.
+//!
+//! # Source
+//!
+//! `pg_proc` of PostgreSQL 15. `scripts/reserved-signatures.sh` writes `reserved.txt` from it.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::LazyLock;
+
+use super::binder::{Binder, Typed};
+use super::registry::{Candidate, Choice};
+use super::routine::caller_for;
+use crate::catalog::routine::RoutineDescriptor;
+use shardforge_base::error::SqlError;
+use shardforge_parser::ast::{ExprKind, FunctionCall};
+use shardforge_value::functions;
+use shardforge_value::types::DataType;
+
+/// The OIDs of the parameters of each overload, by the name of the function.
+static SIGNATURES: LazyLock<BTreeMap<&str, Vec<Vec<u32>>>> = LazyLock::new(|| {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    let words = include_str!("reserved.txt").split_whitespace();
+    for (name, types) in words.filter_map(|own| own.strip_suffix(')')?.split_once('(')) {
+        all.entry(name).or_default().push(types.split(',').flat_map(str::parse).collect());
+    }
+    all
+});
+
+impl<'a> Binder<'a> {
+    /// Returns the routines that a call may refer to. A call such as `TRIM(…)` or `COALESCE(…)` refers to none, unless an
+    /// earlier program has stored it so.
+    pub(super) fn routines_for(
+        &self,
+        call: &FunctionCall,
+    ) -> Result<Vec<&'a Rc<RoutineDescriptor>>, SqlError> {
+        if call.is_keyword && self.resolved_routine(&call.name).is_none() {
+            return Ok(Vec::new());
+        }
+        self.routines_named(&call.name)
+    }
+
+    /// Removes the routines that lose a call against the functions of PostgreSQL. `built_in` are the candidates that exist here.
+    pub(super) fn remove_reserved(
+        &self,
+        call: &FunctionCall,
+        built_in: &[Candidate],
+        routines: &mut Vec<&Rc<RoutineDescriptor>>,
+        (args, types): (&[Typed], &[DataType]),
+    ) {
+        let name = call.name.name().text.as_str();
+        let (Some(signatures), Some(function)) =
+            (SIGNATURES.get(name), functions::by_id(caller_for('v')))
+        else {
+            return;
+        };
+        let is_visible = match DataType::from_sql_name(name, &[]) {
+            Ok(ty) => self.sees_type(&call.name, &ty),
+            Err(_) => call.name.schema().is_none_or(|own| own.text == "pg_catalog"),
+        };
+        if !is_visible
+            || self.resolved_routine(&call.name).is_some()
+            || call.args.iter().any(|own| matches!(own.kind, ExprKind::Named { .. }))
+        {
+            return;
+        }
+        routines.retain(|own| {
+            self.precedes_built_ins(&own.schema)
+                || !signatures.iter().any(|other| own.declared_oids().eq(other.iter().copied()))
+        });
+        let missing = signatures
+            .iter()
+            .filter(|own| own.len() == types.len())
+            .filter_map(|own| Candidate::new(function, own))
+            .filter(|own| built_in.iter().all(|other| other.args != own.args));
+        let all = built_in.iter().cloned().chain(missing).collect();
+        let is_lost = match self.choose_call(call, all, routines, (args, types)) {
+            Choice::One(chosen) => chosen.routine.is_none(),
+            // A routine can also win only because its rival is missing here.
+            Choice::Ambiguous => matches!(
+                self.choose_call(call, built_in.to_vec(), routines, (args, types)),
+                Choice::One(_)
+            ),
+            Choice::Nothing => false,
+        };
+        if is_lost {
+            routines.clear();
+        }
+    }
+}

@@ -5,9 +5,9 @@
 //!
 //! # Source
 //!
-//! `pg_proc` of PostgreSQL 15. `scripts/reserved-signatures.sh` writes `reserved.txt` from it.
+//! `pg_proc` and `pg_type` of PostgreSQL 15. `scripts/reserved-signatures.sh` writes `reserved.txt` from them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::LazyLock;
 
@@ -20,15 +20,26 @@ use shardforge_parser::ast::{ExprKind, FunctionCall};
 use shardforge_value::functions;
 use shardforge_value::types::DataType;
 
+const WORDS: &str = include_str!("reserved.txt");
+
 /// The OIDs of the parameters of each overload, by the name of the function.
 static SIGNATURES: LazyLock<BTreeMap<&str, Vec<Vec<u32>>>> = LazyLock::new(|| {
     let mut all = BTreeMap::<_, Vec<_>>::new();
-    let words = include_str!("reserved.txt").split_whitespace();
+    let words = WORDS.split_whitespace();
     for (name, types) in words.filter_map(|own| own.strip_suffix(')')?.split_once('(')) {
         all.entry(name).or_default().push(types.split(',').flat_map(str::parse).collect());
     }
     all
 });
+
+static TYPES: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
+    WORDS.split_whitespace().filter(|own| !own.ends_with(')')).collect()
+});
+
+/// Whether `pg_catalog` has a type with this name in PostgreSQL. A domain could otherwise stand in for one that is missing here.
+pub(super) fn is_reserved_type(name: &str) -> bool {
+    TYPES.contains(name)
+}
 
 impl<'a> Binder<'a> {
     /// Returns the routines that a call may refer to. A call such as `TRIM(…)` or `COALESCE(…)` refers to none, unless an

@@ -42,9 +42,10 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
             .map(Ok),
         None => Some(existing()),
     };
-    if let Some(Ok(ty)) = built_in {
-        return Ok(ty);
-    }
+    let built_in = match built_in {
+        Some(own) if own.is_ok() || super::reserved::is_reserved_type(text) => return own,
+        other => other,
+    };
     let found = names.user_type(schema, text).or_else(|| {
         let scope = names.scope()?;
         scope

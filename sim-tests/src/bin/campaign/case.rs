@@ -94,10 +94,8 @@ impl Case {
 
     fn shrunk_to(&self, run: &Run) -> Self {
         let extras = match &run.extras {
-            Extras::These(own) => {
-                Some(list(own.iter().map(|own| format!("{own:?}").to_lowercase())))
-            }
-            Extras::None | Extras::Drawn => self.extras.clone(),
+            Extras::None => self.extras.clone(),
+            own => Some(list(own.of(run.seed).iter().map(|own| format!("{own:?}").to_lowercase()))),
         };
         let reset = run.default_limits.iter().cloned().collect();
         Self { extras, reset, skip: run.skipped.iter().copied().collect(), ..self.clone() }

@@ -162,17 +162,19 @@ async fn repair(shared: &Shared, host: &ShardHost, source: NodeId) -> Result<(),
     };
     let (meta, mut chunk) = fetch(shared, host, source, at).await?;
     let (last, machine) = (meta.last, &host.machine);
+    // Only the growth of the log counts, because a damaged store may have been unable to flush before.
+    // B157: a store with a long log is never repaired.
+    let before = bug!(shared.config.faults, 157, 0, host.unflushed_bytes());
     let check = || {
         require(
             host.store.condition.is_damaged() && !host.group.is_installing(),
             "the leader has sent a snapshot",
         )?;
         // The end of the repair lets the store flush, which shortens the log. A detached store cannot flush.
-        // B157: a detached store with a long log is never repaired.
         let is_detached = host.store.condition.is_detached.get();
         require(
             bug!(shared.config.faults, 157, false, is_detached)
-                || host.unflushed_bytes() < shared.config.log_transfer_bytes,
+                || host.unflushed_bytes() < before + shared.config.log_transfer_bytes,
             "the log grows too fast",
         )?;
         require(machine.flushed.borrow().position <= last, "it is too old")

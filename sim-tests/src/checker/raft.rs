@@ -167,7 +167,8 @@ impl Group {
         for index in from..end(look.status) {
             let Some(term) = term_at(index) else { continue };
             // The log of a child begins after an entry of its parent.
-            if look.status.purged.is_some_and(|at| at.index == index) && self.committed.is_empty() {
+            let is_inherited = self.committed.keys().next().is_none_or(|first| index < *first);
+            if look.status.purged.is_some_and(|at| at.index == index) && is_inherited {
                 continue;
             }
             let agreed = *self.committed.entry(index).or_insert_with(|| {

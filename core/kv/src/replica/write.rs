@@ -134,7 +134,7 @@ impl Replica {
             if let Some(txn) = spilled {
                 crate::mark!(MarkerChecked, self.shard(), txn.node);
                 self.leader.borrow_mut().spills.resume_readers(txn);
-                if let Some(outcome) = self.check_marker(txn, body.at)? {
+                if let Some(outcome) = self.check_marker(txn, (body.txn.id, body.at))? {
                     return self.refuse(term, body, outcome).await;
                 }
             }

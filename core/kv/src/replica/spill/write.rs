@@ -224,7 +224,7 @@ impl Replica {
         matches!(self.phase_of(txn), Some(SpillPhase::Open | SpillPhase::Detached))
     }
 
-    /// Checks the commit of a marker at `at`. Returns the outcome to report if its transaction has ended here.
+    /// Checks the commit of a marker by `writer` at `at`. Returns the outcome to report if its transaction has ended here.
     ///
     /// # Errors
     ///
@@ -232,7 +232,7 @@ impl Replica {
     pub(in crate::replica) fn check_marker(
         &self,
         txn: TxnId,
-        at: Timestamp,
+        (writer, at): (TxnId, Timestamp),
     ) -> Result<Option<CommitOutcome>, ReplicaError> {
         let spills = self.ports.machine.spills();
         let Some(record) = spills.record(txn) else { return Ok(Some(LOST)) };
@@ -241,8 +241,11 @@ impl Replica {
             // Schema changes wait for it behind their fences. Writers that wait for its locks must commit above it.
             SpillPhase::Detached => {
                 let tscache = &mut self.leader.borrow_mut().tscache;
+                // A full cache joins the spans to a read of all keys. That must not push the marker itself.
+                // B161: the locks of a detached transaction restrict its own commit.
+                let reader = bug!(self.config.faults, 161, None, Some(writer));
                 for (span, _) in record.guards.iter().flatten() {
-                    tscache.raise_span(span, at, None);
+                    tscache.raise_span(span, at, reader);
                 }
             }
             SpillPhase::Open => {

@@ -185,6 +185,18 @@ fn copy(
             cursor.seek(scan.places.partition_point(|own| own.bytes.start < *end).max(first + 1));
             continue;
         }
+        // The operator stands for the order of the type, which may belong to an extension outside of the search path.
+        if let (true, sign @ ("<" | ">")) =
+            (scan.raw(first).eq_ignore_ascii_case("using"), scan.raw(first + 1))
+        {
+            out.put(
+                bytes.start,
+                scan.places[first + 1].bytes.end,
+                if sign == "<" { "ASC " } else { "DESC " },
+            );
+            cursor.seek(first + 2);
+            continue;
+        }
         if let Some(alias) = track(&mut brackets, scan, first, former_name.take()) {
             out.put(bytes.end, bytes.end, &format!(" AS {alias}"));
         }

@@ -236,6 +236,7 @@ scripts! {
     extension_operators: "extension_operators.slt",
     changing_rows: "changing_rows.slt",
     extension_members: "extension_members.slt",
+    hidden_overloads: "hidden_overloads.slt",
     members_in_keys: "members_in_keys.slt",
     growing_values: "growing_values.slt",
     parent_rows: "parent_rows.slt",

@@ -92,6 +92,16 @@ impl Binder<'_> {
         self.chosen_call(call, chosen, args, captures, is_procedure, position)
     }
 
+    /// Binds a call with keywords for the printer.
+    #[cold]
+    pub(super) fn printed_call(
+        &mut self,
+        call: &FunctionCall,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        self.call(call, position).map(super::written::with_keywords)
+    }
+
     /// Binds a call that has no overloads, such as COALESCE or JSON_ARRAY. Returns `None` for other calls.
     #[inline]
     fn special_call(

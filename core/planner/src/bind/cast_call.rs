@@ -9,9 +9,11 @@ use std::rc::Rc;
 use super::binder::{Binder, Typed};
 use super::call::{is_plain, no_function};
 use super::operator::is_textual;
+use super::reserved::is_reserved_function;
 use crate::catalog::routine::RoutineDescriptor;
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::{ExprKind, FunctionCall, Literal, ObjectName, TypeName};
+use shardforge_value::functions;
 use shardforge_value::types::type_table::oid;
 use shardforge_value::types::{CastContext, DataType, can_cast};
 
@@ -40,7 +42,8 @@ impl Binder<'_> {
         routines: &[&Rc<RoutineDescriptor>],
         position: u32,
     ) -> Option<Result<Typed, SqlError>> {
-        let ([arg], true) = (args, self.may_be_cast(call)) else { return None };
+        let is_alone = functions::candidates(&call.name.name().text).is_empty();
+        let ([arg], true) = (args, is_alone && self.may_be_cast(call)) else { return None };
         let (ty, to) = self.user_type_named(call, position)?;
         let is_direct = arg.ty.oid() == to.oid() || is_textual(&arg.ty) || is_textual(&to);
         if !is_direct
@@ -63,6 +66,13 @@ impl Binder<'_> {
         call: &FunctionCall,
         position: u32,
     ) -> Option<(TypeName, DataType)> {
+        // A domain must not take the calls of a function that PostgreSQL has. A stored text has recorded its types.
+        if call.name.schema().is_none()
+            && !self.resolver.is_stored()
+            && is_reserved_function(&call.name.name().text)
+        {
+            return None;
+        }
         let ty = TypeName { name: call.name.clone(), modifiers: vec![], array: false, position };
         let is_domain = self.type_rules(&ty).domain.is_some();
         // A definition must not record a table that has the name of a routine.

@@ -4,7 +4,7 @@
 
 use super::binder::{Binder, Typed};
 use super::collation::{of_field, oid_of, outside, scalar, takes_default_collation};
-use super::operator::is_textual;
+use super::operator::{is_textual, without_catalog};
 use crate::catalog::collation::Collation;
 use crate::plan::{Field, JoinType, LogicalPlan};
 use shardforge_base::budget;
@@ -25,7 +25,7 @@ pub(super) enum KeyUse {
 
 impl KeyUse {
     pub(super) fn of(op: &str) -> Self {
-        if matches!(op, "=" | "<>" | "!=") { Self::Equality } else { Self::Order }
+        if matches!(without_catalog(op), "=" | "<>" | "!=") { Self::Equality } else { Self::Order }
     }
 }
 

@@ -7,7 +7,7 @@ use super::binder::{Binder, Typed};
 use super::call::{no_function, types_of};
 use super::coerce::cast_to;
 use super::names::Names;
-use super::operator::{comparison, comparison_type, is_textual, pattern_flags};
+use super::operator::{comparison, has_no_overloads};
 use super::registry::{self, Candidate, Choice};
 use super::resolution::{Definer, NameResolver};
 use super::routine::{caller_for, places};
@@ -282,18 +282,26 @@ impl<'a> Binder<'a> {
         own.sort_by_key(|own| own.count_domains());
         let types = &Vec::from_iter(operands.iter().map(|own| own.ty.clone()))[..];
         let own = own.into_iter().filter_map(|own| {
-            self.routine_candidate(own, own.signature().cloned().collect(), types)
+            let candidate =
+                self.routine_candidate(own, own.signature().cloned().collect(), types)?;
+            let domains = own.inputs().enumerate().filter(|own| own.1.domain.is_some());
+            Some(Candidate { domains: domains.map(|own| own.0).collect(), ..candidate })
+        });
+        // A built-in operator hides one with the same types.
+        let own = own.filter(|own| {
+            let is_same =
+                |oids: &[u32]| own.args.iter().map(DataType::oid).eq(oids.iter().copied());
+            let mut built_in = functions::operators(op).iter().map(|own| own.function);
+            self.resolver.is_stored()
+                || !built_in.any(|def| is_same(def.args) && self.sees(def.oid, None))
         });
         let known = types.iter().find(|ty| **ty != DataType::Unknown).unwrap_or(&DataType::Unknown);
         let assumed: Vec<_> = types
             .iter()
             .map(|ty| if *ty == DataType::Unknown { known } else { ty }.clone())
             .collect();
-        // Comparisons and patterns have no overloads. Only an operator for exactly a user-defined type replaces them.
-        let is_special = match types {
-            [left, right] if comparison(op).is_some() => comparison_type(left, right).is_some(),
-            _ => pattern_flags(op).is_some() && types.len() == 2 && types.iter().all(is_textual),
-        };
+        // Only an operator for exactly a user-defined type replaces a comparison or a pattern.
+        let is_special = has_no_overloads(op, types);
         let is_exact = |own: &Candidate| {
             own.args.iter().map(DataType::oid).eq(assumed.iter().map(DataType::oid))
                 && types.iter().any(|ty| ty.user_oid().is_some())

@@ -69,6 +69,9 @@ impl Binder<'_> {
             ExprKind::Function(call) if super::hypothetical::is_hypothetical(call) => {
                 self.hypothetical(call, position)
             }
+            ExprKind::Function(call) if call.is_keyword && self.is_printed => {
+                self.printed_call(call, position)
+            }
             ExprKind::Function(call) => self.call(call, position),
             ExprKind::Form(form) => self.form(form.kind, &form.call, &form.clauses),
             ExprKind::Case { operand, branches, otherwise } => self

@@ -47,7 +47,11 @@ impl Binder<'_> {
         };
         let has_extension =
             scope.catalog.extensions(scope.database).any(|own| own.schema == schema);
-        if has_extension || self.resolver.is_stored() { symbol } else { op }
+        if has_extension || self.resolver.is_stored() && schema != "pg_catalog" {
+            symbol
+        } else {
+            op
+        }
     }
 
     /// Returns the operand of a comparison. For the printer, one with an extension's type gets a cast to that type.
@@ -69,13 +73,12 @@ pub(super) fn unmarked(operand: &Expr) -> &Expr {
     }
 }
 
-/// Returns the OID of an operand's type or of its elements, if the expression shows it.
+/// Returns the OID of an operand's type, if the expression shows it. The comparisons of arrays belong to no extension.
 pub(super) fn type_oid(operand: &Expr) -> Option<u32> {
     match operand {
-        Expr::Const(_, ty)
-        | Expr::Cast { to: ty, .. }
-        | Expr::Call { ty, .. }
-        | Expr::Array { element: ty, .. } => Some(ty.innermost().oid()),
+        Expr::Const(_, ty) | Expr::Cast { to: ty, .. } | Expr::Call { ty, .. } => {
+            ty.element().is_none().then(|| ty.oid())
+        }
         _ => None,
     }
 }

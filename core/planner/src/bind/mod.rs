@@ -52,6 +52,7 @@ mod parentheses;
 mod polymorphic;
 mod predicate;
 pub mod print;
+mod print_constant;
 mod query;
 mod registry;
 mod repeats;
@@ -92,6 +93,7 @@ pub use extension_operator::repeats_member;
 pub use members::MemberUses;
 pub use names::{Names, Relation, ViewColumn};
 pub use polymorphic::{check_determined, is_generic};
+pub use reserved::is_passed_over;
 pub use resolution::{Definer, LiteralReader};
 pub use routine_body::{BodyReferences, body_references, define_statement};
 pub use statement::{

@@ -14,9 +14,23 @@ use shardforge_value::types::{CastContext, DataType, can_cast};
 
 pub(super) const NO_OPERATOR_HINT: &str = "No operator matches the given name and argument types. You might need to add explicit type casts.";
 
+/// Removes the schema `pg_catalog` from the name of an operator. With it, the operators of users and extensions are not found.
+#[inline]
+pub(super) fn without_catalog(op: &str) -> &str {
+    op.strip_prefix("pg_catalog.").unwrap_or(op)
+}
+
+/// Whether a built-in comparison or pattern takes these types. Such an operator has no overloads.
+pub(super) fn has_no_overloads(op: &str, types: &[DataType]) -> bool {
+    match types {
+        [left, right] if comparison(op).is_some() => comparison_type(left, right).is_some(),
+        _ => pattern_flags(op).is_some() && types.len() == 2 && types.iter().all(is_textual),
+    }
+}
+
 /// Returns the comparison for an operator's name, or `None` for other operators.
 pub(super) fn comparison(op: &str) -> Option<CompareOp> {
-    Some(match op {
+    Some(match without_catalog(op) {
         "=" => CompareOp::Eq,
         "<>" | "!=" => CompareOp::Ne,
         "<" => CompareOp::Lt,
@@ -86,7 +100,8 @@ impl Binder<'_> {
             && is_textual(&right.ty)
         {
             self.trace_operator((position, None), op, left.ty.oid());
-            let case_insensitive = case_insensitive || left.ty.oid() == oid::CITEXT;
+            let case_insensitive =
+                case_insensitive || left.ty.oid() == oid::CITEXT && without_catalog(op) == op;
             let collation = self.common_collation([&left, &right])?;
             let is_like = op.contains("~~");
             let pattern = Box::new(self.coerce(right, &DataType::Text)?.expr);
@@ -129,13 +144,10 @@ impl Binder<'_> {
         for (to, at) in targets.flat_map(|to| (0..N).map(move |at| (to, at))) {
             let mut new = types.clone();
             new[at] = to.clone();
-            let exists = || match &new[..] {
-                [left, right] if comparison(op).is_some() => comparison_type(left, right).is_some(),
-                [_, _] if pattern_flags(op).is_some() && new.iter().all(is_textual) => true,
-                _ => {
-                    let choice = registry::choose_operator(op, &new, |oid| self.sees(oid, None));
-                    matches!(choice, Choice::One(_))
-                }
+            let exists = || {
+                let choice = || registry::choose_operator(op, &new, |oid| self.sees(oid, None));
+                has_no_overloads(op, &new)
+                    || comparison(op).is_none() && matches!(choice(), Choice::One(_))
             };
             if self.cast_for(&types[at], to, CastContext::Implicit).is_some()
                 && exists()
@@ -236,10 +248,17 @@ impl Binder<'_> {
             return Ok((self.coerce(left, &ty)?, self.coerce(right, &ty)?));
         }
         // Values of `xid` are stored like OIDs.
-        if left.ty == DataType::Xid && right.ty == DataType::Int4 && matches!(op, "=" | "<>") {
+        if left.ty == DataType::Xid
+            && right.ty == DataType::Int4
+            && matches!(without_catalog(op), "=" | "<>")
+        {
             return Ok((left, self.coerce(right, &DataType::Oid)?));
         }
-        if self.prefers_text(&left, &right) || self.prefers_text(&right, &left) {
+        let is_citext = |own: &Typed| own.ty.oid() == oid::CITEXT;
+        if self.prefers_text(&left, &right)
+            || self.prefers_text(&right, &left)
+            || without_catalog(op).len() < op.len() && (is_citext(&left) || is_citext(&right))
+        {
             return Ok((self.coerce(left, &DataType::Text)?, self.coerce(right, &DataType::Text)?));
         }
         match comparison_type(&left.ty, &right.ty) {
@@ -361,7 +380,7 @@ pub(super) fn comparison_type(left: &DataType, right: &DataType) -> Option<DataT
 
 /// Returns (negated, case-insensitive) for a pattern operator.
 pub(super) fn pattern_flags(op: &str) -> Option<(bool, bool)> {
-    Some(match op {
+    Some(match without_catalog(op) {
         "~" | "~~" => (false, false),
         "!~" | "!~~" => (true, false),
         "~*" | "~~*" => (false, true),

@@ -40,13 +40,16 @@ fn similar_to(pattern: Expr, escape: Option<Expr>) -> Expr {
 /// Whether IN compares all items in their common type. As in PostgreSQL, this type counts only if at least two items read
 /// no column, and only for these. Other items are compared as by `=`.
 fn compares_in(common: &DataType, operand: &Typed, items: &[Typed]) -> bool {
+    let is_fixed = |item: &&Typed| item.expr.columns().is_empty();
+    if operand.ty.oid() == oid::CITEXT && common.oid() != oid::CITEXT {
+        return 1 < items.len() && items.iter().all(|item| is_fixed(&item));
+    }
     // The other common types give the same results as `=`.
     let may_differ = matches!(common, DataType::Float4 | DataType::Varchar(_) | DataType::Char(_))
         || matches!(operand.ty, DataType::Char(_));
     if !may_differ {
         return !common.is_geometric();
     }
-    let is_fixed = |item: &&Typed| item.expr.columns().is_empty();
     let is_list = 1 < items.iter().filter(is_fixed).count();
     let own = comparison_type(common, common);
     items
@@ -285,7 +288,8 @@ impl Binder<'_> {
             }
             let collation = self.common_collation([&operand].into_iter().chain(&items))?;
             let rule = self.key_rule(&collation, &ty, KeyUse::Equality)?;
-            let expr = Box::new(rule.key(self.coerce(operand, &ty)?.expr));
+            let operand = self.coerce(operand, &ty)?;
+            let expr = Box::new(rule.key(self.marked_operand(operand)));
             let list = items
                 .into_iter()
                 .map(|item| Ok(rule.key(self.coerce(item, &ty)?.expr)))
@@ -330,7 +334,11 @@ impl Binder<'_> {
             return self.any_element(op, all, left, right, position);
         }
         let (mut left, mut array) = match right.ty.element() {
-            Some(element) if element.oid() == left.ty.oid() && !is_constructor(&left) => {
+            Some(element)
+                if element.oid() == left.ty.oid()
+                    && !is_constructor(&left)
+                    && !op.contains('.') =>
+            {
                 (left, right)
             }
             Some(element) if left.ty == DataType::Unknown || is_constructor(&left) => {
@@ -360,7 +368,7 @@ impl Binder<'_> {
         };
         self.trace_comparison((position, None), op, [&left.ty, array.ty.innermost()]);
         self.collate_pair(op, [&mut left, &mut array])?;
-        let (left, array) = (Box::new(left.expr), Box::new(array.expr));
+        let (left, array) = (Box::new(self.marked_operand(left)), Box::new(array.expr));
         Ok(boolean(Expr::AnyAll { op: compare, left, array, all }, position))
     }
 

@@ -8,7 +8,10 @@ use super::deparse::{Spelling, quoted};
 use super::extension_operator::{type_oid, unmarked};
 use super::parentheses::{Around, is_simple};
 use super::types::with_precision;
-use super::written::{compared, has_added_argument, is_now, system_name, written_arguments};
+pub use super::written::collated_operand;
+use super::written::{
+    compared, has_added_argument, is_now, keyword_parts, system_name, written_arguments,
+};
 use crate::catalog::descriptor::ColumnDescriptor;
 use shardforge_base::error::SqlError;
 use shardforge_base::identifier::quote_ident;
@@ -103,7 +106,7 @@ impl Printer<'_> {
             Expr::Const(_, ty) | Expr::Cast { to: ty, .. } if ty.is_nested() => {
                 return Err(SqlError::unsupported("an array of arrays in the catalog"));
             }
-            Expr::Const(value, ty) => self.constant(value, ty),
+            Expr::Const(value, ty) => self.out += &self.spelling.constant(value, ty, self.pretty),
             Expr::Let { .. } => self.put(&expr.with_copied_locals()?)?,
             Expr::Column(_)
             | Expr::Local(_)
@@ -124,7 +127,9 @@ impl Printer<'_> {
             Expr::And(parts) => self.connective(parts, " AND ", Around::And)?,
             Expr::Or(parts) => self.connective(parts, " OR ", Around::Or)?,
             Expr::Not(inner) => self.not(inner)?,
-            Expr::Case { branches, otherwise, .. } => self.case(branches, otherwise.as_deref())?,
+            Expr::Case { operand, branches, otherwise } => {
+                self.case(operand.as_deref(), branches, otherwise.as_deref())?
+            }
             Expr::Coalesce(args) => self.listed("COALESCE", args)?,
             Expr::NullIf(left, right) => {
                 self.out.push_str("NULLIF(");
@@ -146,13 +151,7 @@ impl Printer<'_> {
                 self.test(expr)?;
             }
             Expr::AnyAll { left, array, all, .. } | Expr::Quantified { left, array, all, .. } => {
-                self.any_all(
-                    expr.operator()
-                        .ok_or_else(|| SqlError::unsupported("this ANY in the catalog"))?,
-                    left,
-                    array,
-                    *all,
-                )?
+                self.any_all(expr, [left, array], *all)?
             }
             Expr::Array { element, items } => self.array(element, items)?,
             Expr::Subscript { array, index, .. } => {
@@ -165,49 +164,6 @@ impl Printer<'_> {
             }
         }
         Ok(())
-    }
-
-    fn constant(&mut self, value: &Datum, ty: &DataType) {
-        let text = || value.to_text(ty, &self.spelling.options);
-        let typed = |text: &str, ty: &DataType| {
-            format!("{}::{}", quoted(text), self.spelling.type_name(ty))
-        };
-        let shown = match (value, ty) {
-            (Datum::Null, _) => format!("NULL::{}", self.spelling.type_name(ty)),
-            (Datum::Bool(value), _) => value.to_string(),
-            (Datum::Int4(value), DataType::Int4) => integer(i64::from(*value)),
-            // The binder has computed the cast of an integer literal.
-            (Datum::Int2(_) | Datum::Int8(_), _) => {
-                let value = value.as_i64().unwrap_or(0);
-                match i32::try_from(value) {
-                    Ok(_) => self.casted(&integer(value), ty),
-                    Err(_) => typed(&value.to_string(), ty),
-                }
-            }
-            (Datum::Oid(value @ ..0x8000_0000), DataType::Oid) => {
-                self.casted(&value.to_string(), ty)
-            }
-            (Datum::Numeric(_), DataType::Numeric { .. }) => {
-                let text = text();
-                match text.parse::<i32>() {
-                    Ok(value) => self.casted(&integer(i64::from(value)), ty),
-                    Err(_) if text.starts_with(|c: char| c.is_ascii_digit()) => text,
-                    Err(_) => typed(&text, ty),
-                }
-            }
-            (Datum::Float4(_) | Datum::Float8(_), _) => {
-                let text = text();
-                let is_plain = text.chars().all(|c| c.is_ascii_digit() || c == '.');
-                if is_plain { self.casted(&text, ty) } else { typed(&text, ty) }
-            }
-            _ => typed(&text(), ty), // a string with its type
-        };
-        self.out.push_str(&shown);
-    }
-
-    fn casted(&self, text: &str, ty: &DataType) -> String {
-        let (open, close) = if self.pretty { ("", "") } else { ("(", ")") };
-        format!("{open}{text}{close}::{}", self.spelling.type_name(ty))
     }
 
     fn binary(&mut self, name: &'static str, left: &Expr, right: &Expr) -> Result<(), SqlError> {
@@ -246,6 +202,13 @@ impl Printer<'_> {
                     value,
                     with_precision(ty, TimePrecision((*digits).clamp(0, most) as u8)),
                 );
+            }
+            (FunctionId::KEYWORDS, [inner]) => {
+                let Some(parts) = keyword_parts(inner) else { return self.put(inner) };
+                return parts.into_iter().try_for_each(|(words, arg)| {
+                    self.out.push_str(words);
+                    arg.map_or(Ok(()), |own| self.put(own))
+                });
             }
             (FunctionId::COLLATE, [value, Expr::Const(Datum::Oid(oid), _)]) => {
                 return self.collated(value, *oid);
@@ -384,10 +347,12 @@ impl Printer<'_> {
 
     fn case(
         &mut self,
+        operand: Option<&Expr>,
         branches: &[(Expr, Expr)],
         otherwise: Option<&Expr>,
     ) -> Result<(), SqlError> {
-        self.new_line("CASE");
+        self.new_line(if operand.is_some() { "CASE " } else { "CASE" });
+        operand.into_iter().try_for_each(|own| self.put(own))?;
         self.indent += 4;
         for (when, then) in branches {
             self.new_line("WHEN ");
@@ -441,7 +406,7 @@ impl Printer<'_> {
             } else {
                 this.operand(expr, Around::Operator { name: sign, first: true })?;
             }
-            let shown = this.spelling.extension_operator(sign, list.iter().filter_map(type_oid));
+            let shown = this.spelling.extension_operator(sign, type_oid(expr));
             this.out.push_str(&format!(" {} {word} (", shown.as_deref().unwrap_or(sign)));
             let (open, close) = match (as_text, this.pretty) {
                 (true, false) => ("(ARRAY[", "])::text[]"),
@@ -457,15 +422,23 @@ impl Printer<'_> {
 
     fn any_all(
         &mut self,
-        name: &'static str,
-        left: &Expr,
-        array: &Expr,
+        whole: &Expr,
+        [left, array]: [&Expr; 2],
         all: bool,
     ) -> Result<(), SqlError> {
+        let name =
+            whole.operator().ok_or_else(|| SqlError::unsupported("this ANY in the catalog"))?;
+        let member = match whole {
+            Expr::Quantified { test, .. } if let Expr::Call { function, .. } = **test => {
+                Some(function.0)
+            }
+            Expr::Quantified { .. } => None, // a pattern is matched against text
+            _ => type_oid(left),
+        };
         let word = if all { "ALL" } else { "ANY" };
         self.grouped(|this| {
             this.operand(left, Around::Operator { name, first: true })?;
-            let shown = this.spelling.extension_operator(name, type_oid(array));
+            let shown = this.spelling.extension_operator(name, member);
             this.out.push_str(&format!(" {} {word} (", shown.as_deref().unwrap_or(name)));
             this.put(array)?;
             this.out.push(')');
@@ -561,8 +534,4 @@ impl Printer<'_> {
         self.out.push(']');
         Ok(())
     }
-}
-
-fn integer(value: i64) -> String {
-    if value < 0 { format!("'{value}'::integer") } else { value.to_string() }
 }

@@ -4,6 +4,7 @@
 //!
 //! PostgreSQL 15, chapters 10.2 and 10.3, and `func_select_candidate`.
 
+use super::operator::without_catalog;
 use crate::catalog::routine::RoutineDescriptor;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_value::functions::{self, FunctionDef};
@@ -20,6 +21,8 @@ pub(super) struct Candidate {
     pub(super) returns: DataType,
     /// The user-defined routine that `function` calls.
     pub(super) routine: Option<Rc<RoutineDescriptor>>,
+    /// The positions in `args` that are the base types of domains. They are neither exact nor preferred.
+    pub(super) domains: Vec<usize>,
 }
 
 /// The result of overload resolution.
@@ -36,7 +39,7 @@ pub(super) fn choose_operator(
     types: &[DataType],
     exists: impl Fn(u32) -> bool,
 ) -> Choice {
-    let mut candidates: Vec<_> = functions::operators(op)
+    let mut candidates: Vec<_> = functions::operators(without_catalog(op))
         .iter()
         .filter(|def| def.function.args.len() == types.len() && exists(def.function.oid))
         .filter_map(|def| Candidate::new(def.function, def.function.args))
@@ -158,7 +161,8 @@ pub(super) fn choose(
     assumed: &[DataType],
 ) -> Choice {
     let exact = |candidate: &Candidate| {
-        candidate.args.iter().zip(assumed).all(|(arg, ty)| arg.oid() == ty.oid())
+        candidate.domains.is_empty()
+            && candidate.args.iter().zip(assumed).all(|(arg, ty)| arg.oid() == ty.oid())
     };
     if let Some(at) = candidates.iter().position(exact) {
         return Choice::One(Box::new(candidates.swap_remove(at)));
@@ -172,8 +176,9 @@ pub(super) fn choose(
             break;
         }
         let score = |candidate: &Candidate| {
-            let args = candidate.args.iter().zip(types);
-            args.filter(|(arg, ty)| round.counts(arg, ty)).count()
+            let args = candidate.args.iter().zip(types).enumerate();
+            args.filter(|(at, (arg, ty))| round.counts(arg, ty) && !candidate.domains.contains(at))
+                .count()
         };
         let best = candidates.iter().map(score).max().unwrap_or(0);
         candidates.retain(|candidate| score(candidate) == best);
@@ -228,8 +233,10 @@ fn by_category(candidates: &mut Vec<Candidate>, types: &[DataType]) {
             return;
         };
         candidates.retain(|candidate| candidate.args[at].category() == category);
-        if candidates.iter().any(|candidate| candidate.args[at].is_preferred()) {
-            candidates.retain(|candidate| candidate.args[at].is_preferred());
+        let is_preferred =
+            |own: &Candidate| own.args[at].is_preferred() && !own.domains.contains(&at);
+        if candidates.iter().any(is_preferred) {
+            candidates.retain(is_preferred);
         }
     }
 }
@@ -256,7 +263,7 @@ impl Candidate {
             args.push(DataType::from_oid(*oid, -1)?);
         }
         let returns = DataType::from_oid(function.returns, -1)?;
-        Some(Self { function, args, returns, routine: None })
+        Some(Self { function, args, returns, routine: None, domains: Vec::new() })
     }
 
     /// Replaces pseudo-types in the parameters and in the result by the types of the arguments.

@@ -12,8 +12,10 @@ use std::rc::Rc;
 use std::sync::LazyLock;
 
 use super::binder::{Binder, Typed};
+use super::operator::has_no_overloads;
 use super::registry::{Candidate, Choice};
 use super::routine::caller_for;
+use crate::catalog::lookup::extension_of;
 use crate::catalog::routine::RoutineDescriptor;
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::{ExprKind, FunctionCall};
@@ -32,13 +34,29 @@ static SIGNATURES: LazyLock<BTreeMap<&str, Vec<Vec<u32>>>> = LazyLock::new(|| {
     all
 });
 
-static TYPES: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
-    WORDS.split_whitespace().filter(|own| !own.ends_with(')')).collect()
-});
+static TYPES: LazyLock<BTreeSet<&str>> =
+    LazyLock::new(|| WORDS.split_whitespace().filter(|own| !own.ends_with(')')).collect());
 
 /// Whether `pg_catalog` has a type with this name in PostgreSQL. A domain could otherwise stand in for one that is missing here.
 pub(super) fn is_reserved_type(name: &str) -> bool {
     TYPES.contains(name)
+}
+
+/// Whether `pg_catalog` has a function with this name, here or in PostgreSQL.
+pub(super) fn is_reserved_function(name: &str) -> bool {
+    SIGNATURES.contains_key(name) && name != "citext"
+        || functions::candidates(name).iter().any(|own| extension_of(own.oid).is_none())
+}
+
+/// Whether PostgreSQL would choose a user's operator for these types, although a built-in comparison or pattern takes them here.
+pub fn is_passed_over(operator: &RoutineDescriptor) -> bool {
+    let [left, right] = Vec::from_iter(operator.signature())[..] else { return false };
+    let is_hidden = |all: &Vec<Vec<u32>>| all.contains(&vec![left.oid(), right.oid()]);
+    has_no_overloads(&operator.name, &[left.clone(), right.clone()])
+        && operator.count_domains() == 0
+        && !extension_of(left.oid()).is_some_and(|own| super::repeats_member(operator, own))
+        && left.user_oid().or(right.user_oid()).is_none()
+        && !SIGNATURES.get(operator.name.as_str()).is_some_and(is_hidden)
 }
 
 impl<'a> Binder<'a> {
@@ -73,6 +91,7 @@ impl<'a> Binder<'a> {
             Err(_) => call.name.schema().is_none_or(|own| own.text == "pg_catalog"),
         };
         if !is_visible
+            || call.variadic
             || self.resolved_routine(&call.name).is_some()
             || call.args.iter().any(|own| matches!(own.kind, ExprKind::Named { .. }))
         {

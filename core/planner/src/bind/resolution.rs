@@ -24,6 +24,7 @@ use shardforge_value::datum::Datum;
 use shardforge_value::expr::{Expr, is_identical};
 use shardforge_value::search::configuration::object_value;
 use shardforge_value::types::record::RowType;
+use shardforge_value::types::type_table::oid;
 use shardforge_value::types::{CastContext, DataType};
 
 /// Converts the literals of a new definition.
@@ -343,7 +344,10 @@ impl<'a> Binder<'a> {
             return Ok(cast);
         };
         let datum = match &cast.expr {
-            Expr::Const(datum, _) => has_labels(to).then(|| datum.clone()),
+            // The dictionary of an extension is shown with its schema.
+            Expr::Const(datum, _) => {
+                (has_labels(to) || to.oid() == oid::REGDICTIONARY).then(|| datum.clone())
+            }
             unread => definer.literals.read(unread).map_err(|error| match position {
                 0 => error,
                 _ => error.at(position),

@@ -82,12 +82,13 @@ impl Binder<'_> {
                 .collect(),
             returns: routine.result(),
             routine: Some(Rc::clone(routine)),
+            domains: Vec::new(),
         })
     }
 
     /// Chooses among built-in functions and routines. Of routines with the same argument types, that in an earlier schema
     /// wins, and then one that is not VARIADIC. A routine with domains wins if the arguments have exactly its types.
-    /// Otherwise it loses against one with their base types.
+    /// Otherwise these parameters do not count in its favour.
     pub(super) fn choose_call(
         &self,
         call: &FunctionCall,
@@ -106,36 +107,39 @@ impl Binder<'_> {
             let Some(places) = places(own, call) else { continue };
             let is_spread = !call.variadic
                 && own.parameters.iter().any(|own| own.mode == ParameterMode::Variadic);
-            let domains = places.iter().filter(|at| own.parameters[**at].domain.is_some()).count();
-            let is_exact = 0 < domains
+            let is_domain = |at: &usize| own.parameters[places[*at]].domain.is_some();
+            let mut domains = Vec::from_iter((0..places.len()).filter(is_domain));
+            let is_exact = !domains.is_empty()
                 && places
                     .iter()
                     .map(|at| own.parameters[*at].declared_oid())
                     .eq(args.iter().map(Typed::declared_oid));
             if is_exact {
                 all.clear();
+                domains.clear();
             }
             let rank = (
                 !is_exact,
-                domains,
+                domains.len(),
                 routines.iter().position(|first| first.schema == own.schema),
                 is_spread,
             );
-            ranked.push((declared(own, &places, is_spread), rank, *own));
+            ranked.push((declared(own, &places, is_spread), rank, *own, domains));
         }
         ranked.sort_by(|one, other| (&one.0, one.1).cmp(&(&other.0, other.1)));
         for same in ranked.chunk_by(|one, other| one.0 == other.0) {
-            let (declared, rank, own) = &same[0];
+            let (declared, rank, own, domains) = &same[0];
             let is_built_in =
                 |first: &Candidate| first.routine.is_none() && first.args == *declared;
             if let Some(at) = all.iter().position(is_built_in) {
-                if !self.precedes_built_ins(&own.schema) {
+                if !self.precedes_built_ins(&own.schema) || !domains.is_empty() {
                     continue;
                 }
                 all.remove(at);
             }
             tied.extend(same.get(1).filter(|next| next.1 == *rank).map(|_| own.oid));
-            all.extend(self.routine_candidate(own, declared.clone(), types));
+            let candidate = self.routine_candidate(own, declared.clone(), types);
+            all.extend(candidate.map(|own| Candidate { domains: domains.clone(), ..own }));
         }
         let fits = |(from, to): (&DataType, &DataType)| {
             can_cast(from, to, CastContext::Implicit)

@@ -7,7 +7,6 @@ use super::from::shift;
 use super::names::{Names, Relation};
 use super::resolution::{Definer, NameResolver};
 use super::table::relation_scope;
-use super::written::collated_operand;
 use crate::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use crate::catalog::index::BoundIndex;
 use crate::catalog::stored::StoredSql;
@@ -94,10 +93,7 @@ pub fn bind_for_printing(
     kind: StoredKind<'_>,
     names: &dyn Names,
 ) -> Result<Bound, SqlError> {
-    let (bound, ty) = bound_by(Binder::for_printing(names), stored, kind)?;
-    // The collation of a key follows its expression.
-    let key = collated_operand(&bound).filter(|_| matches!(kind, StoredKind::Key(_)));
-    Ok((key.map(|own| own.0.clone()).unwrap_or(bound), ty))
+    bound_by(Binder::for_printing(names), stored, kind)
 }
 
 fn bound_by<'a>(

@@ -67,7 +67,11 @@ impl Binder<'_> {
                 _ if value.ty == DataType::Jsonb => self.part_of_json(value, &bracket, position)?,
                 Bracket::Index(index) if value.ty.oid() == oid::HSTORE => {
                     let index = self.expr(index)?;
-                    self.binary_typed("->", value, index, position)?
+                    // The text has no token for this operator.
+                    let members = self.members.take();
+                    let found = self.binary_typed("->", value, index, position);
+                    self.members = members;
+                    found?
                 }
                 _ => {
                     let message = format!(

@@ -1,12 +1,14 @@
 //! The differences between a bound expression and its text.
 //!
-//! A plan has no node for COLLATE or for a system column. So a binder for printing makes calls that stand for them.
+//! A plan has no node for COLLATE, for a system column or for the keywords of a call. So a binder for printing makes calls that stand for them.
 
 use std::borrow::Cow;
 
 use super::binder::Typed;
 use super::collation::scalar;
+use super::extension_operator::type_oid;
 use super::operator::is_textual;
+use crate::catalog::lookup::extension_of;
 use shardforge_base::error::SqlError;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
@@ -25,8 +27,8 @@ pub(super) fn with_collate(value: Typed, oid: u32) -> Typed {
     }
 }
 
-/// Returns the operand of [`with_collate`] and the OID of the collation.
-pub(super) fn collated_operand(expr: &Expr) -> Option<(&Expr, u32)> {
+/// Returns the operand of a COLLATE clause and the OID of the collation.
+pub fn collated_operand(expr: &Expr) -> Option<(&Expr, u32)> {
     let Expr::Call { function: FunctionId::COLLATE, args, .. } = expr else { return None };
     let [value, Expr::Const(Datum::Oid(oid), _)] = &args[..] else { return None };
     Some((value, *oid))
@@ -40,6 +42,54 @@ pub(super) fn cast_within_collate(
 ) -> Option<Result<Typed, SqlError>> {
     let (operand, oid) = collated_operand(&value.expr)?;
     Some(cast(Typed { expr: operand.clone(), ..value.clone() }).map(|own| with_collate(own, oid)))
+}
+
+/// Marks a call that was written with keywords, such as `TRIM(BOTH FROM x)`.
+pub(super) fn with_keywords(value: Typed) -> Typed {
+    if keyword_parts(&value.expr).is_none() {
+        return value;
+    }
+    let (args, ty) = (vec![value.expr], value.ty.clone());
+    Typed { expr: Expr::Call { function: FunctionId::KEYWORDS, args, ty }, ..value }
+}
+
+/// Returns the text of such a call: pairs of words and the argument after them.
+pub(super) fn keyword_parts(call: &Expr) -> Option<Vec<(&'static str, Option<&Expr>)>> {
+    let Expr::Call { function, args, .. } = call else { return None };
+    let def = functions::by_id(*function)?;
+    let has_pattern = def.args.get(1) == Some(&DataType::Text.oid());
+    let (words, end): (&[&str], _) = match (def.name, args.len()) {
+        ("btrim", 1) => (&["TRIM(BOTH FROM "], ")"),
+        ("ltrim", 1) => (&["TRIM(LEADING FROM "], ")"),
+        ("rtrim", 1) => (&["TRIM(TRAILING FROM "], ")"),
+        ("btrim", 2) => (&["TRIM(BOTH ", " FROM "], ")"),
+        ("ltrim", 2) => (&["TRIM(LEADING ", " FROM "], ")"),
+        ("rtrim", 2) => (&["TRIM(TRAILING ", " FROM "], ")"),
+        ("position", 2) => (&["POSITION((", ") IN ("], "))"),
+        ("substring", 3) if has_pattern => (&["SUBSTRING(", " SIMILAR ", " ESCAPE "], ")"),
+        ("substring", 2 | 3) if !has_pattern => (&["SUBSTRING(", " FROM ", " FOR "], ")"),
+        ("overlay", 3 | 4) => (&["OVERLAY(", " PLACING ", " FROM ", " FOR "], ")"),
+        _ => return None,
+    };
+    let mut args = Vec::from_iter(args.iter().map(|arg| match arg {
+        Expr::Cast { expr, explicit: false, .. } => Some(&**expr),
+        _ => Some(arg),
+    }));
+    if def.name == "position" || def.name.ends_with("trim") {
+        args.reverse();
+    }
+    Some(words.iter().copied().zip(args).chain([(end, None)]).collect())
+}
+
+/// Returns the values after WHEN for the comparisons of `CASE operand`, or `None` if one of them needs its operator.
+pub(super) fn case_values(tests: &[Expr]) -> Option<Vec<Expr>> {
+    let value = |test: &Expr| match test {
+        Expr::Compare { left, right, .. } if type_oid(left).and_then(extension_of).is_none() => {
+            Some(compared(right).clone())
+        }
+        _ => None,
+    };
+    tests.iter().map(value).collect()
 }
 
 /// Returns the call for a system column. `first` is the first column of its table.

@@ -166,7 +166,9 @@ impl<'a> Draft<'a> {
             return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
         }
         let mut described = ColumnDescriptor::new(id, &column.name.text, ty);
-        described.rules = rules_in(&column.ty, &pg_catalog::scope(self.context, self.catalog));
+        if !serial {
+            described.rules = rules_in(&column.ty, &pg_catalog::scope(self.context, self.catalog));
+        }
         described.tuning.collation =
             self.context.open.catalog().await?.domain_collation(described.rules.domain);
         column
@@ -556,7 +558,8 @@ fn declared(what: &str, table: &str, column: &str, constraint: &ColumnConstraint
 }
 
 async fn column_type(name: &TypeName, context: &ExecContext) -> Result<(DataType, bool), SqlError> {
-    let serial = match name.name.name().text.as_str() {
+    let is_bare = name.name.schema().is_none_or(|own| own.text == "pg_catalog");
+    let serial = match if is_bare { name.name.name().text.as_str() } else { "" } {
         "serial" | "serial4" => DataType::Int4,
         "bigserial" | "serial8" => DataType::Int8,
         "smallserial" | "serial2" => DataType::Int2,

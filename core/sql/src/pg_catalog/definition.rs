@@ -111,7 +111,21 @@ pub(crate) fn key(
     pretty: bool,
 ) -> String {
     let Some(at) = key.column.checked_sub(FIRST_EXPRESSION) else { return column(table, key) };
-    as_key(over_table(context, table, &index.options.expressions[usize::from(at)].0, pretty))
+    let stored = &index.options.expressions[usize::from(at)].0;
+    // A COLLATE around the whole expression follows the key, unless the key has one of its own.
+    let collated = || {
+        let catalog = context.catalog().ok().filter(|_| stored.names_collation())?;
+        let spelling = spelling(context, &catalog);
+        let (bound, _) = bind_for_printing(stored, StoredKind::Key(table), &spelling.scope).ok()?;
+        let (value, oid) = print::collated_operand(&bound)?;
+        let text = as_key(print::printed(value, &table.columns, pretty, spelling).ok()?);
+        let place = index.columns.iter().position(|own| own.column == key.column)?;
+        match index.options.tuning.collations.contains_key(&place) {
+            true => Some(text),
+            false => Some(format!("{text} COLLATE {}", spelling.scope.shown_collation(oid)?)),
+        }
+    };
+    collated().unwrap_or_else(|| as_key(over_table(context, table, stored, pretty)))
 }
 
 /// Puts an expression in parentheses, unless it is a call.

@@ -5,6 +5,7 @@
 //! PostgreSQL 15, "Plan Caching" of PL/pgSQL.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use smallvec::SmallVec;
 
@@ -17,6 +18,9 @@ use shardforge_parser::plpgsql::program::{AssignTarget, CodeStep, SiteId};
 use shardforge_planner::plan::{PhysicalPlan, PlanRoot};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{Expr, Stop, try_eval};
+use shardforge_value::functions::FunctionId;
+
+const ARRAY_APPEND: FunctionId = FunctionId(378);
 
 /// An expression whose columns are variables.
 pub(super) struct SimpleExpr {
@@ -50,17 +54,62 @@ impl SimpleExpr {
         }
         Some(Self { expr, variables })
     }
+
+    /// Returns the item, if the expression appends one to the array in a variable.
+    fn appended_to(&self, variable: usize) -> Option<&Expr> {
+        let Expr::Call { function: ARRAY_APPEND, args, .. } = &self.expr else { return None };
+        let [Expr::Column(at), item] = &args[..] else { return None };
+        (self.variables[*at] == variable).then_some(item)
+    }
 }
 
 impl CallFrame {
     /// Returns the value of an expression, or `None` if it has to run as a statement. Its first run always does.
     pub(super) fn simple_value(&self, site: SiteId) -> Result<Option<TypedValue>, SqlError> {
+        self.simple_part(site, |own| Some(&own.expr))
+    }
+
+    /// Runs `variable := variable || item` without a copy of the array. Returns false and changes nothing if that is not possible.
+    #[inline]
+    pub(super) fn simple_append(
+        &mut self,
+        variable: usize,
+        site: SiteId,
+    ) -> Result<bool, SqlError> {
+        let slot = &self.slots[variable];
+        if !matches!(slot.value, Datum::Array(_)) || !slot.is_plain() {
+            return Ok(false);
+        }
+        let Some((item, ty)) = self.simple_part(site, |own| own.appended_to(variable))? else {
+            return Ok(false);
+        };
+        let slot = &mut self.slots[variable];
+        let (Datum::Array(array), true) = (&mut slot.value, ty == slot.ty) else {
+            return Ok(false);
+        };
+        let (Some(at), Some(array)) = (array.next_subscript(), Arc::get_mut(array)) else {
+            return Ok(false);
+        };
+        self.context.charge(item.size_bytes())?;
+        array
+            .set_element(&[Datum::Int4(at)], &item)
+            .inspect_err(|_| self.context.release(item.size_bytes()))
+    }
+
+    /// Returns the value of a part of an expression, with the type of the whole one.
+    #[inline]
+    fn simple_part(
+        &self,
+        site: SiteId,
+        part: impl FnOnce(&SimpleExpr) -> Option<&Expr>,
+    ) -> Result<Option<TypedValue>, SqlError> {
         let (context, plans) = (&self.context, self.compiled.plans.borrow());
         let Some(SitePlan { planned, catalog, used, rules, simple: Some(simple) }) =
             plans.get(&site)
         else {
             return Ok(None);
         };
+        let Some(expr) = part(simple) else { return Ok(None) };
         let is_current = context.open.held_catalog().is_some_and(|held| {
             Rc::as_ptr(&held) == catalog.as_ptr() && planned.search_path == *context.path(&held)
         }) && context.open.has_newest_authority()
@@ -74,9 +123,7 @@ impl CallFrame {
         }
         let row: SmallVec<[Datum; 4]> =
             simple.variables.iter().map(|at| self.slots[*at].value.clone()).collect();
-        match Evaluator::of(context)
-            .with(|context| try_eval(&simple.expr, &row, context, work::total()))
-        {
+        match Evaluator::of(context).with(|context| try_eval(expr, &row, context, work::total())) {
             Ok(value) => Ok(Some((value, planned.plan.fields[0].ty.clone()))),
             Err(Stop::Failed(error)) => Err(error),
             Err(Stop::Effect | Stop::Slice) => Ok(None),
@@ -98,6 +145,10 @@ impl CallFrame {
             && !self.compiled.code.variables[*variable].not_null
         {
             self.place.step.set((*line, *what));
+            if self.simple_append(*variable, *site)? {
+                steps = rest;
+                continue;
+            }
             let Some(value) = self.simple_value(*site)? else { break };
             let value = self.convert(value, &self.slots[*variable].ty)?;
             self.context.charge(value.size_bytes())?;

@@ -77,7 +77,12 @@ impl CallFrame {
                 self.emit_all(self.query(query, usize::MAX).await?).await?
             }
             CodeStep::Declare(variable, ty, value) => self.declare(*variable, ty, *value).await?,
-            CodeStep::Assign(target, site) => self.assign(target, self.value(*site).await?).await?,
+            CodeStep::Assign(target, site) => {
+                let is_whole = target.field.is_none() && target.subscripts.is_empty();
+                if !(is_whole && self.simple_append(target.variable, *site)?) {
+                    self.assign(target, self.value(*site).await?).await?;
+                }
+            }
             CodeStep::Raise(raise) => self.raise(raise).await?,
             CodeStep::RaiseAgain => return Err(self.handled("RAISE without parameters")?.clone()),
             CodeStep::Assert(condition, message) => self.assert(*condition, *message).await?,

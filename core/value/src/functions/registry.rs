@@ -70,6 +70,8 @@ impl FunctionId {
     pub const COLLATE: Self = Self(9571);
     /// A system column in such an expression.
     pub const SYSTEM_COLUMN: Self = Self(9572);
+    /// A call with keywords in such an expression.
+    pub const KEYWORDS: Self = Self(9573);
 
     /// Whether it encrypts or decrypts an OpenPGP message. The evaluation waits while a worker does that.
     pub fn is_pgp(self) -> bool {

@@ -34,6 +34,12 @@ impl Array {
         bytes
     }
 
+    /// The subscript after the end of the only dimension, if a further element can have it.
+    pub fn next_subscript(&self) -> Option<i32> {
+        let [low] = self.lower_bounds() else { return None };
+        low.checked_add_unsigned(self.items.len() as u32).filter(|at| *at < i32::MAX)
+    }
+
     /// Replaces an element, or adds one after the end of the only dimension, without a copy of the others. Returns false
     /// and changes nothing for other subscripts.
     ///
@@ -42,12 +48,7 @@ impl Array {
     /// 54000 if the array gets too large. It is unchanged then.
     pub fn set_element(&mut self, subscripts: &[Datum], new: &Datum) -> Result<bool, SqlError> {
         let place = self.place(subscripts, 1);
-        let is_next = match (subscripts, self.lower_bounds()) {
-            ([Datum::Int4(at)], [low]) if *at < i32::MAX => {
-                i64::from(*at) - i64::from(*low) == self.items.len() as i64
-            }
-            _ => false,
-        };
+        let is_next = self.next_subscript().is_some_and(|at| subscripts == [Datum::Int4(at)]);
         if place.is_none() && !is_next {
             return Ok(false);
         }

@@ -33,7 +33,7 @@ fn operator_name(cursor: &mut Cursor) -> Result<ObjectName, SqlError> {
 }
 
 /// Parses the same, perhaps within `OPERATOR(…)`.
-pub(crate) fn any_operator(cursor: &mut Cursor) -> Result<ObjectName, SqlError> {
+pub(super) fn any_operator(cursor: &mut Cursor) -> Result<ObjectName, SqlError> {
     if cursor.eat("operator") { cursor.enclosed(operator_name) } else { operator_name(cursor) }
 }
 

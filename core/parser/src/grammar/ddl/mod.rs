@@ -24,7 +24,6 @@ mod trigger;
 mod tuning;
 
 pub(super) use create_table::temporary;
-pub(crate) use define::any_operator;
 pub(super) use index::element as index_element;
 pub(crate) use routine::{standard_body, type_reference};
 pub(super) use statement::statement;

@@ -85,7 +85,7 @@ fn right(cursor: &mut Cursor, level: Precedence) -> Result<Box<Expr>, SqlError> 
     Ok(Box::new(operand))
 }
 
-/// Reads a symbol or `OPERATOR([schema.]symbol)`. Returns it with its schema, unless that is `pg_catalog`.
+/// Reads a symbol or `OPERATOR([schema.]symbol)`. Returns it with its schema.
 fn symbol(cursor: &mut Cursor) -> Result<String, SqlError> {
     let plain = |cursor: &mut Cursor| {
         let text =
@@ -104,9 +104,7 @@ fn symbol(cursor: &mut Cursor) -> Result<String, SqlError> {
         if cursor.at_name() {
             let schema = cursor.name()?;
             cursor.expect_token(&Token::Period)?;
-            if schema.text != "pg_catalog" {
-                return plain(cursor).map(|symbol| format!("{schema}.{symbol}"));
-            }
+            return plain(cursor).map(|symbol| format!("{schema}.{symbol}"));
         }
         plain(cursor)
     })

@@ -6,7 +6,6 @@ use sqlparser::tokenizer::Token;
 use crate::ast::{LockStrength, LockWait, LockingClause, OrderItem, Query};
 use crate::cursor::Cursor;
 use crate::error::unsupported;
-use crate::grammar::ddl::any_operator;
 use crate::grammar::expr::number;
 use crate::precedence::Precedence;
 
@@ -36,14 +35,9 @@ pub(crate) fn order_by(cursor: &mut Cursor) -> Result<Vec<OrderItem>, SqlError> 
     cursor.list_after(&["order", "by"], |cursor| {
         let expr = cursor.expr()?;
         let descending = match cursor.eat("using") {
-            true => {
-                let position = cursor.position();
-                match any_operator(cursor)?.to_string().trim_start_matches("pg_catalog.") {
-                    "<" => false,
-                    ">" => true,
-                    _ => return Err(unsupported("ORDER BY USING with this operator", position)),
-                }
-            }
+            true if cursor.eat_token(&Token::Lt) => false,
+            true if cursor.eat_token(&Token::Gt) => true,
+            true => return Err(cursor.unsupported("ORDER BY USING with this operator")),
             false => !cursor.eat("asc") && cursor.eat("desc"),
         };
         let nulls = cursor.eat("nulls").then(|| cursor.choose(&[("first", true), ("last", false)]));

@@ -25,7 +25,7 @@ const SHARES: [f64; 4] = [0.05, 0.15, 0.3, 0.6];
 const LARGE_DATA_DIVISOR: u32 = 16;
 /// The time that a schema change with parts of 100 bytes needs for its commit.
 const LONG_COMMIT_MS: u32 = 500;
-/// A wait for room in the log that such a commit survives.
+/// A wait for space in the log that such a commit survives.
 const SHORT_POLL_MS: u32 = 20;
 
 const fn size(name: &'static str, production: usize, range: RangeInclusive<u32>) -> Knob {

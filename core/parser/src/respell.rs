@@ -129,6 +129,18 @@ impl TextCopy<'_> {
         self.copied = to;
     }
 
+    /// Replaces `USING <` or `USING >` if it is next. The operator of the type may belong to an extension outside of the search path.
+    fn put_direction(&mut self, cursor: &mut Cursor) -> bool {
+        let (scan, at) = (cursor.scan, cursor.index());
+        let (true, sign @ ("<" | ">")) = (cursor.at_word("using"), scan.raw(at + 1)) else {
+            return false;
+        };
+        let word = if sign == "<" { "ASC " } else { "DESC " };
+        self.put(scan.places[at].bytes.start, scan.places[at + 1].bytes.end, word);
+        cursor.skip(2);
+        true
+    }
+
     /// Replaces a table, a name or a star that begins with the token `at`.
     fn put_part(&mut self, scan: &Scan, at: usize, end: usize, new: &str) {
         if scan.raw(at.wrapping_sub(1)).eq_ignore_ascii_case("table") {
@@ -185,16 +197,7 @@ fn copy(
             cursor.seek(scan.places.partition_point(|own| own.bytes.start < *end).max(first + 1));
             continue;
         }
-        // The operator stands for the order of the type, which may belong to an extension outside of the search path.
-        if let (true, sign @ ("<" | ">")) =
-            (scan.raw(first).eq_ignore_ascii_case("using"), scan.raw(first + 1))
-        {
-            out.put(
-                bytes.start,
-                scan.places[first + 1].bytes.end,
-                if sign == "<" { "ASC " } else { "DESC " },
-            );
-            cursor.seek(first + 2);
+        if out.put_direction(cursor) {
             continue;
         }
         if let Some(alias) = track(&mut brackets, scan, first, former_name.take()) {

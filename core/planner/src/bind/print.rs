@@ -203,13 +203,7 @@ impl Printer<'_> {
                     with_precision(ty, TimePrecision((*digits).clamp(0, most) as u8)),
                 );
             }
-            (FunctionId::KEYWORDS, [inner]) => {
-                let Some(parts) = keyword_parts(inner) else { return self.put(inner) };
-                return parts.into_iter().try_for_each(|(words, arg)| {
-                    self.out.push_str(words);
-                    arg.map_or(Ok(()), |own| self.put(own))
-                });
-            }
+            (FunctionId::KEYWORDS, [inner]) => return self.with_keywords(inner),
             (FunctionId::COLLATE, [value, Expr::Const(Datum::Oid(oid), _)]) => {
                 return self.collated(value, *oid);
             }
@@ -247,7 +241,18 @@ impl Printer<'_> {
             }
             _ => {} // a built-in function
         }
-        let args = &*written_arguments(*function, args);
+        self.built_in(call, *function, args)
+    }
+
+    /// Prints a built-in operator or function.
+    fn built_in(
+        &mut self,
+        call: &Expr,
+        function: FunctionId,
+        args: &[Expr],
+    ) -> Result<(), SqlError> {
+        let spelling = self.spelling;
+        let args = &*written_arguments(function, args);
         match (call.operator(), args) {
             (Some(name), [left, right]) => {
                 return self.infix(
@@ -265,7 +270,15 @@ impl Printer<'_> {
             }
             _ => {} // a function
         }
-        self.named_call(*function, args)
+        self.named_call(function, args)
+    }
+
+    fn with_keywords(&mut self, call: &Expr) -> Result<(), SqlError> {
+        let Some(parts) = keyword_parts(call) else { return self.put(call) };
+        parts.into_iter().try_for_each(|(words, arg)| {
+            self.out.push_str(words);
+            arg.map_or(Ok(()), |own| self.put(own))
+        })
     }
 
     fn collated(&mut self, value: &Expr, oid: u32) -> Result<(), SqlError> {

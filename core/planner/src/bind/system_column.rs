@@ -95,10 +95,8 @@ impl Binder<'_> {
                 (self.locker(depth, existed)?, DataType::Xid)
             }
             _ => {
-                return Err(SqlError::unsupported(format!(
-                    "system column \"{name}\" in this place"
-                ))
-                .at(position));
+                let what = format!("system column \"{name}\" in this place");
+                return Err(SqlError::unsupported(what).at(position));
             }
         };
         Ok(Some(Typed::new(expr, ty, position)))

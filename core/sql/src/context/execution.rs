@@ -80,7 +80,7 @@ pub(crate) struct ExecContext {
     pub(crate) named_objects: RefCell<Vec<u32>>,
     notices: RefCell<Vec<(NoticeSeverity, SqlError)>>,
     /// The last states of user-defined aggregates.
-    pub(crate) aggregates: RefCell<Vec<crate::routine::aggregate::KeptState>>,
+    pub(crate) aggregates: RefCell<Vec<super::kept_state::KeptState>>,
     /// The settings after the calls of `set_config` in this statement.
     settings: RefCell<SettingsView>,
     /// These calls, which the session repeats at the end of the statement.

@@ -15,6 +15,7 @@ pub(crate) mod escapes;
 pub(crate) mod execution;
 pub(crate) mod file_space;
 pub(crate) mod held;
+pub(crate) mod kept_state;
 pub(crate) mod large_object;
 pub(crate) mod large_object_calls;
 pub(crate) mod modes;

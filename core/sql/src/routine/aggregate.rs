@@ -1,75 +1,16 @@
 //! Computes a user-defined aggregate from the collected arguments of a group.
 
 use crate::context::execution::ExecContext;
+use crate::context::kept_state::KeptState;
 use crate::execute::evaluator::Evaluator;
 use crate::execute::planned::PlanFacts;
 use shardforge_base::error::SqlError;
 use shardforge_base::error::sqlstate;
 use shardforge_planner::bind::bind_function;
 use shardforge_planner::catalog::routine_form::AggregateSteps;
-use shardforge_value::datum::{Array, Datum};
+use shardforge_value::datum::Datum;
 use shardforge_value::expr::cast;
 use shardforge_value::types::DataType;
-use std::sync::{Arc, Weak};
-
-/// A statement keeps the states of so many calls.
-const KEPT_MAX: usize = 4;
-
-/// Larger rows are not kept for that. They are then only recognised as long as their frame holds them.
-const KEPT_BYTES_MAX: usize = 2 << 20;
-
-/// The state of an aggregate after some rows. The next frame of a window often begins with the same rows.
-pub(crate) struct KeptState {
-    aggregate: u32,
-    rows: Weak<Array>,
-    /// Keeps `rows` alive.
-    _held: Option<Arc<Array>>,
-    state: Datum,
-    has_state: bool,
-    bytes: usize,
-}
-
-impl KeptState {
-    /// Returns the number of its rows, if `rows` begins with the very same records.
-    fn prefix_of(&self, rows: &Arc<Array>) -> Option<usize> {
-        let own = self.rows.upgrade().filter(|own| own.items.len() <= rows.items.len())?;
-        let is_same = |pair| matches!(pair, (&Datum::Record(ref a), &Datum::Record(ref b)) if Arc::ptr_eq(a, b));
-        (Arc::ptr_eq(&own, rows) || own.items.iter().zip(&rows.items).all(is_same))
-            .then_some(own.items.len())
-    }
-
-    /// Removes a state from which the aggregate can continue. Returns it with the number of its rows.
-    fn take(aggregate: u32, rows: &Datum, context: &ExecContext) -> Option<(Self, usize)> {
-        let (Datum::Array(rows), mut all) = (rows, context.aggregates.borrow_mut()) else {
-            return None;
-        };
-        let mut found = all.iter().enumerate().filter(|(_, own)| own.aggregate == aggregate);
-        let (at, count) = found.find_map(|(at, own)| Some((at, own.prefix_of(rows)?)))?;
-        context.release(all[at].bytes);
-        Some((all.remove(at), count))
-    }
-
-    /// Keeps a state, if it is small and the statement has memory for it.
-    fn keep(
-        aggregate: u32,
-        rows: &Datum,
-        (state, has_state): (&Datum, bool),
-        context: &ExecContext,
-    ) {
-        let (Datum::Array(array), mut all) = (rows, context.aggregates.borrow_mut()) else {
-            return;
-        };
-        if all.len() == KEPT_MAX {
-            context.release(all.remove(0).bytes);
-        }
-        let held = (rows.size_bytes() <= KEPT_BYTES_MAX).then(|| Arc::clone(array));
-        let bytes = state.size_bytes() + if held.is_some() { rows.size_bytes() } else { 0 };
-        if state.size_bytes() <= KEPT_BYTES_MAX && context.charge(bytes).is_ok() {
-            let (rows, state) = (Arc::downgrade(array), state.clone());
-            all.push(Self { aggregate, rows, _held: held, state, has_state, bytes });
-        }
-    }
-}
 
 /// `args` are the array of rows, which is null without rows, the direct arguments, and an array whose type has the types of
 /// the state and of all arguments. That array has an element if the rows are a frame, which may continue an earlier one.

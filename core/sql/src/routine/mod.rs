@@ -3,7 +3,7 @@
 //! Each embedded statement is planned when it first runs, with the variables as its parameters. The parsed code and the
 //! plans are kept with the catalog snapshot. `docs/decisions/0220-routines.md` describes the design.
 
-pub(crate) mod aggregate;
+mod aggregate;
 mod built_in_trigger;
 mod call;
 mod cursors;

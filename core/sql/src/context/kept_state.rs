@@ -26,7 +26,10 @@ impl KeptState {
     /// Returns the number of its rows, if `rows` begins with the very same records.
     fn prefix_of(&self, rows: &Arc<Array>) -> Option<usize> {
         let own = self.rows.upgrade().filter(|own| own.items.len() <= rows.items.len())?;
-        let is_same = |pair| matches!(pair, (&Datum::Record(ref a), &Datum::Record(ref b)) if Arc::ptr_eq(a, b));
+        let is_same = |pair: (&Datum, &Datum)| match pair {
+            (Datum::Record(a), Datum::Record(b)) => Arc::ptr_eq(a, b),
+            _ => false,
+        };
         (Arc::ptr_eq(&own, rows) || own.items.iter().zip(&rows.items).all(is_same))
             .then_some(own.items.len())
     }

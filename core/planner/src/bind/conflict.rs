@@ -23,6 +23,13 @@ use shardforge_parser::ast;
 use shardforge_parser::ast::{ConflictTarget, ConflictUpdate, Name, OnConflict};
 use shardforge_value::expr::Expr;
 
+/// Returns a key or a predicate in a form that does not show whether a dump has printed it.
+fn comparable(expr: &Expr) -> Expr {
+    let mut own = expr.normalized();
+    super::make_comparable(&mut own);
+    own
+}
+
 impl Binder<'_> {
     /// Returns the position of the index of ON CONSTRAINT. The body of a routine keeps that constraint under any name.
     fn named_arbiter(&mut self, table: &TableDescriptor, name: &Name) -> Result<usize, SqlError> {
@@ -105,7 +112,7 @@ impl Binder<'_> {
             let is_statement = std::mem::take(&mut self.is_statement);
             let bound = self.within(Clause::Where, |binder| binder.value(expr));
             self.is_statement = is_statement;
-            bound.map(|own| own.expr.normalized())
+            bound.map(|own| comparable(&own.expr))
         };
         let wanted = keys.iter().map(&mut bind).collect::<Result<Vec<_>, _>>()?;
         let given = predicate.map(bind).transpose()?;
@@ -113,12 +120,12 @@ impl Binder<'_> {
             let bound = index.options.bound.0.get();
             let key = |key: &IndexColumn| match bound.zip(key.column.checked_sub(FIRST_EXPRESSION))
             {
-                Some((bound, at)) => bound.expressions[usize::from(at)].normalized(),
+                Some((bound, at)) => comparable(&bound.expressions[usize::from(at)]),
                 None => Expr::Column(key.column.into()),
             };
             let keys: Vec<_> = index.columns.iter().map(key).collect();
             let is_implied = |needed: &Expr| {
-                given.as_ref().is_some_and(|given| given.implies(&needed.normalized()))
+                given.as_ref().is_some_and(|given| given.implies(&comparable(needed)))
             };
             index.is_key()
                 && keys.iter().all(|key| wanted.contains(key))

@@ -9,6 +9,7 @@ use super::coerce::cast_to;
 use super::names::Names;
 use super::operator::{comparison, has_no_overloads};
 use super::registry::{self, Candidate, Choice};
+use super::reserved::is_reserved_operator;
 use super::resolution::{Definer, NameResolver};
 use super::routine::{caller_for, places};
 use super::types::restricted;
@@ -267,6 +268,13 @@ impl<'a> Binder<'a> {
         key: &ObjectName,
     ) -> Option<Rc<RoutineDescriptor>> {
         let mut own = self.visible_operators(&operator_name(op, key.position()), key);
+        // Rows without a name are compared field by field, and PostgreSQL's own comparisons hide others with the same types.
+        if !self.resolver.is_stored() {
+            let is_unnamed = |own: &&Typed| matches!(&own.ty, DataType::Row(row) if row.oid == 0);
+            let has_fields =
+                operands.len() == 2 && operands.iter().all(is_unnamed) && comparison(op).is_some();
+            own.retain(|own| !has_fields && !is_reserved_operator(op, own));
+        }
         // An operator for domains wins only if the operands have exactly its types.
         let typed = operands.iter().find(|own| own.ty != DataType::Unknown);
         let oids = || {
@@ -333,6 +341,15 @@ impl<'a> Binder<'a> {
             return Ok(None);
         }
         self.operator_call(op, operands, &single(op, position))
+    }
+
+    /// Whether a comparison of `citext` at a position follows PostgreSQL. Definitions of earlier programs ignored
+    /// `OPERATOR(pg_catalog.…)` and the types of single items of IN. They keep that meaning, because indexes have their results.
+    #[cold]
+    pub(super) fn has_revised_comparison(&mut self, position: u32) -> bool {
+        let key = single(&format!("{IMPLIED}revised"), position);
+        self.record_routine(&key, 0);
+        !self.resolver.is_stored() || self.resolved_routine(&key).is_some()
     }
 
     /// Whether [`Self::implied_operator`] finds an operator.

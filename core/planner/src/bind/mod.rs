@@ -110,5 +110,5 @@ pub use types::{
     with_precision,
 };
 pub use updatable::{check_updatable, updatable_columns, view_as_table};
-pub use view::{ViewQuery, named_columns, renames_columns, resolve_view, view_query};
+pub use view::{ViewQuery, keyed_tables, named_columns, renames_columns, resolve_view, view_query};
 pub use view_text::{make_comparable, printed_body, printed_policy, printed_view};

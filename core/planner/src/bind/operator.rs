@@ -100,8 +100,8 @@ impl Binder<'_> {
             && is_textual(&right.ty)
         {
             self.trace_operator((position, None), op, left.ty.oid());
-            let case_insensitive =
-                case_insensitive || left.ty.oid() == oid::CITEXT && without_catalog(op) == op;
+            let case_insensitive = case_insensitive
+                || left.ty.oid() == oid::CITEXT && !self.names_catalog(op, position);
             let collation = self.common_collation([&left, &right])?;
             let is_like = op.contains("~~");
             let pattern = Box::new(self.coerce(right, &DataType::Text)?.expr);
@@ -257,7 +257,7 @@ impl Binder<'_> {
         let is_citext = |own: &Typed| own.ty.oid() == oid::CITEXT;
         if self.prefers_text(&left, &right)
             || self.prefers_text(&right, &left)
-            || without_catalog(op).len() < op.len() && (is_citext(&left) || is_citext(&right))
+            || (is_citext(&left) || is_citext(&right)) && self.names_catalog(op, position)
         {
             return Ok((self.coerce(left, &DataType::Text)?, self.coerce(right, &DataType::Text)?));
         }
@@ -282,6 +282,11 @@ impl Binder<'_> {
             }
             None => Err(no_operator(op, &[left.ty, right.ty], position, &Choice::Nothing)),
         }
+    }
+
+    /// Whether an operator for `citext` has the schema `pg_catalog`, which makes it the one for `text`.
+    fn names_catalog(&mut self, op: &str, position: u32) -> bool {
+        without_catalog(op) != op && self.has_revised_comparison(position)
     }
 
     /// Whether an enum is compared with a literal as text. An implicit cast to `text` has that effect in PostgreSQL.

@@ -41,9 +41,6 @@ fn similar_to(pattern: Expr, escape: Option<Expr>) -> Expr {
 /// no column, and only for these. Other items are compared as by `=`.
 fn compares_in(common: &DataType, operand: &Typed, items: &[Typed]) -> bool {
     let is_fixed = |item: &&Typed| item.expr.columns().is_empty();
-    if operand.ty.oid() == oid::CITEXT && common.oid() != oid::CITEXT {
-        return 1 < items.len() && items.iter().all(|item| is_fixed(&item));
-    }
     // The other common types give the same results as `=`.
     let may_differ = matches!(common, DataType::Float4 | DataType::Varchar(_) | DataType::Char(_))
         || matches!(operand.ty, DataType::Char(_));
@@ -55,6 +52,13 @@ fn compares_in(common: &DataType, operand: &Typed, items: &[Typed]) -> bool {
     items
         .iter()
         .all(|item| is_list && is_fixed(&item) || comparison_type(&operand.ty, &item.ty) == own)
+}
+
+/// Whether an item of IN that reads a column would turn the comparisons of `citext` with the others into those of `text`.
+fn keeps_citext(common: &DataType, operand: &Typed, items: &[Typed]) -> bool {
+    operand.ty.oid() == oid::CITEXT
+        && common.oid() != oid::CITEXT
+        && items.iter().any(|item| !item.expr.columns().is_empty())
 }
 
 impl Binder<'_> {
@@ -281,6 +285,7 @@ impl Binder<'_> {
             && items.iter().any(|own| self.implies_operator(op, [&operand, own], position));
         if let (false, Ok(ty)) = (is_row || is_defined, common)
             && compares_in(&ty, &operand, &items)
+            && !(keeps_citext(&ty, &operand, &items) && self.has_revised_comparison(position))
             && items.iter().all(|item| item.collation.is_none() || item.expr.columns().is_empty())
         {
             for at in (0..items.len()).filter(|_| extension_of(ty.oid()).is_some()) {

@@ -48,15 +48,20 @@ pub(super) fn is_reserved_function(name: &str) -> bool {
         || functions::candidates(name).iter().any(|own| extension_of(own.oid).is_none())
 }
 
+/// Whether a comparison or a pattern of PostgreSQL hides a user's operator that is called by the name `op`.
+pub(super) fn is_reserved_operator(op: &str, operator: &RoutineDescriptor) -> bool {
+    let is_same = |types: &Vec<u32>| operator.declared_oids().eq(types.iter().copied());
+    SIGNATURES.get(op).is_some_and(|all| all.iter().any(is_same))
+}
+
 /// Whether PostgreSQL would choose a user's operator for these types, although a built-in comparison or pattern takes them here.
 pub fn is_passed_over(operator: &RoutineDescriptor) -> bool {
     let [left, right] = Vec::from_iter(operator.signature())[..] else { return false };
-    let is_hidden = |all: &Vec<Vec<u32>>| all.contains(&vec![left.oid(), right.oid()]);
     has_no_overloads(&operator.name, &[left.clone(), right.clone()])
         && operator.count_domains() == 0
         && !extension_of(left.oid()).is_some_and(|own| super::repeats_member(operator, own))
         && left.user_oid().or(right.user_oid()).is_none()
-        && !SIGNATURES.get(operator.name.as_str()).is_some_and(is_hidden)
+        && !is_reserved_operator(&operator.name, operator)
 }
 
 impl<'a> Binder<'a> {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::binder::{Binder, BoundQuery, Typed};
 use super::collation::{of_field, of_fields, outside};
 use super::expr::boolean;
+use super::operator::without_catalog;
 use super::registry::{self, Choice};
 use super::scope::ColumnOrigin;
 use super::scope::Presence;
@@ -310,19 +311,28 @@ impl Binder<'_> {
         }
         // `(a, b) < (c, d)` is `a < c OR (a = c AND b < d)`. Only the last fields may be equal.
         let strict = if matches!(compare, CompareOp::Lt | CompareOp::Le) {
-            ("<", CompareOp::Lt)
+            ("pg_catalog.<", CompareOp::Lt)
         } else {
-            (">", CompareOp::Gt)
+            ("pg_catalog.>", CompareOp::Gt)
         };
+        let symbol = |own| if without_catalog(op) == op { without_catalog(own) } else { own };
         let mut result: Option<Expr> = None;
         for (left, right) in pairs.into_iter().rev() {
             result = Some(match result {
                 None => self.compare_values(op, compare, left, right, position)?.expr,
                 Some(rest) => {
                     let (l, r) = (left.clone(), right.clone());
-                    let before = self.compare_values(strict.0, strict.1, l, r, position)?.expr;
-                    let equal =
-                        self.compare_values("=", CompareOp::Eq, left, right, position)?.expr;
+                    let before =
+                        self.compare_values(symbol(strict.0), strict.1, l, r, position)?.expr;
+                    let equal = self
+                        .compare_values(
+                            symbol("pg_catalog.="),
+                            CompareOp::Eq,
+                            left,
+                            right,
+                            position,
+                        )?
+                        .expr;
                     Expr::Or(vec![before, Expr::And(vec![equal, rest])])
                 }
             });

@@ -182,13 +182,26 @@ pub fn named_columns(
     view: &ViewDescriptor,
     names: &dyn Names,
 ) -> Result<BTreeSet<(u32, i16)>, SqlError> {
+    mentions_of(view, names).map(|own| own.columns)
+}
+
+/// Returns the OIDs of the tables on whose primary keys a GROUP BY of a view relies.
+///
+/// # Errors
+///
+/// Those of the query.
+pub fn keyed_tables(view: &ViewDescriptor, names: &dyn Names) -> Result<BTreeSet<u32>, SqlError> {
+    mentions_of(view, names).map(|own| own.keyed)
+}
+
+fn mentions_of(view: &ViewDescriptor, names: &dyn Names) -> Result<Mentions, SqlError> {
     let (query, mut binder) =
         (shardforge_parser::parse_query(&view.query.text)?, Binder::new(names, &[]));
     binder.views.within = Some(Rc::new(view.clone()));
     binder.views.mentions = Some(Mentions::default());
     binder.resolver = NameResolver::of(&view.query)?;
     binder.nested(|binder| binder.query(&query, None))?;
-    Ok(take(&mut binder.views.mentions).unwrap_or_default().columns)
+    Ok(take(&mut binder.views.mentions).unwrap_or_default())
 }
 
 impl Binder<'_> {

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::fixed::BTREE;
+use super::fixed::{BTREE, HASH};
 use super::routines::{PLPGSQL, SQL};
 use super::rows::Source;
 use crate::context::server::{ConfiguredKey, OVERRIDDEN};
@@ -144,7 +144,7 @@ pub(crate) fn index_methods(
 
 const ACCESS_METHODS: [(u32, &str); 6] = [
     (BTREE, "btree"),
-    (405, "hash"),
+    (HASH, "hash"),
     (783, "gist"),
     (2742, "gin"),
     (3580, "brin"),

@@ -1,8 +1,11 @@
 //! The rows of `pg_depend`. pg_dump sorts the objects of a database by them.
 
+use super::lineage::WithSystemViews;
 use super::relations::default_oid;
 use super::routines::PLPGSQL;
 use super::rows::Source;
+use shardforge_base::budget;
+use shardforge_planner::bind::keyed_tables;
 use shardforge_planner::catalog::descriptor::{
     FIRST_USER_OID, IndexDescriptor, SequenceDescriptor, TableDescriptor,
 };
@@ -280,14 +283,12 @@ impl Edges<'_> {
     fn of_rule(&mut self, view: &ViewDescriptor) {
         let (rule, catalog) = ((RULE, view.oid, 0), &self.source.catalog);
         self.of_query(rule, view);
-        // GROUP BY may rely on primary keys, which pg_dump creates after the data.
+        // pg_dump creates primary keys after the data. The views of earlier programs have not recorded those on which they rely.
         if view.query.text.to_lowercase().contains("group") {
-            self.uses(
-                rule,
-                view.tables
-                    .iter()
-                    .filter_map(|own| Some(catalog.table_by_oid(own.oid)?.declared_key()?.oid)),
-            );
+            let names = WithSystemViews(super::scope(self.source.context, catalog));
+            let tables = budget::bounded(|| keyed_tables(view, &names)).unwrap_or_default();
+            let key = |oid| Some(catalog.table_by_oid(oid)?.declared_key()?.oid);
+            self.uses(rule, tables.into_iter().filter_map(key));
         }
         self.add(rule, (RELATION, view.oid, 0), "i");
         self.add(rule, (RELATION, view.oid, 0), "n");

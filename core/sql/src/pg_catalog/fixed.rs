@@ -14,6 +14,9 @@ use shardforge_value::types::{CastContext, DataType};
 
 /// The access method `btree`.
 pub(super) const BTREE: u32 = 403;
+pub(super) const HASH: u32 = 405;
+/// The operator class of enums for `hash`, and its family. pg_dump loads the partitions of such a key through their parent.
+pub(super) const HASHED_ENUMS: [u32; 2] = [10_070, 3_523];
 const INTERNAL: u32 = 12;
 /// The lines of all enums and of all domains in [`TYPE_FUNCTIONS`].
 pub(super) const ENUMS: u32 = 1;
@@ -268,9 +271,11 @@ pub(super) fn operator_classes(source: &Source<'_>) -> Vec<Row> {
     let vectors = super::vectors::classes(source).into_iter().map(|(own, schema)| {
         line(&(own.oid, own.name, own.oid, own.ty, own.is_default), own.method.0, schema)
     });
+    let enums = (HASHED_ENUMS[0], "enum_ops", HASHED_ENUMS[1], oid::ANYENUM, true);
     OPERATOR_CLASSES
         .iter()
         .map(|own| line(own, BTREE, source.namespace("pg_catalog")))
+        .chain([line(&enums, HASH, source.namespace("pg_catalog"))])
         .chain(vectors)
         .collect()
 }
@@ -292,6 +297,7 @@ pub(super) fn operator_families(source: &Source<'_>) -> Vec<Row> {
     OPERATOR_FAMILIES
         .iter()
         .map(|own| line(own, BTREE, source.namespace("pg_catalog")))
+        .chain([line(&(HASHED_ENUMS[1], "enum_ops"), HASH, source.namespace("pg_catalog"))])
         .chain(vectors)
         .collect()
 }

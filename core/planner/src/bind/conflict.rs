@@ -21,11 +21,26 @@ use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast;
 use shardforge_parser::ast::{ConflictTarget, ConflictUpdate, Name, OnConflict};
+use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 
 /// Returns a key or a predicate in a form that does not show whether a dump has printed it.
 fn comparable(expr: &Expr) -> Expr {
     let mut own = expr.normalized();
+    let mut open = vec![&mut own];
+    while let Some(part) = open.pop() {
+        // ANY becomes IN only with a list of items. For `varchar` that list has a cast.
+        if let Expr::AnyAll { array, .. } | Expr::Cast { expr: array, .. } = part
+            && let Expr::Const(Datum::Array(all), _) = &**array
+            && !all.items.is_empty()
+            && all.lengths.is_empty()
+            && all.lows.is_empty()
+        {
+            let items = all.items.iter().map(|item| Expr::Const(item.clone(), all.element.clone()));
+            **array = Expr::Array { element: all.element.clone(), items: items.collect() };
+        }
+        open.extend(part.children_mut());
+    }
     super::make_comparable(&mut own);
     own
 }

@@ -268,11 +268,13 @@ impl<'a> Binder<'a> {
         key: &ObjectName,
     ) -> Option<Rc<RoutineDescriptor>> {
         let mut own = self.visible_operators(&operator_name(op, key.position()), key);
-        // Rows without a name are compared field by field, and PostgreSQL's own comparisons hide others with the same types.
+        // A row without a name fits many types, but has a built-in comparison. PostgreSQL's comparisons hide others with their types.
         if !self.resolver.is_stored() {
-            let is_unnamed = |own: &&Typed| matches!(&own.ty, DataType::Row(row) if row.oid == 0);
-            let has_fields =
-                operands.len() == 2 && operands.iter().all(is_unnamed) && comparison(op).is_some();
+            let is_unnamed = |own: &&Typed| match &own.ty {
+                DataType::Row(row) => row.oid == 0,
+                ty => *ty == DataType::Record,
+            };
+            let has_fields = operands.iter().any(is_unnamed) && comparison(op).is_some();
             own.retain(|own| !has_fields && !is_reserved_operator(op, own));
         }
         // An operator for domains wins only if the operands have exactly its types.
@@ -343,8 +345,8 @@ impl<'a> Binder<'a> {
         self.operator_call(op, operands, &single(op, position))
     }
 
-    /// Whether a comparison of `citext` at a position follows PostgreSQL. Definitions of earlier programs ignored
-    /// `OPERATOR(pg_catalog.…)` and the types of single items of IN. They keep that meaning, because indexes have their results.
+    /// Whether a comparison at a position follows PostgreSQL. Definitions of earlier programs ignored `OPERATOR(pg_catalog.…)`
+    /// for `citext`, and the types of some items and fields. They keep that meaning, because indexes have their results.
     #[cold]
     pub(super) fn has_revised_comparison(&mut self, position: u32) -> bool {
         let key = single(&format!("{IMPLIED}revised"), position);

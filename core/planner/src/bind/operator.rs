@@ -242,7 +242,10 @@ impl Binder<'_> {
         }
         if let (ty @ DataType::Row(row), DataType::Unknown)
         | (DataType::Unknown, ty @ DataType::Row(row)) = (&left.ty, &right.ty)
-            && row.oid != 0
+            && (row.oid != 0
+                || [&left, &right]
+                    .iter()
+                    .any(|own| matches!(own.expr, Expr::Const(Datum::Null, DataType::Unknown))))
         {
             let ty = ty.clone();
             return Ok((self.coerce(left, &ty)?, self.coerce(right, &ty)?));

@@ -86,7 +86,8 @@ impl Binder<'_> {
                 Ok(boolean(Expr::IsBool { expr, value: *value, negated: *negated }, position))
             }
             ExprKind::IsDistinct { left, right, negated } => {
-                self.is_distinct([left, right], *negated, position)
+                let operands = [self.expr(left)?, self.expr(right)?];
+                self.is_distinct(operands, *negated, position)
             }
             ExprKind::InList { operand, list, negated } => {
                 self.in_list(operand, list, *negated, position)
@@ -159,13 +160,15 @@ impl Binder<'_> {
         Ok(locals.around(boolean(if negated { Expr::Not(Box::new(test)) } else { test }, position)))
     }
 
-    fn is_distinct(
+    pub(super) fn is_distinct(
         &mut self,
-        [left, right]: [&ast::Expr; 2],
+        [left, right]: [Typed; 2],
         negated: bool,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        let (left, right) = (self.expr(left)?, self.expr(right)?);
+        if let Some(test) = self.distinct_fields([&left, &right], negated, position) {
+            return test;
+        }
         // A literal NULL needs no operator of the type.
         let is_null = |own: &Typed| matches!(own.expr, Expr::Const(Datum::Null, DataType::Unknown));
         if !is_null(&left)

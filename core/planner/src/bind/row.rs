@@ -340,6 +340,34 @@ impl Binder<'_> {
         Ok(boolean(result.unwrap_or(Expr::Const(Datum::Null, DataType::Bool)), position))
     }
 
+    /// Binds IS DISTINCT FROM for two row constructors whose fields need casts. Returns `None` for other operands.
+    pub(super) fn distinct_fields(
+        &mut self,
+        both: [&Typed; 2],
+        negated: bool,
+        position: u32,
+    ) -> Option<Result<Typed, SqlError>> {
+        let [DataType::Row(one), DataType::Row(other)] = both.map(|own| &own.ty) else {
+            return None;
+        };
+        if !both.into_iter().all(is_constructor)
+            || one.fields.len() != other.fields.len()
+            || one.types().eq(other.types())
+            || !self.has_revised_comparison(position)
+        {
+            return None;
+        }
+        let tests = parts(both[0]).into_iter().zip(parts(both[1])).map(|(left, right)| {
+            self.is_distinct([left, right], false, position).map(|own| own.expr)
+        });
+        Some(
+            tests
+                .collect::<Result<_, _>>()
+                .map(Expr::Or)
+                .map(|any| boolean(if negated { Expr::Not(Box::new(any)) } else { any }, position)),
+        )
+    }
+
     /// Binds `row IS [NOT] NULL`. It is true if all fields are null, or if none is.
     pub(super) fn row_is_null(&mut self, row: &Typed, negated: bool, position: u32) -> Typed {
         let test = |field: Typed| Expr::IsNull { expr: Box::new(field.expr), negated };

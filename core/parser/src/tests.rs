@@ -344,7 +344,10 @@ fn forms_of_statements() {
             "select case a when 1 then 'x' else 'y' end, (1, 2) = row(1, 2), a[1], array(select 1)",
             "ArrayQuery",
         ),
-        ("select a operator(pg_catalog.~) '^(x)$' collate pg_catalog.default from t", "op: \"~\""),
+        (
+            "select a operator(pg_catalog.~) '^(x)$' collate pg_catalog.default from t",
+            "op: \"pg_catalog.~\"",
+        ),
         ("select e'a\\nb', $q$it's$q$, current_date, current_user", "bare: true"),
         ("select exists (select 1), not exists (select 2), a in (select 3)", "InQuery"),
     ] {

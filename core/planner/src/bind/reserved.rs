@@ -59,7 +59,8 @@ pub fn is_passed_over(operator: &RoutineDescriptor) -> bool {
     let [left, right] = Vec::from_iter(operator.signature())[..] else { return false };
     has_no_overloads(&operator.name, &[left.clone(), right.clone()])
         && operator.count_domains() == 0
-        && !extension_of(left.oid()).is_some_and(|own| super::repeats_member(operator, own))
+        // An extension has these operators itself.
+        && !(extension_of(left.oid()).is_some() && (right == left || *right == DataType::Text))
         && left.user_oid().or(right.user_oid()).is_none()
         && !is_reserved_operator(&operator.name, operator)
 }

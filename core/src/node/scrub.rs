@@ -19,6 +19,7 @@ use super::host::ShardHost;
 use super::shared::Shared;
 use super::topology;
 use super::wiring::store::OutboxStore;
+use shardforge_base::bug;
 use shardforge_base::error::SqlError;
 use shardforge_base::id::{NodeId, ShardId, Token};
 use shardforge_base::key::HashRange;
@@ -35,9 +36,10 @@ use shardforge_kv::txn::source::TxnSource;
 
 /// Time for a replica to begin a scrub that an operator waits for.
 const BEGIN_WAIT: Duration = Duration::from_secs(5);
-/// How often the check of a shard that moves or splits is repeated.
+/// How often the check of a shard is repeated after a move, a split or another scrub.
 const REPEATS_MAX: u32 = 8;
 const NOT_CHECKED: &str = "was not checked: it is unreachable, behind, or was just replaced";
+const INTERRUPTED: &str = "was not checked: other scrubs have interrupted this one";
 
 /// The scrubs of one replica.
 pub(super) struct Scrubber {
@@ -144,8 +146,11 @@ impl Scrubber {
 pub(super) fn schedule(shared: &Shared, host: &ShardHost) {
     let (scrubber, now, every) =
         (&host.machine.scrubber, shared.step.now().mono, shared.tuning.borrow().scrub_every);
-    // A slower replica gets a whole period to finish before the next order ends its scrub.
-    if scrubber.is_running() {
+    // An order ends the scrubs that are running, so the period begins after the slowest one.
+    // B162: a slow replica never completes a scrub.
+    let is_awaited =
+        shared.recovery.health.borrow().replicas(host.shard).any(|own| own.1.is_scrubbing);
+    if scrubber.is_running() || bug!(shared.config.faults, 162, false, is_awaited) {
         scrubber.last.set(Some(now));
     }
     let due = scrubber
@@ -199,6 +204,10 @@ pub(super) async fn check(shared: &Rc<Shared>) -> Result<Vec<String>, SqlError> 
             None => cache.replicas(shard),
         };
         let found = check_shard(shared, &source, shard, &nodes).await?;
+        if repeats < REPEATS_MAX && found.iter().any(|(_, what)| *what == INTERRUPTED) {
+            open.push_back((shard, repeats + 1));
+            continue;
+        }
         if !found.is_empty() && found.iter().all(|(_, what)| *what == NOT_CHECKED) {
             // A move, a split or a merge may have removed the replica meanwhile.
             let now = topology::read(shared).await?;
@@ -243,29 +252,30 @@ async fn result_of(
     shard: ShardId,
     id: u64,
 ) -> Result<u64, &'static str> {
-    let mut until = shared.step.now().mono + BEGIN_WAIT;
+    let health = || {
+        if node == shared.me() {
+            return shared.host(shard).map(|host| host.health());
+        }
+        let reports = shared.recovery.health.borrow();
+        reports.replicas(shard).find(|(of, _)| *of == node).map(|(_, replica)| replica)
+    };
+    let earlier = health().and_then(|own| own.checksum);
+    let (mut until, mut is_interrupted) = (shared.step.now().mono + BEGIN_WAIT, false);
     loop {
-        let reported = shared
-            .recovery
-            .health
-            .borrow()
-            .replicas(shard)
-            .find(|(of, _)| *of == node)
-            .map(|(_, replica)| replica);
-        match if node == shared.me() {
-            shared.host(shard).map(|host| host.health())
-        } else {
-            reported
-        } {
+        match health() {
             Some(ReplicaHealth { is_damaged: true, .. }) => return Err("is damaged"),
             Some(ReplicaHealth { checksum: Some((of, sum)), .. }) if of == id => return Ok(sum),
-            Some(ReplicaHealth { is_scrubbing: true, .. }) => {
+            // A later order ends this scrub. The scrubs that follow must not extend the wait.
+            Some(ReplicaHealth { checksum: other @ Some(_), .. }) if other != earlier => {
+                is_interrupted = true
+            }
+            Some(ReplicaHealth { is_scrubbing: true, .. }) if !is_interrupted => {
                 until = shared.step.now().mono + BEGIN_WAIT
             }
-            _ if until <= shared.step.now().mono => {
-                return Err(NOT_CHECKED);
-            }
             _ => {}
+        }
+        if until <= shared.step.now().mono {
+            return Err(if is_interrupted { INTERRUPTED } else { NOT_CHECKED });
         }
         shared.step.sleep(knob::scrub_pause()).await;
     }

@@ -251,6 +251,19 @@ fn a_check_of_the_replicas_follows_splits_and_moves() {
     }
 }
 
+#[test]
+fn a_check_of_the_replicas_is_repeated_after_another_scrub() {
+    let world = &mut one_shard(3, |cluster| cluster.config.tuning.scrub_every = 2 * SECOND);
+    let sessions = [1, 2].map(|node| Puppet::at(world, node));
+    for session in &sessions {
+        session.send(world, "SELECT shardforge_check_replicas()");
+    }
+    world.run_for(6 * SECOND);
+    for session in &sessions {
+        assert_eq!(session.answer(world), "{}");
+    }
+}
+
 /// Cuts the power of n1, and damages the log of a child on n2. Then all nodes start.
 fn damage_a_child(world: &mut World) {
     inject(world, Fault::Crash(n(1), HOUR));

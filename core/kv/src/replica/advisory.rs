@@ -245,6 +245,10 @@ impl Replica {
                 AdvisoryResult::Waiting
             });
         }
+        // No report would release the lock of a node that was declared dead meanwhile.
+        if self.is_over(session.id) {
+            return Ok(AdvisoryResult::Waiting);
+        }
         match self.lock_key(term, session, key, *mode, *wait).await {
             Ok(_) => Ok(AdvisoryResult::Done),
             Err(ReplicaError::StillWaiting) => Ok(AdvisoryResult::Waiting),

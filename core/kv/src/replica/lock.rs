@@ -18,6 +18,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Write as _;
 
+use super::advisory::ADVISORY_PREFIX;
 use smallvec::SmallVec;
 
 use super::error::ReplicaError;
@@ -91,6 +92,8 @@ pub struct LockTable {
     links: FixedMap<TxnId, TxnId>,
     /// Victims of deadlocks that had no waiting request. Their next request fails with this description.
     victims: FixedMap<TxnId, String>,
+    /// The last report of each node: its running transactions and holders of advisory locks, in ascending order.
+    reports: FixedMap<NodeId, Vec<TxnId>>,
     ended: FixedSet<TxnId>,
     ended_order: VecDeque<TxnId>,
 }
@@ -359,6 +362,9 @@ impl LockTable {
     /// Records that the coordinator reports these transactions as running.
     pub fn keep(&mut self, txns: &[TxnId], now: Mono) {
         self.now = self.now.max(now);
+        if let Some(last) = txns.last() {
+            self.reports.insert(last.node, txns.to_vec());
+        }
         for txn in txns {
             if let Some(held) = self.held.get_mut(txn) {
                 held.at = self.now;
@@ -368,9 +374,20 @@ impl LockTable {
 
     /// Releases the locks of transactions that `txn` waits for, if their coordinators have not reported them for
     /// [`knob::lock_keep`]. Such a lock comes from a request that arrived after the end of its transaction.
+    ///
+    /// Silence does not release an advisory lock, because its session could restore it at the next leader. A report must omit it.
     pub fn expire_blockers(&mut self, txn: TxnId, now: Mono) {
         self.now = self.now.max(now);
+        let is_advisory =
+            self.awaited_by(txn).is_some_and(|key| key.0.starts_with(ADVISORY_PREFIX));
+        // B163: an advisory lock expires although its session is open.
+        let needs_report = bug!(self.faults, 163, false, is_advisory);
         for blocker in self.blockers_of(txn) {
+            let is_omitted =
+                |all: &Vec<TxnId>| all.binary_search(&blocker).is_err_and(|at| at < all.len());
+            if needs_report && !self.reports.get(&blocker.node).is_some_and(is_omitted) {
+                continue;
+            }
             let silent = self
                 .held
                 .get(&blocker)

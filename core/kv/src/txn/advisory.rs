@@ -88,6 +88,11 @@ pub(super) struct AdvisorySessions {
 }
 
 impl AdvisorySessions {
+    /// Whether a session of this process has asked for an advisory lock.
+    pub(super) fn were_used(&self) -> bool {
+        0 < self.next.get()
+    }
+
     /// Records that the leader of `term` has answered a request that was sent at `sent`.
     fn note_contact(&self, term: u64, sent: Mono) {
         let mut contacts = self.contacts.borrow_mut();

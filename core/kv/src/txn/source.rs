@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use super::advisory::AdvisorySessions;
 use super::error::TxnError;
 use super::horizon::ReadTimes;
@@ -195,7 +197,7 @@ impl TxnSource {
         self.live.borrow_mut().remove(&txn);
     }
 
-    /// Renews the locks of open transactions until none is left.
+    /// Renews the locks of open transactions until none is left. A node that has used advisory locks never stops.
     async fn keep_locks(self: Rc<Self>) {
         loop {
             let until = self.router.clock().now().mono + knob::lock_renew_every();
@@ -206,16 +208,25 @@ impl TxnSource {
                     shards.entry(*shard).or_default().push(*txn);
                 }
             }
+            // The id of the next transaction shows the leader that each earlier holder has ended unless it is listed.
+            if self.advisory.were_used() {
+                let next = TxnId {
+                    node: self.node,
+                    incarnation: self.incarnation(),
+                    number: self.next.get(),
+                };
+                shards.entry(SYSTEM_SHARD).or_default().push(next);
+            }
             if shards.is_empty() {
                 self.keeping.set(false);
                 return;
             }
-            for (shard, txns) in shards {
-                let body = RequestBody::Keep { txns };
-                let deadline = self.router.clock().now().mono + knob::lock_renew_every();
-                // Ignore a failure. The next round repeats the report.
-                let _ = self.router.send(shard, body, Repeat::Freely, deadline).await;
-            }
+            // A shard without a leader must not delay the others. After a failure, the next round repeats the report.
+            let deadline = self.router.clock().now().mono + knob::lock_renew_every();
+            let report = |(shard, txns)| {
+                self.router.send(shard, RequestBody::Keep { txns }, Repeat::Freely, deadline)
+            };
+            join_all(shards.into_iter().map(report)).await;
         }
     }
 

@@ -254,3 +254,21 @@ proptest! {
         prop_assert!(table.is_empty() && table.held.is_empty() && table.waiting.is_empty());
     }
 }
+
+#[test]
+fn an_advisory_lock_expires_only_if_a_later_report_omits_its_holder() {
+    let (mut table, key) = (LockTable::default(), Key::from(ADVISORY_PREFIX.to_vec()));
+    let (holder, waiter) = (txn(5), txn(9));
+    let id = |number| TxnId { number, ..holder.id };
+    let _waits = [holder, waiter].map(|own| table.acquire(own, &key, Exclusive, true, Mono::ZERO));
+    for (report, mode) in [
+        (vec![], Exclusive),
+        (vec![id(0)], Exclusive),
+        (vec![holder.id, id(99)], Exclusive),
+        (vec![id(99)], LockMode::None),
+    ] {
+        table.keep(&report, table.now);
+        table.expire_blockers(waiter.id, table.now + Duration::from_secs(60));
+        assert_eq!(table.mode_of(holder.id, &key), mode, "after {report:?}");
+    }
+}

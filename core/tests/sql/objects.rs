@@ -128,6 +128,18 @@ fn a_schema_is_not_dropped_while_another_session_creates_a_table_in_it() {
 }
 
 #[test]
+fn a_table_is_not_dropped_while_another_session_adds_it_to_an_extension() {
+    let mut world = World::new();
+    let (one, two) = (world.client(), world.client());
+    world.query(&one, "create extension unaccent; create table t (a int)");
+    world.query(&one, "begin; alter extension unaccent add table t");
+    assert_eq!(world.query(&two, "drop table t"), "", "waits");
+    world.query(&one, "commit");
+    let output = render(&two.take());
+    assert!(output.starts_with("ERROR 2BP01: cannot drop table t"), "{output}");
+}
+
+#[test]
 fn a_statement_with_valid_syntax_gets_no_syntax_error() {
     let mut world = World::new();
     let client = world.client();

@@ -66,10 +66,13 @@ pub(super) async fn drop_objects(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let database = context.facts.database.oid;
+    let locate = |catalog: &Catalog| {
+        let located = locate(catalog)?;
+        depend::check_whole(context, catalog, &located.0).map(|()| located)
+    };
     for _ in 0..BINDS_MAX {
         let catalog = context.open.catalog().await?;
         let (roots, missing) = locate(&catalog)?;
-        depend::check_whole(context, &catalog, &roots)?;
         let targets = depend::targets(&catalog, database, &roots);
         if !cascade {
             depend::report(context, &catalog, &targets, false)?;

@@ -27,6 +27,9 @@ const LARGE_DATA_DIVISOR: u32 = 16;
 const LONG_COMMIT_MS: u32 = 500;
 /// A wait for space in the log that such a commit survives.
 const SHORT_POLL_MS: u32 = 20;
+/// The outcome of a commit rarely stays unknown unless both of these limits are low. This share of the seeds has that.
+const IMPATIENT: [&str; 2] = ["commit_timeout", "commit_resolve_time_min"];
+const IMPATIENT_SHARE: f64 = 0.25;
 
 const fn size(name: &'static str, production: usize, range: RangeInclusive<u32>) -> Knob {
     Knob { name, is_time: false, production: production as u32, range }
@@ -138,6 +141,12 @@ pub fn drawn_limits(run: &Run) -> DrawnLimits {
         let values = [(); VARIANTS].map(|()| draw_value(&mut rng, &knob.range).max(least));
         let is_uniform = rng.chance(0.5) || UNIFORM_KNOBS.contains(&knob.name);
         drawn.0.insert(knob.name, if is_uniform { [values[0]; VARIANTS] } else { values });
+    }
+    if Rng::stream(run.seed, "impatient commits").chance(IMPATIENT_SHARE) {
+        let chosen = KNOBS
+            .iter()
+            .filter(|own| IMPATIENT.contains(&own.name) && !run.default_limits.contains(own.name));
+        drawn.0.extend(chosen.map(|own| (own.name, [*own.range.start(); VARIANTS])));
     }
     // Small parts are sent in many rounds. A shard that searches for the outcome before the last one aborts each attempt.
     if drawn.0.contains_key("commit_piece_bytes")

@@ -3,12 +3,14 @@
 use std::rc::Rc;
 
 use futures_util::future::join_all;
+use shardforge_kv::replica::replica::Replica;
 
 use super::host::ShardHost;
 use super::message::{ClosedReport, PeerMessage};
 use super::shared::Shared;
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::NodeId;
+use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::knob;
 use shardforge_kv::replica::error::ReplicaError;
 use shardforge_kv::replica::request::{ShardRequest, ShardResponse};
@@ -32,11 +34,18 @@ async fn close(shared: &Shared, source: &TxnSource) -> ClosedReport {
     let at = if source.lacks_majority() { None } else { source.next_closed().await };
     let closing = shared.all_hosts().into_iter().map(async |host| {
         let index = host.replica.close(at?).await?;
-        host.replica.note_closed(at?, index);
+        note_closed(shared, &host.replica, at?, index);
         Some((host.shard, index))
     });
     let indexes = join_all(closing).await.into_iter().flatten().collect();
     ClosedReport { at: at.unwrap_or_default(), indexes, readable: choose_snapshot(shared, source) }
+}
+
+fn note_closed(shared: &Shared, replica: &Replica, at: Timestamp, index: u64) {
+    replica.note_closed(at, index);
+    if let Some(inspector) = shared.outbox.inspector.get() {
+        inspector.closed(replica, at, index);
+    }
 }
 
 /// Handles the report of another node.
@@ -47,7 +56,10 @@ pub(super) fn receive(
 ) {
     let Some(source) = shared.txns.borrow().clone() else { return };
     for (shard, index) in &indexes {
-        shared.host(*shard).into_iter().for_each(|host| host.replica.note_closed(at, *index));
+        shared
+            .host(*shard)
+            .into_iter()
+            .for_each(|host| note_closed(shared, &host.replica, at, *index));
     }
     source.note_readable(from, readable);
     if !indexes.is_empty() {

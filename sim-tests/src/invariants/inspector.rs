@@ -264,6 +264,21 @@ impl Inspector for Process {
         self.check(machine.shard(), |model| model.applied(machine, entries, answers));
     }
 
+    fn closed(&self, replica: &Replica, at: Timestamp, index: u64) {
+        self.check(replica.shard(), |model| {
+            let (shard, applied) = (model.shard(replica.shard()), applied_index(replica.machine()));
+            shard.closings.entry(at).and_modify(|own| *own = index.min(*own)).or_insert(index);
+            let used = replica.closed_timestamp().unwrap_or_default();
+            let needed = shard.closings.get(&used).copied().unwrap_or(0);
+            ensure!(
+                needed <= applied,
+                ClosedTimestamps,
+                "{used} is closed from entry {needed}, and used at entry {applied}"
+            );
+            Ok(())
+        });
+    }
+
     fn loaded(&self, shard: ShardId) {
         self.loaded.borrow_mut().insert(shard);
     }

@@ -109,6 +109,8 @@ pub(super) struct Shard {
     pub(super) threshold: Timestamp,
     /// The highest timestamp that any replica has taken for closed.
     pub(super) closed: Timestamp,
+    /// The lowest index with which a leader has closed each timestamp.
+    pub(super) closings: BTreeMap<Timestamp, u64>,
     /// The merge for which it has last applied a freeze and no thaw, and the index of that entry.
     pub(super) frozen: Option<(Merge, u64)>,
     pub(super) is_retired: bool,

@@ -49,6 +49,8 @@ pub trait Inspector {
     );
     /// A replica has applied entries. The machine of a detached store has not changed.
     fn applied(&self, machine: &Machine, entries: &[ApplyEntry], answers: &[ApplyAnswer]);
+    /// A replica has recorded that no entry after `index` writes at or below a timestamp.
+    fn closed(&self, replica: &Replica, at: Timestamp, index: u64);
     /// A replica has loaded its state from its store: at its start, or after a snapshot.
     fn loaded(&self, shard: ShardId);
     /// The node has handled the report of a failed write to a store.

@@ -156,6 +156,16 @@ pub const BUGS: &[Bug] = &[
     bug(207, "an index entry with the same key keeps its old value"),
     bug(208, "a deferred check is not repeated after ROLLBACK TO"),
     bug(209, "a follower uses a closed timestamp one entry too early"),
+    bug(210, "the longest log of a majority counts as complete"),
+    bug(211, "at a restart, an entry of another term counts as the applied one"),
+    bug(212, "the deletion of a range of old versions includes the one that must remain"),
+    bug(213, "a local scan of cached rows checks latches, but not intents"),
+    bug(214, "the freeze of a cancelled merge stays in the store"),
+    bug(215, "a question for an outcome does not exclude a late commit"),
+    bug(216, "a lost lock is accepted although another transaction holds it"),
+    bug(217, "a refresh waits only for commits up to the old timestamp"),
+    bug(218, "a setval with an unknown outcome is repeated"),
+    bug(219, "a backfill takes the unique entry of another row for its own"),
 ];
 
 #[cfg(test)]

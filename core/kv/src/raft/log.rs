@@ -241,7 +241,9 @@ impl LogHandle {
     pub(super) fn follow_store(&self, applied: Option<LogPosition>) {
         let Some(applied) = applied else { return };
         let mut log = self.change();
-        if applied.index < log.start() || log.term_at(applied.index) == Some(applied.term) {
+        // B211: an entry of another term counts as the applied one.
+        let is_same = |term: u64| bug!(self.0.faults, 211, true, term == applied.term);
+        if applied.index < log.start() || log.term_at(applied.index).is_some_and(is_same) {
             return;
         }
         crate::mark!(LogBehindStore, self.0.group);

@@ -106,7 +106,14 @@ impl RaftGroup {
         let own = self.log_end();
         let leader = answers.values().find(|end| end.leads && own.term <= end.term);
         *goal = goal.or(leader.and_then(|leader| leader.last_log));
-        let all = !voters.is_empty() && answers.len() == voters.len();
+        // B210: the longest log of a majority counts as complete.
+        let is_enough = bug!(
+            self.config().faults,
+            210,
+            voters.len() <= 2 * answers.len(),
+            answers.len() == voters.len()
+        );
+        let all = !voters.is_empty() && is_enough;
         let longest = all && answers.values().all(|end| !end.leads && end.last_log <= own.last_log);
         *inner.peers.heard.borrow_mut() = if longest {
             answers.iter().map(|(voter, end)| (*voter, end.incarnation)).collect()

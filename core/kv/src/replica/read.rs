@@ -90,7 +90,14 @@ impl Replica {
     ) -> Option<Option<Span>> {
         self.certain_term(read.shard)?;
         self.check_age(read.at).ok()?;
-        if self.latched_in(read.span, read.at).is_some()
+        // B213: a local scan of cached rows checks the latches, but not the intents.
+        let writer = bug!(
+            self.config.faults,
+            213,
+            self.latches.decided_in(read.span, read.at),
+            self.latched_in(read.span, read.at)
+        );
+        if writer.is_some()
             || self.is_spilled(&read.span.start, read.at)
             || self.has_lost_writes(read.reader)
         {

@@ -31,7 +31,9 @@ impl Replica {
         let mut rest = body.spans.clone();
         for _ in 0..knob::refresh_reads_max() {
             let Some(read) = rest.pop() else { return Ok(ShardResponse::Refreshed(true)) };
-            self.wait_for_span(term, &read.span, body.to).await?;
+            // B217: a refresh waits only for the commits up to the old timestamp.
+            let awaited = bug!(self.config.faults, 217, read.from, body.to);
+            self.wait_for_span(term, &read.span, awaited).await?;
             let (has_changed, resume) = self.search_changes(term, body.txn, &read, body.to).await?;
             self.check_age(read.from)?;
             if has_changed {

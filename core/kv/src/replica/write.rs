@@ -406,8 +406,13 @@ impl Replica {
             let lost = newest.at != Some(OWN_VERSION)
                 && !leader.locks.holds(txn, &locked.key, locked.token);
             let taken = || {
-                leader.locks.is_held_by_other(&locked.key, txn)
-                    || self.latched([&locked.key], Timestamp::MAX).is_some()
+                // B216: a lost lock is accepted although another transaction holds it now.
+                bug!(
+                    self.config.faults,
+                    216,
+                    false,
+                    leader.locks.is_held_by_other(&locked.key, txn)
+                ) || self.latched([&locked.key], Timestamp::MAX).is_some()
                     || self.guard_of(txn, [&locked.key].into_iter(), LockMode::Exclusive).is_some()
             };
             if lost && (taken() || !self.is_seen(*newest, locked.seen)) {
@@ -489,7 +494,9 @@ impl Replica {
         self.confirm(term).await?;
         let last = body.tried.iter().max().copied().unwrap_or_default();
         // From now on no transaction, including this one, can write the key at one of these timestamps.
-        self.leader.borrow_mut().tscache.raise(&body.key, last.next(), None);
+        // B215: the question counts as the transaction's own read, so a late commit passes.
+        let reader = bug!(self.config.faults, 215, Some(body.txn), None);
+        self.leader.borrow_mut().tscache.raise(&body.key, last.next(), reader);
         crate::mark!(OutcomeAsked, self.shard(), body.txn.node);
         // B200: the answer does not wait for a proposal of the last attempt.
         let awaited = bug!(self.config.faults, 200, last.previous(), last);

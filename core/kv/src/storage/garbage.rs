@@ -119,7 +119,9 @@ pub fn collect(
         } else {
             let mut end = physical_key(&key, Timestamp::ZERO);
             end.push(0);
-            let rest = Span { start: physical_key(&key, at).into(), end: end.into() };
+            // B212: the deleted range includes the version that must remain.
+            let first = bug!(faults, 212, threshold.max(at), at);
+            let rest = Span { start: physical_key(&key, first).into(), end: end.into() };
             cursor.seek(&rest.end.0);
             batch.ops.push(WriteOp::DeleteRange(family, rest));
             continue;

@@ -211,7 +211,9 @@ impl Numbers {
         is_new: bool,
     ) -> Result<(), SqlError> {
         let next = next_after(sequence, value, called);
-        let found = retried(IfUnknown::Fail, || async move {
+        // B218: a `setval` with an unknown outcome is repeated.
+        let if_unknown = bug!(source.faults(), 218, IfUnknown::Repeat, IfUnknown::Fail);
+        let found = retried(if_unknown, || async move {
             let txn = source.begin(TxnOptions::default());
             txn.begin_statement().await?;
             if !is_new {

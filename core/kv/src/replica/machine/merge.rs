@@ -118,7 +118,8 @@ impl Machine {
 
     pub(super) fn thaw(&self, merge: Merge, batch: &mut WriteBatch) {
         if self.state.borrow_mut().freeze.take_if(|freeze| freeze.merge == merge).is_some() {
-            batch.delete(Family::Meta, FREEZE);
+            // B214: the freeze of a cancelled merge stays in the store.
+            bug!(self.faults, 214, (), batch.delete(Family::Meta, FREEZE));
         }
     }
 }

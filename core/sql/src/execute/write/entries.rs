@@ -82,6 +82,8 @@ impl TableWriter<'_> {
                 None => WriteKind::Put(entry.row),
                 Some(None) => WriteKind::InsertLocked(entry.row),
                 Some(Some(found)) if found.row == entry.row => continue,
+                // B219: the entry of another row with the same unique key counts as this row's.
+                Some(Some(_)) if bug!(context.services.config.faults, 219, true, false) => continue,
                 Some(Some(_)) => WriteKind::Insert(entry.row),
             };
             self.push(index_ref, entry.hash, entry.key, kind, None, self.tags[at]);

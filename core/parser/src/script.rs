@@ -79,19 +79,25 @@ pub(crate) fn statements(cursor: &mut Cursor) -> Result<Vec<Parsed>, SqlError> {
         if cursor.eat_token(&Token::SemiColon) {
             continue;
         }
-        let (start, count) = (cursor.index(), cursor.scan.places.len());
-        let is_end = |at: &usize| matches!(cursor.parser.token_at(*at).token, Token::SemiColon);
-        let mut end = (start..count).find(is_end).unwrap_or(count);
-        let is = |at: usize, word: &str| cursor.scan.raw(at).eq_ignore_ascii_case(word);
-        if is(start, "create")
-            && let Some(body) = (start..end).find(|at| is(*at, "begin") && is(at + 1, "atomic"))
-        {
-            let last =
-                (body + 2..count).find(|at| is(*at, "end") && (*at == body + 2 || is(at - 1, ";")));
-            end = last.map_or(end, |at| at + 1);
-        }
+        let (start, end) = (cursor.index(), statement_end(cursor));
         let statement = cursor.within(Visible::before(end), grammar::statement)?;
         parsed.push(Parsed { statement, range: cursor.scan.bytes_of(start..end) });
     }
     Ok(parsed)
+}
+
+/// Returns the index of the token after the next statement. A body with BEGIN ATOMIC contains semicolons.
+pub(crate) fn statement_end(cursor: &Cursor) -> usize {
+    let (start, count) = (cursor.index(), cursor.scan.places.len());
+    let is_end = |at: &usize| matches!(cursor.parser.token_at(*at).token, Token::SemiColon);
+    let mut end = (start..count).find(is_end).unwrap_or(count);
+    let is = |at: usize, word: &str| cursor.scan.raw(at).eq_ignore_ascii_case(word);
+    if is(start, "create")
+        && let Some(body) = (start..end).find(|at| is(*at, "begin") && is(at + 1, "atomic"))
+    {
+        let last =
+            (body + 2..count).find(|at| is(*at, "end") && (*at == body + 2 || is(at - 1, ";")));
+        end = last.map_or(end, |at| at + 1);
+    }
+    end
 }

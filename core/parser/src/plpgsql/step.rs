@@ -117,6 +117,16 @@ impl CodeParser<'_, '_> {
 
     fn sql(&mut self) -> Result<CodeStep, SqlError> {
         let (start, scan) = (self.cursor.index(), self.cursor.scan);
+        if self.cursor.at_word("create") {
+            let end = crate::script::statement_end(&self.cursor);
+            self.cursor.skip(end - start);
+            let site = self.site(start, Visible::before(end), grammar::statement)?;
+            return Ok(CodeStep::Run {
+                query: CodeQuery::Static(site),
+                into: Vec::new(),
+                strict: false,
+            });
+        }
         let names_table = |end: usize| {
             ["insert", "merge"]
                 .iter()

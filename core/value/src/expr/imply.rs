@@ -72,7 +72,17 @@ impl Expr {
         let ((operand, op, values), (same, wanted, limits)) =
             (self.with_constants()?, other.with_constants()?);
         budget::search(values.len() * limits.len());
+        let has = |all: &[&Datum], value: &Datum| all.iter().any(|own| own.compare(value).is_eq());
+        if operand != same {
+            return None;
+        }
         let test = match op {
+            CompareOp::Eq if wanted == CompareOp::Ne => {
+                return Some(!values.iter().any(|own| has(&limits, own)));
+            }
+            CompareOp::Ne if wanted == op => {
+                return Some(limits.iter().all(|own| has(&values, own)));
+            }
             CompareOp::Eq => wanted,
             CompareOp::Ne => return None,
             _ if op.or_equal() != wanted.or_equal() => return None,
@@ -80,33 +90,45 @@ impl Expr {
             CompareOp::Le | CompareOp::Ge => wanted,
         };
         let holds = |value: &&Datum| limits.iter().any(|limit| test.holds(value.compare(limit)));
-        Some(operand == same && values.iter().all(holds))
+        Some(values.iter().all(holds))
     }
 
-    /// Divides `x op c` or `x IN (c, d)` into its parts. No constant is null.
+    /// Divides `x op c` or `x [NOT] IN (c, d)` into its parts. A dump has ANY or ALL for the list. No constant is null.
     fn with_constants(&self) -> Option<(&Self, CompareOp, Vec<&Datum>)> {
-        let (operand, op, list) = match self {
-            Self::Compare { op, left, right } => (left, *op, std::slice::from_ref(&**right)),
-            Self::InList { expr, list, negated: false } => (expr, CompareOp::Eq, list.as_slice()),
+        let (operand, op, values) = match self {
+            Self::Compare { op, left, right } => match (left.value(), right.value()) {
+                (Some(value), None) => (right, op.flipped(), vec![value]),
+                (_, value) => (left, *op, vec![value?]),
+            },
+            Self::InList { expr, list, negated } => {
+                let op = if *negated { CompareOp::Ne } else { CompareOp::Eq };
+                (expr, op, list.iter().map(Self::value).collect::<Option<_>>()?)
+            }
+            Self::AnyAll { op: op @ CompareOp::Eq, left, array, all: false }
+            | Self::AnyAll { op: op @ CompareOp::Ne, left, array, all: true } => {
+                let Datum::Array(own) = array.value()? else { return None };
+                (left, *op, own.items.iter().collect())
+            }
             _ => return None,
         };
-        let values = list.iter().map(|item| match item {
-            Self::Const(value, _) if !matches!(value, Datum::Null | Datum::Record(_)) => {
-                Some(value)
-            }
-            _ => None,
-        });
-        // IN compares `varchar` values as they are, and `=` as text.
-        let operand = match &**operand {
-            Self::Cast {
-                expr,
-                from: DataType::Varchar(_),
-                to: DataType::Text | DataType::Varchar(None),
-                ..
-            } => expr,
-            _ => operand,
-        };
-        Some((operand, op, values.collect::<Option<_>>()?))
+        let is_plain = |own: &&Datum| !matches!(own, Datum::Null | Datum::Record(_));
+        (!values.is_empty() && values.iter().all(is_plain)).then(|| (operand.uncast(), op, values))
+    }
+
+    fn value(&self) -> Option<&Datum> {
+        if let Self::Const(value, _) = self.uncast() { Some(value) } else { None }
+    }
+
+    /// Removes a cast that changes no comparison: from `varchar` to `text`, or to a wider integer.
+    fn uncast(&self) -> &Self {
+        use DataType::{Array, Int2, Int4, Int8, Text, Varchar};
+        let Self::Cast { expr, from, to, .. } = self else { return self };
+        let types =
+            if let (Array(from), Array(to)) = (from, to) { (&**from, &**to) } else { (from, to) };
+        match types {
+            (Varchar(_), Text | Varchar(None)) | (Int2, Int4) | (Int2 | Int4, Int8) => expr,
+            _ => self,
+        }
     }
 
     /// Whether two expressions are equal, and their constants are also spelled alike: `1.0` is not `1.00`.

@@ -352,8 +352,9 @@ impl<'a> PathRun<'a> {
         out: &mut Vec<String>,
     ) -> Result<(), SqlError> {
         let values = parts(item);
-        // `last` stands for values that contain no others.
-        if from <= level || from == usize::MAX && values.is_none() {
+        // `last` stands for the parts that contain no others.
+        let is_last = from == usize::MAX && to == usize::MAX && level > 0 && values.is_none();
+        if from <= level || is_last {
             self.push(out, item)?;
         }
         if level < to {

@@ -1,22 +1,37 @@
 #!/usr/bin/env bash
 # Writes the signatures of PostgreSQL's built-in functions and comparisons, and the names of its types, to core/planner/src/bind/reserved.txt.
+# Writes its operator classes to core/planner/src/catalog/operator_classes.txt.
 #
 #     PGHOST=127.0.0.1 PGPORT=5432 PGUSER=postgres scripts/reserved-signatures.sh
 #
-# The server must be PostgreSQL 15 with the extension citext available. Nothing in it changes.
+# The server must be PostgreSQL 15 with the extensions of contrib available. Nothing in it changes.
 
 set -euo pipefail
-psql -X -qAt -v ON_ERROR_STOP=1 <<'SQL' | fold -s -w 150 | sed 's/ $//' >"$(dirname -- "${BASH_SOURCE[0]}")/../core/planner/src/bind/reserved.txt"
+write() { psql -X -qAt -v ON_ERROR_STOP=1 | fold -s -w 150 | sed 's/ $//' >"$(dirname -- "${BASH_SOURCE[0]}")/../$1"; }
+
+write core/planner/src/bind/reserved.txt <<'SQL'
 begin;
 create extension if not exists citext;
--- A function with defaults has a signature for each number of arguments. That of a variadic one has one element.
+-- A parameter is `[name:]oid`. It has `?` if it has a default, and `*` after the type of an element if it is variadic.
 -- SQL cannot pass `internal` or `cstring`.
-select string_agg(distinct format('%s(%s)', proname, array_to_string(types[1:count], ',')) collate "C", ' ')
-from pg_proc, generate_series(pronargs - pronargdefaults, pronargs::int) count,
-    array_remove((proargtypes::oid[])[0:pronargs - 1 - (provariadic <> 0)::int] || provariadic, 0::oid) types
-where (pronamespace = 'pg_catalog'::regnamespace or proname = 'citext') and not types && '{2275,2281}';
+select string_agg(distinct format('%s(%s)', proname, list) collate "C", ' ')
+from pg_proc, lateral (
+    select string_agg(concat(name || ':', case mode when 'v' then provariadic || '*' else type::text end,
+        case when pronargs - pronargdefaults < at then '?' end), ',' order by at) list
+    from unnest(proargtypes::oid[], proargnames, proargmodes) with ordinality own(type, name, mode, at) where type is not null) own
+where (pronamespace = 'pg_catalog'::regnamespace or proname = 'citext') and not proargtypes::oid[] && '{2275,2281}';
 select string_agg(format('%s(%s,%s)', oprname, oprleft, oprright), ' ' order by oprname, oprleft, oprright)
 from pg_operator where oprnamespace = 'pg_catalog'::regnamespace and oprname ~ '^([<>=]|<[>=]|>=|!?~~?\*?)$' and oprleft <> 0;
 select string_agg(typname, ' ' order by typname) from pg_type where typnamespace = 'pg_catalog'::regnamespace and typname !~ '^_pg_';
+rollback;
+SQL
+
+write core/planner/src/catalog/operator_classes.txt <<'SQL'
+begin;
+select 'create extension if not exists ' || unnest('{bloom,btree_gin,btree_gist,citext,hstore,ltree,pg_trgm}'::text[]) \gexec
+select string_agg(concat_ws(':', amname, opcname, typname, case when opcdefault then 'default' end), ' ' order by amname, opcname)
+from pg_opclass join pg_am on pg_am.oid = opcmethod join pg_type on pg_type.oid = opcintype;
+-- pgvector is no part of contrib.
+select format('btree:%s_ops:%1$s:default', unnest('{halfvec,sparsevec,vector}'::text[]));
 rollback;
 SQL

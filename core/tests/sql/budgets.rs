@@ -101,6 +101,18 @@ fn an_operand_is_bound_once_however_often_it_is_used() {
     }
 }
 
+/// PostgreSQL's text of `BETWEEN` has the operand twice.
+#[test]
+fn a_definition_whose_text_doubles_with_each_level_stays_small() {
+    let (mut world, client) = start();
+    let value = nested("(@ between false and true)", "(n = 1)", 30);
+    world.query(&client, &format!("create view deep as select {value} from (values (1)) v(n)"));
+    budget::take_peak_bytes();
+    let sql = "select length(pg_get_viewdef('deep')) < 2000, * from deep";
+    assert_eq!(world.query(&client, sql), "t|t\nSELECT 1\n");
+    assert!(budget::take_peak_bytes() < limit::QUERY_MEMORY_MAX / 2);
+}
+
 #[test]
 fn the_volatile_operand_of_case_is_evaluated_once() {
     let (mut world, client) = start();

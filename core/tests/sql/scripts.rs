@@ -88,6 +88,8 @@ macro_rules! scripts {
 scripts! {
     basic: "basic.slt",
     system_relations_and_parameters_are_those_of_postgresql: "system_catalog.slt",
+    definitions_print_every_clause: "printed_clauses.slt",
+    overloads_of_users_apply: "chosen_overloads.slt",
     catalogs_describe_every_kind_of_object: "every_feature.slt",
     built_in_objects_have_privileges_and_can_be_hidden: "built_in_objects.slt",
     keys_of_system_views_lose_no_rows: "catalog_keys.slt",

@@ -1,6 +1,6 @@
 //! Syntax tree of ON CONFLICT.
 
-use super::{Assignment, Expr, Name};
+use super::{Assignment, Expr, IndexElement, Name};
 
 /// `ON CONFLICT [target] DO NOTHING | UPDATE …`
 #[derive(Clone, Debug, PartialEq)]
@@ -20,7 +20,7 @@ pub enum ConflictTarget {
     Any,
     /// `(columns)`: those on exactly these columns.
     /// They may be expressions, and may be followed by the predicate of a partial index.
-    Keys(Vec<Expr>, Option<Box<Expr>>),
+    Keys(Vec<IndexElement>, Option<Box<Expr>>),
     /// `ON CONSTRAINT name`
     Constraint(Name),
 }

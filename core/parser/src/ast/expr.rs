@@ -36,6 +36,18 @@ pub enum LikeKind {
     SimilarTo,
 }
 
+impl LikeKind {
+    /// Returns the symbol of the operator for which the keywords stand.
+    pub fn operator(self, negated: bool) -> &'static str {
+        let symbol = match self {
+            Self::Like => "!~~",
+            Self::ILike => "!~~*",
+            Self::SimilarTo => "!~",
+        };
+        &symbol[usize::from(!negated)..]
+    }
+}
+
 /// `WHEN condition THEN result`
 #[derive(Clone, Debug, PartialEq)]
 pub struct CaseBranch {

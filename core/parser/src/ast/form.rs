@@ -112,6 +112,8 @@ pub enum JsonBehavior {
 #[derive(Clone, Debug, PartialEq)]
 pub struct DocumentTable {
     pub is_xml: bool,
+    /// Whether LATERAL is given. It has no effect.
+    pub lateral: bool,
     /// The alias, or else the keyword.
     pub alias: TableAlias,
     pub document: Expr,
@@ -119,6 +121,8 @@ pub struct DocumentTable {
     pub passing: Vec<Expr>,
     /// The path of the rows, and then each NESTED path with the index of the path around it.
     pub paths: Vec<(Expr, usize)>,
+    /// The name of each path of `JSON_TABLE`, if it has one.
+    pub path_names: Vec<Option<Name>>,
     pub columns: Vec<DocumentColumn>,
     /// `ERROR ON ERROR`
     pub raises: bool,

@@ -39,6 +39,7 @@ fn figure(expr: &Expr) -> (Option<String>, u8) {
                 Some(SelectItem::Expr { expr, alias: None }) => figure(expr),
                 _ => (None, 0),
             },
+            SetBody::Values(_) => strong("column1"),
             _ => (None, 0),
         },
         _ => (None, 0),

@@ -23,6 +23,8 @@ pub struct Query {
     pub is_cursor: bool,
     /// For the subquery that stands for a table with TABLESAMPLE: the percentage, and the seed if there is one.
     pub sample: Vec<Expr>,
+    /// Whether the method of that sample is BERNOULLI, and not SYSTEM.
+    pub is_bernoulli: bool,
 }
 
 /// `name [(columns)] AS [[NOT] MATERIALIZED] (query)`
@@ -36,8 +38,8 @@ pub struct Cte {
     pub recursive: bool,
     /// The query.
     pub query: Query,
-    /// Whether MATERIALIZED is given. Conditions of the outer query then stay outside.
-    pub is_materialized: bool,
+    /// `[NOT] MATERIALIZED`, if it is given. With MATERIALIZED, conditions of the outer query stay outside.
+    pub is_materialized: Option<bool>,
     /// `SEARCH …`
     pub search: Option<Box<SearchClause>>,
     /// `CYCLE …`
@@ -217,6 +219,8 @@ pub enum TableRef {
 /// Functions in FROM.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FunctionTable {
+    /// Whether LATERAL is given. It has no effect.
+    pub lateral: bool,
     /// One function, or those of `ROWS FROM (…)`. Their rows are returned side by side.
     pub calls: Vec<FunctionCall>,
     /// `WITH ORDINALITY`: a counter follows as the last column.
@@ -340,6 +344,7 @@ impl Query {
             locking,
             is_cursor: false,
             sample: Vec::new(),
+            is_bernoulli: false,
         }
     }
 

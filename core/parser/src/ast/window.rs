@@ -24,10 +24,12 @@ pub struct Window {
 pub struct WindowFrame {
     /// How the bounds are measured.
     pub unit: FrameUnit,
-    /// The start. It is the current row if the text has only one bound.
+    /// The start.
     pub start: FrameBound,
-    /// The end.
+    /// The end. It is the current row if the text has only one bound.
     pub end: FrameBound,
+    /// Whether the text has BETWEEN and both bounds.
+    pub has_end: bool,
     /// The rows that are omitted.
     pub exclusion: FrameExclusion,
 }

@@ -57,7 +57,7 @@ fn on_conflict(cursor: &mut Cursor) -> Result<OnConflict, SqlError> {
     let target = if cursor.eat_all(&["on", "constraint"]) {
         ConflictTarget::Constraint(cursor.name()?)
     } else if cursor.peek() == Some(&Token::LParen) {
-        let keys = cursor.parens(|cursor| Ok(ddl::index_element(cursor)?.value.expr))?;
+        let keys = cursor.parens(ddl::index_element)?;
         ConflictTarget::Keys(keys, cursor.expr_after("where")?.map(Box::new))
     } else {
         ConflictTarget::Any

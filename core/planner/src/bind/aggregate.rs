@@ -268,10 +268,7 @@ impl Binder<'_> {
         let mut used: Vec<usize> = exprs.iter().flat_map(|expr| expr.columns()).collect();
         used.extend(level.exprs().into_iter().flat_map(|expr| expr.columns()));
         used.extend(level.direct_arguments.iter().flat_map(|own| own.0.columns()));
-        let keyed_tables = match grouping.sets.is_empty() {
-            true => add_dependent_columns(&scope, &mut grouping.keys, &used),
-            false => Vec::new(),
-        };
+        let keyed_tables = add_dependent_keys(&scope, &mut grouping, &used, exprs);
         let number = grouping.keys.len() + aggregates.len();
         let groupings = std::mem::take(&mut level.groupings);
         let groupings = groupings.iter().map(|call| grouping_value(call, &grouping, number));
@@ -306,6 +303,42 @@ impl Binder<'_> {
 fn sort_key(item: &OrderItem, expr: Expr) -> SortKey {
     let nulls_first = item.nulls_first.unwrap_or(item.descending);
     SortKey { expr, descending: item.descending, nulls_first }
+}
+
+/// Applies [`add_dependent_columns`] to the keys that all grouping sets have. Each set gets the new keys.
+fn add_dependent_keys(
+    scope: &Scope,
+    grouping: &mut GroupKeys,
+    used: &[usize],
+    exprs: &[&mut Expr],
+) -> Vec<u32> {
+    let GroupKeys { keys, sets } = grouping;
+    if sets.is_empty() {
+        return add_dependent_columns(scope, keys, used);
+    }
+    shardforge_base::budget::search(keys.len() * sets.iter().map(Vec::len).sum::<usize>());
+    let shared = (0..keys.len()).filter(|at| sets.iter().all(|own| own.contains(at)));
+    let mut shared = Vec::from_iter(shared.map(|at| keys[at].clone()));
+    let needed =
+        Vec::from_iter(used.iter().copied().filter(|at| !keys.contains(&Expr::Column(*at))));
+    let (mut determined, mut tables) =
+        (shared.clone(), add_dependent_columns(scope, &mut shared, &needed));
+    // A whole row keeps the columns that a set lacks.
+    let of_rows = add_dependent_columns(scope, &mut determined, used);
+    for expr in exprs {
+        expr.walk(&mut |part| {
+            if let Expr::Row { items, is_whole: true, .. } = part
+                && items.iter().all(|own| determined.contains(own))
+            {
+                shared.push(part.clone());
+                tables.extend(&of_rows);
+            }
+        });
+    }
+    shared.retain(|own| !keys.contains(own));
+    sets.iter_mut().for_each(|own| own.extend(keys.len()..keys.len() + shared.len()));
+    keys.append(&mut shared);
+    tables
 }
 
 /// Adds the columns in `used` as keys if the whole primary key of their table is grouped by: they depend on it.

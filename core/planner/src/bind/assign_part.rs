@@ -166,7 +166,7 @@ fn inner_type(ty: &DataType, step: &[ColumnPart], name: &Name) -> Result<DataTyp
 }
 
 /// Divides a path into fields and runs of subscripts.
-fn steps(parts: &[ColumnPart]) -> impl Iterator<Item = &[ColumnPart]> {
+pub(super) fn steps(parts: &[ColumnPart]) -> impl Iterator<Item = &[ColumnPart]> {
     parts.chunk_by(|a, b| !matches!(a, ColumnPart::Field(_)) && !matches!(b, ColumnPart::Field(_)))
 }
 

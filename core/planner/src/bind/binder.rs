@@ -260,8 +260,8 @@ pub(super) struct Binder<'a> {
     pub(super) addressed: BTreeSet<String>,
     /// The collation of strings without their own, unless they sort by their bytes.
     pub(super) default_collation: Option<&'a crate::catalog::collation::CollationDefinition>,
-    /// The result is only printed. So it keeps the written form where a collation would replace that.
-    pub(super) is_printed: bool,
+    /// The types and overloads of the text, if the result is only printed or compared.
+    pub(super) trace: Option<Box<super::print::BindTrace>>,
     /// The built-in functions and operators of the text so far, if they are wanted.
     pub(super) members: Option<Box<super::members::MemberUses>>,
 }
@@ -296,7 +296,7 @@ impl<'a> Binder<'a> {
             recursion_barrier: None,
             marked: BTreeSet::new(),
             addressed: BTreeSet::new(),
-            is_printed: false,
+            trace: None,
             members: None,
             default_collation: names
                 .scope()

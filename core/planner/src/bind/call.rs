@@ -13,7 +13,7 @@ use super::types::{restricted, restricted_row};
 use crate::catalog::lookup::extension_of;
 use crate::catalog::routine_form::RoutineForm;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{ExprKind, FunctionCall, ObjectName};
+use shardforge_parser::ast::{self, ExprKind, FunctionCall, ObjectName};
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::{self, BindHook, FunctionDef, Implementation};
 use shardforge_value::types::type_table::oid;
@@ -56,20 +56,22 @@ impl Binder<'_> {
             self.check_window_place(position)?;
         }
         // If a routine has the name of an aggregate, only the types of the arguments decide between them.
-        let args =
-            self.within_call(is_aggregate && is_built_in, call.over.is_some(), |binder| {
-                let direct = given.iter().map(|arg| if is_built_in { arg } else { unnamed(arg) });
-                let all = direct.chain(call.within_group.iter().map(|item| &item.expr));
-                all.map(|arg| binder.expr(arg)).collect::<Result<Vec<_>, _>>()
-            })?;
+        let direct = given.iter().map(|arg| if is_built_in { arg } else { unnamed(arg) });
+        let args = self.call_arguments(call, direct, is_aggregate && is_built_in)?;
         let types = types_of(&args);
-        let candidates = self.candidates(call, built_in, &types);
+        // Only `arranged` places the names of arguments for a built-in function.
+        let has_names = has_routines && positional_count(&call.args)? < call.args.len();
+        let candidates = self.candidates(call, if has_names { &[] } else { built_in }, &types);
         if has_routines && !is_procedure {
             if let Some(cast) = self.cast_before_routines(call, &args, &routines, position) {
                 return cast;
             }
             self.remove_reserved(call, &candidates, &mut routines, (&args, &types));
             if routines.is_empty() || self.casts_first(call, &types, &routines) {
+                if let Cow::Owned(args) = arranged(built_in, &call.args, position)? {
+                    return self
+                        .call(&FunctionCall { args, is_keyword: true, ..call.clone() }, position);
+                }
                 (routines, is_built_in) = (Vec::new(), true);
             }
         }
@@ -85,21 +87,24 @@ impl Binder<'_> {
             Choice::Nothing => return Err(no_routine(call, &types, is_procedure).at(position)),
         };
         self.require_call(call, chosen.function)?;
-        self.trace_function(call.name.position(), chosen.function.oid);
+        self.trace_call(call, &chosen);
         if self.default_collation.is_some() || args.iter().any(|arg| arg.collation.is_some()) {
             return self.collated_call(call, chosen, args, captures, is_procedure, position);
         }
         self.chosen_call(call, chosen, args, captures, is_procedure, position)
     }
 
-    /// Binds a call with keywords for the printer.
-    #[cold]
-    pub(super) fn printed_call(
+    /// Binds the direct arguments of a call, and then those in WITHIN GROUP.
+    fn call_arguments<'c>(
         &mut self,
-        call: &FunctionCall,
-        position: u32,
-    ) -> Result<Typed, SqlError> {
-        self.call(call, position).map(super::written::with_keywords)
+        call: &'c FunctionCall,
+        direct: impl Iterator<Item = &'c ast::Expr>,
+        is_aggregate: bool,
+    ) -> Result<Vec<Typed>, SqlError> {
+        self.within_call(is_aggregate, call.over.is_some(), |binder| {
+            let all = direct.chain(call.within_group.iter().map(|item| &item.expr));
+            all.map(|arg| binder.expr(arg)).collect()
+        })
     }
 
     /// Binds a call that has no overloads, such as COALESCE or JSON_ARRAY. Returns `None` for other calls.
@@ -149,7 +154,7 @@ impl Binder<'_> {
         let mut literals = self.resolver.resolved().into_iter().flat_map(|own| own.literals.keys());
         types.first() != Some(&DataType::Unknown)
             || self.resolver.is_stored()
-                && !self.is_printed
+                && self.trace.is_none()
                 && literals.all(|(_, ty, _)| *ty != oid::REGDICTIONARY)
     }
 

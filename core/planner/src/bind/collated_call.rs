@@ -66,9 +66,7 @@ impl Binder<'_> {
     pub(super) fn collation_argument(&self, collation: &Collation) -> Option<Expr> {
         let least =
             if self.default_collation.is_some() { DEFAULT_COLLATION + 1 } else { FIRST_LOCALE };
-        oid_of(collation)
-            .filter(|oid| least <= *oid && !self.is_printed)
-            .map(|oid| Expr::constant(Datum::Oid(oid)))
+        oid_of(collation).filter(|oid| least <= *oid).map(|oid| Expr::constant(Datum::Oid(oid)))
     }
 
     fn has_ascii_case(&self, collation: &Collation) -> bool {
@@ -150,7 +148,6 @@ impl Binder<'_> {
         };
         match (self.locale(collation, what)?, test) {
             (Some(own), _) if !own.is_deterministic => Err(nondeterministic(what)),
-            (_, test) if self.is_printed => Ok(test),
             (own, Expr::Like { expr, pattern, escape, negated, case_insensitive: true })
                 if own.is_some_and(CollationDefinition::is_turkic)
                     || self.has_ascii_case(collation) =>

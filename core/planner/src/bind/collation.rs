@@ -11,7 +11,6 @@ use super::binder::{Binder, Clause, Typed};
 use super::names::Names;
 use super::operator::is_textual;
 use super::resolution::NameResolver;
-use super::written::with_collate;
 use crate::catalog::collation::{
     BUILT_IN_COLLATIONS, C_COLLATION, Collation, CollationDefinition, DEFAULT_COLLATION,
     Derivation, FIRST_LOCALE, built_in_collation,
@@ -156,11 +155,27 @@ impl Typed {
 }
 
 impl<'a> Binder<'a> {
-    /// Returns a binder whose results are only printed.
-    pub(super) fn for_printing(names: &'a dyn Names) -> Self {
-        let mut binder = Self::new(names, &[]);
-        (binder.default_collation, binder.is_printed) = (None, true);
-        binder
+    /// Returns the collation that a stored text names. Returns `None` for another text.
+    pub(super) fn stored_collation(&self, name: &ObjectName) -> Option<u32> {
+        let NameResolver::Stored(resolved) = &self.resolver else { return None };
+        // Earlier programs recorded no OID, and gave an unknown language the root order.
+        let recorded = resolved.routines.get(&collation_key(name)).copied();
+        recorded.or_else(|| built_in_collation(&name.name().text)).or(Some(FIRST_LOCALE))
+    }
+
+    /// Resolves the name of a collation for a type. A new definition records the result.
+    pub(super) fn collation_named(
+        &mut self,
+        name: &ObjectName,
+        ty: &DataType,
+    ) -> Result<u32, SqlError> {
+        let oid = self
+            .stored_collation(name)
+            .map_or_else(|| named_collation(name, ty, self.names), Ok)?;
+        if let NameResolver::New { resolved, .. } = &mut self.resolver {
+            resolved.routines.insert(collation_key(name), oid);
+        }
+        Ok(oid)
     }
 
     /// Binds `operand COLLATE name`.
@@ -174,17 +189,7 @@ impl<'a> Binder<'a> {
         // A literal still gets its type from its context.
         let operand =
             if let Expr::Const(..) = operand.expr { operand } else { self.decided(operand)? };
-        let oid = if let NameResolver::Stored(resolved) = &self.resolver {
-            // Earlier programs recorded no OID, and gave an unknown language the root order.
-            let recorded = resolved.routines.get(&collation_key(name)).copied();
-            recorded.or_else(|| built_in_collation(&name.name().text)).unwrap_or(FIRST_LOCALE)
-        } else {
-            named_collation(name, &operand.ty, self.names).map_err(|error| error.at(position))?
-        };
-        if let NameResolver::New { resolved, .. } = &mut self.resolver {
-            resolved.routines.insert(collation_key(name), oid);
-        }
-        let operand = if self.is_printed { with_collate(operand, oid) } else { operand };
+        let oid = self.collation_named(name, &operand.ty).map_err(|error| error.at(position))?;
         Ok(operand.collated(Some(Arc::new(Derivation::Explicit(oid, position)))))
     }
 
@@ -304,7 +309,7 @@ impl<'a> Binder<'a> {
         types: impl IntoIterator<Item = &'t DataType>,
     ) -> bool {
         // A `name` has the collation "C", which wins over the default.
-        collation.is_some() && !self.is_printed
+        collation.is_some()
             || self.default_collation.is_some()
                 && types.into_iter().all(|ty| *scalar(ty) != DataType::Name)
     }

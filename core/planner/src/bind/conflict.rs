@@ -7,9 +7,13 @@
 use std::rc::Rc;
 
 use super::apply::apply_with;
-use super::binder::{Binder, Clause};
+use super::binder::{Binder, Clause, Typed};
+use super::collation::oid_of;
+use super::comparable::comparable;
 use super::resolution::NameResolver;
 use super::scope::ColumnOrigin;
+use crate::catalog::collation::DEFAULT_COLLATION;
+use crate::catalog::operator_class::is_default;
 
 use super::statement::{BoundConflict, BoundConflictUpdate};
 
@@ -20,29 +24,31 @@ use crate::plan::LogicalPlan;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast;
-use shardforge_parser::ast::{ConflictTarget, ConflictUpdate, Name, OnConflict};
-use shardforge_value::datum::Datum;
+use shardforge_parser::ast::{ConflictTarget, ConflictUpdate, IndexElement, Name, OnConflict};
 use shardforge_value::expr::Expr;
 
-/// Returns a key or a predicate in a form that does not show whether a dump has printed it.
-fn comparable(expr: &Expr) -> Expr {
-    let mut own = expr.normalized();
-    let mut open = vec![&mut own];
-    while let Some(part) = open.pop() {
-        // ANY becomes IN only with a list of items. For `varchar` that list has a cast.
-        if let Expr::AnyAll { array, .. } | Expr::Cast { expr: array, .. } = part
-            && let Expr::Const(Datum::Array(all), _) = &**array
-            && !all.items.is_empty()
-            && all.lengths.is_empty()
-            && all.lows.is_empty()
-        {
-            let items = all.items.iter().map(|item| Expr::Const(item.clone(), all.element.clone()));
-            **array = Expr::Array { element: all.element.clone(), items: items.collect() };
-        }
-        open.extend(part.children_mut());
+/// A key after ON CONFLICT.
+struct WantedKey<'a> {
+    value: Typed,
+    collation: Option<u32>,
+    class: Option<&'a Name>,
+}
+
+impl WantedKey<'_> {
+    /// Whether the key of an index at a position has the collation and the operator class, as far as they are given.
+    fn has_options_of(&self, index: &IndexDescriptor, at: usize) -> bool {
+        let collation =
+            index.options.tuning.collations.get(&at).copied().or(oid_of(&self.value.collation));
+        let has_class = |name: &Name| match index.options.classes.get(at) {
+            // The classes for `varchar` and for `text` belong to the same families.
+            Some(Some(own)) => {
+                own.replace("varchar", "text") == name.text.replace("varchar", "text")
+            }
+            _ => is_default("btree", &name.text, &self.value.ty),
+        };
+        self.collation.is_none_or(|own| own == collation.unwrap_or(DEFAULT_COLLATION))
+            && self.class.is_none_or(has_class)
     }
-    super::make_comparable(&mut own);
-    own
 }
 
 impl Binder<'_> {
@@ -119,18 +125,42 @@ impl Binder<'_> {
     fn indexes_on(
         &mut self,
         table: &Rc<TableDescriptor>,
-        keys: &[ast::Expr],
+        keys: &[IndexElement],
         predicate: Option<&ast::Expr>,
     ) -> Result<Vec<usize>, SqlError> {
+        if let Some(key) = keys
+            .iter()
+            .find(|own| own.descending || own.nulls_first)
+            .filter(|_| !self.resolver.is_stored())
+        {
+            let message = format!(
+                "{} is not allowed in ON CONFLICT clause",
+                if key.descending { "ASC/DESC" } else { "NULLS FIRST/LAST" }
+            );
+            return Err(
+                SqlError::new(sqlstate::INVALID_COLUMN_REFERENCE, message).at(key.value.position)
+            );
+        }
         let mut bind = |expr| {
             // As in the definition of an index, no routine is inlined and no name is a variable.
             let is_statement = std::mem::take(&mut self.is_statement);
             let bound = self.within(Clause::Where, |binder| binder.value(expr));
             self.is_statement = is_statement;
-            bound.map(|own| comparable(&own.expr))
+            bound.map(|own| Typed { expr: comparable(&own.expr), ..own })
         };
-        let wanted = keys.iter().map(&mut bind).collect::<Result<Vec<_>, _>>()?;
-        let given = predicate.map(bind).transpose()?;
+        let wanted = keys.iter().map(|own| bind(&own.value.expr)).collect::<Result<Vec<_>, _>>()?;
+        let given = predicate.map(bind).transpose()?.map(|own| own.expr);
+        given
+            .iter()
+            .flat_map(Expr::columns)
+            .filter(|at| *at < table.columns.len())
+            .for_each(|at| self.require_column(table, at, privilege::SELECT));
+        let wanted = wanted.into_iter().zip(keys).map(|(value, own)| {
+            let collation =
+                own.collation.as_ref().map(|name| self.collation_named(name, &value.ty));
+            Ok(WantedKey { collation: collation.transpose()?, class: own.class.as_ref(), value })
+        });
+        let wanted = wanted.collect::<Result<Vec<_>, SqlError>>()?;
         let fits = |index: &IndexDescriptor| {
             let bound = index.options.bound.0.get();
             let key = |key: &IndexColumn| match bound.zip(key.column.checked_sub(FIRST_EXPRESSION))
@@ -143,12 +173,16 @@ impl Binder<'_> {
                 given.as_ref().is_some_and(|given| given.implies(&comparable(needed)))
             };
             index.is_key()
-                && keys.iter().all(|key| wanted.contains(key))
-                && wanted.iter().all(|key| keys.contains(key))
+                && keys.iter().all(|key| wanted.iter().any(|own| own.value.expr == *key))
+                && wanted.iter().all(|own| {
+                    (0..keys.len())
+                        .any(|at| keys[at] == own.value.expr && own.has_options_of(index, at))
+                })
                 && bound.and_then(|bound| bound.predicate.as_ref()).is_none_or(is_implied)
         };
         let found = chosen(table, fits);
-        if found.is_empty() {
+        // A dump creates a routine before the keys. Its statement finds them when it runs.
+        if found.is_empty() && self.inlined.is_none() {
             let message = "there is no unique or exclusion constraint matching the ON CONFLICT \
                            specification";
             return Err(SqlError::new(sqlstate::INVALID_COLUMN_REFERENCE, message));

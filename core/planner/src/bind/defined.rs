@@ -310,11 +310,10 @@ impl<'a> Binder<'a> {
             .iter()
             .map(|ty| if *ty == DataType::Unknown { known } else { ty }.clone())
             .collect();
-        // Only an operator for exactly a user-defined type replaces a comparison or a pattern.
+        // Only an operator for exactly these types replaces a comparison or a pattern.
         let is_special = has_no_overloads(op, types);
         let is_exact = |own: &Candidate| {
             own.args.iter().map(DataType::oid).eq(assumed.iter().map(DataType::oid))
-                && types.iter().any(|ty| ty.user_oid().is_some())
                 && own.routine.iter().all(|own| own.count_domains() == 0)
         };
         let mut all: Vec<_> = own.filter(|own| !is_special || is_exact(own)).collect();
@@ -352,6 +351,19 @@ impl<'a> Binder<'a> {
         let key = single(&format!("{IMPLIED}revised"), position);
         self.record_routine(&key, 0);
         !self.resolver.is_stored() || self.resolved_routine(&key).is_some()
+    }
+
+    /// Returns the user-defined operator that a stored text has at a position, with or without its symbol.
+    pub(super) fn recorded_operator(
+        &self,
+        op: &str,
+        operands: &[&Typed],
+        position: u32,
+    ) -> Option<Rc<RoutineDescriptor>> {
+        let implied = operands.try_into().ok().map(|both| implied_key(op, both, position));
+        let mut keys =
+            [single(op, position)].into_iter().chain(implied).filter(|_| self.has_operators());
+        keys.find_map(|key| self.operator_for(op, operands, &key))
     }
 
     /// Whether [`Self::implied_operator`] finds an operator.

@@ -1,10 +1,13 @@
 //! Shows stored texts to a session: with the present names of their objects, and their literals in the session's styles.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use super::members::MemberUses;
+use super::reserved::has_reserved_signature;
 use super::stored::StoredKind;
-use crate::catalog::lookup::{CatalogScope, extension_of};
+use crate::catalog::lookup::{CatalogScope, extension_of, shown_schema};
+use crate::catalog::routine::RoutineDescriptor;
 use crate::catalog::stored::{IMPLIED, StoredSql, arbiter_key, call_key, collation_key, type_key};
 use shardforge_base::codec::Reader;
 use shardforge_base::identifier::quote_ident;
@@ -154,17 +157,47 @@ impl Spelling<'_> {
     /// Returns the name of a routine, with its schema if the name alone could refer to another one.
     pub(super) fn routine_name(self, oid: u32) -> String {
         let Some(own) = self.scope.catalog.routine(oid) else { return oid.to_string() };
-        let name = ObjectName { parts: vec![Name::new(&own.name, true, 0)] };
+
         let is_visible = functions::candidates(&own.name).is_empty()
-            && self.scope.routines(&name).iter().any(|found| found.oid == oid);
+            && self.scope.routines(&bare_name(own)).iter().any(|found| found.oid == oid);
         let path = if is_visible { self.scope.path } else { &[] };
         CatalogScope { path, ..self.scope }.qualified(&own.schema, &own.name)
+    }
+
+    /// Does the same for a call whose arguments have exactly the types of the parameters.
+    pub(super) fn exact_routine_name(self, own: &RoutineDescriptor) -> String {
+        let types = Vec::from_iter(own.declared_oids());
+        let is_visible = is_first(own, self.scope.routines(&bare_name(own)))
+            && !has_reserved_signature(&own.name, &types)
+            && functions::candidates(&own.name)
+                .iter()
+                .all(|def| def.args != types && !def.variadic);
+        let name = quote_ident(&own.name);
+        if is_visible { name } else { format!("{}.{name}", shown_schema(&own.schema)) }
+    }
+
+    /// Whether the symbol of a user's operator refers to it, for operands with exactly its types.
+    pub(super) fn finds_operator(self, own: &RoutineDescriptor) -> bool {
+        let types = Vec::from_iter(own.declared_oids());
+        is_first(own, self.scope.operators(&bare_name(own)))
+            && !has_reserved_signature(&own.name, &types)
+            && functions::operators(&own.name).iter().all(|def| def.function.args != types)
     }
 
     /// Returns the name of a built-in object if it belongs to an extension that was created.
     pub(super) fn extension_member(self, oid: u32, name: &str) -> Option<String> {
         Some(self.scope.qualified(self.scope.extension_schema(oid)?, name))
     }
+}
+
+fn bare_name(own: &RoutineDescriptor) -> ObjectName {
+    ObjectName { parts: vec![Name::new(&own.name, true, 0)] }
+}
+
+/// Whether a routine is the first one with its types.
+fn is_first(own: &RoutineDescriptor, all: Vec<&Rc<RoutineDescriptor>>) -> bool {
+    let first = all.into_iter().find(|other| other.declared_oids().eq(own.declared_oids()));
+    first.is_some_and(|other| other.oid == own.oid)
 }
 
 /// Splits a name at its dots. Parts without quotes are converted to lower case.

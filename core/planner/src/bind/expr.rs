@@ -27,6 +27,9 @@ impl Binder<'_> {
         {
             self.collate_domain(&mut value);
         }
+        if self.trace.is_some() {
+            self.trace_type(expr, &value);
+        }
         check_nesting(&value.ty).map(|()| value)
     }
 
@@ -69,9 +72,7 @@ impl Binder<'_> {
             ExprKind::Function(call) if super::hypothetical::is_hypothetical(call) => {
                 self.hypothetical(call, position)
             }
-            ExprKind::Function(call) if call.is_keyword && self.is_printed => {
-                self.printed_call(call, position)
-            }
+
             ExprKind::Function(call) => self.call(call, position),
             ExprKind::Form(form) => self.form(form.kind, &form.call, &form.clauses),
             ExprKind::Case { operand, branches, otherwise } => self
@@ -317,7 +318,9 @@ impl Binder<'_> {
             _ => self.expr(operand)?,
         };
         let from = value.ty.clone();
-        if from == to {
+        // A dump has `name.*::record` for the row of a subquery. Its fields keep their names.
+        if from == to || operand.is_all_fields() && to == DataType::Record && from.oid() == to.oid()
+        {
             return Ok(value);
         }
         let at =

@@ -3,14 +3,13 @@
 //! These operators are built in, and exist whatever the search path is. In PostgreSQL they belong to the schema of their
 //! extension. A dump names that schema, because a restore would otherwise compare `citext` as `text`.
 
-use super::binder::{Binder, Typed};
+use super::binder::Binder;
 use super::deparse::Spelling;
 use super::operator::{comparison, pattern_flags};
 use crate::catalog::lookup::extension_of;
 use crate::catalog::routine::RoutineDescriptor;
 use crate::catalog::routine_form::RoutineForm;
 use shardforge_base::identifier::quote_ident;
-use shardforge_value::expr::Expr;
 use shardforge_value::functions::{self, FunctionDef};
 use shardforge_value::types::type_table::oid;
 
@@ -52,34 +51,6 @@ impl Binder<'_> {
         } else {
             op
         }
-    }
-
-    /// Returns the operand of a comparison. For the printer, one with an extension's type gets a cast to that type.
-    #[inline]
-    pub(super) fn marked_operand(&self, value: Typed) -> Expr {
-        if !self.is_printed || extension_of(value.ty.oid()).is_none() {
-            return value.expr;
-        }
-        let (expr, from, to) = (Box::new(value.expr), value.ty.clone(), value.ty);
-        Expr::Cast { expr, from, to, explicit: false }
-    }
-}
-
-/// Removes the cast of [`Binder::marked_operand`].
-pub(super) fn unmarked(operand: &Expr) -> &Expr {
-    match operand {
-        Expr::Cast { expr, from, to, .. } if from == to && extension_of(to.oid()).is_some() => expr,
-        _ => operand,
-    }
-}
-
-/// Returns the OID of an operand's type, if the expression shows it. The comparisons of arrays belong to no extension.
-pub(super) fn type_oid(operand: &Expr) -> Option<u32> {
-    match operand {
-        Expr::Const(_, ty) | Expr::Cast { to: ty, .. } | Expr::Call { ty, .. } => {
-            ty.element().is_none().then(|| ty.oid())
-        }
-        _ => None,
     }
 }
 

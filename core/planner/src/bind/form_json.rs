@@ -129,7 +129,7 @@ impl Binder<'_> {
         clauses: &FormClauses,
     ) -> Result<Typed, SqlError> {
         if kind == FormKind::JsonScalar {
-            let value = self.any_value(expr)?;
+            let value = self.any_value(expr).and_then(|own| self.with_json_casts(own))?;
             let varies = is_stable(&value.ty, &DataType::Text);
             let call = FormFunction::JsonScalar.call_as(varies, vec![value.expr], &DataType::Json);
             return Ok(Typed::new(call, DataType::Json, 0));
@@ -160,7 +160,10 @@ impl Binder<'_> {
         let is_object = matches!(kind, FormKind::JsonObject | FormKind::JsonObjectAgg);
         let options = [is_object, clauses.skips_nulls.unwrap_or(!is_object), clauses.is_unique];
         let (types, expr) = if matches!(kind, FormKind::JsonObject | FormKind::JsonArray) {
-            let values = call.args.iter().map(|arg| self.any_value(arg));
+            let values = call
+                .args
+                .iter()
+                .map(|arg| self.any_value(arg).and_then(|own| self.with_json_casts(own)));
             let values = values.collect::<Result<Vec<_>, _>>()?;
             (types_of(&values), built(options, values).expr)
         } else {

@@ -93,18 +93,11 @@ impl Binder<'_> {
     }
 
     fn json_column(&mut self, column: &DocumentColumn, first: usize) -> Result<Typed, SqlError> {
-        use DataType::{Array, Json, Jsonb, Row};
-        let own = &column.clauses;
-        let kind = match self.returned_type(own, DataType::Text)? {
-            _ if column.is_test => FormKind::JsonExists,
-            Json | Jsonb | Array(_) | Row(_) => FormKind::JsonQuery,
-            _ if own.format.or(own.omits_quotes).is_some() || own.wrapper.is_some() => {
-                FormKind::JsonQuery
-            }
-            _ => FormKind::JsonValue,
-        };
-        let (mut member, position) = (String::from("$."), column.name.position);
-        json::quote(&mut member, &column.name.text);
+        let (own, position) = (&column.clauses, column.name.position);
+        let (kind, member) = (
+            column_form(column, &self.returned_type(own, DataType::Text)?),
+            implied_path(&column.name),
+        );
         let member = ast::Expr { kind: ExprKind::Literal(Literal::String(member)), position };
         let source = [first + 2 * column.level + 1, first].map(Expr::Column);
         self.json_query(kind, source, column.path.as_ref().unwrap_or(&member), own)
@@ -155,4 +148,26 @@ impl Binder<'_> {
         }
         Ok(Typed::new(Expr::Coalesce(choices), ty, 0))
     }
+}
+
+/// Returns the form that computes a column of `JSON_TABLE` with a type.
+pub(super) fn column_form(column: &DocumentColumn, ty: &DataType) -> FormKind {
+    let own = &column.clauses;
+    match ty {
+        _ if column.is_test => FormKind::JsonExists,
+        DataType::Json | DataType::Jsonb | DataType::Array(_) | DataType::Row(_) => {
+            FormKind::JsonQuery
+        }
+        _ if own.format.or(own.omits_quotes).is_some() || own.wrapper.is_some() => {
+            FormKind::JsonQuery
+        }
+        _ => FormKind::JsonValue,
+    }
+}
+
+/// Returns the path of a column of `JSON_TABLE` that has none in the text.
+pub(super) fn implied_path(column: &ast::Name) -> String {
+    let mut path = String::from("$.");
+    json::quote(&mut path, &column.text);
+    path
 }

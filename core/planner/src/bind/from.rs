@@ -255,14 +255,18 @@ impl Binder<'_> {
             self.note_column((l.table_oid, l.attnum));
             self.note_column((r.table_oid, r.attnum));
             let typed = |column: &ScopeColumn| {
-                Typed::new(
-                    column.value(Expr::Column(column.index)),
-                    column.ty.clone(),
-                    name.position,
-                )
-                .collated(column.collation.clone())
+                let value = column.value(Expr::Column(column.index));
+                Typed::new(value, column.ty.clone(), name.position)
+                    .collated(column.collation.clone())
             };
-            let test = self.compare("=", CompareOp::Eq, typed(&l), typed(&r), name.position)?;
+            // Earlier programs have recorded the operator under the base types.
+            let ruled = [&l, &r].map(|own| typed(own).ruled(own.rules));
+            let [one, other] = if self.implies_operator("=", ruled.each_ref(), name.position) {
+                ruled
+            } else {
+                [&l, &r].map(typed)
+            };
+            let test = self.compare("=", CompareOp::Eq, one, other, name.position)?;
             merged.conditions.push(test.expr);
             let (exprs, ty) = self.unify("JOIN/USING", vec![typed(&l), typed(&r)])?;
             let prefers_right = kind == JoinType::Inner

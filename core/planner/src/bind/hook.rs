@@ -2,8 +2,9 @@
 
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_value::datum::Datum;
-use shardforge_value::expr::Expr;
+use shardforge_value::expr::{EvalContext, Expr, cast};
 use shardforge_value::functions::{BindHook, FunctionId};
+use shardforge_value::types::datetime::Zone;
 use shardforge_value::types::dimensions::stacked_type;
 use shardforge_value::types::enums::{EnumLabel, EnumValue};
 use shardforge_value::types::type_table::oid;
@@ -83,8 +84,10 @@ impl Binder<'_> {
                 *args = args.drain(..).map(cast).collect::<Result<_, _>>()?;
                 candidate.args = types_of(args);
             }
+            BindHook::JsonPath => normalize_path(&mut args[1]),
             BindHook::JsonValue => self.json_arguments(candidate, args)?,
-            BindHook::ToRecord | BindHook::ToRecords => {}
+            BindHook::JsonCasts if self.has_operators() => self.cast_to_json(candidate, args)?,
+            BindHook::JsonCasts | BindHook::ToRecord | BindHook::ToRecords => {}
         }
         Ok(None)
     }
@@ -149,4 +152,16 @@ fn enum_values(candidate: &Candidate, args: &[Typed]) -> Result<Vec<Datum>, SqlE
         Datum::Enum(EnumValue { place: label.place, label: label.text.clone() })
     };
     Ok(definition.labels.iter().map(value).collect())
+}
+
+/// Gives a constant path the spelling that a dump has, so that a restored index serves the same queries.
+fn normalize_path(path: &mut Typed) {
+    let zone = Zone::default();
+    let (context, ty) = (EvalContext::new(&zone), DataType::compound(oid::JSONPATH));
+    if let Expr::Const(value, from) = &path.expr
+        && let Ok(text) = cast(value, from, &ty, true, &context)
+            .and_then(|own| cast(&own, &ty, &DataType::Text, true, &context))
+    {
+        (path.expr, path.ty) = (Expr::Const(text, DataType::Text), DataType::Text);
+    }
 }

@@ -19,6 +19,7 @@ mod coerce;
 mod collated;
 mod collated_call;
 mod collation;
+mod comparable;
 mod computed_field;
 mod conflict;
 mod constant;
@@ -40,6 +41,7 @@ mod hypothetical;
 mod inlining;
 mod insert;
 mod join_condition;
+mod json_cast;
 mod literal;
 mod local;
 mod members;
@@ -48,11 +50,10 @@ mod names;
 mod operator;
 mod output;
 mod parent_row;
-mod parentheses;
+mod pattern;
 mod polymorphic;
 mod predicate;
-pub mod print;
-mod print_constant;
+mod print;
 mod query;
 mod registry;
 mod repeats;
@@ -79,10 +80,8 @@ mod traversal;
 mod types;
 mod updatable;
 mod view;
-mod view_text;
 mod window;
 mod with;
-mod written;
 
 pub(crate) use binder::SLOT_BASE;
 pub use collation::{
@@ -93,7 +92,9 @@ pub use extension_operator::repeats_member;
 pub use members::MemberUses;
 pub use names::{Names, Relation, ViewColumn};
 pub use polymorphic::{check_determined, is_generic};
-pub use reserved::is_passed_over;
+pub use print::{
+    PrintedExpression, printed_body, printed_expression, printed_policy, printed_view,
+};
 pub use resolution::{Definer, LiteralReader};
 pub use routine_body::{BodyReferences, body_references, define_statement};
 pub use statement::{
@@ -102,8 +103,7 @@ pub use statement::{
 };
 pub use stored::bind_default;
 pub use stored::{
-    StoredKind, bind_conversion, bind_for_printing, bind_index, bind_stored, bind_written, define,
-    define_into,
+    StoredKind, bind_conversion, bind_index, bind_stored, bind_written, define, define_into,
 };
 pub use types::{
     resolve as resolve_type, resolve_reference, restricted, restricted_row, rules_in, rules_of,
@@ -111,4 +111,3 @@ pub use types::{
 };
 pub use updatable::{check_updatable, updatable_columns, view_as_table};
 pub use view::{ViewQuery, keyed_tables, named_columns, renames_columns, resolve_view, view_query};
-pub use view_text::{make_comparable, printed_body, printed_policy, printed_view};

@@ -51,18 +51,22 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Typed, SqlError> {
         // A chain of operators is as deep as it is long. A loop needs no stack for it.
-        let mut spine = vec![(self.symbol(op, &[left, right], position)?, right, position)];
+        let mut spine = vec![(self.symbol(op, &[left, right], position)?, right, position, left)];
         let mut leftmost = left;
         while let ExprKind::Binary { op, left, right } = &leftmost.kind {
             spine.push((
                 self.symbol(op, &[left, right], leftmost.position)?,
                 right,
                 leftmost.position,
+                left,
             ));
             leftmost = left;
         }
         let mut value = self.expr(leftmost)?;
-        while let Some((op, right, position)) = spine.pop() {
+        while let Some((op, right, position, left)) = spine.pop() {
+            if self.trace.is_some() {
+                self.trace_type(left, &value);
+            }
             if let ExprKind::ScalarQuery(query) = &right.kind
                 && super::row::is_constructor(&value)
                 && let Some(compare) = comparison(op)
@@ -130,19 +134,15 @@ impl Binder<'_> {
 
     /// Returns the operand types for which a built-in operator exists, if exactly one implicit cast of a user leads to them.
     #[cold]
-    fn cast_operands<const N: usize>(
-        &self,
-        op: &str,
-        types: &[DataType; N],
-    ) -> Option<[DataType; N]> {
+    pub(super) fn cast_operands(&self, op: &str, types: &[DataType]) -> Option<Vec<DataType>> {
         let scope = self.names.scope()?;
         let targets = scope.catalog.operators(scope.database).filter_map(|own| {
             let RoutineForm::Cast(_, CastContext::Implicit) = own.form else { return None };
             own.signature().nth(1)
         });
         let mut found = Vec::new();
-        for (to, at) in targets.flat_map(|to| (0..N).map(move |at| (to, at))) {
-            let mut new = types.clone();
+        for (to, at) in targets.flat_map(|to| (0..types.len()).map(move |at| (to, at))) {
+            let mut new = types.to_vec();
             new[at] = to.clone();
             let exists = || {
                 let choice = || registry::choose_operator(op, &new, |oid| self.sees(oid, None));
@@ -193,13 +193,11 @@ impl Binder<'_> {
                 self.call_candidate(&candidate, vec![operand], position)
             }
             Choice::Nothing
-                if let Some([to]) = self.cast_operands(op, &types)
+                if let Some(to) = self.cast_operands(op, &types)
                     && let Choice::One(candidate) =
-                        registry::choose_operator(op, std::slice::from_ref(&to), |oid| {
-                            self.sees(oid, None)
-                        }) =>
+                        registry::choose_operator(op, &to, |oid| self.sees(oid, None)) =>
             {
-                let operand = self.coerce(operand, &to)?;
+                let operand = self.coerce(operand, &to[0])?;
                 self.call_candidate(&candidate, vec![operand], position)
             }
             choice => Err(no_operator(op, &types, position, &choice)),
@@ -288,7 +286,7 @@ impl Binder<'_> {
     }
 
     /// Whether an operator for `citext` has the schema `pg_catalog`, which makes it the one for `text`.
-    fn names_catalog(&mut self, op: &str, position: u32) -> bool {
+    pub(super) fn names_catalog(&mut self, op: &str, position: u32) -> bool {
         without_catalog(op) != op && self.has_revised_comparison(position)
     }
 

@@ -11,7 +11,7 @@ use super::types::common;
 use crate::catalog::objects::TypeRules;
 use crate::catalog::routine::RoutineDescriptor;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{Name, ObjectName, ParameterMode};
+use shardforge_parser::ast::{Name, ObjectName};
 use shardforge_value::functions::FunctionDef;
 use shardforge_value::types::DataType;
 use shardforge_value::types::compound::range::RangeFamily;
@@ -50,11 +50,6 @@ fn family(ty: &DataType) -> Option<(usize, Shape)> {
 /// Whether a type is polymorphic.
 pub fn is_generic(ty: &DataType) -> bool {
     family(ty).is_some()
-}
-
-/// Whether the arguments of a bound call are those of its text.
-pub(super) fn has_plain_calls(routine: &RoutineDescriptor) -> bool {
-    routine.parameters.iter().all(|own| own.mode != ParameterMode::Variadic && !is_generic(&own.ty))
 }
 
 /// Checks that the inputs of a routine determine a type. `what` is its purpose.

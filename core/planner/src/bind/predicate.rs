@@ -1,4 +1,4 @@
-//! Binds predicates (IS, IN, BETWEEN, LIKE, ANY, ALL) and subqueries.
+//! Binds predicates (IS, IN, BETWEEN, ANY, ALL) and subqueries.
 
 use super::binder::{Binder, Typed};
 use super::coerce::cast_to;
@@ -6,36 +6,21 @@ use super::collated::KeyUse;
 use super::collation::outside;
 use super::expr::boolean;
 use super::local::Locals;
-use super::operator::{comparison_type, is_textual};
+use super::operator::comparison_type;
 use super::registry::{self, Choice};
 use super::row::is_constructor;
 use super::types;
 use crate::catalog::lookup::extension_of;
+use crate::catalog::objects::TypeRules;
 use crate::plan::{LogicalPlan, SubqueryKind};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{self, ExprKind, LikeKind, Query};
+use shardforge_parser::ast::{self, ExprKind, Query};
 
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
-use shardforge_value::functions::{self, FunctionId};
 use shardforge_value::types::dimensions::stacked_type;
 use shardforge_value::types::type_table::oid;
 use shardforge_value::types::{CastContext, DataType};
-
-/// The OIDs of `similar_to_escape` with one and with two parameters.
-const SIMILAR_TO_ESCAPE: [u32; 2] = [1987, 1986];
-
-/// Returns the regular expression for a pattern of SIMILAR TO.
-fn similar_to(pattern: Expr, escape: Option<Expr>) -> Expr {
-    let id = SIMILAR_TO_ESCAPE[usize::from(escape.is_some())];
-    match functions::by_id(FunctionId(id)) {
-        Some(function) => {
-            let args = std::iter::once(pattern).chain(escape).collect();
-            Expr::call(function, args, DataType::Text)
-        }
-        None => pattern, // never: the table of functions contains it
-    }
-}
 
 /// Whether IN compares all items in their common type. As in PostgreSQL, this type counts only if at least two items read
 /// no column, and only for these. Other items are compared as by `=`.
@@ -209,68 +194,6 @@ impl Binder<'_> {
         )))
     }
 
-    fn like(
-        &mut self,
-        (kind, negated): (LikeKind, bool),
-        [operand, pattern]: [&ast::Expr; 2],
-        escape: Option<&ast::Expr>,
-        position: u32,
-    ) -> Result<Expr, SqlError> {
-        let value = self.expr(operand)?;
-        if value.ty == DataType::Bytea && kind == LikeKind::Like {
-            if let Some(escape) = escape {
-                return Err(SqlError::unsupported("ESCAPE for bytea").at(escape.position));
-            }
-            let (op, pattern) = (if negated { "!~~" } else { "~~" }, self.expr(pattern)?);
-            return Ok(self.binary_typed(op, value, pattern, operand.position)?.expr);
-        }
-        let value = self.textual(value)?;
-        let ignores_case = value.ty.oid() == oid::CITEXT;
-        let symbol = match kind {
-            LikeKind::Like => "!~~",
-            LikeKind::ILike => "!~~*",
-            LikeKind::SimilarTo => "!~",
-        };
-        self.trace_operator((position, None), &symbol[usize::from(!negated)..], value.ty.oid());
-        let pattern = self.expr(pattern).and_then(|own| self.textual(own))?;
-        let collation = self.common_collation([&value, &pattern])?;
-        let pattern = self.coerce(pattern, &DataType::Text)?.expr;
-        let escape = escape.map(|escape| self.text(escape)).transpose()?;
-        let expr = Box::new(self.matched(value)?);
-        if kind == LikeKind::SimilarTo {
-            let pattern = Box::new(similar_to(pattern, escape));
-            return self.collated_pattern(
-                Expr::Regex { expr, pattern, negated, case_insensitive: ignores_case },
-                &collation,
-            );
-        }
-        let (pattern, escape) = (Box::new(pattern), escape.map(Box::new));
-        let case_insensitive = ignores_case || kind == LikeKind::ILike;
-        self.collated_pattern(
-            Expr::Like { expr, pattern, escape, negated, case_insensitive },
-            &collation,
-        )
-    }
-
-    /// Binds the escape character of a pattern.
-    fn text(&mut self, expr: &ast::Expr) -> Result<Expr, SqlError> {
-        let value = self.expr(expr).and_then(|own| self.textual(own))?;
-        Ok(self.coerce(value, &DataType::Text)?.expr)
-    }
-
-    fn textual(&mut self, value: Typed) -> Result<Typed, SqlError> {
-        if !is_textual(&value.ty) {
-            if self.cast_for(&value.ty, &DataType::Text, CastContext::Implicit).is_some() {
-                return self.coerce(value, &DataType::Text);
-            }
-            let message = format!("operator does not exist: {} ~~ unknown", value.ty.base_name());
-            return Err(SqlError::new(sqlstate::UNDEFINED_FUNCTION, message)
-                .at(value.position)
-                .hint(super::operator::NO_OPERATOR_HINT));
-        }
-        Ok(value)
-    }
-
     fn in_list(
         &mut self,
         operand: &ast::Expr,
@@ -279,11 +202,14 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Typed, SqlError> {
         let operand = self.expr(operand)?;
-        let items = list.iter().map(|item| self.expr(item)).collect::<Result<Vec<_>, _>>()?;
+        let mut items = list.iter().map(|item| self.expr(item)).collect::<Result<Vec<_>, _>>()?;
+        let op = if negated { "<>" } else { "=" };
+        if self.has_operators() {
+            self.unify_constants(op, &operand, &mut items, position)?;
+        }
         let all = std::iter::once(&operand).chain(&items);
         let is_row = matches!(operand.ty, DataType::Row(_));
         let common = types::common(all.map(|item| &item.ty)).map(|ty| ty.without_modifier());
-        let op = if negated { "<>" } else { "=" };
         let is_defined = self.has_operators()
             && items.iter().any(|own| self.implies_operator(op, [&operand, own], position));
         if let (false, Ok(ty)) = (is_row || is_defined, common)
@@ -297,7 +223,7 @@ impl Binder<'_> {
             let collation = self.common_collation([&operand].into_iter().chain(&items))?;
             let rule = self.key_rule(&collation, &ty, KeyUse::Equality)?;
             let operand = self.coerce(operand, &ty)?;
-            let expr = Box::new(rule.key(self.marked_operand(operand)));
+            let expr = Box::new(rule.key(operand.expr));
             let list = items
                 .into_iter()
                 .map(|item| Ok(rule.key(self.coerce(item, &ty)?.expr)))
@@ -322,6 +248,36 @@ impl Binder<'_> {
         Ok(locals.around(boolean(if negated { Expr::Not(Box::new(any)) } else { any }, position)))
     }
 
+    /// Gives two or more items of IN that read no column their common type with the operand, if that decides about a user's operator.
+    #[cold]
+    fn unify_constants(
+        &mut self,
+        op: &str,
+        operand: &Typed,
+        items: &mut [Typed],
+        position: u32,
+    ) -> Result<(), SqlError> {
+        let fixed = Vec::from_iter(items.iter_mut().filter(|own| own.expr.columns().is_empty()));
+        let all = || [operand].into_iter().chain(fixed.iter().map(|own| &**own));
+        let (2.., Ok(ty)) = (fixed.len(), types::common(all().map(|own| &own.ty))) else {
+            return Ok(());
+        };
+        let to = Typed::new(Expr::Column(0), ty.without_modifier(), position)
+            .ruled(TypeRules::common(all().map(|own| own.rules)));
+        let is_defined = |item: &Typed| self.implies_operator(op, [operand, item], position);
+        // A definition of an earlier program keeps the operator of each item.
+        if ty.is_pseudo()
+            || !(is_defined(&to)
+                || all().skip(1).any(is_defined) && self.has_revised_comparison(position))
+        {
+            return Ok(());
+        }
+        for item in fixed {
+            *item = self.coerce(item.clone(), &to.ty)?.ruled(to.rules);
+        }
+        Ok(())
+    }
+
     fn any_all(
         &mut self,
         op: &str,
@@ -338,7 +294,7 @@ impl Binder<'_> {
         };
         let item =
             Typed::new(Expr::Column(0), right.ty.element().unwrap_or(left.ty.clone()), position);
-        if self.implied_operator(op, [&left, &item], position)?.is_some() {
+        if self.defines_for_item(op, [&left, &item], self.element_rules(right.rules))? {
             return self.any_element(op, all, left, right, position);
         }
         let (mut left, mut array) = match right.ty.element() {
@@ -376,8 +332,23 @@ impl Binder<'_> {
         };
         self.trace_comparison((position, None), op, [&left.ty, array.ty.innermost()]);
         self.collate_pair(op, [&mut left, &mut array])?;
-        let (left, array) = (Box::new(self.marked_operand(left)), Box::new(array.expr));
+        let (left, array) = (Box::new(left.expr), Box::new(array.expr));
         Ok(boolean(Expr::AnyAll { op: compare, left, array, all }, position))
+    }
+
+    /// Whether a user's operator compares a value with the items of ANY or ALL. `rules` is the domain of the items.
+    fn defines_for_item(
+        &mut self,
+        op: &str,
+        [left, item]: [&Typed; 2],
+        rules: TypeRules,
+    ) -> Result<bool, SqlError> {
+        // Earlier programs have recorded the operator under the base type.
+        Ok(self.has_operators()
+            && (self
+                .implied_operator(op, [left, &item.clone().ruled(rules)], item.position)?
+                .is_some()
+                || self.implied_operator(op, [left, item], item.position)?.is_some()))
     }
 
     /// Binds `left op ANY (array)` for an operator that is no built-in comparison.
@@ -410,12 +381,9 @@ impl Binder<'_> {
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
         };
         let mut value = std::mem::replace(&mut left.expr, Expr::Local(0));
-        let test = self.binary_typed(
-            op,
-            left,
-            Typed::new(Expr::Local(1), element, position).collated(array.collation),
-            position,
-        )?;
+        let item =
+            Typed::new(Expr::Local(1), element, position).ruled(self.element_rules(array.rules));
+        let test = self.binary_typed(op, left, item.collated(array.collation), position)?;
         if test.ty != DataType::Bool {
             let message = "op ANY/ALL (array) requires operator to yield boolean";
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
@@ -458,7 +426,7 @@ impl Binder<'_> {
         };
         let column = Typed::new(Expr::Column(0), field.ty.clone(), position)
             .collated(outside(&field.collation));
-        if self.implied_operator(op, [&left, &column], position)?.is_some() {
+        if self.defines_for_item(op, [&left, &column], field.rules)? {
             if column.ty.element().is_some() {
                 return Err(SqlError::unsupported(format!(
                     "a user-defined operator {op} for a subquery of arrays"
@@ -466,19 +434,15 @@ impl Binder<'_> {
                 .at(position));
             }
             let ty = stacked_type(&column.ty);
+            let rules = self.array_rules(&column.ty, field.rules);
             let array = self.typed_subquery(
                 SubqueryKind::Array(column.ty),
                 (bound.plan, outer),
                 query,
                 &ty,
             );
-            return self.any_element(
-                op,
-                all,
-                left,
-                Typed::new(array, ty, position).collated(column.collation),
-                position,
-            );
+            let array = Typed::new(array, ty, position).ruled(rules).collated(column.collation);
+            return self.any_element(op, all, left, array, position);
         }
         let Some(compare) = super::operator::comparison(op) else {
             let what = format!("operator {op} with ANY or ALL");
@@ -491,8 +455,7 @@ impl Binder<'_> {
         if right.expr != Expr::Column(0) {
             plan = LogicalPlan::Project { input: Box::new(plan), exprs: vec![right.expr] };
         }
-        let kind =
-            SubqueryKind::Compare { left: self.marked_operand(left), op: compare, all, by_fields };
+        let kind = SubqueryKind::Compare { left: left.expr, op: compare, all, by_fields };
         let expr = self.add_subquery(kind, plan, outer, Some(query));
         Ok(boolean(expr, position))
     }

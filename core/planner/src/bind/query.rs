@@ -69,7 +69,7 @@ impl Binder<'_> {
         match body {
             SetBody::Select(select) => {
                 let (bound, _) = self.side(|binder| {
-                    let bare = bare_query();
+                    let bare = Query::of(SetBody::Values(Vec::new()));
                     binder.select(select, &bare, targets)
                 })?;
                 Ok(bound)
@@ -346,6 +346,9 @@ impl Binder<'_> {
         }
         let limit = self.row_count(query.limit.as_ref(), "LIMIT")?;
         let offset = self.row_count(query.offset.as_ref(), "OFFSET")?;
+        if limit.is_none() && offset.is_none() {
+            return Ok(plan);
+        }
         let ties = query.with_ties.then(|| order.to_vec());
         Ok(LogicalPlan::Limit { input: Box::new(plan), limit, offset, ties })
     }
@@ -393,21 +396,6 @@ impl Level {
     /// Whether the query of this level has aggregates or calls GROUPING.
     pub(super) fn groups(&self) -> bool {
         !self.aggregates.is_empty() || !self.groupings.is_empty()
-    }
-}
-
-/// Returns a query without a body or clauses.
-fn bare_query() -> Query {
-    Query {
-        with: Vec::new(),
-        body: SetBody::Values(Vec::new()),
-        order_by: Vec::new(),
-        limit: None,
-        with_ties: false,
-        is_cursor: false,
-        sample: Vec::new(),
-        offset: None,
-        locking: Vec::new(),
     }
 }
 

@@ -12,8 +12,9 @@ use std::rc::Rc;
 use std::sync::LazyLock;
 
 use super::binder::{Binder, Typed};
-use super::operator::has_no_overloads;
-use super::registry::{Candidate, Choice};
+use super::extension_operator::repeats_member;
+use super::operator::without_catalog;
+use super::registry::{Candidate, Choice, choose};
 use super::routine::caller_for;
 use crate::catalog::lookup::extension_of;
 use crate::catalog::routine::RoutineDescriptor;
@@ -24,15 +25,57 @@ use shardforge_value::types::DataType;
 
 const WORDS: &str = include_str!("reserved.txt");
 
-/// The OIDs of the parameters of each overload, by the name of the function.
-static SIGNATURES: LazyLock<BTreeMap<&str, Vec<Vec<u32>>>> = LazyLock::new(|| {
+/// A parameter of one of PostgreSQL's functions. The file has `[name:]oid`, followed by `?` for a default or by `*` for VARIADIC.
+struct ReservedParameter {
+    name: &'static str,
+    /// For VARIADIC, the type of an element.
+    ty: u32,
+    has_default: bool,
+    is_variadic: bool,
+}
+
+/// The parameters of each overload, by the name of the function or operator.
+static SIGNATURES: LazyLock<BTreeMap<&str, Vec<Vec<ReservedParameter>>>> = LazyLock::new(|| {
+    let parameter = |word: &'static str| {
+        let (name, rest) = word.split_once(':').unwrap_or(("", word));
+        let ty = rest.trim_end_matches(['?', '*']).parse().ok()?;
+        Some(ReservedParameter {
+            name,
+            ty,
+            has_default: rest.contains('?'),
+            is_variadic: rest.contains('*'),
+        })
+    };
     let mut all = BTreeMap::<_, Vec<_>>::new();
     let words = WORDS.split_whitespace();
-    for (name, types) in words.filter_map(|own| own.strip_suffix(')')?.split_once('(')) {
-        all.entry(name).or_default().push(types.split(',').flat_map(str::parse).collect());
+    for (name, list) in words.filter_map(|own| own.strip_suffix(')')?.split_once('(')) {
+        all.entry(name).or_default().push(list.split(',').filter_map(parameter).collect());
     }
     all
 });
+
+/// Returns the types that an overload has for the `count` arguments of a call, or `None` if it cannot take them.
+fn argument_types(
+    all: &[ReservedParameter],
+    call: &FunctionCall,
+    count: usize,
+) -> Option<Vec<u32>> {
+    let place = |at: usize| match call.args.get(at).map(|own| &own.kind) {
+        Some(ExprKind::Named { name, .. }) => all.iter().position(|own| own.name == name.text),
+        _ if at < all.len() => Some(at),
+        _ => all.iter().position(|own| own.is_variadic && !call.variadic),
+    };
+    let places = (0..count).map(place).collect::<Option<Vec<_>>>()?;
+    let is_complete =
+        all.iter().enumerate().all(|(at, own)| own.has_default || places.contains(&at));
+    let ty = |own: &ReservedParameter| match DataType::from_oid(own.ty, -1) {
+        Some(ty) if own.is_variadic && call.variadic && !ty.is_pseudo() => {
+            DataType::array_of(ty).oid()
+        }
+        _ => own.ty,
+    };
+    is_complete.then(|| places.into_iter().map(|at| ty(&all[at])).collect())
+}
 
 static TYPES: LazyLock<BTreeSet<&str>> =
     LazyLock::new(|| WORDS.split_whitespace().filter(|own| !own.ends_with(')')).collect());
@@ -48,21 +91,35 @@ pub(super) fn is_reserved_function(name: &str) -> bool {
         || functions::candidates(name).iter().any(|own| extension_of(own.oid).is_none())
 }
 
-/// Whether a comparison or a pattern of PostgreSQL hides a user's operator that is called by the name `op`.
+/// Whether a comparison or a pattern of PostgreSQL or of an extension hides a user's operator that is called by the name `op`.
 pub(super) fn is_reserved_operator(op: &str, operator: &RoutineDescriptor) -> bool {
-    let is_same = |types: &Vec<u32>| operator.declared_oids().eq(types.iter().copied());
-    SIGNATURES.get(op).is_some_and(|all| all.iter().any(is_same))
+    let types = Vec::from_iter(operator.declared_oids());
+    let extension =
+        types.first().copied().and_then(extension_of).filter(|_| SIGNATURES.contains_key(op));
+    has_reserved_signature(op, &types) || extension.is_some_and(|own| repeats_member(operator, own))
 }
 
-/// Whether PostgreSQL would choose a user's operator for these types, although a built-in comparison or pattern takes them here.
-pub fn is_passed_over(operator: &RoutineDescriptor) -> bool {
-    let [left, right] = Vec::from_iter(operator.signature())[..] else { return false };
-    has_no_overloads(&operator.name, &[left.clone(), right.clone()])
-        && operator.count_domains() == 0
-        // An extension has these operators itself.
-        && !(extension_of(left.oid()).is_some() && (right == left || *right == DataType::Text))
-        && left.user_oid().or(right.user_oid()).is_none()
-        && !is_reserved_operator(&operator.name, operator)
+/// Whether PostgreSQL has a function, a comparison or a pattern operator with exactly these types.
+pub(super) fn has_reserved_signature(name: &str, types: &[u32]) -> bool {
+    let mut all = SIGNATURES.get(name).into_iter().flatten();
+    all.any(|own| own.iter().map(|it| &it.ty).eq(types))
+}
+
+/// Returns the types to which PostgreSQL casts the operands of a comparison. Returns `None` if its operator is polymorphic.
+pub(super) fn reserved_operands(op: &str, types: &[DataType; 2]) -> Option<Vec<DataType>> {
+    let known = types.iter().find(|ty| **ty != DataType::Unknown).unwrap_or(&DataType::Text);
+    let assumed =
+        types.each_ref().map(|ty| if *ty == DataType::Unknown { known } else { ty }.clone());
+    let (op, function) = (without_catalog(op), functions::by_id(caller_for('v'))?);
+    if has_reserved_signature(op, &assumed.each_ref().map(DataType::oid)) {
+        return Some(assumed.into());
+    }
+    let all = SIGNATURES
+        .get(op)?
+        .iter()
+        .filter_map(|own| Candidate::new(function, &[own[0].ty, own[1].ty]));
+    let Choice::One(own) = choose(all.collect(), types, &assumed) else { return None };
+    own.args.iter().all(|ty| !ty.is_pseudo()).then_some(own.args)
 }
 
 impl<'a> Binder<'a> {
@@ -96,21 +153,16 @@ impl<'a> Binder<'a> {
             Ok(ty) => self.sees_type(&call.name, &ty),
             Err(_) => call.name.schema().is_none_or(|own| own.text == "pg_catalog"),
         };
-        if !is_visible
-            || call.variadic
-            || self.resolved_routine(&call.name).is_some()
-            || call.args.iter().any(|own| matches!(own.kind, ExprKind::Named { .. }))
-        {
+        if !is_visible || self.resolved_routine(&call.name).is_some() {
             return;
         }
         routines.retain(|own| {
             self.precedes_built_ins(&own.schema)
-                || !signatures.iter().any(|other| own.declared_oids().eq(other.iter().copied()))
+                || !has_reserved_signature(name, &Vec::from_iter(own.declared_oids()))
         });
         let missing = signatures
             .iter()
-            .filter(|own| own.len() == types.len())
-            .filter_map(|own| Candidate::new(function, own))
+            .filter_map(|own| Candidate::new(function, &argument_types(own, call, types.len())?))
             .filter(|own| built_in.iter().all(|other| other.args != own.args));
         let all = built_in.iter().cloned().chain(missing).collect();
         let is_lost = match self.choose_call(call, all, routines, (args, types)) {

@@ -10,7 +10,6 @@ use super::binder::{Binder, Typed};
 use super::coerce::cast_to;
 use super::names::Names;
 use super::types::{self, built_in, built_in_rules, rules_in};
-use super::written::cast_within_collate;
 use crate::catalog::lookup::extension_of;
 use crate::catalog::objects::{TypeRules, TypeShape};
 use crate::catalog::routine::RoutineDescriptor;
@@ -240,8 +239,12 @@ impl<'a> Binder<'a> {
             return None;
         };
         let Some(&id) = resolved.columns.get(&names.first()?.position) else {
-            let name = names.last().filter(|own| own.text == "tableoid")?;
-            return self.system_column(0, std::slice::from_ref(name), position).ok().flatten();
+            names.last().filter(|own| own.text == "tableoid")?;
+            // A table may have another name by now. The rows of a trigger keep theirs.
+            let is_row =
+                self.levels.first()?.scope.has_table(None, &names[0].text) && names.len() == 2;
+            let names = if is_row { names } else { &names[names.len() - 1..] };
+            return self.system_column(0, names, position).ok().flatten();
         };
         // The condition of a trigger has two rows, `old` and `new`.
         let scope = &self.levels.first()?.scope;
@@ -318,11 +321,6 @@ impl<'a> Binder<'a> {
             let cast = cast_to(value, to, context)?;
             return self.check_literal(&cast).map(|()| cast);
         }
-        if self.is_printed
-            && let Some(cast) = cast_within_collate(&value, |own| self.converted(own, to, context))
-        {
-            return cast;
-        }
         self.convert_fields(&mut value, to, context)?;
         let (Expr::Const(Datum::Text(text), _), DataType::Unknown) = (&value.expr, &value.ty)
         else {
@@ -384,7 +382,11 @@ impl<'a> Binder<'a> {
 
     /// Returns the place of each column of a table in a stored `ROW(…)` with `count` values. A later column has none.
     /// A new text records the columns for that.
-    fn former_places(&mut self, row: &RowType, count: usize) -> Option<Vec<Option<usize>>> {
+    pub(super) fn former_places(
+        &mut self,
+        row: &RowType,
+        count: usize,
+    ) -> Option<Vec<Option<usize>>> {
         let catalog = self.names.scope()?.catalog;
         let table = catalog.table_by_oid(row.oid)?;
         if let NameResolver::New { resolved, .. } = &mut self.resolver {

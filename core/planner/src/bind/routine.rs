@@ -13,7 +13,7 @@ use super::stored::{StoredKind, bind_default, bind_stored};
 use super::types::restricted;
 use crate::catalog::collation::Collation;
 use crate::catalog::objects::TypeRules;
-use crate::catalog::routine::RoutineDescriptor;
+use crate::catalog::routine::{RoutineDescriptor, RoutineParameter};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{ExprKind, FunctionCall, Name, ObjectName, ParameterMode};
 use shardforge_parser::{NamePrecedence, ast};
@@ -107,12 +107,16 @@ impl Binder<'_> {
             let Some(places) = places(own, call) else { continue };
             let is_spread = !call.variadic
                 && own.parameters.iter().any(|own| own.mode == ParameterMode::Variadic);
+            let declared = declared(own, &places, is_spread);
             let is_domain = |at: &usize| own.parameters[places[*at]].domain.is_some();
             let mut domains = Vec::from_iter((0..places.len()).filter(is_domain));
             let is_exact = !domains.is_empty()
                 && places
                     .iter()
-                    .map(|at| own.parameters[*at].declared_oid())
+                    .zip(&declared)
+                    .map(|(at, ty)| {
+                        self.parameter_domain(&own.parameters[*at], ty).unwrap_or(ty.oid())
+                    })
                     .eq(args.iter().map(Typed::declared_oid));
             if is_exact {
                 all.clear();
@@ -124,7 +128,7 @@ impl Binder<'_> {
                 routines.iter().position(|first| first.schema == own.schema),
                 is_spread,
             );
-            ranked.push((declared(own, &places, is_spread), rank, *own, domains));
+            ranked.push((declared, rank, *own, domains));
         }
         ranked.sort_by(|one, other| (&one.0, one.1).cmp(&(&other.0, other.1)));
         for same in ranked.chunk_by(|one, other| one.0 == other.0) {
@@ -165,10 +169,13 @@ impl Binder<'_> {
     pub(super) fn spread_call(
         &mut self,
         mut chosen: Candidate,
-        args: Vec<Typed>,
+        mut args: Vec<Typed>,
         position: u32,
     ) -> Result<Typed, SqlError> {
         chosen.settle(&types_of(&args))?;
+        if chosen.function.hook == Some(functions::BindHook::JsonCasts) {
+            self.cast_to_json(&mut chosen, &mut args)?;
+        }
         if chosen.args.last().and_then(DataType::element).is_none() {
             let position = args.last().map_or(position, |arg| arg.position);
             return Err(SqlError::new(
@@ -178,6 +185,20 @@ impl Binder<'_> {
             .at(position));
         }
         let mut args = self.cast_arguments(&chosen, args)?;
+        // A dump has `VARIADIC ARRAY[…]` for a list. Its index must serve the queries with that list.
+        if let Some(Expr::Array { element, items }) = args.last_mut()
+            && !items.is_empty()
+            && element.element().is_none()
+            && chosen.function.args.last() != Some(&DataType::Any.oid())
+        {
+            let items = std::mem::take(items);
+            args.splice(args.len() - 1.., items);
+            return Ok(Typed::new(
+                Expr::call(chosen.function, args, chosen.returns.clone()),
+                chosen.returns,
+                position,
+            ));
+        }
         args.insert(0, Expr::constant(Datum::Oid(chosen.function.oid)));
         let (function, ty) =
             (FunctionId::ROUTINES[chosen.function.volatility as usize], chosen.returns);
@@ -266,10 +287,7 @@ impl Binder<'_> {
         let mut values = vec![None; routine.parameters.len()];
         for ((arg, declared), at) in args.into_iter().zip(&declared).zip(places) {
             let (own, element) = (&routine.parameters[at], types.actual(declared)?);
-            let mut rules = types.rules(declared, own.domain);
-            if own.domain.is_some() && own.ty != *declared {
-                rules = self.element_rules(rules);
-            }
+            let rules = types.rules(declared, self.parameter_domain(own, declared));
             // An argument that has determined a polymorphic type satisfies its domain.
             let is_checked =
                 arg.rules == rules || own.domain.is_none() && arg.ty != DataType::Unknown;
@@ -286,6 +304,19 @@ impl Binder<'_> {
             }
         }
         Ok((inputs().filter_map(|(at, _)| values[at].take()).collect(), types))
+    }
+
+    /// Returns the domain of an argument that is declared with a type. That of a VARIADIC parameter applies to each element.
+    pub(super) fn parameter_domain(
+        &self,
+        own: &RoutineParameter,
+        declared: &DataType,
+    ) -> Option<u32> {
+        if own.ty == *declared {
+            own.domain
+        } else {
+            self.element_rules(TypeRules::of_domain(own.domain)).domain
+        }
     }
 
     /// Returns the name of the only output parameter of the routines that a call may refer to.

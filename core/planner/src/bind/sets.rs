@@ -108,9 +108,14 @@ impl Binder<'_> {
         } else {
             ty
         };
-        let sets = &mut self.level().sets;
-        sets.push(Some(BoundSet { call, ty: ty.clone(), position }));
-        let mut expr = Expr::Column(SET_BASE + sets.len() - 1);
+        // A key that repeats a call of the select list has its values.
+        let (is_key, sets) = (self.level().clause == Clause::OrderBy, &mut self.level().sets);
+        let earlier = sets
+            .iter()
+            .take_while(|_| is_key)
+            .position(|own| own.as_ref().is_some_and(|own| own.call == call));
+        let mut expr = Expr::Column(SET_BASE + earlier.unwrap_or(sets.len()));
+        sets.extend(earlier.is_none().then(|| Some(BoundSet { call, ty: ty.clone(), position })));
         // In FROM, the module `table_function` applies the rules.
         if candidate.function.hook == Some(BindHook::PopulateRecord)
             && self.level().clause != Clause::From

@@ -64,15 +64,9 @@ impl Binder<'_> {
         let (mut values, ty) = self.unify("CASE", values)?;
         values.rotate_left(first);
         let otherwise = if has_else { values.pop().map(Box::new) } else { None };
-        let (operand, whens) = match operand.filter(|_| self.is_printed) {
-            Some(own) if let Some(all) = super::written::case_values(&whens) => {
-                (Some(Box::new(own.expr)), all)
-            }
-            _ => (None, whens),
-        };
         let branches = whens.into_iter().zip(values).collect();
         Ok(locals.around(
-            Typed::new(Expr::Case { operand, branches, otherwise }, ty, position)
+            Typed::new(Expr::Case { operand: None, branches, otherwise }, ty, position)
                 .ruled(rules)
                 .collated(collation),
         ))
@@ -249,7 +243,7 @@ impl Binder<'_> {
         }
         let (mut left, mut right) = self.comparable(op, left, right, position)?;
         self.collate_pair(op, [&mut left, &mut right])?;
-        Ok(boolean(Expr::compare(compare, self.marked_operand(left), right.expr), position))
+        Ok(boolean(Expr::compare(compare, left.expr, right.expr), position))
     }
 }
 

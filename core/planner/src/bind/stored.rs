@@ -6,6 +6,7 @@ use super::binder::{Binder, Clause, Typed};
 use super::from::shift;
 use super::names::{Names, Relation};
 use super::resolution::{Definer, NameResolver};
+use super::scope::Scope;
 use super::table::relation_scope;
 use crate::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use crate::catalog::index::BoundIndex;
@@ -37,6 +38,25 @@ pub enum StoredKind<'a> {
 }
 
 impl<'a> StoredKind<'a> {
+    /// Returns the columns that the expression can read.
+    pub(super) fn scope(self) -> Scope {
+        let relation = |table| Relation::Table(Rc::clone(table));
+        match self {
+            Self::Default(..) | Self::Value(_) => Scope::default(),
+            Self::Check(table)
+            | Self::Computed(table, _)
+            | Self::Key(table)
+            | Self::Predicate(table) => relation_scope(&relation(table), &table.name, true),
+            Self::Trigger(table) => {
+                let [mut old, mut new] =
+                    ["old", "new"].map(|row| relation_scope(&relation(table), row, false));
+                shift(&mut new, table.columns.len());
+                old.columns.append(&mut new.columns);
+                old
+            }
+        }
+    }
+
     pub fn of_index(table: &'a Rc<TableDescriptor>, is_predicate: bool) -> Self {
         if is_predicate { Self::Predicate(table) } else { Self::Key(table) }
     }
@@ -84,23 +104,7 @@ pub fn bind_stored(
     kind: StoredKind<'_>,
     names: &dyn Names,
 ) -> Result<Bound, SqlError> {
-    bound_by(Binder::new(names, &[]), stored, kind)
-}
-
-/// As [`bind_stored`], for a result that is printed and not evaluated. It has COLLATE clauses in place of sort keys.
-pub fn bind_for_printing(
-    stored: &StoredSql,
-    kind: StoredKind<'_>,
-    names: &dyn Names,
-) -> Result<Bound, SqlError> {
-    bound_by(Binder::for_printing(names), stored, kind)
-}
-
-fn bound_by<'a>(
-    mut binder: Binder<'a>,
-    stored: &'a StoredSql,
-    kind: StoredKind<'_>,
-) -> Result<Bound, SqlError> {
+    let mut binder = Binder::new(names, &[]);
     binder.resolver = NameResolver::of(stored)?;
     let bound = parse_expression(&stored.text).and_then(|expr| binder.of_kind(&expr, kind));
     bound.map_err(SqlError::without_position)
@@ -159,12 +163,8 @@ impl Binder<'_> {
             StoredKind::Predicate(table) => {
                 self.over(expr, Some(table), Clause::Where, |binder| condition(binder, "WHERE"))
             }
-            StoredKind::Trigger(table) => self.over(expr, None, Clause::Check, |binder| {
-                let relation = Relation::Table(Rc::clone(table));
-                let [old, mut new] =
-                    ["old", "new"].map(|row| relation_scope(&relation, row, false));
-                shift(&mut new, table.columns.len());
-                binder.level().scope.columns = [old.columns, new.columns].concat();
+            StoredKind::Trigger(_) => self.over(expr, None, Clause::Check, |binder| {
+                binder.level().scope = kind.scope();
                 condition(binder, "WHEN")
             }),
         }

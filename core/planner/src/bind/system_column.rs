@@ -56,7 +56,7 @@ impl Binder<'_> {
             return Err(SqlError::new(sqlstate::AMBIGUOUS_COLUMN, message).at(position));
         }
         self.require(first.table_oid, Operation::Column(privilege::SELECT, number));
-        if self.is_printed {
+        if self.trace.is_some() {
             return Ok(Some(self.printed_system_column(depth, &first, (number, name))));
         }
         let tid = DataType::compound(oid::TID);
@@ -115,7 +115,12 @@ impl Binder<'_> {
             _ => DataType::Xid,
         };
         let first = self.found(depth, first.index, first.ty.clone(), name.position).expr;
-        Typed::new(super::written::system_column(first, &name.text, &ty), ty, name.position)
+        let args = vec![first, Expr::constant(Datum::text(&name.text))];
+        Typed::new(
+            Expr::Call { function: FunctionId::SYSTEM_COLUMN, args, ty: ty.clone() },
+            ty,
+            name.position,
+        )
     }
 
     /// Returns the `attnum` of the system column with a name. `is_bare` means that no table precedes the name.
@@ -267,4 +272,11 @@ impl Binder<'_> {
         args.insert(0, oid);
         Some(Expr::Call { function: FunctionId::PARTITION_OF, args, ty: DataType::Oid })
     }
+}
+
+/// Returns the first column of the table and the name of a system column in the form for printing.
+pub(super) fn system_name(expr: &Expr) -> Option<(&Expr, &str)> {
+    let Expr::Call { function: FunctionId::SYSTEM_COLUMN, args, .. } = expr else { return None };
+    let [first, Expr::Const(name, _)] = &args[..] else { return None };
+    Some((first, name.as_str()?))
 }

@@ -95,7 +95,7 @@ impl Binder<'_> {
         }
         let mut filter = self.protect_scan(&relation, lock.is_some())?;
         let alias = match &relation {
-            Relation::Table(table) if !self.views.is_shallow => scope.alias_of(&table.name),
+            Relation::Table(table) => scope.alias_of(&table.name),
             _ => None, // EXPLAIN shows no name of it
         };
         let source = match relation {
@@ -135,11 +135,11 @@ impl Binder<'_> {
             Relation::View { schema, name, columns, .. } => {
                 ScanSource::View { schema, name, width: columns.len() }
             }
-            Relation::UserView(view) if self.views.is_shallow => ScanSource::View {
-                schema: view.schema.clone(),
-                name: view.name.clone(),
-                width: view.columns.len(),
-            },
+            Relation::UserView(view) if self.views.is_shallow => {
+                self.add_domains(&view, &mut scope)?;
+                let (schema, name) = (view.schema.clone(), view.name.clone());
+                ScanSource::View { schema, name, width: view.columns.len() }
+            }
             Relation::UserView(view) => {
                 let plan = self.user_view(&view, lock, &mut scope)?;
                 self.level().scope = scope;

@@ -283,7 +283,7 @@ fn hook_of(call: &SetCall) -> Option<BindHook> {
 }
 
 /// Replaces `unnest(a, b)` by `unnest(a), unnest(b)`.
-fn arrays_apart(call: &FunctionCall) -> Vec<FunctionCall> {
+pub(super) fn arrays_apart(call: &FunctionCall) -> Vec<FunctionCall> {
     match call.args.len() {
         2.. if call.name.name().text == "unnest"
             && call.name.schema().is_none_or(|own| own.text == "pg_catalog") =>

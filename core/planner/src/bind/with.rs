@@ -95,7 +95,7 @@ impl Binder<'_> {
         }
         rename(&mut bound.fields, &cte.columns, &cte.name.text)?;
         // No rule moves a condition below a limit.
-        self.ctes[number] = if cte.is_materialized {
+        self.ctes[number] = if cte.is_materialized == Some(true) {
             LogicalPlan::Limit {
                 input: Box::new(bound.plan),
                 limit: None,

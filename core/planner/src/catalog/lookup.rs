@@ -184,3 +184,8 @@ impl<'a> CatalogScope<'a> {
         }
     }
 }
+
+/// Returns the name of a schema in a definition. That of a temporary one has no number.
+pub fn shown_schema(schema: &str) -> String {
+    if schema.starts_with("pg_temp_") { "pg_temp".to_owned() } else { quote_ident(schema) }
+}

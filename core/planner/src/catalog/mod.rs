@@ -17,6 +17,7 @@ pub mod inheritance;
 pub mod inline_partition;
 pub mod lookup;
 pub mod objects;
+pub mod operator_class;
 mod outdated;
 pub mod partition;
 pub mod property;

@@ -1,18 +1,17 @@
 //! The default of a column, a domain or a parameter.
 
-use super::definition::{NewTable, is_same, resolve_with};
+use super::definition::{NewTable, resolve_with};
 use crate::context::execution::ExecContext;
 use crate::context::wire::text_of;
 use crate::execute::planned::PlanFacts;
 use crate::pg_catalog::spelling;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Expr, ExprKind, Literal, SourceExpr};
-use shardforge_planner::bind::deparse::{Spelling, quoted};
-use shardforge_planner::bind::{Definer, StoredKind, define, define_into, print};
+use shardforge_planner::bind::deparse::quoted;
+use shardforge_planner::bind::{Definer, StoredKind, define, define_into, printed_expression};
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_value::datum::Datum;
-use shardforge_value::expr::Expr as BoundExpr;
 use shardforge_value::types::DataType;
 use shardforge_value::types::precision::TimePrecision;
 
@@ -56,19 +55,15 @@ pub(super) async fn stored(
     }
     let (facts, kind) = (PlanFacts::of(context).await?, StoredKind::Value(&column.ty));
     let literals = NewTable::of(table, context)?;
-    let (written, (bound, ty)) = resolve_with(source, kind, &literals)?;
-    // The bound form contains the present defaults of a routine's parameters.
-    let mut routines = written.uses().filter_map(|oid| facts.catalog.routine(oid));
-    let has_defaults = routines.any(|own| own.parameters.iter().any(|own| own.default.is_some()));
-    drop(routines);
-    let again = printed(expr, (&bound, &ty), spelling(context, &facts.catalog))
-        .filter(|_| !has_defaults)
-        .and_then(|text| define(&text, kind, Definer::new(&facts, &literals)).ok())
-        .filter(|(_, (again, _))| is_same(again, &bound));
+    let (written, _) = resolve_with(source, kind, &literals)?;
+    let definer = Definer::new(&facts, &literals);
+    let again =
+        printed_expression((&written, kind), false, spelling(context, &facts.catalog), definer)
+            .and_then(|own| define(&own.text, kind, definer).ok());
     let mut stored = again.map_or(written, |(stored, _)| stored);
     // The cast to the column's type reads further literals, such as the fields of a row.
     let assigned = StoredKind::Default(&column.ty, &column.name);
-    define_into(&mut stored, assigned, Definer::new(&facts, &literals)).map_err(|mut error| {
+    define_into(&mut stored, assigned, definer).map_err(|mut error| {
         error.message = error.message.replace(" but expression ", " but default expression ");
         error.without_position()
     })?;
@@ -82,36 +77,6 @@ pub(super) fn is_null(expr: &Expr) -> bool {
         expr = operand;
     }
     expr.kind == ExprKind::Literal(Literal::Null)
-}
-
-/// Returns the text that PostgreSQL shows for a default, or `None` if it is shown as it is written.
-fn printed(
-    expr: &Expr,
-    (bound, ty): (&BoundExpr, &DataType),
-    spelling: Spelling<'_>,
-) -> Option<String> {
-    match &expr.kind {
-        // PostgreSQL prints a larger integer as a string with its type.
-        ExprKind::Literal(Literal::Number(digits)) if *ty != DataType::Int8 => Some(digits.clone()),
-        ExprKind::Unary { op, operand }
-            if op == "-"
-                && let ExprKind::Literal(Literal::Number(digits)) = &operand.kind =>
-        {
-            Some(format!("'-{digits}'::{}", spelling.type_name(ty)))
-        }
-        ExprKind::Literal(Literal::String(text)) => {
-            Some(format!("{}::{}", quoted(text), spelling.type_name(ty)))
-        }
-        ExprKind::Cast { operand, ty: name }
-            if *ty == DataType::Interval
-                && 1 < name.modifiers.len()
-                && matches!(operand.kind, ExprKind::Literal(_)) =>
-        {
-            None
-        }
-        ExprKind::Function(call) if call.bare => Some(call.name.to_string().to_uppercase()),
-        _ => print::printed(bound, &[], false, spelling).ok(), // has the form of its bound tree
-    }
 }
 
 /// Returns the value of a string for an interval with fields. Returns `None` for other expressions and types.

@@ -346,14 +346,6 @@ impl Parts<'_> {
         let (function, returns) = self
             .function("function", &self.inputs)?
             .ok_or_else(|| invalid("operator function must be specified"))?;
-        if shardforge_planner::bind::is_passed_over(self.new) {
-            let message =
-                "a built-in operator precedes this one, unless a statement names its schema";
-            self.context.notice(
-                NoticeSeverity::Warning,
-                SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message),
-            );
-        }
         let estimator = |key: &str| estimator(key, names.get(key), &returns);
         let hints = OperatorHints {
             related: ["commutator", "negator"]

@@ -6,18 +6,15 @@ use std::rc::Rc;
 use crate::context::execution::ExecContext;
 use crate::execute::planned::PlanFacts;
 use crate::pg_catalog::spelling;
-use shardforge_base::budget;
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::SourceExpr;
 use shardforge_planner::bind::deparse::split_name;
-use shardforge_planner::bind::make_comparable;
-use shardforge_planner::bind::{Definer, LiteralReader, StoredKind, bind_stored, define, print};
+use shardforge_planner::bind::{Definer, LiteralReader, StoredKind, define, printed_expression};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_value::datum::Datum;
-use shardforge_value::expr::{EvalContext, Expr, const_fold};
+use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
-use shardforge_value::types::datetime::Zone;
 
 /// An expression in the form that the catalog stores, bound, and its type.
 pub(super) type Defined = (StoredSql, (Expr, DataType));
@@ -92,23 +89,15 @@ pub(super) fn resolve_again(
 ) -> Result<Defined, SqlError> {
     let facts = PlanFacts::held(context)?;
     let (spelling, routines) = (spelling(context, &facts.catalog), Vec::from_iter(stored.uses()));
-    let define = |text: &str, kind| {
-        define(
-            text,
-            kind,
-            Definer {
-                routines: Some(&routines),
-                nests_arrays: stored.resolved.nests_arrays,
-                ..Definer::new(&facts, context)
-            },
-        )
+    let definer = Definer {
+        routines: Some(&routines),
+        nests_arrays: stored.resolved.nests_arrays,
+        ..Definer::new(&facts, context)
     };
     // The printed form names the type of each constant.
     let typed = || {
-        let (bound, _) = bind_stored(stored, StoredKind::Key(before), &facts).ok()?;
-        let text = print::printed(&bound, &before.columns, false, spelling).ok()?;
-        let (_, (again, _)) = define(&text, StoredKind::Key(before)).ok()?;
-        (is_same(&again, &bound) && !stored.names_collation()).then_some(text)
+        printed_expression((stored, StoredKind::Key(before)), false, spelling, definer)
+            .map(|own| own.text)
     };
     let written = || {
         spelling.shown((stored, &Default::default()), &BTreeMap::new(), |name| {
@@ -117,16 +106,5 @@ pub(super) fn resolve_again(
     };
     // The expression of a computed column does not read that column.
     let text = if let StoredKind::Computed(..) = kind { None } else { typed() };
-    define(&text.unwrap_or_else(written), kind).map_err(SqlError::without_position)
-}
-
-/// Whether two expressions are equal after their constant parts are computed. It does not matter whether a cast is
-/// explicit, except for types with a maximum length.
-pub(super) fn is_same(one: &Expr, other: &Expr) -> bool {
-    let comparable = |expr: &Expr| {
-        let mut expr = expr.clone();
-        make_comparable(&mut expr);
-        const_fold(expr, &EvalContext::new(&Zone::default()))
-    };
-    budget::bounded(|| Ok(comparable(one) == comparable(other))).unwrap_or(false)
+    define(&text.unwrap_or_else(written), kind, definer).map_err(SqlError::without_position)
 }

@@ -7,14 +7,16 @@ use crate::pg_catalog::index_methods;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::IndexElement;
-use shardforge_parser::ast::{CreateIndex, KeyOptions, SourceExpr};
+use shardforge_parser::ast::{CreateIndex, KeyOptions, Name, SourceExpr};
 use shardforge_planner::bind::StoredKind;
 use shardforge_planner::bind::key_collation;
 use shardforge_planner::catalog::collation::DEFAULT_COLLATION;
 use shardforge_planner::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions, overlap_function};
+use shardforge_planner::catalog::operator_class;
 use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_planner::catalog::tuning::IndexTuning;
+use shardforge_planner::catalog::vector_index::VectorClass;
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::RELATION_ARRAYS;
 use shardforge_value::types::type_table::oid;
@@ -40,7 +42,9 @@ pub(super) fn describe(
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
         }
     }
-    let columns = describe_keys(&create.columns, table, &mut options, context)?;
+    let keys = create.columns.iter().map(|key| as_its_class(key, create, table, context));
+    let columns =
+        describe_keys(&keys.collect::<Result<Vec<_>, _>>()?, table, &mut options, context)?;
     if create.unique {
         let plain =
             columns.iter().filter_map(|key| Some(&table.columns.get(usize::from(key.column))?.ty));
@@ -62,6 +66,26 @@ pub(super) fn describe(
     options.is_inverted = has_terms(table, &columns, &options, context);
     options.is_covering = is_covering(create.unique, &options, context);
     Ok((columns, options))
+}
+
+/// Checks the operator class of a key. If the class has another equality than the type, a constraint gets the cast of the key.
+fn as_its_class(
+    key: &IndexElement,
+    create: &CreateIndex,
+    table: &Rc<TableDescriptor>,
+    context: &ExecContext,
+) -> Result<IndexElement, SqlError> {
+    let (mut key, method) =
+        (key.clone(), create.method.as_ref().map_or("btree", |name| &name.text));
+    let is_of_vectors = |class: &&Name| VectorClass::all().any(|own| own.name == class.text);
+    let Some(class) = key.class.as_ref().filter(|own| !is_of_vectors(own)) else { return Ok(key) };
+    let (_, (_, ty)) = resolve(&key.value, StoredKind::Key(table), context)?;
+    if let Some(compared) = operator_class::check(method, &class.text, &ty)?
+        && (create.unique || !create.key.operators.is_empty())
+    {
+        key.value.text = format!("({})::pg_catalog.{compared}", key.value.text);
+    }
+    Ok(key)
 }
 
 /// Returns the keys of an index or of a partitioned table, and adds their expressions to `options`.

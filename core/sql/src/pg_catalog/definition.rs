@@ -6,20 +6,20 @@ use std::rc::Rc;
 
 use super::fixed::operator_class;
 use super::lineage::WithSystemViews;
-use super::names::{expression, relation_name, scope, spelling};
+use super::names::{relation_name, scope, spelling};
 use crate::context::execution::ExecContext;
 use shardforge_parser::ast::ObjectName;
 use shardforge_parser::parse_expression;
 use shardforge_parser::{TableMention, table_ends};
-use shardforge_planner::bind::body_references;
 use shardforge_planner::bind::deparse::identifier;
 use shardforge_planner::bind::{Definer, printed_body, printed_policy, printed_view};
-use shardforge_planner::bind::{MemberUses, StoredKind, bind_for_printing, print};
+use shardforge_planner::bind::{MemberUses, PrintedExpression, StoredKind, printed_expression};
+use shardforge_planner::bind::{body_references, is_generic};
 use shardforge_planner::catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, IndexColumn, IndexDescriptor, TableDescriptor,
 };
 use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions};
-use shardforge_planner::catalog::lookup::extension_of;
+use shardforge_planner::catalog::lookup::{extension_of, shown_schema};
 use shardforge_planner::catalog::objects::{ViewDescriptor, ViewTable, ViewUse};
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
@@ -34,7 +34,8 @@ pub(super) fn index(
     qualified: bool,
     pretty: bool,
 ) -> String {
-    let schema = if qualified { format!("{}.", identifier(&table.schema)) } else { String::new() };
+    let schema =
+        if qualified { format!("{}.", shown_schema(&table.schema)) } else { String::new() };
     let only = if table.routing().is_some() { "ONLY " } else { "" };
     let (unique, options) = (if index.is_key() { "UNIQUE " } else { "" }, &index.options);
     let element = |(at, own): (usize, &IndexColumn)| {
@@ -42,7 +43,7 @@ pub(super) fn index(
             "{}{}{}{}",
             key(context, table, index, own, pretty),
             super::tuning::collate_clause(context, index, at),
-            class_clause(context, index, at),
+            class_clause(context, table, index, at),
             order(own)
         )
     };
@@ -114,15 +115,15 @@ pub(crate) fn key(
     let stored = &index.options.expressions[usize::from(at)].0;
     // A COLLATE around the whole expression follows the key, unless the key has one of its own.
     let collated = || {
-        let catalog = context.catalog().ok().filter(|_| stored.names_collation())?;
-        let spelling = spelling(context, &catalog);
-        let (bound, _) = bind_for_printing(stored, StoredKind::Key(table), &spelling.scope).ok()?;
-        let (value, oid) = print::collated_operand(&bound)?;
-        let text = as_key(print::printed(value, &table.columns, pretty, spelling).ok()?);
+        let own = stored
+            .names_collation()
+            .then(|| printed(context, (stored, StoredKind::Key(table)), pretty));
+        let (operand, collation) = own??.collated?;
+        let text = as_key(operand);
         let place = index.columns.iter().position(|own| own.column == key.column)?;
         match index.options.tuning.collations.contains_key(&place) {
             true => Some(text),
-            false => Some(format!("{text} COLLATE {}", spelling.scope.shown_collation(oid)?)),
+            false => Some(format!("{text} COLLATE {collation}")),
         }
     };
     collated().unwrap_or_else(|| as_key(over_table(context, table, stored, pretty)))
@@ -149,7 +150,37 @@ pub(super) fn over_table(
     of_kind(context, table, (stored, StoredKind::Key(table)), pretty)
 }
 
-/// Prints the bound form of an expression. Returns its text with the present names if that is not possible.
+fn printed(
+    context: &ExecContext,
+    own: (&StoredSql, StoredKind<'_>),
+    pretty: bool,
+) -> Option<PrintedExpression> {
+    let catalog = context.catalog().ok()?;
+    let spelling = spelling(context, &catalog);
+    printed_expression(own, pretty, spelling, Definer::new(&spelling.scope, context))
+}
+
+/// Returns the default of a column, a domain or a parameter with a type.
+pub(super) fn value(
+    context: &ExecContext,
+    stored: &StoredSql,
+    ty: &DataType,
+    pretty: bool,
+) -> String {
+    let kind = if is_generic(ty) {
+        StoredKind::Value(&DataType::Unknown)
+    } else {
+        StoredKind::Default(ty, "")
+    };
+    printed(context, (stored, kind), pretty).map(|own| own.text).unwrap_or_else(|| {
+        match context.catalog() {
+            Ok(catalog) => spelling(context, &catalog).value(stored),
+            Err(_) => stored.text.clone(),
+        }
+    })
+}
+
+/// Prints an expression. Returns its text with the present names if that is not possible.
 fn of_kind(
     context: &ExecContext,
     table: &TableDescriptor,
@@ -158,14 +189,10 @@ fn of_kind(
 ) -> String {
     let Ok(catalog) = context.catalog() else { return stored.over(table) };
     let spelling = spelling(context, &catalog);
-    bind_for_printing(stored, kind, &spelling.scope)
-        .ok()
-        .and_then(|(bound, _)| print::printed(&bound, &table.columns, pretty, spelling).ok())
-        .unwrap_or_else(|| {
-            let members = MemberUses::of_expression(stored, kind, &spelling.scope);
-            spelling
-                .shown((stored, &members), &BTreeMap::new(), |name| stored.column_name(name, table))
-        })
+    printed(context, (stored, kind), pretty).map(|own| own.text).unwrap_or_else(|| {
+        let members = MemberUses::of_expression(stored, kind, &spelling.scope);
+        spelling.shown((stored, &members), &BTreeMap::new(), |name| stored.column_name(name, table))
+    })
 }
 
 /// Returns the WHEN of a trigger.
@@ -176,23 +203,16 @@ pub(super) fn trigger_condition(
     pretty: bool,
 ) -> String {
     let Ok(catalog) = context.catalog() else { return stored.text.clone() };
-    let (spelling, width) = (spelling(context, &catalog), table.columns.len());
+    let spelling = spelling(context, &catalog);
     let kind = catalog.table_or_view(table.oid).map(StoredKind::Trigger);
-    let bound = kind.and_then(|kind| bind_for_printing(stored, kind, &spelling.scope).ok());
-    let printed = bound.and_then(|(expr, _)| {
-        print::printed_with(&expr, (pretty, 0), spelling, &mut |part, _| {
-            let shardforge_value::expr::Expr::Column(at) = part else { return None };
-            let (row, at) = at.checked_sub(width).map_or(("old", *at), |own| ("new", own));
-            Some(Ok(format!("{row}.{}", identifier(&table.columns.get(at)?.name))))
+    kind.and_then(|kind| printed(context, (stored, kind), pretty))
+        .map(|own| own.text)
+        .unwrap_or_else(|| {
+            let members = kind.map(|kind| MemberUses::of_expression(stored, kind, &spelling.scope));
+            spelling.shown((stored, &members.unwrap_or_default()), &BTreeMap::new(), |name| {
+                Some(format!("{}.{}", name.schema()?, stored.column_name(name, table)?))
+            })
         })
-        .ok()
-    });
-    printed.unwrap_or_else(|| {
-        let members = kind.map(|kind| MemberUses::of_expression(stored, kind, &spelling.scope));
-        spelling.shown((stored, &members.unwrap_or_default()), &BTreeMap::new(), |name| {
-            Some(format!("{}.{}", name.schema()?, stored.column_name(name, table)?))
-        })
-    })
 }
 
 /// Returns the definition of one key column, as `pg_get_indexdef` does if it is called with a column number.
@@ -230,7 +250,7 @@ pub(super) fn constraint(
             .enumerate()
             .map(|(at, (own, operator))| {
                 let collate = super::tuning::collate_clause(context, index, at)
-                    + &class_clause(context, index, at);
+                    + &class_clause(context, table, index, at);
                 let ty = index.key_type(table, own.column);
                 let qualified =
                     context.catalog().ok().filter(|_| ty.element().is_none()).and_then(|catalog| {
@@ -510,38 +530,31 @@ pub(super) fn default(
         return None;
     }
     if !column.is_computed() {
-        let text = expression(context, text);
-        return Some(if pretty { without_parentheses(&text).to_owned() } else { text });
+        return Some(value(context, text, &column.ty, pretty));
     }
     let shared = Rc::new(table.clone());
     let kind = StoredKind::Computed(&shared, table.ordinal(&column.name)?);
     Some(of_kind(context, table, (text, kind), pretty))
 }
 
-/// Removes parentheses around a whole expression.
-fn without_parentheses(text: &str) -> &str {
-    let Some(inner) = text.strip_prefix('(').and_then(|text| text.strip_suffix(')')) else {
-        return text;
-    };
-    let (mut depth, mut quoted) = (0i32, false);
-    for c in inner.chars() {
-        match c {
-            '\'' => quoted = !quoted,
-            '(' if !quoted => depth += 1,
-            ')' if !quoted => depth -= 1,
-            _ => {} // no parenthesis
-        }
-        if depth < 0 {
-            return text; // the first and the last one are not a pair
-        }
-    }
-    inner
-}
-
 /// Returns the operator class in the definition of the key at a position, with its parameters.
-pub(super) fn class_clause(context: &ExecContext, index: &IndexDescriptor, at: usize) -> String {
+pub(super) fn class_clause(
+    context: &ExecContext,
+    table: &TableDescriptor,
+    index: &IndexDescriptor,
+    at: usize,
+) -> String {
     let Some(Some(name)) = index.options.classes.get(at) else { return String::new() };
     let parameters =
         index.options.class_parameters.get(&at).map(|own| super::tuning::enclosed(own));
+    let (method, ty) = (
+        index.options.method.as_deref().unwrap_or("btree"),
+        index.key_type(table, index.columns[at].column),
+    );
+    if parameters.is_none()
+        && shardforge_planner::catalog::operator_class::is_default(method, name, ty)
+    {
+        return String::new();
+    }
     format!(" {}{}", class_name(context, name), parameters.unwrap_or_default())
 }

@@ -14,7 +14,6 @@ use shardforge_planner::catalog::lookup::{CatalogScope, extension_of};
 use shardforge_planner::catalog::routine::TRIGGER_FUNCTIONS;
 use shardforge_planner::catalog::routine_form::ESTIMATORS;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
-use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_value::codec::text::RenderOptions;
 use shardforge_value::datum::Datum;
 use shardforge_value::functions;
@@ -194,12 +193,6 @@ pub(super) fn type_name(context: &ExecContext, catalog: &Catalog, ty: &DataType)
         DataType::Array(element) => format!("{}[]", type_name(context, catalog, element)),
         _ => defined_name(context, catalog, ty.oid()).unwrap_or_else(|| ty.name()),
     }
-}
-
-/// Returns a default as `pg_get_expr` does.
-pub(super) fn expression(context: &ExecContext, stored: &StoredSql) -> String {
-    let Ok(catalog) = context.catalog() else { return stored.text.clone() };
-    spelling(context, &catalog).value(stored)
 }
 
 /// Returns the names and styles with which a session sees stored definitions.

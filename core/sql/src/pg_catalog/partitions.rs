@@ -114,7 +114,7 @@ pub(super) fn partition_key_text(
         own.strategy.word().to_uppercase(),
         Vec::from_iter(keys.map(|(at, key)| key
             + &super::tuning::collate_clause(context, &own.key, at)
-            + &super::definition::class_clause(context, &own.key, at)))
+            + &super::definition::class_clause(context, table, &own.key, at)))
         .join(", ")
     )))
 }

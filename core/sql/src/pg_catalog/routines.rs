@@ -142,8 +142,9 @@ fn with_code(source: &Source<'_>, own: &RoutineDescriptor) -> Line {
     };
     let defaults: Vec<_> = all
         .iter()
-        .flat_map(|own| &own.default)
-        .map(|own| names::expression(source.context, own))
+        .filter_map(|own| {
+            Some(super::definition::value(source.context, own.default.as_ref()?, &own.ty, false))
+        })
         .collect();
     source
         .line()
@@ -351,11 +352,9 @@ fn listed(
             mode(own.mode).1
         };
         let name = if own.name.is_empty() { String::new() } else { identifier(&own.name) + " " };
-        let default = own
-            .default
-            .as_ref()
-            .filter(|_| with_defaults)
-            .map(|text| format!(" DEFAULT {}", names::expression(context, text)));
+        let default = own.default.as_ref().filter(|_| with_defaults).map(|text| {
+            format!(" DEFAULT {}", super::definition::value(context, text, &own.ty, false))
+        });
         let ty = declared_type(context, &own.ty, own.domain);
         format!("{mode}{name}{ty}{}", default.unwrap_or_default())
     };
@@ -473,7 +472,7 @@ pub(super) fn arguments_text(context: &ExecContext, oid: u32, with_defaults: boo
 pub(super) fn argument_default(context: &ExecContext, oid: u32, number: i64) -> Outcome {
     of_routine(context, oid, |own| {
         let parameter = own.parameters.get(usize::try_from(number - 1).ok()?)?;
-        Some(names::expression(context, parameter.default.as_ref()?))
+        Some(super::definition::value(context, parameter.default.as_ref()?, &parameter.ty, false))
     })
 }
 

@@ -189,7 +189,7 @@ fn user_type(source: &Source<'_>, known: &UserType) -> [Row; 2] {
     if let TypeShape::Domain(domain) = shape {
         let (base, modifier) = declared(&domain.base, domain.rules);
         let default = domain.default.as_ref().map_or(Datum::Null, |text| {
-            Datum::text(&super::names::expression(source.context, text))
+            Datum::text(&super::definition::value(source.context, text, &domain.base, false))
         });
         own = own
             .oid("oid", definition.oid)

@@ -219,15 +219,5 @@ fn select_columns<'a>(
         having: None,
         windows: Vec::new(),
     };
-    Statement::Query(Box::new(Query {
-        with: Vec::new(),
-        body: SetBody::Select(Box::new(select)),
-        order_by: Vec::new(),
-        limit: None,
-        with_ties: false,
-        is_cursor: false,
-        sample: Vec::new(),
-        offset: None,
-        locking: Vec::new(),
-    }))
+    Statement::Query(Box::new(Query::of(SetBody::Select(Box::new(select)))))
 }

@@ -18,10 +18,8 @@ functions!(
         sort_key(value, rule, &Allowance::begin())
     }
 
-    /// They only occur in expressions that are printed. The error keeps a constant from replacing them.
-    #[sql(9571 with_collate(ANY, ANY) -> ANY, Immutable, lax, internal)]
+    /// It only occurs in expressions that are printed.
     #[sql(9572 system_column(ANY, ANY) -> ANY, Immutable, lax, internal)]
-    #[sql(9573 with_keywords(ANY) -> ANY, Immutable, lax, internal)]
     fn printed(function: &FunctionDef) -> Outcome {
         Err(SqlError::unsupported(function.name))
     }

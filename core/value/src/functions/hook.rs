@@ -29,6 +29,10 @@ pub enum BindHook {
     CommonType,
     /// The last argument is converted to the JSON type of the result, and a key before it to text.
     JsonValue,
+    /// The casts to `json` that users have defined apply to the arguments and to their fields.
+    JsonCasts,
+    /// The second argument is the text of a `jsonpath`. A constant gets its normal spelling.
+    JsonPath,
     /// The arguments are cast to text. That is not always their output: it gives `true` for `t`.
     CastToText,
 }

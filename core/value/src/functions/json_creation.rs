@@ -1,5 +1,6 @@
 //! Functions that create JSON from SQL values.
 
+use super::hook::BindHook;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 
@@ -16,9 +17,9 @@ use crate::types::json::{canonical, parts, quote};
 use crate::types::type_table::oid;
 
 functions!(
-    #[sql(3153 array_to_json(ANYARRAY) -> JSON, Stable)]
-    #[sql(3155 row_to_json(RECORD) -> JSON, Stable)]
-    #[sql(3176 to_json(ANYELEMENT) -> JSON, Stable)]
+    #[sql(3153 array_to_json(ANYARRAY) -> JSON, Stable, bind(BindHook::JsonCasts))]
+    #[sql(3155 row_to_json(RECORD) -> JSON, Stable, bind(BindHook::JsonCasts))]
+    #[sql(3176 to_json(ANYELEMENT) -> JSON, Stable, bind(BindHook::JsonCasts))]
     #[sql(9662 json_scalar(ANY) -> JSON, Immutable, internal)]
     #[sql(9663 json_scalar(ANY) -> JSON, Stable, internal)]
     pub(super) fn to_json(value: &Datum, context: &EvalContext<'_>) -> Outcome {
@@ -28,7 +29,7 @@ functions!(
         json(out)
     }
 
-    #[sql(3787 to_jsonb(ANYELEMENT) -> JSONB, Stable)]
+    #[sql(3787 to_jsonb(ANYELEMENT) -> JSONB, Stable, bind(BindHook::JsonCasts))]
     fn to_jsonb(value: &Datum, context: &EvalContext<'_>) -> Outcome {
         let mut out = String::new();
         write(&mut out, value, context)?;
@@ -36,25 +37,25 @@ functions!(
         json(canonical(&out)?)
     }
 
-    #[sql(3200 json_build_object(ANY) -> JSON, Stable, lax, variadic)]
+    #[sql(3200 json_build_object(ANY) -> JSON, Stable, lax, variadic, bind(BindHook::JsonCasts))]
     #[sql(3201 json_build_object() -> JSON, Stable, lax)]
     fn build_object(values: &[Datum], context: &EvalContext<'_>) -> Outcome {
         json(object("json", values, context)?)
     }
 
-    #[sql(3273 jsonb_build_object(ANY) -> JSONB, Stable, lax, variadic)]
+    #[sql(3273 jsonb_build_object(ANY) -> JSONB, Stable, lax, variadic, bind(BindHook::JsonCasts))]
     #[sql(3274 jsonb_build_object() -> JSONB, Stable, lax)]
     pub(super) fn build_object_b(values: &[Datum], context: &EvalContext<'_>) -> Outcome {
         json(canonical(&object("jsonb", values, context)?)?)
     }
 
-    #[sql(3198 json_build_array(ANY) -> JSON, Stable, lax, variadic)]
+    #[sql(3198 json_build_array(ANY) -> JSON, Stable, lax, variadic, bind(BindHook::JsonCasts))]
     #[sql(3199 json_build_array() -> JSON, Stable, lax)]
     fn build_array(values: &[Datum], context: &EvalContext<'_>) -> Outcome {
         json(array(values, context)?)
     }
 
-    #[sql(3271 jsonb_build_array(ANY) -> JSONB, Stable, lax, variadic)]
+    #[sql(3271 jsonb_build_array(ANY) -> JSONB, Stable, lax, variadic, bind(BindHook::JsonCasts))]
     #[sql(3272 jsonb_build_array() -> JSONB, Stable, lax)]
     fn build_array_b(values: &[Datum], context: &EvalContext<'_>) -> Outcome {
         json(canonical(&array(values, context)?)?)
@@ -96,8 +97,8 @@ functions!(
     }
 
     /// With `is_pretty`, each entry of the first level has its own line.
-    #[sql(3154 array_to_json(ANYARRAY, BOOL) -> JSON, Stable)]
-    #[sql(3156 row_to_json(RECORD, BOOL) -> JSON, Stable)]
+    #[sql(3154 array_to_json(ANYARRAY, BOOL) -> JSON, Stable, bind(BindHook::JsonCasts))]
+    #[sql(3156 row_to_json(RECORD, BOOL) -> JSON, Stable, bind(BindHook::JsonCasts))]
     fn to_lines(value: &Datum, is_pretty: bool, context: &EvalContext<'_>) -> Outcome {
         let compact = to_json(value, context)?;
         let text: &str = compact.get()?;

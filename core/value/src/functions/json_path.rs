@@ -1,5 +1,6 @@
 //! `jsonb_path_query` and the other functions for SQL/JSON paths. Paths have the type `text`.
 
+use super::hook::BindHook;
 use shardforge_base::error::{SqlError, SqlState};
 
 use super::arguments::{Arguments, FromArguments};
@@ -13,9 +14,9 @@ const NAMES: &[&str] = &["target", "path", "vars", "silent"];
 const DEFAULTS: &[&str] = &["{}", "false"];
 
 functions!(
-    #[sql(2030 jsonb_path_match_tz(JSONB, TEXT, JSONB, BOOL) -> BOOL, Stable, names(NAMES), defaults(DEFAULTS))]
-    #[sql(4009 jsonb_path_match(JSONB, TEXT, JSONB, BOOL) -> BOOL, Immutable, names(NAMES), defaults(DEFAULTS))]
-    #[sql(4011 jsonb_path_match_opr(JSONB, TEXT) -> BOOL as "@@", Immutable)]
+    #[sql(2030 jsonb_path_match_tz(JSONB, TEXT, JSONB, BOOL) -> BOOL, Stable, names(NAMES), defaults(DEFAULTS), bind(BindHook::JsonPath))]
+    #[sql(4009 jsonb_path_match(JSONB, TEXT, JSONB, BOOL) -> BOOL, Immutable, names(NAMES), defaults(DEFAULTS), bind(BindHook::JsonPath))]
+    #[sql(4011 jsonb_path_match_opr(JSONB, TEXT) -> BOOL as "@@", Immutable, bind(BindHook::JsonPath))]
     fn matches(found: Selection) -> Outcome {
         let is_silent = found.is_silent;
         match &found.checked()?[..] {
@@ -25,28 +26,28 @@ functions!(
         }
     }
 
-    #[sql(1179 jsonb_path_query_tz(JSONB, TEXT, JSONB, BOOL) -> JSONB, Stable, names(NAMES), defaults(DEFAULTS))]
-    #[sql(4006 jsonb_path_query(JSONB, TEXT, JSONB, BOOL) -> JSONB, Immutable, names(NAMES), defaults(DEFAULTS))]
+    #[sql(1179 jsonb_path_query_tz(JSONB, TEXT, JSONB, BOOL) -> JSONB, Stable, names(NAMES), defaults(DEFAULTS), bind(BindHook::JsonPath))]
+    #[sql(4006 jsonb_path_query(JSONB, TEXT, JSONB, BOOL) -> JSONB, Immutable, names(NAMES), defaults(DEFAULTS), bind(BindHook::JsonPath))]
     fn query(found: Selection) -> SetOutcome {
         Ok(Box::new(found.checked()?.into_iter().map(|value| Ok(vec![json(value)]))))
     }
 
-    #[sql(1180 jsonb_path_query_array_tz(JSONB, TEXT, JSONB, BOOL) -> JSONB, Stable, names(NAMES), defaults(DEFAULTS))]
-    #[sql(4007 jsonb_path_query_array(JSONB, TEXT, JSONB, BOOL) -> JSONB, Immutable, names(NAMES), defaults(DEFAULTS))]
+    #[sql(1180 jsonb_path_query_array_tz(JSONB, TEXT, JSONB, BOOL) -> JSONB, Stable, names(NAMES), defaults(DEFAULTS), bind(BindHook::JsonPath))]
+    #[sql(4007 jsonb_path_query_array(JSONB, TEXT, JSONB, BOOL) -> JSONB, Immutable, names(NAMES), defaults(DEFAULTS), bind(BindHook::JsonPath))]
     fn query_array(found: Selection) -> Outcome {
         Ok(json(canonical(&format!("[{}]", found.checked()?.join(", ")))?))
     }
 
-    #[sql(2023 jsonb_path_query_first_tz(JSONB, TEXT, JSONB, BOOL) -> JSONB, Stable, names(NAMES), defaults(DEFAULTS))]
-    #[sql(4008 jsonb_path_query_first(JSONB, TEXT, JSONB, BOOL) -> JSONB, Immutable, names(NAMES), defaults(DEFAULTS))]
+    #[sql(2023 jsonb_path_query_first_tz(JSONB, TEXT, JSONB, BOOL) -> JSONB, Stable, names(NAMES), defaults(DEFAULTS), bind(BindHook::JsonPath))]
+    #[sql(4008 jsonb_path_query_first(JSONB, TEXT, JSONB, BOOL) -> JSONB, Immutable, names(NAMES), defaults(DEFAULTS), bind(BindHook::JsonPath))]
     fn query_first(found: Selection) -> Outcome {
         Ok(found.checked()?.into_iter().next().map_or(Datum::Null, json))
     }
 
     /// In lax mode, an error after the first value does not count.
-    #[sql(1177 jsonb_path_exists_tz(JSONB, TEXT, JSONB, BOOL) -> BOOL, Stable, names(NAMES), defaults(DEFAULTS))]
-    #[sql(4005 jsonb_path_exists(JSONB, TEXT, JSONB, BOOL) -> BOOL, Immutable, names(NAMES), defaults(DEFAULTS))]
-    #[sql(4010 jsonb_path_exists_opr(JSONB, TEXT) -> BOOL as "@?", Immutable)]
+    #[sql(1177 jsonb_path_exists_tz(JSONB, TEXT, JSONB, BOOL) -> BOOL, Stable, names(NAMES), defaults(DEFAULTS), bind(BindHook::JsonPath))]
+    #[sql(4005 jsonb_path_exists(JSONB, TEXT, JSONB, BOOL) -> BOOL, Immutable, names(NAMES), defaults(DEFAULTS), bind(BindHook::JsonPath))]
+    #[sql(4010 jsonb_path_exists_opr(JSONB, TEXT) -> BOOL as "@?", Immutable, bind(BindHook::JsonPath))]
     fn exists(found: Selection) -> Outcome {
         if found.error.is_none() || !found.is_strict && !found.values.is_empty() {
             return Ok(Datum::Bool(!found.values.is_empty()));

@@ -66,12 +66,8 @@ impl FunctionId {
     pub const ASSIGN: Self = Self(9214);
     /// `ARRAY[…]` for the values of a domain over an array. An empty array of the type precedes them.
     pub const NEST: Self = Self(9570);
-    /// A COLLATE clause in an expression that is only printed.
-    pub const COLLATE: Self = Self(9571);
-    /// A system column in such an expression.
+    /// A system column in an expression that is only printed.
     pub const SYSTEM_COLUMN: Self = Self(9572);
-    /// A call with keywords in such an expression.
-    pub const KEYWORDS: Self = Self(9573);
 
     /// Whether it encrypts or decrypts an OpenPGP message. The evaluation waits while a worker does that.
     pub fn is_pgp(self) -> bool {

@@ -52,7 +52,7 @@ pub fn with_part(old: &Datum, path: &[Datum], new: &Datum) -> Outcome {
         [Datum::Array(empty), Datum::Bool(is_slice), Datum::Int4(count), rest @ ..] => {
             let array = if let Datum::Array(own) = old { own } else { empty };
             match (*is_slice, new) {
-                (true, Datum::Null) => Ok(old.clone()),
+                (true, Datum::Null) => Ok(Datum::Array(array.clone())),
                 (true, _) => array.with_slice(rest.as_chunks::<2>().0, new.listed()),
                 (false, _) => {
                     let (subscripts, rest) = rest.split_at(*count as usize);

@@ -147,6 +147,7 @@ fn is_plpgsql(cursor: &mut Cursor) -> Result<bool, SqlError> {
 pub(super) fn call(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let call = expr::table_call(cursor)?;
     let from = TableRef::Function(FunctionTable {
+        lateral: false,
         calls: vec![call],
         ordinality: false,
         alias: None,

@@ -185,9 +185,7 @@ fn predicate(cursor: &mut Cursor, operand: Box<Expr>) -> Result<ExprKind, SqlErr
     if kind == LikeKind::SimilarTo {
         cursor.expect("to")?;
     } else if at_quantifier(cursor) {
-        let op =
-            [if negated { "!~~" } else { "~~" }, if kind == LikeKind::ILike { "*" } else { "" }];
-        return quantified(cursor, op.concat(), operand);
+        return quantified(cursor, kind.operator(negated).to_owned(), operand);
     }
     let pattern = right(cursor, Precedence::Predicate)?;
     let escape = cursor.eat("escape").then(|| right(cursor, Precedence::Predicate)).transpose()?;

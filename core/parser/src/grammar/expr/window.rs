@@ -54,7 +54,7 @@ fn frame(cursor: &mut Cursor) -> Result<WindowFrame, SqlError> {
     } else {
         cursor.choose(&[("group", FrameExclusion::Group), ("ties", FrameExclusion::Ties)])?
     };
-    Ok(WindowFrame { unit, start, end: end.unwrap_or(FrameBound::CurrentRow), exclusion })
+    Ok(WindowFrame { unit, start, end: end.unwrap_or(FrameBound::CurrentRow), has_end, exclusion })
 }
 
 fn bound(cursor: &mut Cursor) -> Result<FrameBound, SqlError> {

@@ -114,8 +114,11 @@ fn with(cursor: &mut Cursor) -> Result<Vec<Cte>, SqlError> {
     cursor.list(|cursor| {
         let (name, columns) = (cursor.name()?, cursor.column_names()?);
         cursor.expect("as")?;
-        let is_materialized =
-            !cursor.eat_all(&["not", "materialized"]) && cursor.eat("materialized");
+        let is_materialized = if cursor.eat_all(&["not", "materialized"]) {
+            Some(false)
+        } else {
+            cursor.eat("materialized").then_some(true)
+        };
         let query = cursor.enclosed(query_or_change)?;
         let search = cursor.at_word("search").then(|| search(cursor)).transpose()?;
         let cycle = cursor.at_word("cycle").then(|| cycle(cursor)).transpose()?;

@@ -33,11 +33,11 @@ pub(super) fn is_next(cursor: &Cursor) -> bool {
 }
 
 /// Parses the table with its alias.
-pub(super) fn table(cursor: &mut Cursor) -> Result<DocumentTable, SqlError> {
+pub(super) fn table(cursor: &mut Cursor, lateral: bool) -> Result<DocumentTable, SqlError> {
     let read = if cursor.at_word("xmltable") { xml_table } else { json_table };
     let own = TableAlias { name: cursor.label()?, columns: Vec::new() };
     let table = cursor.enclosed(|cursor| read(cursor, own))?;
-    Ok(DocumentTable { alias: alias(cursor)?.unwrap_or(table.alias), ..table })
+    Ok(DocumentTable { alias: alias(cursor)?.unwrap_or(table.alias), lateral, ..table })
 }
 
 fn json_table(cursor: &mut Cursor, alias: TableAlias) -> Result<DocumentTable, SqlError> {
@@ -58,12 +58,23 @@ fn json_table(cursor: &mut Cursor, alias: TableAlias) -> Result<DocumentTable, S
         }
     };
     let (paths, columns) = (list.paths, list.columns.into_iter().flatten().collect());
-    Ok(DocumentTable { is_xml: false, alias, document, passing, paths, columns, raises })
+    Ok(DocumentTable {
+        is_xml: false,
+        lateral: false,
+        path_names: list.path_names,
+        alias,
+        document,
+        passing,
+        paths,
+        columns,
+        raises,
+    })
 }
 
 #[derive(Default)]
 struct JsonColumns {
     paths: Vec<(Expr, usize)>,
+    path_names: Vec<Option<Name>>,
     /// The columns of each path.
     columns: Vec<Vec<DocumentColumn>>,
     names: BTreeSet<String>,
@@ -82,7 +93,9 @@ impl JsonColumns {
     fn add_path(&mut self, cursor: &mut Cursor, path: Expr, outer: usize) -> Result<(), SqlError> {
         self.paths.push((path, outer));
         self.columns.push(Vec::new());
-        if cursor.eat("as") { self.name(cursor).map(drop) } else { Ok(()) }
+        let name = cursor.eat("as").then(|| self.name(cursor)).transpose()?;
+        self.path_names.push(name);
+        Ok(())
     }
 
     /// Parses `COLUMNS (…)` of the last path.
@@ -146,7 +159,17 @@ fn xml_table(cursor: &mut Cursor, alias: TableAlias) -> Result<DocumentTable, Sq
     {
         return Err(syntax_error(format!("column name \"{name}\" is not unique"), name.position));
     }
-    Ok(DocumentTable { is_xml: true, alias, document, passing, paths, columns, raises: true })
+    Ok(DocumentTable {
+        is_xml: true,
+        lateral: false,
+        path_names: Vec::new(),
+        alias,
+        document,
+        passing,
+        paths,
+        columns,
+        raises: true,
+    })
 }
 
 fn xml_column(cursor: &mut Cursor) -> Result<DocumentColumn, SqlError> {

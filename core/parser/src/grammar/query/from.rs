@@ -92,7 +92,7 @@ fn item(cursor: &mut Cursor) -> Result<TableRef, SqlError> {
             Ok((call, if cursor.eat("as") { cursor.parens(definition)? } else { Vec::new() }))
         })?;
         let (calls, types): (_, Vec<_>) = calls.into_iter().unzip();
-        let mut item = functions(cursor, calls)?;
+        let mut item = functions(cursor, lateral, calls)?;
         if let TableRef::Function(own) = &mut item
             && types.iter().any(|list| !list.is_empty())
         {
@@ -108,7 +108,7 @@ fn item(cursor: &mut Cursor) -> Result<TableRef, SqlError> {
     }
     if cursor.at_word("cast") {
         let call = table_cast(cursor)?;
-        return match functions(cursor, vec![call])? {
+        return match functions(cursor, lateral, vec![call])? {
             TableRef::Function(own) if own.alias.is_none() => {
                 Err(unsupported("CAST in FROM without an alias", own.position()))
             }
@@ -117,10 +117,10 @@ fn item(cursor: &mut Cursor) -> Result<TableRef, SqlError> {
     }
     if at_call(cursor) {
         if cursor.second_is_open() && super::document::is_next(cursor) {
-            return super::document::table(cursor).map(Box::new).map(TableRef::Document);
+            return super::document::table(cursor, lateral).map(Box::new).map(TableRef::Document);
         }
         let call = table_call(cursor)?;
-        return functions(cursor, vec![call]);
+        return functions(cursor, lateral, vec![call]);
     }
     let (name, only) = relation(cursor)?;
     if lateral {
@@ -188,7 +188,11 @@ fn definition(cursor: &mut Cursor) -> Result<(Name, TypeName), SqlError> {
 }
 
 /// Parses `[WITH ORDINALITY] [[AS] [name] [(column [type], …)]]` after one or more calls.
-fn functions(cursor: &mut Cursor, calls: Vec<FunctionCall>) -> Result<TableRef, SqlError> {
+fn functions(
+    cursor: &mut Cursor,
+    lateral: bool,
+    calls: Vec<FunctionCall>,
+) -> Result<TableRef, SqlError> {
     let ordinality = cursor.eat_all(&["with", "ordinality"]);
     let (mut alias, mut types) = (None, Vec::new());
     if cursor.eat("as") || cursor.at_name() {
@@ -211,7 +215,7 @@ fn functions(cursor: &mut Cursor, calls: Vec<FunctionCall>) -> Result<TableRef, 
         };
         alias = Some(TableAlias { name, columns });
     }
-    Ok(TableRef::Function(FunctionTable { calls, ordinality, alias, types }))
+    Ok(TableRef::Function(FunctionTable { lateral, calls, ordinality, alias, types }))
 }
 
 /// Parses the rest of TABLESAMPLE. Returns a subquery that keeps each row with the given probability.
@@ -232,6 +236,7 @@ fn sampled(
         alias.or_else(|| Some(TableAlias { name: name.name().clone(), columns: Vec::new() }));
     let star = SelectItem::Star { table: None, position };
     let mut query = Query::selecting(star, vec![TableRef::Table { only, name, alias: None }]);
+    query.is_bernoulli = method.text == "bernoulli";
     query.sample = [percent].into_iter().chain(seed).collect();
     Ok(TableRef::Query { lateral: false, query: Box::new(query), alias, position })
 }

@@ -27,7 +27,10 @@ impl Figure {
 
     /// Converts the binary format to a value, or returns `None` if it is invalid.
     pub(crate) fn receive(ty: u32, bytes: &[u8]) -> Option<Datum> {
-        Self::decode(ty, bytes).filter(Self::is_valid).map(Self::datum)
+        Some(match Self::decode(ty, bytes).filter(Self::is_valid)? {
+            Self::Box(own) => Self::Box(Rectangle::new(own.high, own.low)).datum(),
+            other => other.datum(),
+        })
     }
 
     fn decode(ty: u32, mut bytes: &[u8]) -> Option<Self> {
@@ -38,7 +41,13 @@ impl Figure {
         }
         let (words, []) = bytes.as_chunks::<8>() else { return None };
         work::charge(words.len() as u64 / 2);
-        Self::new(ty, &Vec::from_iter(words.iter().copied().map(f64::from_be_bytes)), is_closed)
+        match (ty, &Vec::from_iter(words.iter().copied().map(f64::from_be_bytes))[..]) {
+            // After an assignment to a corner, the corners can have any order.
+            (oid::BOX, &[a, b, c, d]) => {
+                Some(Self::Box(Rectangle { high: Point(a, b), low: Point(c, d) }))
+            }
+            (_, numbers) => Self::new(ty, numbers, is_closed),
+        }
     }
 
     fn new(ty: u32, numbers: &[f64], is_closed: bool) -> Option<Self> {
@@ -105,7 +114,7 @@ impl Figure {
         }
         let mut bytes = old.to_vec();
         bytes.chunks_exact_mut(part.len()).nth(at)?.copy_from_slice(&part);
-        Self::receive(value.oid, &bytes)
+        Self::decode(value.oid, &bytes).filter(Self::is_valid).map(Self::datum)
     }
 
     /// Returns the text format. `digits` is the setting `extra_float_digits`.

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::query::{QueryPrinter, ResultForm, unprintable};
-use super::verify::{bound, has_lost_word};
+use super::layout::{STEP, in_lines, in_one_line, unprintable};
+use super::query::{QueryPrinter, ResultForm};
+use super::verify::{are_equivalent, bound, is_same_type};
 use crate::bind::binder::Level;
 use crate::bind::deparse::Spelling;
 use crate::bind::resolution::{Definer, NameResolver};
@@ -13,20 +14,19 @@ use crate::catalog::routine::RoutineDescriptor;
 use shardforge_base::budget;
 use shardforge_parser::ast::{self, Query, SelectItem, SetBody, Statement};
 use shardforge_parser::plpgsql::parse_standard;
-use shardforge_parser::{TextPart, parse_query, respelled};
+use shardforge_parser::{TextPart, respelled};
 
-/// Returns the body of a routine, or `None` if it changes rows or has another part that cannot be printed.
+/// Returns the body of a routine, or `None` if it has a part that cannot be printed.
 pub fn printed_body(
     routine: &Rc<RoutineDescriptor>,
     spelling: Spelling<'_>,
     definer: Definer<'_>,
 ) -> Option<String> {
     let source = &routine.options.body;
-    let resolved = routine.resolved.as_ref().filter(|_| !has_lost_word(source))?;
+    let resolved = routine.resolved.as_ref()?;
     let binder = |resolver| {
-        let mut binder = binder_for(routine, definer.names);
-        (binder.resolver, binder.views.is_shallow) = (resolver, true);
-        (binder.default_collation, binder.is_printed) = (None, true);
+        let mut binder = binder_for(routine, definer.names).traced();
+        binder.resolver = resolver;
         binder
     };
     let stored = || binder(NameResolver::Stored(resolved.clone()));
@@ -37,24 +37,32 @@ pub fn printed_body(
     let printed = budget::bounded(|| {
         let mut out = String::new();
         for (site, start) in parse_standard(source, "", &[])?.sites.iter().zip(starts) {
-            let Statement::Query(query) = &site.statement else { return Err(unprintable()) };
-            let mut printer = QueryPrinter::new(stored(), spelling, false);
-            let (text, again) = if start == "return" {
-                printer.binder.levels.push(Level::new());
-                let value = printer
-                    .value(returned(query).ok_or_else(unprintable)?, 1 + super::query::STEP)?;
-                let value = if is_block { value } else { in_one_line(&value) };
-                (format!(" RETURN {value}"), format!("SELECT {value}"))
-            } else {
-                let text = printer.query(query, ResultForm::default(), 1)?;
-                (text.clone(), text)
+            let (mut printer, form) =
+                (QueryPrinter::new(stored(), spelling, false), ResultForm::default());
+            let text = match &site.statement {
+                Statement::Query(query) if start == "return" => {
+                    printer.binder.levels.push(Level::new());
+                    let value =
+                        printer.value(returned(query).ok_or_else(unprintable)?, 1 + STEP)?;
+                    format!(" RETURN {}", value.text)
+                }
+                Statement::Query(query) => printer.query(query, form, 1)?,
+                change => {
+                    printer.change(change, &Query::of(SetBody::Values(Vec::new())), form, 1)?
+                }
             };
+            let text = if is_block { in_lines(&text) } else { in_one_line(&text) };
+            let again = parse_standard(&format!("BEGIN ATOMIC {text}; END"), "", &[])?;
+            let [again] = &again.sites[..] else { return Err(unprintable()) };
             let new = NameResolver::New { resolved: Box::default(), definer, has_table: false };
-            let (new, old) = (bound(binder(new), &parse_query(&again)?)?, bound(stored(), query)?);
-            if new.0 != old.0 || new.1.iter().zip(&old.1).any(|(one, other)| one.ty != other.ty) {
+            let (new, old) =
+                (bound(binder(new), &again.statement)?, bound(stored(), &site.statement)?);
+            let has_types =
+                new.1.iter().zip(&old.1).all(|(one, other)| is_same_type(&one.ty, &other.ty));
+            if !has_types || !are_equivalent(new.0, old.0) {
                 return Err(unprintable());
             } else if !is_block {
-                return Ok(text.trim_start().to_owned());
+                return Ok(text);
             }
             out.extend([&text, ";\n"]);
         }
@@ -83,22 +91,4 @@ fn returned(query: &Query) -> Option<&ast::Expr> {
     let SetBody::Select(select) = &query.body else { return None };
     let [SelectItem::Expr { expr, .. }] = &select.items[..] else { return None };
     Some(expr)
-}
-
-/// Removes the line breaks and the indentation of a printed expression.
-fn in_one_line(text: &str) -> String {
-    let (mut out, mut quote) = (String::new(), None);
-    for c in text.trim_start().chars() {
-        match (quote, c) {
-            (None, ' ' | '\n') => {
-                out.extend((!out.ends_with([' ', '(', '['])).then_some(' '));
-                continue;
-            }
-            (None, ')') => out.truncate(out.trim_end().len()),
-            (None, '\'' | '"') => quote = Some(c),
-            _ => quote = quote.filter(|own| *own != c),
-        }
-        out.push(c);
-    }
-    out
 }

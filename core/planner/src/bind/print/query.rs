@@ -1,26 +1,20 @@
 //! Prints queries and their clauses. `indent` is the column at which the keywords of a query are aligned.
 
-use super::from::{FromItem, PrintedColumn};
-use crate::bind::binder::{Binder, Clause, Level};
+use super::from::PrintedColumn;
+use super::layout::{BREAK, Printed, STEP, after, line, listed, names, unprintable, when};
+use super::term::{PrintedTerm, TermShape, of_type};
+use crate::bind::binder::{Binder, Clause, Level, Typed};
 use crate::bind::deparse::Spelling;
-use crate::bind::query::ordinal;
-use crate::bind::written::collated_operand;
+use crate::bind::traversal::appended;
 use crate::catalog::objects::ViewField;
-use crate::plan::{Field, LogicalPlan};
+use crate::plan::Field;
 use shardforge_base::budget;
 use shardforge_base::error::SqlError;
 use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::{
-    self, Cte, Distinct, ExprKind, GroupingKind, Name, OrderItem, Query, Select, SelectItem,
-    SetBody, SetOperation, SetOperator,
+    self, Cte, Distinct, Query, Select, SelectItem, SetBody, SetOperation, SetOperator,
 };
-use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
-
-/// The indentation of a query within another one.
-pub(super) const STEP: usize = 8;
-
-pub(super) type Printed = Result<String, SqlError>;
 
 pub(super) struct QueryPrinter<'a, 's> {
     pub(super) binder: Binder<'a>,
@@ -43,30 +37,15 @@ pub(super) struct ResultForm<'a> {
     pub(super) united: &'a [Field],
     /// Whether the names of the columns matter.
     pub(super) has_names: bool,
+    /// Whether literals stay without a type, as they do for INSERT.
+    pub(super) keeps_literals: bool,
 }
 
 /// An item of a select list: its name in the query, and its text as a key of GROUP BY or ORDER BY.
 pub(super) type Output = (String, String);
 
-pub(super) fn unprintable() -> SqlError {
-    SqlError::unsupported("this kind of query in the catalog")
-}
-
-pub(super) fn line(indent: usize, text: &str) -> String {
-    format!("\n{}{text}", " ".repeat(indent))
-}
-
-/// Prints items with commas between them.
-pub(super) fn listed<T>(items: &[T], print: &mut dyn FnMut(&T) -> Printed) -> Printed {
-    Ok(items.iter().map(print).collect::<Result<Vec<_>, _>>()?.join(", "))
-}
-
-fn names(all: &[Name]) -> String {
-    Vec::from_iter(all.iter().map(|name| quote_ident(&name.text))).join(", ")
-}
-
 /// Whether a query has a clause beside its body.
-fn has_clauses(query: &Query) -> bool {
+pub(super) fn has_clauses(query: &Query) -> bool {
     !(query.with.is_empty() && query.order_by.is_empty() && query.locking.is_empty())
         || query.limit.is_some()
         || query.offset.is_some()
@@ -89,6 +68,7 @@ impl<'a, 's> QueryPrinter<'a, 's> {
     pub(super) fn query(&mut self, query: &Query, form: ResultForm<'_>, indent: usize) -> Printed {
         match without_parentheses(&query.body) {
             SetBody::Query(inner) if !has_clauses(query) => self.query(inner, form, indent),
+            SetBody::Change(statement) => self.change(statement, query, form, indent),
             body => self.level(body, query, form, indent),
         }
     }
@@ -99,7 +79,7 @@ impl<'a, 's> QueryPrinter<'a, 's> {
         self.binder.levels.push(Level::new());
         self.bare_depth = Some(self.binder.levels.len());
         let from = self.name_items(&select.from)?;
-        let condition = self.value(select.filter.as_ref().ok_or_else(unprintable)?, 0)?;
+        let condition = self.filter(select.filter.as_ref(), 0)?;
         Ok([self.list_items(&from, 0)?, condition])
     }
 
@@ -121,7 +101,7 @@ impl<'a, 's> QueryPrinter<'a, 's> {
         let scope = std::mem::take(&mut self.binder.level().scope);
         let mut out = self.with(&query.with, indent)?;
         let outputs = if let SetBody::Select(select) = body {
-            let from = self.list_items(&from, indent)?;
+            let from = after(&line(indent, "   FROM "), &self.list_items(&from, indent)?);
             self.binder.level().scope = scope;
             self.select(select, &from, (form, indent), &mut out)?
         } else {
@@ -130,31 +110,77 @@ impl<'a, 's> QueryPrinter<'a, 's> {
         let indent =
             if let SetBody::Operation(_) = body { indent.saturating_sub(STEP) } else { indent };
         out += &self.last_clauses(query, &outputs, &from, indent)?;
-        self.binder.levels.pop();
-        self.binder.visible_ctes.truncate(ctes);
-        self.tables.truncate(tables);
+        self.leave_level(ctes, tables);
         budget::build(out.len());
         Ok(out)
     }
 
-    fn with(&mut self, all: &[Cte], indent: usize) -> Printed {
+    /// Ends a level. The numbers are those of the WITH queries and the items of FROM before it.
+    pub(super) fn leave_level(&mut self, ctes: usize, tables: usize) {
+        self.binder.levels.pop();
+        self.binder.visible_ctes.truncate(ctes);
+        self.tables.truncate(tables);
+    }
+
+    /// Prints the clause WITH that was bound last.
+    pub(super) fn with(&mut self, all: &[Cte], indent: usize) -> Printed {
         let Some(first) = all.first() else { return Ok(String::new()) };
         let (inner, form) =
             (line(indent + STEP, ""), ResultForm { has_names: true, ..ResultForm::default() });
-        let all = listed(all, &mut |cte| {
+        // A query of WITH RECURSIVE follows those that it reads.
+        let mut all = Vec::from_iter((self.binder.visible_ctes.len() - all.len()..).zip(all));
+        all.sort_by_key(|own| self.binder.visible_ctes[own.0].number);
+        let all = listed(&all, &mut |&(place, cte)| {
             let mut out = quote_ident(&cte.name.text);
             out.extend(cte.columns.first().map(|_| format!("({})", names(&cte.columns))));
-            let how = if cte.is_materialized { "MATERIALIZED " } else { "" };
-            Ok(format!(
-                "{out} AS {how}({inner}{}{inner})",
-                self.query(&cte.query, form, indent + STEP)?
-            ))
+            let how = cte
+                .is_materialized
+                .map_or("", |own| if own { "MATERIALIZED " } else { "NOT MATERIALIZED " });
+            // Within the query, `*` omits the columns of SEARCH and CYCLE. Without RECURSIVE it reads only earlier queries.
+            let visible = &mut self.binder.visible_ctes;
+            visible[place].appended = appended(cte).len();
+            budget::search(visible.len());
+            let later = if cte.recursive { Vec::new() } else { visible.split_off(place) };
+            let query = self.query(&cte.query, form, indent + STEP)?;
+            self.binder.visible_ctes.extend(later);
+            self.binder.visible_ctes[place].appended = 0;
+            Ok(format!("{out} AS {how}({inner}{query}{inner}){}", self.traversal(cte)?))
         })?;
-        Ok(format!(
-            " WITH {}{all}{}",
-            if first.recursive { "RECURSIVE " } else { "" },
-            line(indent, "")
-        ))
+        Ok(format!(" WITH {}{all}{}", when(first.recursive, "RECURSIVE "), line(indent, "")))
+    }
+
+    /// Prints SEARCH and CYCLE.
+    fn traversal(&mut self, cte: &Cte) -> Printed {
+        let mut out = String::new();
+        if let Some(own) = &cte.search {
+            let order = if own.is_breadth_first { "BREADTH" } else { "DEPTH" };
+            let (columns, sequence) = (names(&own.columns), quote_ident(&own.sequence.text));
+            out += &format!(" SEARCH {order} FIRST BY {columns} SET {sequence}");
+        }
+        if let Some(own) = &cte.cycle {
+            let [mark, other] = own.values.each_ref().map(|value| self.value(value, 0));
+            let values = format!(" TO {} DEFAULT {}", mark?.text, other?.text);
+            let values = when(values != " TO true DEFAULT false", &values);
+            let [mark, path] = [&own.mark, &own.path].map(|name| quote_ident(&name.text));
+            out += &format!(" CYCLE {} SET {mark}{values} USING {path}", names(&own.columns));
+        }
+        Ok(out)
+    }
+
+    /// Prints the values in the rows of VALUES. Their literals get the types of the columns.
+    pub(super) fn rows(
+        &mut self,
+        rows: &[Vec<ast::Expr>],
+        types: &[Typed],
+        indent: usize,
+    ) -> Result<Vec<Vec<String>>, SqlError> {
+        let print = |row: &Vec<ast::Expr>| {
+            let values = self.expanded(row, indent)?.into_iter().zip(types);
+            values
+                .map(|(own, to)| self.stored_as(own, to).map(|own| self.in_list_of_values(&own)))
+                .collect()
+        };
+        rows.iter().map(print).collect()
     }
 
     /// Appends VALUES or a set operation.
@@ -165,17 +191,19 @@ impl<'a, 's> QueryPrinter<'a, 's> {
         out: &mut String,
     ) -> Result<Vec<Output>, SqlError> {
         let (bound, _) = self.binder.nested(|binder| binder.set_body(body, None))?;
-        match (body, &bound.plan) {
-            (SetBody::Operation(own), _) => {
-                *out +=
-                    &self.operation(own, ResultForm { united: &bound.fields, ..form }, indent)?
+        match body {
+            SetBody::Operation(own) => {
+                *out += &self.set_operation(
+                    own,
+                    ResultForm { united: &bound.fields, keeps_literals: false, ..form },
+                    indent,
+                )?
             }
-            (SetBody::Values(_), LogicalPlan::Values { rows, .. }) => {
+            SetBody::Values(rows) => {
+                let types = Vec::from_iter(bound.fields.iter().map(|own| of_type(&own.ty)));
+                let rows = self.rows(rows, &types, indent + STEP)?;
                 *out += " VALUES ";
-                *out += &listed(rows, &mut |row| {
-                    let values = row.iter().map(|value| self.bound(value, None, indent + STEP));
-                    Ok(format!("({})", values.collect::<Result<Vec<_>, _>>()?.join(",")))
-                })?;
+                *out += &listed(&rows, &mut |row| Ok(format!("({})", row.join(","))))?;
             }
             _ => return Err(unprintable()),
         }
@@ -187,22 +215,27 @@ impl<'a, 's> QueryPrinter<'a, 's> {
             .collect())
     }
 
-    fn operation(&mut self, own: &SetOperation, form: ResultForm<'_>, indent: usize) -> Printed {
+    fn set_operation(
+        &mut self,
+        own: &SetOperation,
+        form: ResultForm<'_>,
+        indent: usize,
+    ) -> Printed {
         budget::step();
         let (start, inner) = (line(indent, ""), line(indent + STEP, ""));
         let left = match without_parentheses(&own.left) {
             SetBody::Operation(left) if (left.op, left.all) == (own.op, own.all) => {
-                self.operation(left, form, indent)? + &start
+                self.set_operation(left, form, indent)? + &start
             }
             SetBody::Operation(left) => {
-                format!("({inner}{}{start}) ", self.operation(left, form, indent + STEP)?)
+                format!("({inner}{}{start}) ", self.set_operation(left, form, indent + STEP)?)
             }
             left => self.side(left, form, indent)? + &start,
         };
         let form = ResultForm { has_names: false, ..form };
         let right = match without_parentheses(&own.right) {
             SetBody::Operation(right) => {
-                format!(" ({inner}{}{start})", self.operation(right, form, indent + STEP)?)
+                format!(" ({inner}{}{start})", self.set_operation(right, form, indent + STEP)?)
             }
             right => start + &self.side(right, form, indent)?,
         };
@@ -244,17 +277,18 @@ impl<'a, 's> QueryPrinter<'a, 's> {
             Ok(format!("{} AS {}", quote_ident(&name.text), self.window(own, inner)?))
         })?;
         for (words, text) in [
-            ("  WHERE ", listed(select.filter.as_slice(), &mut |own| self.value(own, inner))?),
-            ("  GROUP BY ", listed(&select.group_by, &mut |own| self.group(own, &outputs, inner))?),
-            (" HAVING ", listed(select.having.as_slice(), &mut |own| self.value(own, inner))?),
+            ("  WHERE ", self.filter(select.filter.as_ref(), inner)?),
+            ("  GROUP BY ", self.groups(&select.group_by, &outputs, inner)?),
+            (" HAVING ", self.filter(select.having.as_ref(), inner)?),
             ("  WINDOW ", windows),
         ] {
-            out.extend((!text.is_empty()).then(|| line(indent, words) + &text));
+            *out += &after(&line(indent, words), &text);
         }
         Ok(outputs)
     }
 
-    fn outputs(
+    /// Prints a select list.
+    pub(super) fn outputs(
         &mut self,
         items: &[SelectItem],
         form: ResultForm<'_>,
@@ -262,123 +296,40 @@ impl<'a, 's> QueryPrinter<'a, 's> {
     ) -> Result<(String, Vec<Output>), SqlError> {
         let (mut out, mut outputs) = (String::new(), Vec::new());
         for item in items {
-            let source = if let SelectItem::Expr { expr, .. } = item { Some(expr) } else { None };
             let bound = self.binder.items(std::slice::from_ref(item), Clause::Select)?;
-            for (mut value, field) in bound.values.into_iter().zip(bound.fields) {
+            let terms: Vec<PrintedTerm> = match item {
+                SelectItem::Expr { expr, .. } => {
+                    self.expanded(std::slice::from_ref(expr), indent + STEP)?
+                }
+                SelectItem::Star { .. } => bound
+                    .values
+                    .into_iter()
+                    .map(|own| self.column_of_row(own))
+                    .collect::<Result<_, _>>()?,
+            };
+            for (mut term, field) in terms.into_iter().zip(bound.fields) {
                 let at = outputs.len();
-                if value.ty == DataType::Unknown {
-                    value = self.binder.coerce(
-                        value,
-                        form.united.get(at).map_or(&DataType::Text, |own| &own.ty),
-                    )?;
+                if term.value.ty == DataType::Unknown && !form.keeps_literals {
+                    let ty = form.united.get(at).map_or(&DataType::Text, |own| &own.ty);
+                    term = self.typed(term, &of_type(ty))?;
                 }
-                let mut text = self.bound(&value.expr, source, indent + STEP)?;
-                if let Expr::Row { is_whole: true, .. } = value.expr {
-                    text = format!("{text}::{}", self.spelling.type_name(&value.ty));
-                }
-                out += &match (at, text.starts_with('\n')) {
-                    (0, true) => text.clone(),
-                    (0, false) => format!(" {text}"),
+                let text = self.in_list_of_values(&term);
+                out += &match (at, text.starts_with(BREAK)) {
+                    (0, _) => format!(" {text}"),
                     (_, true) => format!(",{text}"),
-                    (_, false) => format!(",{}", line(indent + 4, &text)),
+                    (_, false) => format!(",{}{text}", line(indent, "    ")),
                 };
                 let name = form.columns.get(at).map_or(&field.name, |own| &own.name);
-                let implied = self.column_name(&value.expr).map(|own| own.1);
-                if implied.or((!form.has_names).then_some("?column?")) != Some(name.as_str()) {
+                let implied = match &term.kind {
+                    TermShape::Column(own) => Some(own.as_str()),
+                    _ => (!form.has_names).then_some("?column?"),
+                };
+                if implied != Some(name.as_str()) {
                     out.extend([" AS ", &quote_ident(name)]);
                 }
-                outputs.push((field.name, self.as_key(&value.expr, text)));
+                outputs.push((field.name, self.as_key(term)));
             }
         }
         Ok((out, outputs))
-    }
-
-    fn as_key(&self, value: &Expr, text: String) -> String {
-        let is_plain = self.column_name(value).is_some() || matches!(value, Expr::Const(..));
-        let is_call = matches!(value, Expr::Call { .. } | Expr::Column(_))
-            && value.operator().is_none()
-            && collated_operand(value).is_none();
-        if !is_plain && (self.pretty || is_call) { format!("({text})") } else { text }
-    }
-
-    /// Prints a key, which may be the number or the name of an output.
-    pub(super) fn key(&mut self, key: &ast::Expr, outputs: &[Output], indent: usize) -> Printed {
-        budget::search(outputs.len());
-        let at = match &key.kind {
-            ExprKind::Column(name) if name.len() == 1 => {
-                outputs.iter().position(|own| own.0 == name[0].text)
-            }
-            _ => ordinal(key, outputs.len(), "ORDER BY")?,
-        };
-        if let Some(at) = at {
-            budget::build(outputs[at].1.len());
-            return Ok(outputs[at].1.clone());
-        }
-        let value = self.binder.value(key)?.expr;
-        let text = self.bound(&value, Some(key), indent)?;
-        Ok(self.as_key(&value, text))
-    }
-
-    fn group(&mut self, key: &ast::Expr, outputs: &[Output], indent: usize) -> Printed {
-        let (word, items) = match &key.kind {
-            ExprKind::GroupingSets { kind: GroupingKind::Sets, items } => ("GROUPING SETS ", items),
-            ExprKind::GroupingSets { kind: GroupingKind::Rollup, items } => ("ROLLUP", items),
-            ExprKind::GroupingSets { kind: GroupingKind::Cube, items } => ("CUBE", items),
-            ExprKind::Row(items) => ("", items),
-            // A column of FROM hides an output.
-            ExprKind::Column(_) if self.binder.expr(key).is_ok() => {
-                return self.key(key, &[], indent);
-            }
-            _ => return self.key(key, outputs, indent),
-        };
-        Ok(format!("{word}({})", listed(items, &mut |own| self.group(own, outputs, indent))?))
-    }
-
-    pub(super) fn order(
-        &mut self,
-        items: &[OrderItem],
-        outputs: &[Output],
-        indent: usize,
-    ) -> Printed {
-        listed(items, &mut |item| {
-            let direction = match (item.descending, item.nulls_first) {
-                (false, Some(true)) => " NULLS FIRST",
-                (false, _) => "",
-                (true, Some(false)) => " DESC NULLS LAST",
-                (true, _) => " DESC",
-            };
-            Ok(self.key(&item.expr, outputs, indent)? + direction)
-        })
-    }
-
-    fn last_clauses(
-        &mut self,
-        query: &Query,
-        outputs: &[Output],
-        from: &[FromItem<'_>],
-        indent: usize,
-    ) -> Printed {
-        let (mut out, inner) = (String::new(), indent + STEP);
-        if !query.order_by.is_empty() {
-            out += &(line(indent, "  ORDER BY ") + &self.order(&query.order_by, outputs, inner)?);
-        }
-        let limit =
-            if query.with_ties { (" FETCH FIRST (", ") ROWS WITH TIES") } else { (" LIMIT ", "") };
-        for (count, (before, after)) in [(&query.offset, (" OFFSET ", "")), (&query.limit, limit)] {
-            if let Some(count) = count {
-                out += &(line(indent, before) + &self.value(count, inner)? + after);
-            }
-        }
-        match (&query.locking[..], from) {
-            ([], _) => Ok(out),
-            ([lock], [FromItem { name: Some(name), .. }]) if lock.wait == ast::LockWait::Wait => {
-                Ok(out
-                    + &line(
-                        indent,
-                        &format!(" {} OF {}", lock.strength.clause(), quote_ident(name)),
-                    ))
-            }
-            _ => Err(unprintable()),
-        }
     }
 }

@@ -2,16 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use super::query::{Printed, QueryPrinter, ResultForm, STEP, line, listed, unprintable};
-use crate::bind::binder::GROUPING_BASE;
+use super::from_function::has_outer_definitions;
+use super::layout::{Printed, STEP, enclosed, line, listed, unprintable, when};
+use super::query::{QueryPrinter, ResultForm};
+use super::term::of_type;
+use crate::bind::binder::{GROUPING_BASE, Level};
 use crate::bind::from::{common_names, find_shared, join_type, name_join};
 use crate::bind::scope::{Scope, ScopeColumn};
 use crate::bind::table::relation_scope;
+use crate::catalog::lookup::shown_schema;
 use shardforge_base::budget;
 use shardforge_base::error::SqlError;
 use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::{
-    self, ExprKind, FunctionTable, Join, JoinConstraint, JoinKind, Name, TableAlias, TableRef,
+    FunctionTable, Join, JoinConstraint, JoinKind, Name, ObjectName, Query, SetBody, TableAlias,
+    TableRef,
 };
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
@@ -40,6 +45,10 @@ pub(super) struct FromItem<'q> {
     pub(super) name: Option<String>,
     /// For a table: its text, and its name without an alias.
     table: Option<(String, String)>,
+    /// Whether it is a table or a view, and no WITH query.
+    is_relation: bool,
+    /// Whether it reads the items to its left.
+    is_lateral: bool,
     columns: Vec<usize>,
     /// The columns that its expressions can read.
     visible: Scope,
@@ -50,6 +59,58 @@ pub(super) struct FromItem<'q> {
     inner: Vec<usize>,
     /// The names in USING of the joins around it.
     reserved: BTreeSet<String>,
+}
+
+impl<'q> FromItem<'q> {
+    /// Adds the written and the printed name of each item within it that FOR UPDATE locks.
+    pub(super) fn lockable<'i>(&'i self, all: &mut Vec<(&'q Name, &'i String)>) {
+        budget::step();
+        self.sides.iter().for_each(|own| own.lockable(all));
+        let written = match self.source {
+            TableRef::Table { name, alias, .. } if self.is_relation => {
+                Some(alias.as_ref().map_or(name.name(), |own| &own.name))
+            }
+            TableRef::Query { alias, .. } => alias.as_ref().map(|own| &own.name),
+            _ => None,
+        };
+        all.extend(written.zip(self.name.as_ref()));
+    }
+
+    /// Returns its columns among those of a scope.
+    pub(super) fn part_of(&self, all: &Scope) -> Scope {
+        let (mut open, mut own) = (vec![self], BTreeSet::<usize>::new());
+        while let Some(item) = open.pop() {
+            own.extend(&item.columns);
+            open.extend(&item.sides);
+        }
+        let columns = all.columns.iter().filter(|it| own.contains(&it.index));
+        Scope { columns: columns.cloned().collect(), locked: Vec::new() }
+    }
+
+    /// Puts AS before the alias in the text of a table.
+    pub(super) fn with_as(&self, mut text: String) -> String {
+        if let Some((table, _)) = self.table.as_ref().filter(|own| own.0.len() < text.len()) {
+            text.insert_str(table.len(), " AS");
+        }
+        text
+    }
+}
+
+/// Returns the parts of a table: whether it has ONLY, its name and its alias. The parser makes a subquery of TABLESAMPLE.
+fn table_of(source: &TableRef) -> Option<(bool, &ObjectName, Option<&TableAlias>)> {
+    match source {
+        TableRef::Table { only, name, alias } => Some((*only, name, alias.as_ref())),
+        TableRef::Query { query, alias, .. } if !query.sample.is_empty() => {
+            let SetBody::Select(select) = &query.body else { return None };
+            let (only, name, _) = table_of(select.from.first()?)?;
+            Some((
+                only,
+                name,
+                alias.as_ref().filter(|own| own.name.position != name.name().position),
+            ))
+        }
+        _ => None,
+    }
 }
 
 fn unique(name: &str, is_taken: &dyn Fn(&String) -> bool) -> String {
@@ -77,7 +138,7 @@ impl QueryPrinter<'_, '_> {
     /// Chooses the names of the items and their columns, and sets the scope.
     pub(super) fn name_items<'q>(
         &mut self,
-        from: &'q [TableRef],
+        from: impl IntoIterator<Item = &'q TableRef>,
     ) -> Result<Vec<FromItem<'q>>, SqlError> {
         let (mut items, mut scope, first) = (Vec::new(), Scope::default(), self.columns.len());
         for source in from {
@@ -102,6 +163,30 @@ impl QueryPrinter<'_, '_> {
         self.columns.len() - 1
     }
 
+    /// Adds the columns of a table to the scope under another name, which must qualify them.
+    pub(super) fn add_copy(&mut self, table: &Scope, alias: &str) {
+        for own in &table.columns {
+            let (table, name) = (Some(alias.to_owned()), self.columns[own.index].name.clone());
+            let index =
+                self.add_column(PrintedColumn { table: table.clone(), name, ..Default::default() });
+            self.binder.level().scope.columns.push(ScopeColumn {
+                table,
+                index,
+                merged: true,
+                ..own.clone()
+            });
+        }
+    }
+
+    /// Begins a level whose columns keep their names.
+    pub(super) fn enter_scope(&mut self, mut scope: Scope) {
+        for own in &mut scope.columns {
+            let (table, name) = (own.table.clone(), own.name.clone());
+            own.index = self.add_column(PrintedColumn { table, name, ..Default::default() });
+        }
+        self.binder.levels.push(Level { scope, ..Level::new() });
+    }
+
     fn add_name(&mut self, wanted: &str) -> String {
         let name = unique(wanted, &|name| {
             budget::search(self.tables.len());
@@ -116,42 +201,43 @@ impl QueryPrinter<'_, '_> {
         source: &'q TableRef,
         left: &Scope,
     ) -> Result<(FromItem<'q>, Scope), SqlError> {
-        let (name, table, columns, sides, shared, inner, reserved) = Default::default();
+        let (name, table, columns, sides, shared, inner, reserved, is_relation, is_lateral) =
+            Default::default();
         let visible = both(left, &Scope::default());
-        let mut item =
-            FromItem { source, name, table, columns, visible, sides, shared, inner, reserved };
+        let mut item = FromItem {
+            source,
+            name,
+            table,
+            columns,
+            visible,
+            sides,
+            shared,
+            inner,
+            reserved,
+            is_relation,
+            is_lateral,
+        };
         let mut present = Scope::default();
         let (alias, own) = match source {
             TableRef::Join(join) => return self.add_join(item, join),
-            TableRef::Table { name, alias, .. } => {
-                let mut text = quote_ident(&name.name().text);
-                let in_body = || {
-                    self.binder
-                        .resolver
-                        .resolved()?
-                        .routines
-                        .get(&(name.position(), String::new()))
-                        .copied()
-                };
-                if let Some(oid) =
-                    self.binder.view_table(name).map(|own| own.1.oid).or_else(in_body)
-                {
-                    let relation =
-                        self.binder.names.relation_by_oid(oid).ok_or_else(unprintable)?;
-                    present = relation_scope(&relation, "", false);
-                    text = Datum::Oid(oid).to_text(&DataType::Regclass, &self.spelling.options);
-                }
+            _ if let Some((_, name, alias)) = table_of(source) => {
+                let relation = self.relation(name)?;
+                item.is_relation = relation.is_some();
+                let text;
+                (text, present) =
+                    relation.unwrap_or_else(|| (quote_ident(&name.name().text), present));
                 let own = crate::bind::deparse::split_name(&text).pop().unwrap_or_default();
                 item.table = Some((text, own.clone()));
-                (alias.as_ref(), own)
+                (alias, own)
             }
             TableRef::Query { alias, .. } => (alias.as_ref(), String::new()),
             TableRef::Function(FunctionTable { alias, calls, .. }) if !calls.is_empty() => {
                 (alias.as_ref(), calls[0].name.name().text.clone())
             }
+            TableRef::Document(own) => (Some(&own.alias), String::new()),
             _ => return Err(unprintable()),
         };
-        self.binder.bind_from_item(source, &|_| None, left)?;
+        item.is_lateral = !self.binder.bind_from_item(source, &|_| None, left)?.1.is_empty();
         let mut scope = std::mem::take(&mut self.binder.level().scope);
         scope.columns.retain(|own| own.table.is_some() && own.index != ScopeColumn::NOWHERE);
         item.name = Some(self.add_name(alias.map_or(&own, |alias| &alias.name.text)));
@@ -172,6 +258,35 @@ impl QueryPrinter<'_, '_> {
             item.columns.push(own.index);
         }
         Ok((item, scope))
+    }
+
+    /// Returns the present name and columns of a table or view. Returns `None` for a WITH query.
+    fn relation(&self, name: &ObjectName) -> Result<Option<(String, Scope)>, SqlError> {
+        let in_body = || {
+            self.binder
+                .resolver
+                .resolved()?
+                .routines
+                .get(&(name.position(), String::new()))
+                .copied()
+        };
+        let Some(oid) = self.binder.view_table(name).map(|own| own.1.oid).or_else(in_body) else {
+            return Ok(None);
+        };
+        let relation = self.binder.names.relation_by_oid(oid).ok_or_else(unprintable)?;
+        let mut text = Datum::Oid(oid).to_text(&DataType::Regclass, &self.spelling.options);
+        // A WITH query hides a relation that has got its name.
+        budget::steps(self.binder.visible_ctes.len());
+        if self.binder.visible_ctes.iter().any(|own| quote_ident(&own.name) == text) {
+            let schema = self
+                .spelling
+                .scope
+                .catalog
+                .relation_by_oid(oid)
+                .map_or("pg_catalog", |own| own.schema());
+            text = format!("{}.{text}", shown_schema(schema));
+        }
+        Ok(Some((text, relation_scope(&relation, "", false))))
     }
 
     fn add_join<'q>(
@@ -259,76 +374,74 @@ impl QueryPrinter<'_, '_> {
         }
     }
 
-    /// Prints the clause. It changes the scope.
+    /// Prints the items of the clause. It changes the scope.
     pub(super) fn list_items(&mut self, items: &[FromItem<'_>], indent: usize) -> Printed {
-        let mut out = String::new();
-        for item in items {
-            out += &if out.is_empty() {
-                line(indent, "   FROM ")
-            } else {
-                format!(",{}", line(indent + 4, ""))
-            };
-            out += &self.item(item, indent)?;
-        }
-        Ok(out)
+        let all = items.iter().map(|own| self.item(own, indent));
+        Ok(all.collect::<Result<Vec<_>, _>>()?.join(&format!(",{}", line(indent, "    "))))
     }
 
     fn column_list(&self, columns: &[usize]) -> Printed {
         listed(columns, &mut |at| Ok(quote_ident(&self.columns[*at].name)))
     }
 
-    fn item(&mut self, item: &FromItem<'_>, indent: usize) -> Printed {
+    pub(super) fn item(&mut self, item: &FromItem<'_>, indent: usize) -> Printed {
         budget::step();
-        let mut has_list =
-            item.columns.iter().any(|at| self.columns[*at].name != self.columns[*at].present);
-        let text = match (item.source, &item.table) {
-            (TableRef::Table { only, alias, .. }, Some((text, name))) => {
-                let text = format!("{}{text}", if *only { "ONLY " } else { "" });
-                if !has_list && alias.is_none() && item.name.as_ref() == Some(name) {
-                    return Ok(text);
+        let is_renamed = |at: &usize| self.columns[*at].name != self.columns[*at].present;
+        let has_list =
+            item.columns.iter().any(is_renamed) || matches!(item.source, TableRef::Function(_));
+        let mut list = if has_list { self.column_list(&item.columns)? } else { String::new() };
+        let is_lateral = match item.source {
+            TableRef::Query { lateral, .. } => *lateral,
+            TableRef::Function(own) => own.lateral || item.is_lateral,
+            TableRef::Document(own) => own.lateral || item.is_lateral,
+            _ => false,
+        };
+        self.binder.level().scope =
+            if is_lateral { item.visible.clone() } else { Scope::default() };
+        let (mut alias, mut sample, inner) = (item.name.as_ref(), String::new(), indent + STEP);
+        let text = match (item.source, table_of(item.source).zip(item.table.as_ref())) {
+            (source, Some(((only, _, given), (text, name)))) => {
+                alias = alias.filter(|own| has_list || given.is_some() || *own != name);
+                if let TableRef::Query { query, .. } = source {
+                    sample = self.sample(query, inner)?;
                 }
-                text
+                format!("{}{text}", when(only, "ONLY "))
             }
-            (TableRef::Query { lateral, query, .. }, _) => {
-                self.binder.level().scope =
-                    if *lateral { item.visible.clone() } else { Scope::default() };
-                let text = self.query(
-                    query,
-                    ResultForm { has_names: true, ..ResultForm::default() },
-                    indent + STEP,
-                )?;
-                format!("{}({text})", if *lateral { "LATERAL " } else { "" })
+            (TableRef::Query { query, .. }, _) => {
+                let form = ResultForm { has_names: true, ..ResultForm::default() };
+                format!("({})", self.query(query, form, inner)?)
             }
-            (TableRef::Function(own), _) if own.types.is_empty() => {
-                has_list = true;
-                self.functions(own, &item.visible, indent + STEP)?
+            (TableRef::Function(own), _) => {
+                if has_outer_definitions(own) {
+                    list = self.definitions(&own.types[0])?;
+                }
+                self.functions(own, inner)?
+            }
+            (TableRef::Document(own), _) => {
+                alias = alias
+                    .filter(|name| has_list || !matches!(name.as_str(), "xmltable" | "json_table"));
+                self.document(own, inner)?
             }
             (TableRef::Join(join), _) => self.join(item, join, indent)?,
             _ => return Err(unprintable()),
         };
-        Ok(match &item.name {
-            Some(name) if has_list => {
-                format!("{text} {}({})", quote_ident(name), self.column_list(&item.columns)?)
-            }
-            Some(name) => format!("{text} {}", quote_ident(name)),
-            None => text,
-        })
+        let alias = alias.map(|name| format!(" {}{}", quote_ident(name), enclosed(list, has_list)));
+        Ok(format!("{}{text}{}{sample}", when(is_lateral, "LATERAL "), alias.unwrap_or_default()))
     }
 
-    fn functions(&mut self, own: &FunctionTable, left: &Scope, indent: usize) -> Printed {
-        let is_lateral = !self.binder.table_function(own, left)?.1.is_empty();
-        self.binder.level().scope = left.clone();
-        let calls = listed(&own.calls, &mut |call| {
-            self.value(&ast::Expr { kind: ExprKind::Function(call.clone()), position: 0 }, indent)
+    fn sample(&mut self, query: &Query, indent: usize) -> Printed {
+        let percent = self.hidden_cast(&query.sample[0], &of_type(&DataType::Float4), indent)?;
+        let seed = listed(&query.sample[1..], &mut |own| {
+            Ok(format!(
+                " REPEATABLE ({})",
+                self.hidden_cast(own, &of_type(&DataType::Float8), indent)?
+            ))
         })?;
-        let calls = if own.calls.len() == 1 { calls } else { format!("ROWS FROM({calls})") };
-        let ordinality = if own.ordinality { " WITH ORDINALITY" } else { "" };
-        Ok(format!("{}{calls}{ordinality}", if is_lateral { "LATERAL " } else { "" }))
+        let method = if query.is_bernoulli { "bernoulli" } else { "system" };
+        Ok(format!(" TABLESAMPLE {method} ({percent}){seed}"))
     }
 
     fn join(&mut self, item: &FromItem<'_>, join: &Join, indent: usize) -> Printed {
-        let enclosed =
-            |text: String, is_needed: bool| if is_needed { format!("({text})") } else { text };
         let left = self.item(&item.sides[0], indent)?;
         let right = enclosed(
             self.item(&item.sides[1], indent)?,
@@ -337,9 +450,11 @@ impl QueryPrinter<'_, '_> {
         self.binder.level().scope = item.visible.clone();
         let mut condition = match &join.constraint {
             JoinConstraint::On(on) => {
-                format!(" ON {}", enclosed(self.value(on, indent + STEP)?, !self.pretty))
+                format!(" ON {}", enclosed(self.filter(Some(on), indent + STEP)?, !self.pretty))
             }
-            _ if item.shared.is_empty() => String::new(),
+            _ if item.shared.is_empty() => {
+                when(!matches!(join.kind, JoinKind::Inner | JoinKind::Cross), " ON TRUE").to_owned()
+            }
             _ => format!(" USING ({})", self.column_list(&item.shared)?),
         };
         condition.extend(
@@ -352,7 +467,7 @@ impl QueryPrinter<'_, '_> {
             _ if condition.is_empty() => "CROSS JOIN",
             _ => "JOIN",
         };
-        let text = format!("{left}{} {right}{condition}", line(indent + 5, words));
+        let text = format!("{left}{}{words} {right}{condition}", line(indent, "     "));
         Ok(enclosed(text, !self.pretty || item.name.is_some()))
     }
 }

@@ -1,0 +1,205 @@
+//! Prints operators, with the casts of their operands.
+
+use super::layout::{Printed, unprintable};
+use super::query::QueryPrinter;
+use super::term::{Around, PrintedTerm, TermResult, TermShape, of_type};
+use crate::bind::binder::Typed;
+use crate::bind::operator::{comparison, comparison_type, has_no_overloads, without_catalog};
+use crate::bind::registry::{Choice, choose_operator};
+use crate::bind::reserved::reserved_operands;
+use crate::catalog::lookup::extension_of;
+use shardforge_base::budget;
+use shardforge_base::error::SqlError;
+use shardforge_base::identifier::quote_ident;
+use shardforge_parser::ast::{self, ExprKind};
+use shardforge_value::types::DataType;
+use shardforge_value::types::type_table::oid;
+
+/// The work of choosing among the overloads of an operator.
+const OVERLOAD_STEPS: usize = 100;
+
+/// The overload of an operator.
+pub(super) struct UsedOperator {
+    /// Its symbol, or `OPERATOR(schema.symbol)`.
+    pub(super) name: String,
+    /// The types to which the operands are cast.
+    pub(super) operands: Vec<Typed>,
+    pub(super) is_of_user: bool,
+}
+
+impl UsedOperator {
+    pub(super) fn has_schema(&self) -> bool {
+        self.name.ends_with(')')
+    }
+}
+
+impl QueryPrinter<'_, '_> {
+    /// Returns the overload that the binder has chosen for the operator at a position.
+    pub(super) fn operator(
+        &mut self,
+        op: &str,
+        given: &[&Typed],
+        position: u32,
+    ) -> Result<UsedOperator, SqlError> {
+        budget::steps(OVERLOAD_STEPS);
+        if let Some(own) = self.binder.recorded_operator(op, given, position) {
+            let name = match self.spelling.finds_operator(&own) {
+                true => own.name.clone(),
+                false => format!("OPERATOR({}.{})", quote_ident(&own.schema), own.name),
+            };
+            let declared = own.inputs().map(|own| (own.ty.clone(), own.domain)).collect();
+            return Ok(UsedOperator {
+                name,
+                operands: self.actual(declared, given),
+                is_of_user: true,
+            });
+        }
+        let op = self.binder.without_extension_schema(op);
+        let types = Vec::from_iter(given.iter().map(|own| own.ty.clone()));
+        let (member, operands) = match (given, choose_operator(op, &types, |_| true)) {
+            ([left, right], _)
+                if comparison(op).is_some() && !types.iter().any(DataType::is_geometric) =>
+            {
+                let both = self.compared(op, [left, right], position)?;
+                (both[0].ty.element().map_or(both[0].ty.oid(), |_| 0), both)
+            }
+            _ if has_no_overloads(op, &types) => {
+                let both = self.matched(op, &types, position);
+                (both[0].oid(), both.iter().map(of_type).collect())
+            }
+            (_, Choice::One(own)) => (own.function.oid, self.parameters(&own, given)),
+            _ => {
+                let cast = self.binder.cast_operands(op, &types).ok_or_else(unprintable)?;
+                let cast = Vec::from_iter(cast.iter().map(of_type));
+                return self.operator(op, &Vec::from_iter(&cast), position);
+            }
+        };
+        let symbol = without_catalog(op);
+        let name =
+            self.spelling.extension_operator(symbol, [member]).unwrap_or_else(|| symbol.into());
+        Ok(UsedOperator { name, operands, is_of_user: false })
+    }
+
+    /// Returns the types of the operands of a comparison. PostgreSQL has operators for some pairs that the binder casts.
+    fn compared(
+        &mut self,
+        op: &str,
+        given: [&Typed; 2],
+        position: u32,
+    ) -> Result<Vec<Typed>, SqlError> {
+        let [left, right] = given.map(|own| Typed { position: own.position, ..of_type(&own.ty) });
+        let types = [left.ty.clone(), right.ty.clone()];
+        let is_member = |ty: &DataType| extension_of(ty.oid()).is_some();
+        if !types.iter().any(is_member)
+            && let Some(own) = reserved_operands(op, &types)
+        {
+            return Ok(own.iter().map(of_type).collect());
+        }
+        let is_row = |own: &&Typed| matches!(own.ty, DataType::Row(_));
+        let (left, right) =
+            match given.iter().any(is_row) && comparison_type(&left.ty, &right.ty).is_none() {
+                true => (left, right),
+                false => self.binder.comparable(op, left, right, position)?,
+            };
+        let is_kept = |cast: &Typed, own: &Typed| cast.ty.oid() == own.ty.oid();
+        let chosen = |cast: Typed| {
+            given.into_iter().find(|own| is_kept(&cast, own)).map_or(cast, |own| self.base_of(own))
+        };
+        Ok(vec![chosen(left), chosen(right)])
+    }
+
+    /// Returns the types of the operands of a pattern operator.
+    fn matched(&mut self, op: &str, types: &[DataType], position: u32) -> [DataType; 2] {
+        match &types[0] {
+            own if own.oid() == oid::CITEXT && !self.binder.names_catalog(op, position) => {
+                let is_same = types[1] == *own || types[1] == DataType::Unknown;
+                [own.clone(), if is_same { own.clone() } else { DataType::Text }]
+            }
+            own @ (DataType::Char(_) | DataType::Name) => [own.clone(), DataType::Text],
+            _ => [DataType::Text, DataType::Text],
+        }
+    }
+
+    pub(super) fn prefix(
+        &mut self,
+        op: &str,
+        operand: &ast::Expr,
+        position: u32,
+        indent: usize,
+    ) -> Printed {
+        let operand = self.term(operand, indent)?;
+        let used = self.operator(op, &[&operand.value], position)?;
+        let operand = self.coerced(operand, &used.operands[0])?;
+        Ok(self.grouped(format!("{} {}", used.name, self.operand(&operand, Around::Other))))
+    }
+
+    /// Prints `left op right`. The caller sets the type of the result.
+    pub(super) fn binary(
+        &mut self,
+        op: &str,
+        [left, right]: [&ast::Expr; 2],
+        position: u32,
+        indent: usize,
+    ) -> TermResult {
+        let op = self.binder.symbol(op, &[left, right], position)?;
+        let first = self.term(left, indent)?;
+        if let (TermShape::Row(_), ExprKind::ScalarQuery(query), Some(_)) =
+            (&first.kind, &right.kind, comparison(op))
+        {
+            return self.with_query((op, ""), first, query, position, indent);
+        }
+        let second = self.term(right, indent)?;
+        self.operation(op, [first, second], position)
+    }
+
+    /// Does the same for printed operands. Two rows are compared by their fields.
+    pub(super) fn operation(
+        &mut self,
+        op: &str,
+        both: [PrintedTerm; 2],
+        position: u32,
+    ) -> TermResult {
+        let (TermShape::Row(left), TermShape::Row(right), Some(_)) =
+            (&both[0].kind, &both[1].kind, comparison(op))
+        else {
+            let used = self.operator(op, &[&both[0].value, &both[1].value], position)?;
+            return self.infix(&used, both);
+        };
+        let (mut tests, mut sides, mut name) = (Vec::new(), [Vec::new(), Vec::new()], None);
+        for (left, right) in left.iter().zip(right) {
+            let used = self.operator(op, &[&left.value, &right.value], position)?;
+            let pair = self.operands(&used, [left.clone(), right.clone()])?;
+            tests.push(self.infix(&used, pair.clone())?);
+            sides.iter_mut().zip(pair).for_each(|(all, own)| all.push(own));
+            name.get_or_insert(used.name);
+        }
+        if matches!(without_catalog(op), "=" | "<>") || tests.len() == 1 {
+            return Ok(self.connective(without_catalog(op) == "=", tests));
+        }
+        let ([left, right], name) = (sides.map(|own| self.row(&own)), name.unwrap_or_default());
+        Ok(PrintedTerm::condition(format!("({left} {name} {right})"), TermShape::Open))
+    }
+
+    /// Casts the operands of an operator.
+    pub(super) fn operands(
+        &mut self,
+        used: &UsedOperator,
+        [left, right]: [PrintedTerm; 2],
+    ) -> Result<[PrintedTerm; 2], SqlError> {
+        Ok([self.coerced(left, &used.operands[0])?, self.coerced(right, &used.operands[1])?])
+    }
+
+    pub(super) fn infix(&mut self, used: &UsedOperator, both: [PrintedTerm; 2]) -> TermResult {
+        let [left, right] = self.operands(used, both)?;
+        let level = match used.name.as_str() {
+            "+" | "-" => Some(1),
+            "*" | "/" | "%" => Some(2),
+            _ => None, // parentheses make the order visible
+        };
+        let [left, right] = [(left, 0), (right, 1)].map(|(own, more)| {
+            self.operand(&own, level.map_or(Around::Other, |it| Around::Arithmetic(it + more)))
+        });
+        let text = self.grouped(format!("{left} {} {right}", used.name));
+        Ok(PrintedTerm::condition(text, TermShape::Operator(level)))
+    }
+}

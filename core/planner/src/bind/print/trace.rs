@@ -1,0 +1,90 @@
+//! What the binder has decided for the nodes of a syntax tree.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use crate::bind::binder::{Binder, Typed};
+use crate::bind::names::Names;
+use crate::bind::registry::Candidate;
+use crate::bind::scope::Scope;
+use crate::catalog::objects::{TypeShape, ViewDescriptor};
+use crate::catalog::stored::call_key;
+use shardforge_base::budget;
+use shardforge_base::error::SqlError;
+use shardforge_parser::ast::{self, FunctionCall};
+use shardforge_value::expr::Expr;
+
+/// The types and overloads of a text that is being printed.
+#[derive(Default)]
+pub(in crate::bind) struct BindTrace {
+    /// The type of each node, by its address. The printer only looks up nodes that outlive the binder.
+    types: BTreeMap<*const ast::Expr, Typed>,
+    calls: BTreeMap<(u32, String), Candidate>,
+}
+
+impl<'a> Binder<'a> {
+    /// Returns a binder whose results are only printed or compared. Its plans lack the queries of the views that it reads.
+    pub(super) fn for_printing(names: &'a dyn Names) -> Self {
+        Self::new(names, &[]).traced()
+    }
+
+    pub(super) fn traced(mut self) -> Self {
+        (self.trace, self.views.is_shallow) = (Some(Box::default()), true);
+        self.default_collation = None;
+        self
+    }
+
+    /// Gives the columns of a view their domains. Only its query has them, so that is bound if a domain has the type of a column.
+    pub(in crate::bind) fn add_domains(
+        &self,
+        view: &Rc<ViewDescriptor>,
+        columns: &mut Scope,
+    ) -> Result<(), SqlError> {
+        let mut types =
+            self.names.scope().into_iter().flat_map(|own| own.catalog.types(own.database));
+        let may_have = types.any(|own| {
+            budget::search(view.columns.len());
+            matches!(own.descriptor.shape, TypeShape::Domain(_))
+                && view.columns.iter().any(|column| column.ty.innermost() == own.ty.innermost())
+        });
+        if may_have {
+            Self::new(self.names, &[]).nested(|binder| binder.user_view(view, None, columns))?;
+        }
+        Ok(())
+    }
+
+    /// Records the type of a node.
+    #[cold]
+    pub(in crate::bind) fn trace_type(&mut self, node: &ast::Expr, value: &Typed) {
+        if let Some(trace) = &mut self.trace {
+            trace.types.insert(node, without_operands(value));
+        }
+    }
+
+    /// Records the overload of a call.
+    #[inline]
+    pub(in crate::bind) fn trace_call(&mut self, call: &FunctionCall, chosen: &Candidate) {
+        self.trace_function(call.name.position(), chosen.function.oid);
+        if let Some(trace) = self.trace.as_mut().filter(|_| self.views.depth == 0) {
+            trace.calls.insert(call_key(&call.name), chosen.clone());
+        }
+    }
+
+    /// Returns the type of a node, with its value if that is a constant. Binds the node if no outer one has been bound.
+    pub(super) fn type_of(&mut self, node: &ast::Expr) -> Result<Typed, SqlError> {
+        match self.trace.as_ref().and_then(|own| own.types.get(&std::ptr::from_ref(node))) {
+            Some(known) => Ok(known.clone()),
+            None => self.expr(node).map(|value| without_operands(&value)),
+        }
+    }
+
+    /// Returns the overload of a bound call. A cast and a call such as COALESCE have none.
+    pub(super) fn overload_of(&self, call: &FunctionCall) -> Option<Candidate> {
+        self.trace.as_ref()?.calls.get(&call_key(&call.name)).cloned()
+    }
+}
+
+pub(super) fn without_operands(value: &Typed) -> Typed {
+    let expr = if let Expr::Const(..) = value.expr { value.expr.clone() } else { Expr::Column(0) };
+    Typed::new(expr, value.ty.clone(), value.position).ruled(value.rules)
+}

@@ -88,6 +88,8 @@ pub enum Extra {
     Stamps,
     /// Copies of a database that has the collation of a language.
     Templates,
+    /// Definitions that are created again from their printed texts, and another `client_encoding`.
+    Definitions,
 }
 
 /// The extra workloads and faults of a run.
@@ -180,6 +182,7 @@ impl Extra {
         Self::Parts,
         Self::Stamps,
         Self::Templates,
+        Self::Definitions,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -216,6 +219,7 @@ impl Extra {
             Self::Tpcc => Some("tpcc"),
             Self::Stamps => Some("row stamps"),
             Self::Templates => Some("templates"),
+            Self::Definitions => Some("printed definitions"),
             Self::Limits => Some("limits"),
             Self::Parts => Some("faults of parts"),
             Self::Vectors => Some("vector indexes"),
@@ -237,7 +241,7 @@ impl Extra {
             Self::Backups | Self::Dependents | Self::Operators | Self::Partitions => 0.07,
             Self::Heap | Self::Savepoints | Self::Upserts | Self::Roles => 0.05,
             Self::Light | Self::Tpcc | Self::Vectors | Self::Blobs => 0.05,
-            Self::Stamps | Self::Templates => 0.05,
+            Self::Stamps | Self::Templates | Self::Definitions => 0.05,
         }
     }
 }

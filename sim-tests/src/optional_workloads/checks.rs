@@ -16,7 +16,9 @@ use crate::retry::{ATTEMPT, retry};
 use crate::scenario::id;
 use crate::workload::backups::BackupsClient;
 use crate::workload::{analytics, api, blobs, bulk, large, notify, orphans, partitions};
-use crate::workload::{references, routines, savepoints, schema, stamps, tpcc, upserts, vectors};
+use crate::workload::{
+    definitions, references, routines, savepoints, schema, stamps, tpcc, upserts, vectors,
+};
 
 impl Extra {
     /// Reads the final state of the workload's tables, and checks the history of its clients.
@@ -77,6 +79,9 @@ impl Extra {
                 check_audits(judge, world, history, partitions::AUDITS.map(String::from))
             }
             Self::Stamps => check_audits(judge, world, history, stamps::AUDITS.map(String::from)),
+            Self::Definitions => {
+                check_audits(judge, world, history, definitions::AUDITS.map(String::from))
+            }
             Self::Templates => check_audits(judge, world, history, []),
             Self::Tpcc => check_audits(judge, world, history, tpcc::audits()),
             Self::Vectors => check_audits(judge, world, history, [vectors::audit("[3,4]", 4)]),

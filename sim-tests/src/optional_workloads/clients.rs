@@ -33,7 +33,7 @@ use crate::workload::templates::TemplatesClient;
 use crate::workload::two_phase::TwoPhaseRecoveryClient;
 use crate::workload::upserts::{self, UpsertsClient};
 use crate::workload::{analytics, api, blobs, orphans, roles};
-use crate::workload::{partitions, stamps, tpcc, vectors};
+use crate::workload::{definitions, partitions, stamps, tpcc, vectors};
 
 /// State that all clients of a run share.
 #[derive(Clone)]
@@ -147,6 +147,7 @@ impl Extra {
             Self::Partitions => partitions::schema(),
             Self::Tpcc => tpcc::schema(),
             Self::Stamps => stamps::schema(),
+            Self::Definitions => definitions::schema(),
             Self::Vectors => vectors::schema(),
             Self::Api => vec![api::SCHEMA.to_owned()],
             Self::Operators => operators::schema(),
@@ -223,6 +224,7 @@ impl Extra {
             Self::Blobs => setting.scripted(first, blobs::transaction),
             Self::Partitions => setting.scripted(first, partitions::transaction),
             Self::Stamps => setting.scripted(first, stamps::transaction),
+            Self::Definitions => setting.scripted(first, definitions::transaction),
             Self::Templates => vec![Box::new(TemplatesClient::new(setting))],
             Self::Tpcc => setting.scripted(first, tpcc::transaction),
             Self::Vectors => setting.scripted(first, vectors::transaction),

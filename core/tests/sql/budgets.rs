@@ -113,6 +113,16 @@ fn a_definition_whose_text_doubles_with_each_level_stays_small() {
     assert!(budget::take_peak_bytes() < limit::QUERY_MEMORY_MAX / 2);
 }
 
+/// pg_dump has this condition.
+#[test]
+fn the_dependencies_are_not_computed_for_each_function() {
+    let (mut world, client) = start();
+    let sql = "explain select 1 from pg_proc p where not exists \
+               (select from pg_depend where classid = 'pg_proc'::regclass and objid = p.oid)";
+    let plan = world.query(&client, sql);
+    assert!(plan.contains("Anti Join"), "{plan}");
+}
+
 #[test]
 fn the_volatile_operand_of_case_is_evaluated_once() {
     let (mut world, client) = start();

@@ -15,7 +15,7 @@ use super::lower::{Lowering, fold};
 use super::restriction::column_of;
 use super::selectivity::Selectivity;
 use super::{equivalence, initial, not_in, order};
-use crate::plan::{Aggregate, Estimate, JoinType, LogicalPlan, Subquery, SubqueryKind};
+use crate::plan::{Aggregate, Estimate, JoinType, LogicalPlan, ScanSource, Subquery, SubqueryKind};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
 use std::cell::LazyCell;
@@ -350,7 +350,7 @@ pub(super) fn rewrite(
             .map_or(*runs, |count| runs.min(count))
     };
     let pays = |subquery @ Subquery { plan, .. }: &Subquery<LogicalPlan>| {
-        (planning.is_large(plan) || planning.is_large(&input))
+        (planning.is_large(plan) || planning.is_large(&input) || reads_whole_catalog(plan))
             && 2.0 <= *runs
             && planning.table_rows(plan).sum::<f64>() * HASHED_ROW
                 < runs_of(subquery)
@@ -381,6 +381,14 @@ pub(super) fn rewrite(
         return Err((input, subqueries));
     }
     Ok(joined(input, subqueries.into_iter().zip(joins), joined_width, conditions))
+}
+
+/// Whether each run of a plan visits all objects of the database. `pg_depend` has no keys.
+fn reads_whole_catalog(plan: &LogicalPlan) -> bool {
+    plan.nodes().any(|node| match node {
+        LogicalPlan::Scan { source: ScanSource::View { name, .. }, .. } => name == "pg_depend",
+        _ => false, // reads no system view
+    })
 }
 
 /// Adds the joins and the remaining subqueries to the input. `joined_width` is the width after all joins.

@@ -253,9 +253,13 @@ pub(super) fn retype(
             let (stored, (bound, ty)) = resolve_again(stored, (before, kind), context)?;
             check_immutable(&bound, is_predicate).map(|()| (stored, ty))
         };
+        let old = Vec::from_iter(
+            index.columns.iter().map(|key| index.key_type(before, key.column).clone()),
+        );
         for key in &mut index.options.expressions {
             *key = again(&key.0, false)?;
         }
+        retype_classes(index, &old, &shared)?;
         if let Some(predicate) = &mut index.options.predicate {
             *predicate = again(predicate, true)?.0;
         }
@@ -267,6 +271,36 @@ pub(super) fn retype(
             {
                 index.options.omits_weights = omits_weights(&shared, index)?;
             }
+        }
+    }
+    Ok(())
+}
+
+/// Removes the operator classes that were the defaults of the `old` types of the keys. Checks the others for the new types.
+fn retype_classes(
+    index: &mut IndexDescriptor,
+    old: &[DataType],
+    table: &TableDescriptor,
+) -> Result<(), SqlError> {
+    if index.options.vector_class().is_some() {
+        return Ok(());
+    }
+    let method = index.options.method.as_deref().unwrap_or("btree");
+    for (at, old) in old.iter().enumerate() {
+        let Some(Some(class)) = index.options.classes.get(at) else { continue };
+        let new = index.key_type(table, index.columns[at].column);
+        if new.oid() == old.oid() {
+            continue;
+        }
+        if operator_class::is_default(method, class, old)
+            && !index.options.class_parameters.contains_key(&at)
+        {
+            index.options.classes[at] = None;
+        } else if operator_class::check(method, class, new)?.is_some()
+            && (index.unique || index.constraint)
+        {
+            let what = format!("a change to type {new} under a constraint with the class {class}");
+            return Err(SqlError::unsupported(what).hint("Drop the index, and create it again."));
         }
     }
     Ok(())

@@ -75,7 +75,7 @@ pub fn takes_default_collation(ty: &DataType) -> bool {
 }
 
 /// Fails with 42804 if a type has no collations.
-pub(super) fn check_collatable(ty: &DataType) -> Result<(), SqlError> {
+pub fn check_collatable(ty: &DataType) -> Result<(), SqlError> {
     if is_textual(scalar(ty)) {
         return Ok(());
     }

@@ -85,7 +85,8 @@ mod with;
 
 pub(crate) use binder::SLOT_BASE;
 pub use collation::{
-    column_collation, key_collation, named_collation, takes_default_collation, variable_rules,
+    check_collatable, column_collation, key_collation, named_collation, takes_default_collation,
+    variable_rules,
 };
 pub use defined::{bind_function, find_function};
 pub use extension_operator::repeats_member;

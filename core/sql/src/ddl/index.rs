@@ -9,7 +9,7 @@ use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::IndexElement;
 use shardforge_parser::ast::{CreateIndex, KeyOptions, Name, SourceExpr};
 use shardforge_planner::bind::StoredKind;
-use shardforge_planner::bind::key_collation;
+use shardforge_planner::bind::{check_collatable, key_collation};
 use shardforge_planner::catalog::collation::DEFAULT_COLLATION;
 use shardforge_planner::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions, overlap_function};
@@ -260,6 +260,9 @@ pub(super) fn retype(
             *key = again(&key.0, false)?;
         }
         retype_classes(index, &old, &shared)?;
+        for key in index.options.tuning.collations.keys().filter_map(|at| index.columns.get(*at)) {
+            check_collatable(index.key_type(&shared, key.column))?;
+        }
         if let Some(predicate) = &mut index.options.predicate {
             *predicate = again(predicate, true)?.0;
         }

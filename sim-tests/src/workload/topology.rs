@@ -137,9 +137,8 @@ fn settle(world: &mut World, stop: Option<&RefCell<bool>>) -> Result<(), Violati
         let revision = world.topology().revision;
         world.run_for(Duration::from_millis(2_500));
         if !is_placed || revision == world.topology().revision {
-            return placed::check(world);
+            break;
         }
     }
-    // Under load, splits and merges can follow each other for ever. Each round has ended with a complete topology.
-    Ok(())
+    placed::check(world)
 }

@@ -29,9 +29,20 @@ SQL
 write core/planner/src/catalog/operator_classes.txt <<'SQL'
 begin;
 select 'create extension if not exists ' || unnest('{bloom,btree_gin,btree_gist,citext,hstore,ltree,pg_trgm}'::text[]) \gexec
-select string_agg(concat_ws(':', amname, opcname, typname, case when opcdefault then 'default' end), ' ' order by amname, opcname)
-from pg_opclass join pg_am on pg_am.oid = opcmethod join pg_type on pg_type.oid = opcintype;
+-- The OIDs of extensions are fixed here: see `extension_of`. Each of their classes has a family of its own.
+with class as (
+    select c.*, amname, opfname, first + row_number() over (partition by extname order by amname, opcname) - 1 fixed
+    from pg_opclass c join pg_am a on a.oid = opcmethod join pg_opfamily f on f.oid = opcfamily
+        left join pg_depend on (classid, objid, deptype) = (c.tableoid, c.oid, 'e') left join pg_extension e on e.oid = refobjid
+        left join (values ('citext', 14150), ('hstore', 14350), ('pg_trgm', 14450), ('ltree', 15350), ('btree_gist', 15600),
+            ('btree_gin', 15650), ('bloom', 15991)) range(extname, first) using (extname))
+select concat_ws(' ', coalesce(fixed::oid, oid), amname, opcname, coalesce(fixed::oid, opcfamily), opfname,
+    coalesce(own::oid, opcintype), case when opckeytype < 16384 then opckeytype else 0 end, opcdefault)
+from class left join (values ('citext', 14001), ('hstore', 14201), ('ltree', 15200), ('_ltree', 15201)) type(name, own)
+    on name::regtype = opcintype
+order by amname <> 'btree', amname, opcname;
 -- pgvector is no part of contrib.
-select format('btree:%s_ops:%1$s:default', unnest('{halfvec,sparsevec,vector}'::text[]));
+select format('%s btree %s_ops %1$s %2$s_ops %s 0 t', own + 190, name, own)
+from (values ('vector', 15400), ('halfvec', 15402), ('sparsevec', 15404)) type(name, own);
 rollback;
 SQL

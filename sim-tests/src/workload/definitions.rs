@@ -1,6 +1,6 @@
 //! A view and a procedure are created again from their printed texts, while a column of their table changes its name.
 //!
-//! They use an operator and a cast of a user, and a primary key under ROLLUP. Some sessions have another `client_encoding`.
+//! They use operators and a cast of a user, an operator class, and a primary key under ROLLUP. Some sessions have another `client_encoding`.
 
 use super::scripted::once;
 use shardforge_core::base::rng::Rng;
@@ -13,8 +13,11 @@ const OBJECTS: &str = "
     CREATE OPERATOR ~~ (leftarg = shade, rightarg = text, function = shade_like);
     CREATE TABLE paints (id int PRIMARY KEY, tone shade, litres int CHECK (litres NOT BETWEEN 900 AND 899), label text);
     INSERT INTO paints SELECT g, 'dark', 10, chr(233) FROM generate_series(0, 3) g;
+    CREATE UNIQUE INDEX paint_labels ON paints (label pg_catalog.text_pattern_ops, (id + 0.0));
+    CREATE FUNCTION has_length(text, int) RETURNS bool IMMUTABLE RETURN length($1) = $2;
+    CREATE OPERATOR ~~ (leftarg = text, rightarg = int, function = has_length);
     CREATE VIEW paint_stock AS SELECT id, litres AS stock, to_json(tone)::text AS letters FROM paints
-        WHERE tone LIKE 'd%' AND id IN (0, 1, 2, id) GROUP BY id, ROLLUP (label) HAVING grouping(label) = 1;
+        WHERE tone LIKE 'd%' AND label LIKE 1 AND id IN (0, 1, 2, id) GROUP BY id, ROLLUP (label) HAVING grouping(label) = 1;
     CREATE PROCEDURE pour(source int, target int) BEGIN ATOMIC
         UPDATE paints SET litres = litres + CASE id WHEN source THEN -1 ELSE 1 END WHERE id IN (source, target);
     END;";

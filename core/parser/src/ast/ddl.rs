@@ -493,7 +493,7 @@ pub struct IndexElement {
     /// `COLLATE`
     pub collation: Option<ObjectName>,
     /// The operator class.
-    pub class: Option<Name>,
+    pub class: Option<ObjectName>,
     /// The parameters of that class.
     pub parameters: Vec<StorageOption>,
     /// `DESC`

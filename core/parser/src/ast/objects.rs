@@ -247,6 +247,11 @@ pub enum PartitionStrategy {
 }
 
 impl PartitionStrategy {
+    /// Returns the access method of the operator classes of its keys.
+    pub fn method(self) -> &'static str {
+        if self == Self::Hash { "hash" } else { "btree" }
+    }
+
     /// Returns its keyword in lower case.
     pub fn word(self) -> &'static str {
         match self {

@@ -13,7 +13,7 @@ use super::comparable::comparable;
 use super::resolution::NameResolver;
 use super::scope::ColumnOrigin;
 use crate::catalog::collation::DEFAULT_COLLATION;
-use crate::catalog::operator_class::is_default;
+use crate::catalog::operator_class::OperatorClass;
 
 use super::statement::{BoundConflict, BoundConflictUpdate};
 
@@ -28,23 +28,21 @@ use shardforge_parser::ast::{ConflictTarget, ConflictUpdate, IndexElement, Name,
 use shardforge_value::expr::Expr;
 
 /// A key after ON CONFLICT.
-struct WantedKey<'a> {
+struct WantedKey {
     value: Typed,
     collation: Option<u32>,
-    class: Option<&'a Name>,
+    class: Option<&'static OperatorClass>,
 }
 
-impl WantedKey<'_> {
+impl WantedKey {
     /// Whether the key of an index at a position has the collation and the operator class, as far as they are given.
-    fn has_options_of(&self, index: &IndexDescriptor, at: usize) -> bool {
+    fn has_options_of(&self, table: &TableDescriptor, index: &IndexDescriptor, at: usize) -> bool {
         let collation =
             index.options.tuning.collations.get(&at).copied().or(oid_of(&self.value.collation));
-        let has_class = |name: &Name| match index.options.classes.get(at) {
-            // The classes for `varchar` and for `text` belong to the same families.
-            Some(Some(own)) => {
-                own.replace("varchar", "text") == name.text.replace("varchar", "text")
-            }
-            _ => is_default("btree", &name.text, &self.value.ty),
+        let has_class = |named: &OperatorClass| {
+            index
+                .class(table, at)
+                .is_some_and(|own| (own.family, own.ty) == (named.family, named.ty))
         };
         self.collation.is_none_or(|own| own == collation.unwrap_or(DEFAULT_COLLATION))
             && self.class.is_none_or(has_class)
@@ -52,6 +50,13 @@ impl WantedKey<'_> {
 }
 
 impl Binder<'_> {
+    /// Returns the operator class of a key. The body of a routine keeps it in any schema.
+    fn arbiter_class(&self, name: &ast::ObjectName) -> Result<&'static OperatorClass, SqlError> {
+        let kept =
+            OperatorClass::find("btree", &name.name().text).filter(|_| self.resolver.is_stored());
+        kept.map_or_else(|| super::named_class("btree", name, self.names), Ok)
+    }
+
     /// Returns the position of the index of ON CONSTRAINT. The body of a routine keeps that constraint under any name.
     fn named_arbiter(&mut self, table: &TableDescriptor, name: &Name) -> Result<usize, SqlError> {
         let key = arbiter_key(name.position);
@@ -158,7 +163,8 @@ impl Binder<'_> {
         let wanted = wanted.into_iter().zip(keys).map(|(value, own)| {
             let collation =
                 own.collation.as_ref().map(|name| self.collation_named(name, &value.ty));
-            Ok(WantedKey { collation: collation.transpose()?, class: own.class.as_ref(), value })
+            let class = own.class.as_ref().map(|name| self.arbiter_class(name));
+            Ok(WantedKey { collation: collation.transpose()?, class: class.transpose()?, value })
         });
         let wanted = wanted.collect::<Result<Vec<_>, SqlError>>()?;
         let fits = |index: &IndexDescriptor| {
@@ -175,8 +181,9 @@ impl Binder<'_> {
             index.is_key()
                 && keys.iter().all(|key| wanted.iter().any(|own| own.value.expr == *key))
                 && wanted.iter().all(|own| {
-                    (0..keys.len())
-                        .any(|at| keys[at] == own.value.expr && own.has_options_of(index, at))
+                    (0..keys.len()).any(|at| {
+                        keys[at] == own.value.expr && own.has_options_of(table, index, at)
+                    })
                 })
                 && bound.and_then(|bound| bound.predicate.as_ref()).is_none_or(is_implied)
         };

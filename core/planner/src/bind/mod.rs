@@ -48,6 +48,7 @@ mod members;
 mod merge;
 mod names;
 mod operator;
+mod operator_class;
 mod output;
 mod parent_row;
 mod pattern;
@@ -92,6 +93,7 @@ pub use defined::{bind_function, find_function};
 pub use extension_operator::repeats_member;
 pub use members::MemberUses;
 pub use names::{Names, Relation, ViewColumn};
+pub use operator_class::named_class;
 pub use polymorphic::{check_determined, is_generic};
 pub use print::{
     PrintedExpression, printed_body, printed_expression, printed_policy, printed_view,

@@ -255,6 +255,13 @@ impl IndexDescriptor {
         }
     }
 
+    /// Whether the key of an entry contains its values as they were written.
+    #[inline]
+    pub fn has_exact_keys(&self, table: &TableDescriptor) -> bool {
+        self.options.collation.rules.is_empty()
+            && self.columns.iter().all(|key| is_exact(self.key_type(table, key.column)))
+    }
+
     /// Returns the name of a key's column, or the text of its expression.
     pub fn key_name(&self, table: &TableDescriptor, column: u16) -> String {
         match column.checked_sub(FIRST_EXPRESSION) {

@@ -36,9 +36,11 @@ pub fn extension_of(oid: u32) -> Option<&'static str> {
         14200..14400 => "hstore",
         14400..14500 => "pg_trgm",
         14500..14600 => "unaccent",
-        15150..15200 => "btree_gist",
+        15150..15200 | 15600..15650 => "btree_gist",
         15200..15400 => "ltree",
         15400..15600 => "vector",
+        15650..15700 => "btree_gin",
+        15990..16000 => "bloom",
         _ => return None,
     })
 }

@@ -1,69 +1,156 @@
-//! Checks the operator classes that CREATE INDEX names.
+//! The operator classes, and the class of each key of an index.
 //!
 //! # Source
 //!
 //! `pg_opclass` of PostgreSQL 15 with the extensions that exist here. `scripts/reserved-signatures.sh` writes
-//! `operator_classes.txt` from it. A word is `method:class:type`, and ends with `:default` for the default class of the type.
+//! `operator_classes.txt` from it. A line has the fields of an [`OperatorClass`].
 
+use super::descriptor::{IndexDescriptor, TableDescriptor};
+use super::index::IndexOptions;
+use super::lookup::CatalogScope;
+use super::vector_index::VectorClass;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::identifier::quote_ident;
 use shardforge_value::types::DataType;
 use shardforge_value::types::type_table::oid;
+use std::sync::LazyLock;
 
-const CLASSES: &str = include_str!("operator_classes.txt");
-
-/// Returns the type of a class, and whether the class is its default. Fails with 42704 if the method lacks the class.
-fn find(method: &str, class: &str) -> Result<(&'static str, bool), SqlError> {
-    let prefix = format!("{method}:{class}:");
-    let Some(rest) = CLASSES.split_whitespace().find_map(|own| own.strip_prefix(&prefix)) else {
-        let message =
-            format!("operator class \"{class}\" does not exist for access method \"{method}\"");
-        return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
-    };
-    Ok(rest.strip_suffix(":default").map_or((rest, false), |ty| (ty, true)))
+/// A row of `pg_opclass`.
+#[derive(Debug, Eq, PartialEq)]
+pub struct OperatorClass {
+    /// Its OID. [`super::lookup::extension_of`] gives its extension.
+    pub oid: u32,
+    /// The name of its access method.
+    pub method: &'static str,
+    /// Its name, which is unique for the method.
+    pub name: &'static str,
+    /// The OID and the name of its family.
+    pub family: (u32, &'static str),
+    /// The OID of the type that it takes.
+    pub ty: u32,
+    /// The OID of the type that PostgreSQL stores instead, or 0.
+    pub stored: u32,
+    /// Whether a key without a class gets it.
+    pub is_default: bool,
 }
 
-/// Whether the classes for a type with this name are those that a key has by default.
-fn is_own_type(name: &str, key: &DataType) -> bool {
-    match (name, key) {
-        ("anyarray", DataType::Array(_))
-        | ("anyenum", DataType::Enum(_))
-        | ("record", DataType::Row(_))
-        | ("text", DataType::Varchar(_))
-        | ("char", DataType::InternalChar) => true,
-        ("anyrange", _) => key.range_kind() == Some(oid::ANYRANGE),
-        ("anymultirange", _) => key.range_kind() == Some(oid::ANYMULTIRANGE),
-        ("inet", _) if key.oid() == oid::CIDR => true,
-        ("oid", _) if key.names_objects() => true,
-        (_, DataType::Array(element)) => {
-            name.strip_prefix('_').is_some_and(|own| is_own_type(own, element))
+static CLASSES: LazyLock<Vec<OperatorClass>> = LazyLock::new(|| {
+    let of_vectors =
+        VectorClass::all().map(|VectorClass { oid, method, name, ty, is_default, .. }| {
+            let (method, family) = (method.1, (oid, name));
+            OperatorClass { oid, method, name, family, ty, stored: 0, is_default }
+        });
+    include_str!("operator_classes.txt").lines().filter_map(parse).chain(of_vectors).collect()
+});
+
+fn parse(line: &'static str) -> Option<OperatorClass> {
+    let mut words = line.split(' ');
+    Some(OperatorClass {
+        oid: words.next()?.parse().ok()?,
+        method: words.next()?,
+        name: words.next()?,
+        family: (words.next()?.parse().ok()?, words.next()?),
+        ty: words.next()?.parse().ok()?,
+        stored: words.next()?.parse().ok()?,
+        is_default: words.next()? == "t",
+    })
+}
+
+/// Returns the types whose classes take a key. The default class of an earlier one has precedence.
+fn input_types(key: &DataType) -> impl Iterator<Item = u32> {
+    let others: &[u32] = match (key, key.oid()) {
+        (DataType::Array(_) | DataType::Int2Vector | DataType::OidVector, _) => &[oid::ANYARRAY],
+        (DataType::Enum(_), _) => &[oid::ANYENUM],
+        (DataType::Row(_), _) => &[oid::RECORD],
+        (_, oid::TEXT | oid::VARCHAR) => &[oid::TEXT, oid::VARCHAR, oid::BPCHAR],
+        (_, oid::CITEXT) => &[oid::TEXT, oid::VARCHAR],
+        (_, oid::BIT | oid::VARBIT) => &[oid::VARBIT, oid::BIT],
+        (_, oid::CIDR) => &[oid::INET],
+        (_, own) if own == oid::INT4 || key.names_objects() => &[oid::OID],
+        _ => &[], // has the representation of no other type
+    };
+    [key.oid()].into_iter().chain(key.range_kind()).chain(others.iter().copied())
+}
+
+impl OperatorClass {
+    /// Returns all classes, including those of extensions.
+    pub fn all() -> impl Iterator<Item = &'static Self> {
+        CLASSES.iter()
+    }
+
+    /// Returns the class of an access method with a name.
+    pub fn find(method: &str, name: &str) -> Option<&'static Self> {
+        Self::all().find(|own| own.name == name && own.method == method)
+    }
+
+    /// Returns the class of a key that names none. Those of `btree_gin` and `btree_gist` count without their extension.
+    pub fn default_of(method: &str, key: &DataType) -> Option<&'static Self> {
+        input_types(key).find_map(|ty| {
+            Self::all().find(|own| own.ty == ty && own.is_default && own.method == method)
+        })
+    }
+
+    /// Checks it for a key. Returns the type as which it compares the key, if other values are equal in that type.
+    ///
+    /// # Errors
+    ///
+    /// 42804 if it does not take the key.
+    pub fn check(&self, key: &DataType) -> Result<Option<&'static str>, SqlError> {
+        if !input_types(key).any(|ty| ty == self.ty) {
+            let (name, ty) = (self.name, key.base_name());
+            let message = format!("operator class \"{name}\" does not accept data type {ty}");
+            return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
         }
-        _ => DataType::from_sql_name(name, &[]).is_ok_and(|own| own.oid() == key.oid()),
+        Ok(match (self.ty, key.oid()) {
+            (oid::TEXT, oid::CITEXT) => Some("text"),
+            (oid::BPCHAR, oid::TEXT | oid::VARCHAR) => Some("bpchar"),
+            _ => None, // has the equality of the key
+        })
+    }
+
+    /// Whether a key has it without naming it. Definitions do not show it then.
+    pub fn is_default_of(&self, key: &DataType) -> bool {
+        Self::default_of(self.method, key) == Some(self)
     }
 }
 
-/// Whether a class is the one that a key has without a name. Definitions do not show it.
-pub fn is_default(method: &str, class: &str, key: &DataType) -> bool {
-    find(method, class).is_ok_and(|(ty, is_default)| is_default && is_own_type(ty, key))
+impl CatalogScope<'_> {
+    /// Returns the name of an operator class, with its schema unless that is in the search path.
+    pub fn shown_class(self, method: &str, name: &str) -> String {
+        let class = OperatorClass::find(method, name);
+        let schema = class.and_then(|own| self.extension_schema(own.oid));
+        schema.map_or_else(|| quote_ident(name), |schema| self.qualified(schema, name))
+    }
 }
 
-/// Checks a class for a key. Returns the type as which it compares the key, if other values are equal in that type.
-///
-/// # Errors
-///
-/// 42704 if the method lacks the class; 42804 if the class does not take the key.
-pub fn check(method: &str, class: &str, key: &DataType) -> Result<Option<&'static str>, SqlError> {
-    match (find(method, class)?.0, key.oid()) {
-        (ty, _) if is_own_type(ty, key) => Ok(None),
-        (ty @ ("text" | "varchar"), oid::CITEXT) | (ty @ "bpchar", oid::TEXT | oid::VARCHAR) => {
-            Ok(Some(ty))
+impl IndexOptions {
+    /// Returns the name of the access method.
+    pub fn method_name(&self) -> &str {
+        self.method.as_deref().unwrap_or("btree")
+    }
+}
+
+impl IndexDescriptor {
+    /// Returns the class of the key at a position. Earlier programs have accepted keys without one.
+    pub fn class(&self, table: &TableDescriptor, at: usize) -> Option<&'static OperatorClass> {
+        self.class_for(self.options.method_name(), table, at)
+    }
+
+    /// As [`Self::class`], for a partition key, whose strategy decides the method.
+    pub fn class_for(
+        &self,
+        method: &str,
+        table: &TableDescriptor,
+        at: usize,
+    ) -> Option<&'static OperatorClass> {
+        match self.options.classes.get(at) {
+            Some(Some(name)) => OperatorClass::find(method, name),
+            _ => OperatorClass::default_of(method, self.key_type(table, self.columns[at].column)),
         }
-        ("varchar", oid::TEXT)
-        | ("oid", oid::INT4)
-        | ("bit" | "varbit", oid::BIT | oid::VARBIT) => Ok(None),
-        _ => {
-            let message =
-                format!("operator class \"{class}\" does not accept data type {}", key.base_name());
-            Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message))
-        }
+    }
+
+    /// Returns the classes of its keys.
+    pub fn classes(&self, table: &TableDescriptor) -> impl Iterator<Item = &'static OperatorClass> {
+        (0..self.columns.len()).filter_map(move |at| self.class(table, at))
     }
 }

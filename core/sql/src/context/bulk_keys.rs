@@ -8,12 +8,14 @@ use std::rc::Rc;
 
 use super::detail::ErrorReaders;
 use super::wire::text_of;
+use super::written_keys::KeyValueLog;
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::{IndexId, TableId};
 use shardforge_base::key::Key;
-use shardforge_planner::catalog::descriptor::IndexDescriptor;
+use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_value::datum::Datum;
 
 /// Maximum number of constraints in one transaction.
 const CONSTRAINTS_MAX: usize = 100_000;
@@ -23,6 +25,7 @@ const CONSTRAINTS_MAX: usize = 100_000;
 pub(crate) struct BulkKeys {
     constraints: Vec<(Rc<TableAccess>, usize, ErrorReaders)>,
     largest: BTreeMap<(TableId, IndexId), Key>,
+    pub(crate) written: KeyValueLog,
 }
 
 impl BulkKeys {
@@ -90,7 +93,7 @@ impl BulkKeys {
     pub(crate) fn duplicate(&self, tag: u32, key: &Key, catalog: &Catalog) -> SqlError {
         let constraint = usize::try_from(tag).ok().and_then(|tag| self.constraints.get(tag));
         match constraint {
-            Some((access, at, readers)) => duplicate_key(access, *at, key, |index| {
+            Some((access, at, readers)) => self.duplicate_key(access, *at, key, |index| {
                 readers.may_read_key(catalog, &access.descriptor, index)
             }),
             None => SqlError::new(
@@ -99,40 +102,55 @@ impl BulkKeys {
             ),
         }
     }
-}
 
-/// Returns the error 23505 with PostgreSQL's message. It contains the key only if `may_show` returns true.
-pub(crate) fn duplicate_key(
-    access: &TableAccess,
-    index: usize,
-    key: &Key,
-    may_show: impl FnOnce(&IndexDescriptor) -> bool,
-) -> SqlError {
-    let table = &access.descriptor;
-    let Some(index) = table.indexes.get(index) else {
-        let message = format!("duplicate row key in table \"{}\"", table.name);
-        return SqlError::new(sqlstate::UNIQUE_VIOLATION, message);
-    };
-    let message = format!("duplicate key value violates unique constraint \"{}\"", index.name);
-    let error =
-        SqlError::new(sqlstate::UNIQUE_VIOLATION, message).constraint(&table.name, &index.name);
-    match key_detail(access, index, key).filter(|_| may_show(index)) {
-        Some(pair) => error.detail(format!("Key {pair} already exists.")),
-        None => error,
+    /// Returns the error 23505 with PostgreSQL's message. It contains the key only if `may_show` returns true.
+    pub(crate) fn duplicate_key(
+        &self,
+        access: &TableAccess,
+        index: usize,
+        key: &Key,
+        may_show: impl FnOnce(&IndexDescriptor) -> bool,
+    ) -> SqlError {
+        let table = &access.descriptor;
+        let Some(index) = table.indexes.get(index) else {
+            let message = format!("duplicate row key in table \"{}\"", table.name);
+            return SqlError::new(sqlstate::UNIQUE_VIOLATION, message);
+        };
+        let message = format!("duplicate key value violates unique constraint \"{}\"", index.name);
+        let error =
+            SqlError::new(sqlstate::UNIQUE_VIOLATION, message).constraint(&table.name, &index.name);
+        match self.key_detail(access, index, key).filter(|_| may_show(index)) {
+            Some(pair) => error.detail(format!("Key {pair} already exists.")),
+            None => error,
+        }
+    }
+
+    fn key_detail(
+        &self,
+        access: &TableAccess,
+        index: &IndexDescriptor,
+        key: &Key,
+    ) -> Option<String> {
+        if let Some(values) = self.written.get(key) {
+            return Some(shown_key(&access.descriptor, index, values));
+        }
+        // A sort key does not contain its string.
+        let mut values = access.key_values(index, key).ok()?;
+        index.options.collation.rules.keys().for_each(|at| values[*at] = Datum::text("..."));
+        Some(shown_key(&access.descriptor, index, &values))
     }
 }
 
 /// Returns the columns and values of a key in the form `(a, b)=(1, 2)`.
-fn key_detail(access: &TableAccess, index: &IndexDescriptor, key: &Key) -> Option<String> {
-    let values = access.key_values(index, key).ok()?;
-    let (table, keys) = (&access.descriptor, index.columns.iter().take(values.len()));
-    let names: Vec<_> = keys.clone().map(|key| index.key_name(table, key.column)).collect();
-    let types = keys.map(|key| index.key_type(table, key.column));
-    let mut texts: Vec<_> =
-        values.iter().zip(types).map(|(value, ty)| text_of(value, ty)).collect();
-    // A sort key does not contain its string.
-    index.options.collation.rules.keys().for_each(|at| texts[*at] = "...".to_owned());
-    Some(format!("({})=({})", names.join(", "), texts.join(", ")))
+pub(crate) fn shown_key(
+    table: &TableDescriptor,
+    index: &IndexDescriptor,
+    values: &[Datum],
+) -> String {
+    let keys = index.columns.iter().map(|key| key.column);
+    let names = Vec::from_iter(keys.clone().map(|key| index.key_name(table, key)));
+    let texts = keys.zip(values).map(|(key, value)| text_of(value, index.key_type(table, key)));
+    format!("({})=({})", names.join(", "), Vec::from_iter(texts).join(", "))
 }
 
 #[cfg(test)]

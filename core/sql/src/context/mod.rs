@@ -39,6 +39,7 @@ pub mod transaction;
 pub(crate) mod vector_cache;
 pub(crate) mod vector_graph;
 pub(crate) mod wire;
+mod written_keys;
 
 pub use setting_table::SERVER_VERSION;
 pub(crate) mod address;

@@ -86,13 +86,9 @@ fn adoptable(table: &TableDescriptor, name: &str, catalog: &Catalog) -> Result<u
         index.options.tuning.collations.contains_key(at)
             || index.columns[*at].descending
             || index.columns[*at].nulls_first
-            || index
-                .options
-                .classes
-                .get(*at)
-                .into_iter()
-                .flatten()
-                .any(|class| class.ends_with("pattern_ops"))
+            || index.class(table, *at).is_some_and(|own| {
+                !own.is_default_of(index.key_type(table, index.columns[*at].column))
+            })
     };
     let message = if index.constraint {
         return fails(unready, "is already associated with a constraint");

@@ -546,7 +546,10 @@ pub(super) fn report(
         let object = describe(context, catalog, target.object);
         match target.because {
             Some(because) if !cascade => {
-                format!("{object} depends on {}", describe(context, catalog, because))
+                let member =
+                    super::extension::used_member(context, catalog, target.object, because);
+                let used = member.unwrap_or_else(|| describe(context, catalog, because));
+                format!("{object} depends on {used}")
             }
             _ => format!("drop cascades to {object}"),
         }

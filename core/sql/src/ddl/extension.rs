@@ -5,7 +5,7 @@
 use super::depend::{self, Object};
 use super::{comment, drop, lock, names, permit};
 use crate::context::execution::ExecContext;
-use crate::pg_catalog::{EXTENSIONS, OPERATOR_CLASSES};
+use crate::pg_catalog::EXTENSIONS;
 use crate::protocol::NoticeSeverity;
 use crate::store::rows;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -13,8 +13,8 @@ use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{CommentTarget, CreateExtension, ExtensionChange, Name};
 use shardforge_parser::{TextPart, respelled};
 use shardforge_planner::bind::repeats_member;
+use shardforge_planner::catalog::descriptor::IndexDescriptor;
 use shardforge_planner::catalog::descriptor::{FIRST_USER_OID, TableDescriptor};
-use shardforge_planner::catalog::index::IndexOptions;
 use shardforge_planner::catalog::lookup::extension_of;
 use shardforge_planner::catalog::objects::{ExtensionDescriptor, TypeShape};
 use shardforge_planner::catalog::routine::RoutineDescriptor;
@@ -288,6 +288,35 @@ pub(super) fn dependents(catalog: &Catalog, extension: &ExtensionDescriptor) -> 
     all
 }
 
+/// Describes the type of a column or the operator class of an index, if it is a member of the extension `used`.
+pub(super) fn used_member(
+    context: &ExecContext,
+    catalog: &Catalog,
+    user: Object,
+    used: Object,
+) -> Option<String> {
+    let scope = crate::pg_catalog::scope(context, catalog);
+    let extension =
+        catalog.extensions(scope.database).find(|own| used == Object::Extension(own.oid))?;
+    let members = Members(&extension.name);
+    match user {
+        Object::Column(table, at) => {
+            let ty = &catalog.table_by_oid(table)?.columns.get(usize::from(at))?.ty;
+            let (element, brackets) = ty.element().map_or((ty.clone(), ""), |own| (own, "[]"));
+            let name = scope.qualified(&extension.schema, &element.typname());
+            members.has(ty.oid()).then(|| format!("type {name}{brackets}"))
+        }
+        Object::Part(table, oid) => {
+            let (table, index) =
+                (catalog.table_by_oid(table)?, catalog.relation_by_oid(oid)?.index()?);
+            let class = index.classes(table).find(|own| members.has(own.oid))?;
+            let name = scope.qualified(&extension.schema, class.name);
+            Some(format!("operator class {name} for access method {}", class.method))
+        }
+        _ => None, // records no member
+    }
+}
+
 /// The objects of the extension with a name.
 #[derive(Clone, Copy)]
 struct Members<'a>(&'a str);
@@ -317,14 +346,10 @@ impl Members<'_> {
         is_found
     }
 
-    fn are_in_index(self, options: &IndexOptions) -> bool {
-        let is_own = |name: &String| {
-            OPERATOR_CLASSES.iter().any(|class| class.1 == name && self.has(class.0))
-        };
-        options.stored().any(|text| self.are_in(text))
-            || options.classes.iter().flatten().any(is_own)
-            || options.vector_class().is_some_and(|class| self.has(class.oid))
-            || options.method.as_deref() == Some(self.0)
+    fn are_in_index(self, table: &TableDescriptor, index: &IndexDescriptor) -> bool {
+        index.options.stored().any(|text| self.are_in(text))
+            || index.classes(table).any(|class| self.has(class.oid))
+            || index.options.method_name() == self.0
     }
 
     /// Adds the parts of a table or view that use them. A partition loses its columns and copies with those of its table.
@@ -333,7 +358,7 @@ impl Members<'_> {
         if table
             .partitioning
             .iter()
-            .any(|own| self.are_in_index(&own.key.options) || own.key.ordinals(table).any(has_type))
+            .any(|own| self.are_in_index(table, &own.key) || own.key.ordinals(table).any(has_type))
         {
             all.push(Object::Relation(table.oid));
         }
@@ -350,7 +375,7 @@ impl Members<'_> {
         let indexes = table
             .indexes
             .iter()
-            .filter(|own| self.are_in_index(&own.options) && !own.ordinals(table).any(has_type));
+            .filter(|own| self.are_in_index(table, own) && !own.ordinals(table).any(has_type));
         let triggers =
             table.triggers.iter().filter(|own| own.condition.iter().any(|text| self.are_in(text)));
         let parts = checks.chain(indexes.map(|own| own.oid)).chain(triggers.map(|own| own.oid));

@@ -182,6 +182,11 @@ pub(super) fn could_not_create(mut error: SqlError, table: &TableDescriptor) -> 
         error.message = format!("could not create unique index \"{name}\"");
         let detail = error.detail.take().map(|d| d.replace(" already exists.", " is duplicated."));
         error.detail = detail;
+    } else if let (sqlstate::EXCLUSION_VIOLATION, Some(name)) = (error.state, &error.constraint) {
+        error.message = format!("could not create exclusion constraint \"{name}\"");
+        error.detail = error.detail.take().map(|own| {
+            own.replacen(") conflicts with existing key (", ") conflicts with key (", 1)
+        });
     }
     error
 }

@@ -1,26 +1,28 @@
 //! The keys and options of a new index.
 
-use super::definition::{resolve, resolve_again};
+use super::definition::{Defined, resolve, resolve_again};
 use crate::context::execution::ExecContext;
 use crate::execute::planned::PlanFacts;
 use crate::pg_catalog::index_methods;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::IndexElement;
-use shardforge_parser::ast::{CreateIndex, KeyOptions, Name, SourceExpr};
+use shardforge_parser::ast::{CreateIndex, KeyOptions, SourceExpr};
 use shardforge_planner::bind::StoredKind;
-use shardforge_planner::bind::{check_collatable, key_collation};
+use shardforge_planner::bind::{check_collatable, key_collation, named_class};
 use shardforge_planner::catalog::collation::DEFAULT_COLLATION;
 use shardforge_planner::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions, overlap_function};
-use shardforge_planner::catalog::operator_class;
+use shardforge_planner::catalog::operator_class::OperatorClass;
 use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_planner::catalog::tuning::IndexTuning;
-use shardforge_planner::catalog::vector_index::VectorClass;
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::RELATION_ARRAYS;
 use shardforge_value::types::type_table::oid;
 use std::rc::Rc;
+
+/// The hint for a type without a default operator class.
+pub(super) const CLASS_HINT: &str = "You must specify an operator class for the index or define a default operator class for the data type.";
 
 /// Returns the keys and options of CREATE INDEX.
 pub(super) fn describe(
@@ -28,23 +30,13 @@ pub(super) fn describe(
     table: &Rc<TableDescriptor>,
     context: &ExecContext,
 ) -> Result<(Vec<IndexColumn>, IndexOptions), SqlError> {
-    let mut options =
-        key_options(table, create.method.as_ref().map_or("btree", |name| &name.text), &create.key)?;
-    options.method =
-        create.method.as_ref().map(|name| name.text.clone()).filter(|name| name != "btree");
-    if let Some(method) = &options.method {
-        if !index_methods(&*context.catalog()?, table.database).any(|(_, name)| name == method) {
-            let message = format!("access method \"{method}\" does not exist");
-            return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
-        }
-        if create.unique {
-            let message = format!("access method \"{method}\" does not support unique indexes");
-            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
-        }
-    }
-    let keys = create.columns.iter().map(|key| as_its_class(key, create, table, context));
+    let method = create.method.as_ref().map_or("btree", |name| &name.text);
+    check_method(method, create, context)?;
+    let mut options = key_options(table, method, &create.key)?;
+    options.method = (method != "btree").then(|| method.to_owned());
+    let is_constraint = create.unique || !create.key.operators.is_empty();
     let columns =
-        describe_keys(&keys.collect::<Result<Vec<_>, _>>()?, table, &mut options, context)?;
+        describe_keys(&create.columns, (method, is_constraint), table, &mut options, context)?;
     if create.unique {
         let plain =
             columns.iter().filter_map(|key| Some(&table.columns.get(usize::from(key.column))?.ty));
@@ -68,29 +60,61 @@ pub(super) fn describe(
     Ok((columns, options))
 }
 
-/// Checks the operator class of a key. If the class has another equality than the type, a constraint gets the cast of the key.
-fn as_its_class(
+/// Fails unless the access method exists and has the features that the index needs.
+fn check_method(method: &str, create: &CreateIndex, context: &ExecContext) -> Result<(), SqlError> {
+    if !index_methods(&*context.catalog()?, context.facts.database.oid)
+        .any(|(_, name)| name == method)
+    {
+        let message = format!("access method \"{method}\" does not exist");
+        return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+    }
+    let keys = &create.columns;
+    // Each feature has the methods that support it, besides `btree`.
+    let features: [(_, _, &[&str]); _] = [
+        (create.unique, "unique indexes", &[]),
+        (!create.key.include.is_empty(), "included columns", &["gist", "spgist"]),
+        (1 < keys.len(), "multicolumn indexes", &["bloom", "brin", "gin", "gist"]),
+        (!create.key.operators.is_empty(), "exclusion constraints", &["gist", "hash", "spgist"]),
+        (keys.iter().any(|key| key.descending), "ASC/DESC options", &[]),
+        (keys.iter().any(|key| key.nulls_first), "NULLS FIRST/LAST options", &[]),
+    ];
+    let lacked = features.iter().find(|own| own.0 && method != "btree" && !own.2.contains(&method));
+    lacked.map_or(Ok(()), |own| Err(lacks(method, own.1)))
+}
+
+pub(super) fn lacks(method: &str, feature: &str) -> SqlError {
+    let message = format!("access method \"{method}\" does not support {feature}");
+    SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+}
+
+/// Resolves a key, and checks its operator class. If that has another equality than the type, a constraint gets the cast of the key.
+fn resolve_key(
     key: &IndexElement,
-    create: &CreateIndex,
+    (method, is_constraint): (&str, bool),
     table: &Rc<TableDescriptor>,
     context: &ExecContext,
-) -> Result<IndexElement, SqlError> {
-    let (mut key, method) =
-        (key.clone(), create.method.as_ref().map_or("btree", |name| &name.text));
-    let is_of_vectors = |class: &&Name| VectorClass::all().any(|own| own.name == class.text);
-    let Some(class) = key.class.as_ref().filter(|own| !is_of_vectors(own)) else { return Ok(key) };
-    let (_, (_, ty)) = resolve(&key.value, StoredKind::Key(table), context)?;
-    if let Some(compared) = operator_class::check(method, &class.text, &ty)?
-        && (create.unique || !create.key.operators.is_empty())
-    {
-        key.value.text = format!("({})::pg_catalog.{compared}", key.value.text);
-    }
-    Ok(key)
+) -> Result<Defined, SqlError> {
+    let defined = resolve(&key.value, StoredKind::Key(table), context)?;
+    let (_, (_, ty)) = &defined;
+    let Some(name) = &key.class else { return check_default_class(method, ty).map(|()| defined) };
+    let class = named_class(method, name, &PlanFacts::held(context)?)?;
+    let Some(compared) = class.check(ty)?.filter(|_| is_constraint) else { return Ok(defined) };
+    let mut cast = key.value.clone();
+    cast.text = format!("({})::pg_catalog.{compared}", cast.text);
+    resolve(&cast, StoredKind::Key(table), context)
+}
+
+fn check_default_class(method: &str, ty: &DataType) -> Result<(), SqlError> {
+    OperatorClass::default_of(method, ty)
+        .map(drop)
+        .ok_or_else(|| no_default_class(&ty.base_name(), method))
 }
 
 /// Returns the keys of an index or of a partitioned table, and adds their expressions to `options`.
+/// `kind` is the access method, and whether the keys belong to a constraint.
 pub(super) fn describe_keys(
     keys: &[IndexElement],
+    kind: (&str, bool),
     table: &Rc<TableDescriptor>,
     options: &mut IndexOptions,
     context: &ExecContext,
@@ -99,7 +123,7 @@ pub(super) fn describe_keys(
     check_count(keys.len())?;
 
     for key in keys {
-        let (stored, (bound, ty)) = resolve(&key.value, StoredKind::Key(table), context)?;
+        let (stored, (bound, ty)) = resolve_key(key, kind, table, context)?;
         if let Some(operator) = options.operators.get_mut(columns.len()) {
             remove_schema(operator, &ty, context)?;
         }
@@ -135,15 +159,12 @@ pub(super) fn describe_keys(
                 FIRST_EXPRESSION + options.expressions.len() as u16 - 1
             }
         };
-        if let Some(class) = key.class.as_ref().filter(|class| !class.text.ends_with("_ops")) {
-            let message = format!("operator class \"{class}\" does not exist");
-            return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
-        }
-        if let (Some(class), [_, ..]) = (&key.class, &key.parameters[..]) {
+        let class = key.class.as_ref().map(|own| own.name().text.clone());
+        if let (Some(class), [_, ..]) = (&class, &key.parameters[..]) {
             let all = options.class_parameters.entry(columns.len()).or_default();
-            super::parameters::set_of_class(all, &class.text, &key.parameters)?;
+            super::parameters::set_of_class(all, class, &key.parameters)?;
         }
-        options.classes.push(key.class.as_ref().map(|name| name.text.clone()));
+        options.classes.push(class);
         columns.push(IndexColumn {
             column,
             descending: key.descending,
@@ -285,23 +306,23 @@ fn retype_classes(
     old: &[DataType],
     table: &TableDescriptor,
 ) -> Result<(), SqlError> {
-    if index.options.vector_class().is_some() {
-        return Ok(());
-    }
-    let method = index.options.method.as_deref().unwrap_or("btree");
     for (at, old) in old.iter().enumerate() {
-        let Some(Some(class)) = index.options.classes.get(at) else { continue };
         let new = index.key_type(table, index.columns[at].column);
         if new.oid() == old.oid() {
             continue;
         }
-        if operator_class::is_default(method, class, old)
-            && !index.options.class_parameters.contains_key(&at)
-        {
-            index.options.classes[at] = None;
-        } else if operator_class::check(method, class, new)?.is_some()
-            && (index.unique || index.constraint)
-        {
+        let is_named = matches!(index.options.classes.get(at), Some(Some(_)));
+        let has_parameters = index.options.class_parameters.contains_key(&at);
+        let kept = index
+            .class(table, at)
+            .filter(|own| is_named && (has_parameters || !own.is_default_of(old)));
+        let Some(class) = kept else {
+            check_default_class(index.options.method_name(), new)?;
+            index.options.classes.get_mut(at).map(Option::take);
+            continue;
+        };
+        if class.check(new)?.is_some() && (index.unique || index.constraint) {
+            let class = class.name;
             let what = format!("a change to type {new} under a constraint with the class {class}");
             return Err(SqlError::unsupported(what).hint("Drop the index, and create it again."));
         }
@@ -352,7 +373,7 @@ pub(super) fn check_type(ty: &DataType) -> Result<(), SqlError> {
 pub(super) fn no_default_class(ty: &dyn std::fmt::Display, method: &str) -> SqlError {
     let message =
         format!("data type {ty} has no default operator class for access method \"{method}\"");
-    SqlError::new(sqlstate::UNDEFINED_OBJECT, message).hint("You must specify an operator class for the index or define a default operator class for the data type.")
+    SqlError::new(sqlstate::UNDEFINED_OBJECT, message).hint(CLASS_HINT)
 }
 
 fn check_unique(ty: &DataType) -> Result<(), SqlError> {

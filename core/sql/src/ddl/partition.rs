@@ -301,7 +301,18 @@ async fn detach(
                 foreign_key::validate(context, own, key).await.map_err(|error| {
                     match error.state {
                         sqlstate::FOREIGN_KEY_VIOLATION => {
+                            let key = error
+                                .detail
+                                .as_ref()
+                                .and_then(|own| own.rsplit_once(" is not present in table "));
+                            let detail = format!(
+                                "{} is still referenced from table \"{}\".",
+                                key.map_or("Key", |own| own.0),
+                                table.name
+                            );
                             SqlError::new(error.state, message.clone())
+                                .detail(detail)
+                                .constraint(&table.name, name)
                         }
                         _ => error,
                     }

@@ -18,6 +18,7 @@ use shardforge_planner::catalog::descriptor::IndexColumn;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::index::IndexOptions;
 use shardforge_planner::catalog::objects::TypeRules;
+use shardforge_planner::catalog::operator_class::OperatorClass;
 use shardforge_planner::catalog::partition::Partitioning;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
@@ -41,12 +42,25 @@ pub(super) fn key(
     }
     keys.iter().try_for_each(|key| check_columns(key, table))?;
     let mut options = IndexOptions::default();
-    let columns =
-        super::index::describe_keys(keys, &Rc::new(table.clone()), &mut options, context)?;
+    let method = strategy.method();
+    let with_hint = |error: SqlError| {
+        match error.hint.as_deref() {
+Some(super::index::CLASS_HINT) => error.hint(format!("You must specify a {method} operator class or define a default {method} operator class for the data type.")),
+_ => error,
+}
+    };
+    let columns = super::index::describe_keys(
+        keys,
+        (method, false),
+        &Rc::new(table.clone()),
+        &mut options,
+        context,
+    )
+    .map_err(with_hint)?;
     let mut own = Partitioning::new(*strategy, columns, options);
     for (at, key) in keys.iter().enumerate() {
         let ty = &own.key.key_type(table, own.key.columns[at].column).clone();
-        own.key.options.classes[at] = class(key, ty)?;
+        own.key.options.classes[at] = class(key, method, ty)?;
         let has_parts = matches!(
             ty,
             DataType::Range(_)
@@ -57,8 +71,7 @@ pub(super) fn key(
         );
         let is_hash = *strategy == PartitionStrategy::Hash;
         if is_hash && !ty.has_hash() {
-            let hint = "You must specify a hash operator class or define a default hash operator class for the data type.";
-            return Err(super::index::no_default_class(ty, "hash").hint(hint));
+            return Err(with_hint(super::index::no_default_class(ty, method)));
         } else if has_parts && (ty.user_oid().is_some() || is_hash) {
             super::names::check_version(
                 context,
@@ -77,9 +90,10 @@ pub(super) fn key(
 }
 
 /// Returns the operator class of a key, unless it is the default. Those for patterns have the order of bytes, as all keys do.
-fn class(key: &IndexElement, ty: &DataType) -> Result<Option<String>, SqlError> {
-    let default = crate::pg_catalog::default_class(ty).map(|own| own.1);
-    match (key.class.as_ref().map(|own| &*own.text).filter(|own| Some(*own) != default), ty) {
+fn class(key: &IndexElement, method: &str, ty: &DataType) -> Result<Option<String>, SqlError> {
+    let default = OperatorClass::default_of(method, ty).map(|own| own.name);
+    match (key.class.as_ref().map(|own| &*own.name().text).filter(|own| Some(*own) != default), ty)
+    {
         (None, _) => Ok(None),
         (
             Some(name @ ("text_pattern_ops" | "varchar_pattern_ops" | "varchar_ops")),

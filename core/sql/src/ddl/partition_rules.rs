@@ -326,7 +326,7 @@ pub(super) fn is_same_index(
             &options.operators,
             &options.tuning.collations,
             options.deferred,
-            Vec::from_iter(options.classes.iter().flatten()),
+            Vec::from_iter(index.classes(table).map(|own| own.family)),
         ))
     });
     own.is_some()

@@ -3,15 +3,16 @@
 use super::{enumeration, names, permit, routine};
 use crate::context::execution::ExecContext;
 use crate::execute::planned::PlanFacts;
-use crate::pg_catalog::{default_class, layout};
+use crate::pg_catalog::layout;
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Name, ObjectName, ParameterMode, RangeAttributes, RoutineOptions};
-use shardforge_planner::bind::{bind_function, find_function, resolve_type, rules_in};
+use shardforge_planner::bind::{bind_function, find_function, named_class, resolve_type, rules_in};
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::collation::{DEFAULT_COLLATION, FIRST_LOCALE, built_in_collation};
 use shardforge_planner::catalog::objects::{RangeDefinition, TypeDescriptor, TypeShape};
+use shardforge_planner::catalog::operator_class::OperatorClass;
 use shardforge_planner::catalog::routine::{RoutineDescriptor, RoutineParameter};
 use shardforge_planner::catalog::routine_form::RoutineForm;
 use shardforge_value::types::DataType;
@@ -148,12 +149,12 @@ fn subtype(
         DataType::Compound(own) => own.sorts_like_parts(),
         own => !own.names_objects(),
     };
-    let class = default_class(&ty).filter(|_| is_plain && is_exact);
-    let Some((_, class)) = class else {
+    let class = OperatorClass::default_of("btree", &ty).filter(|_| is_plain && is_exact);
+    let Some(class) = class else {
         return Err(SqlError::unsupported(format!("a range of type {}", given.subtype.name)));
     };
     match given.names.get("subtype_opclass") {
-        Some(name) if name.name().text != class => {
+        Some(name) if named_class("btree", name, facts)? != class => {
             Err(SqlError::unsupported(format!("a range with operator class \"{name}\"")))
         }
         _ => Ok((ty, domain)),

@@ -214,10 +214,27 @@ pub(super) async fn keys(
     row: &[Datum],
 ) -> Result<Option<Row>, SqlError> {
     index.check_collation()?;
+    let Some(mut values) = written_keys(access, context, index, row).await? else {
+        return Ok(None);
+    };
+    index.collate(&mut values)?;
+    Ok(Some(values))
+}
+
+/// Returns the keys of a row in an index without expressions.
+pub(super) fn plain_keys(index: &IndexDescriptor, row: &[Datum]) -> Row {
+    index.columns.iter().map(|key| row[usize::from(key.column)].clone()).collect()
+}
+
+/// As [`keys`], with strings in place of their sort keys.
+pub(super) async fn written_keys(
+    access: &TableAccess,
+    context: &ExecContext,
+    index: &IndexDescriptor,
+    row: &[Datum],
+) -> Result<Option<Row>, SqlError> {
     if index.options.stored().next().is_none() && index.options.collation.rules.is_empty() {
-        return Ok(Some(
-            index.columns.iter().map(|key| row[usize::from(key.column)].clone()).collect(),
-        ));
+        return Ok(Some(plain_keys(index, row)));
     }
 
     let bound = bind_index(&access.descriptor, index, &PlanFacts::held(context)?)?;
@@ -238,9 +255,28 @@ pub(super) async fn keys(
         Some(at) => computed[usize::from(at)].clone(),
         None => row[usize::from(key.column)].clone(),
     };
-    let mut values: Row = index.columns.iter().map(value).collect();
+    Ok(Some(index.columns.iter().map(value).collect()))
+}
+
+/// As [`entry`], for an entry that will be written. Records the values that the error for a duplicate shows.
+pub(super) async fn new_entry(
+    access: &TableAccess,
+    context: &ExecContext,
+    index: &IndexDescriptor,
+    (row, key): (&[Datum], &Key),
+) -> Result<Option<IndexEntry>, SqlError> {
+    if !index.unique || index.has_exact_keys(&access.descriptor) {
+        return entry(access, context, index, (row, key)).await;
+    }
+    index.check_collation()?;
+    let Some(written) = Box::pin(written_keys(access, context, index, row)).await? else {
+        return Ok(None);
+    };
+    let mut values = written.clone();
     index.collate(&mut values)?;
-    Ok(Some(values))
+    let entry = access.entry_of(index, values.iter(), (row, key))?;
+    context.open.bulk_keys().borrow_mut().written.add(&entry.key, written);
+    Ok(Some(entry))
 }
 
 /// Returns the entry of an index for a row with its key, if it has one.

@@ -9,18 +9,20 @@
 //! new entries are read then.
 
 use super::run::row_bytes;
+use crate::context::bulk_keys::shown_key;
 use crate::context::execution::ExecContext;
-use crate::context::wire::text_of;
 use crate::store::table_access::TableAccess;
+use bytes::Bytes;
 use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
+use shardforge_base::routing::Route;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::Isolation;
-use shardforge_kv::txn::types::ScanRequest;
-use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use shardforge_kv::txn::types::{CommandNumber, ScanRequest};
+use shardforge_planner::catalog::descriptor::IndexDescriptor;
 use shardforge_planner::catalog::index::overlap_function;
 use shardforge_value::codec::hash16;
 use shardforge_value::datum::{Datum, Row};
@@ -32,6 +34,9 @@ use std::collections::BTreeSet;
 
 /// If so many keys beside a new entry contain no committed one, the whole side of its group is read.
 const NEIGHBOURS_MAX: usize = 16;
+
+/// The keys of an entry, and its reference to its row.
+type KeysAndRow = (Row, Bytes);
 
 /// Schedules the check of a new index entry, if it needs one.
 pub(super) fn note_entry(
@@ -242,36 +247,37 @@ pub(crate) async fn check_entries(
     let (width, mut left) =
         (group_width(index), Some(checked_span(access, index, prefix, new, context).await?));
     // The entries of the current group, and their memory.
-    let (mut added, mut others, mut bytes): (Vec<Row>, Vec<Row>, usize) = Default::default();
+    let (mut added, mut others, mut bytes): (Vec<KeysAndRow>, Vec<KeysAndRow>, usize) =
+        Default::default();
     while let Some(span) = left {
         let batch = context.open.txn.scan(request(access, index, (prefix, span), context)).await?;
         left = batch.resume;
         for found in batch.rows {
             context.tick(1).await;
             let Some(own) = values(access, index, &found.key)? else { continue };
-            let is_past = |earlier: &Row| {
+            let is_past = |(earlier, _): &KeysAndRow| {
                 is_disjoint(access, index) && matches!(conflicts(index, earlier, &own), Ok(false))
             };
-            if added.first().or(others.first()).is_some_and(|first| first[..width] != own[..width])
+            if added
+                .first()
+                .or(others.first())
+                .is_some_and(|first| first.0[..width] != own[..width])
                 || added.iter().chain(&others).all(is_past)
             {
                 (added, others) = Default::default();
                 context.release(std::mem::take(&mut bytes));
             }
             let is_new = new.is_none_or(|new| new.contains(&found.key));
+            let (size, own) = (row_bytes(&own) + found.row.len(), (own, found.row));
             for other in added.iter().chain(others.iter().take_while(|_| is_new)) {
                 context.tick(1).await;
-                if conflicts(index, &own, other)? {
-                    return Err(violation(
-                        &access.descriptor,
-                        index,
-                        if is_new { [&own, other] } else { [other, &own] },
-                        context,
-                    ));
+                if conflicts(index, &own.0, &other.0)? {
+                    let both = if is_new { [&own, other] } else { [other, &own] };
+                    return Err(Box::pin(violation(access, index, both, context)).await?);
                 }
             }
-            bytes += row_bytes(&own);
-            context.charge(row_bytes(&own))?;
+            bytes += size;
+            context.charge(size)?;
             if is_new { added.push(own) } else { others.push(own) }
         }
     }
@@ -311,29 +317,40 @@ fn conflicts(index: &IndexDescriptor, one: &Row, other: &Row) -> Result<bool, Sq
     Ok(true)
 }
 
-fn violation(
-    table: &TableDescriptor,
+/// Returns the keys of an entry as its row has them.
+async fn written_keys(
+    access: &TableAccess,
     index: &IndexDescriptor,
-    entries: [&Row; 2],
+    (keys, row): &KeysAndRow,
     context: &ExecContext,
-) -> SqlError {
-    let (names, types): (Vec<_>, Vec<_>) = index
-        .columns
-        .iter()
-        .map(|key| (index.key_name(table, key.column), index.key_type(table, key.column)))
-        .unzip();
-    let [new, old] = entries.map(|values| {
-        format!(
-            "({})=({})",
-            names.join(", "),
-            values
-                .iter()
-                .zip(&types)
-                .map(|(value, ty)| text_of(value, ty))
-                .collect::<Vec<_>>()
-                .join(", ")
-        )
-    });
+) -> Result<Row, SqlError> {
+    if index.has_exact_keys(&access.descriptor) {
+        return Ok(keys.clone());
+    }
+    let entries = request(access, index, (&[], Span::point(access.row_key_of_entry(row))), context);
+    let rows = ScanRequest { index_ref: access.rows(), route: Route::All, ..entries };
+    let Some(mut found) = context.open.txn.scan(rows).await?.rows.pop() else {
+        return Ok(keys.clone());
+    };
+    let wanted = access.key_columns();
+    let needed = Vec::from_iter((0..access.decoder.width()).map(|at| wanted.contains(&at)));
+    super::large::restore_one(access, &mut found, (&needed, CommandNumber::NEWEST), context)
+        .await?;
+    let row = access.decode_some(&found.row, &wanted)?;
+    let written = super::constraints::written_keys(access, context, index, &row).await?;
+    Ok(written.unwrap_or_else(|| keys.clone()))
+}
+
+/// Returns the error for two conflicting entries. Fails if their rows cannot be read.
+async fn violation(
+    access: &TableAccess,
+    index: &IndexDescriptor,
+    [new, old]: [&KeysAndRow; 2],
+    context: &ExecContext,
+) -> Result<SqlError, SqlError> {
+    let table = &access.descriptor;
+    let new = shown_key(table, index, &written_keys(access, index, new, context).await?);
+    let old = shown_key(table, index, &written_keys(access, index, old, context).await?);
     let (name, is_shown) = (&index.name, context.may_show_key(table, index));
     let error = if index.is_key() {
         let message = format!("duplicate key value violates unique constraint \"{name}\"");
@@ -346,5 +363,5 @@ fn violation(
             false => "Key conflicts with existing key.".to_owned(),
         })
     };
-    error.constraint(&table.name, name)
+    Ok(error.constraint(&table.name, name))
 }

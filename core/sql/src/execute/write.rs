@@ -349,6 +349,7 @@ impl<'a> TableWriter<'a> {
         bytes: Bytes,
     ) -> Result<(), SqlError> {
         let bytes = self.put_large(&key, hash, bytes)?;
+        self.note_primary(row, &key);
         // The row comes first, so that a row with two duplicate keys is reported with its primary key.
         if self.is_bulk {
             self.bulk_put(0, IndexId(0), key.clone(), hash, bytes)?;
@@ -403,6 +404,7 @@ impl<'a> TableWriter<'a> {
             let put = WriteKind::Put(bytes);
             self.push(self.access.rows(), hash, key.clone(), put, old.version, tag);
         } else {
+            self.note_primary(new, &key);
             let old_hash = self.access.hash_of(&old.values, &old.key)?;
             let (index_ref, tag) = (self.access.rows(), self.tags[0]);
             self.push(index_ref, old_hash, old.key.clone(), WriteKind::Move, old.version, tag);

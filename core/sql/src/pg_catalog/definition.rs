@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::fixed::operator_class;
 use super::lineage::WithSystemViews;
 use super::names::{relation_name, scope, spelling};
 use crate::context::execution::ExecContext;
@@ -19,7 +18,7 @@ use shardforge_planner::catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, IndexColumn, IndexDescriptor, TableDescriptor,
 };
 use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions};
-use shardforge_planner::catalog::lookup::{extension_of, shown_schema};
+use shardforge_planner::catalog::lookup::shown_schema;
 use shardforge_planner::catalog::objects::{ViewDescriptor, ViewTable, ViewUse};
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
@@ -64,29 +63,6 @@ pub(super) fn index(
         nulls(options),
         super::tuning::with_clause(index)
     )
-}
-
-/// Returns the extension that has an operator class. Each name in it contains that of its type or of its method.
-fn class_extension(name: &str) -> Option<&'static str> {
-    let words = [
-        ("trgm", "pg_trgm"),
-        ("citext", "citext"),
-        ("hstore", "hstore"),
-        ("ltree", "ltree"),
-        ("gist_", "btree_gist"),
-    ];
-    let of_vectors = || extension_of(operator_class(&DataType::Text, Some(name)));
-    words.into_iter().find(|own| name.contains(own.0)).map(|own| own.1).or_else(of_vectors)
-}
-
-fn class_name(context: &ExecContext, name: &str) -> String {
-    let qualified = || {
-        let (catalog, extension) = (context.catalog().ok()?, class_extension(name)?);
-        let scope = scope(context, &catalog);
-        let own = catalog.extensions(scope.database).find(|own| own.name == extension)?;
-        Some(scope.qualified(&own.schema, name))
-    };
-    qualified().unwrap_or_else(|| identifier(name))
 }
 
 fn included(table: &TableDescriptor, options: &IndexOptions) -> String {
@@ -547,14 +523,13 @@ pub(super) fn class_clause(
     let Some(Some(name)) = index.options.classes.get(at) else { return String::new() };
     let parameters =
         index.options.class_parameters.get(&at).map(|own| super::tuning::enclosed(own));
-    let (method, ty) = (
-        index.options.method.as_deref().unwrap_or("btree"),
-        index.key_type(table, index.columns[at].column),
-    );
-    if parameters.is_none()
-        && shardforge_planner::catalog::operator_class::is_default(method, name, ty)
-    {
+    let ty = index.key_type(table, index.columns[at].column);
+    if parameters.is_none() && index.class(table, at).is_some_and(|own| own.is_default_of(ty)) {
         return String::new();
     }
-    format!(" {}{}", class_name(context, name), parameters.unwrap_or_default())
+    let shown = context.catalog().map_or_else(
+        |_| identifier(name),
+        |catalog| scope(context, &catalog).shown_class(index.options.method_name(), name),
+    );
+    format!(" {shown}{}", parameters.unwrap_or_default())
 }

@@ -11,6 +11,7 @@ use shardforge_planner::catalog::descriptor::{
 };
 use shardforge_planner::catalog::lookup::extension_of;
 use shardforge_planner::catalog::objects::{TypeDescriptor, TypeShape, ViewDescriptor};
+use shardforge_planner::catalog::operator_class::OperatorClass;
 use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_value::datum::Row;
 use shardforge_value::search::dictionary::TextDictionary;
@@ -21,12 +22,15 @@ use std::collections::BTreeSet;
 /// The classes of objects: the OIDs of their system tables.
 const TYPE: u32 = 1247;
 const RELATION: u32 = 1259;
+const METHOD: u32 = 2601;
 const DEFAULT: u32 = 2604;
 const CONSTRAINT: u32 = 2606;
 const LANGUAGE: u32 = 2612;
 const SCHEMA: u32 = 2615;
+const CLASS: u32 = 2616;
 const RULE: u32 = 2618;
 const TRIGGER: u32 = 2620;
+const FAMILY: u32 = 2753;
 const EXTENSION: u32 = 3079;
 const POLICY: u32 = 3256;
 const STATISTICS: u32 = 3381;
@@ -87,7 +91,10 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
             let class = if is_schema { SCHEMA } else { edges.class_of(oid) };
             edges.add((class, oid, 0), (EXTENSION, extension.oid, 0), "e");
         }
-        let all = TYPES.iter().map(|ty| (TYPE, ty.oid)).chain(super::vectors::members()).chain(
+        let methods = super::index_methods(catalog, database).map(|own| (METHOD, own.0));
+        let classes =
+            OperatorClass::all().flat_map(|own| [(CLASS, own.oid), (FAMILY, own.family.0)]);
+        let all = TYPES.iter().map(|ty| (TYPE, ty.oid)).chain(methods).chain(classes).chain(
             TextDictionary::built_in()
                 .flat_map(|own| [(DICTIONARY, own.oid), (TEMPLATE, own.template)]),
         );
@@ -264,6 +271,10 @@ impl Edges<'_> {
                 .chain(index.options.tuning.collations.values().copied()),
         );
         self.uses(own, index.options.stored().flat_map(|text| text.uses()));
+        let scope = super::scope(self.source.context, &self.source.catalog);
+        for class in index.classes(table).filter(|own| scope.extension_schema(own.oid).is_some()) {
+            self.add(own, (CLASS, class.oid, 0), "n");
+        }
         let Some(original) = table.original_of(index.oid) else { return };
         for part in [own, user] {
             self.add(part, (part.0, original, 0), "P");

@@ -1,12 +1,10 @@
-//! Rows of system catalogs that are the same in every database: operator classes, casts, and the functions that convert
-//! types to text.
+//! Rows of system catalogs that are the same in every database: casts, and the functions that convert types to text.
 //!
 //! The data are rows of a PostgreSQL 15 server.
 
 use super::rows::Source;
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_planner::catalog::lookup::CatalogScope;
-use shardforge_planner::catalog::vector_index::VectorClass;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::functions::{self, Volatility};
 use shardforge_value::types::type_table::{CASTS, oid};
@@ -15,8 +13,6 @@ use shardforge_value::types::{CastContext, DataType};
 /// The access method `btree`.
 pub(super) const BTREE: u32 = 403;
 pub(super) const HASH: u32 = 405;
-/// The operator class of enums for `hash`, and its family. pg_dump loads the partitions of such a key through their parent.
-pub(super) const HASHED_ENUMS: [u32; 2] = [10_070, 3_523];
 const INTERNAL: u32 = 12;
 /// The lines of all enums and of all domains in [`TYPE_FUNCTIONS`].
 pub(super) const ENUMS: u32 = 1;
@@ -146,43 +142,6 @@ const TYPE_FUNCTION_NAMES: &[(u32, &str)] = &[
     (5083, "xid8send"),
 ];
 
-/// Operator classes of `btree`: OID, name, family, type, whether it is the default.
-#[rustfmt::skip]
-pub(crate) const OPERATOR_CLASSES: &[(u32, &str, u32, u32, bool)] = &[
-    (1978, "int4_ops", 1976, 23, true), (1979, "int2_ops", 1976, 21, true),
-    (1981, "oid_ops", 1989, 26, true), (3122, "date_ops", 434, 1082, true),
-    (3123, "float8_ops", 1970, 701, true), (3124, "int8_ops", 1976, 20, true),
-    (3125, "numeric_ops", 1988, 1700, true), (3126, "text_ops", 1994, 25, true),
-    (3127, "timestamptz_ops", 434, 1184, true), (3128, "timestamp_ops", 434, 1114, true),
-    (4217, "text_pattern_ops", 2095, 25, false), (4218, "varchar_pattern_ops", 2095, 25, false),
-    (4219, "bpchar_pattern_ops", 2097, 1042, false), (10000, "array_ops", 397, 2277, true),
-    (10003, "bool_ops", 424, 16, true), (10004, "bpchar_ops", 426, 1042, true),
-    (10006, "bytea_ops", 428, 17, true), (10007, "char_ops", 429, 18, true),
-    (10012, "float4_ops", 1970, 700, true), (10022, "interval_ops", 1982, 1186, true),
-    (10028, "name_ops", 1994, 19, true), (10032, "oidvector_ops", 1991, 30, true),
-    (10034, "record_ops", 2994, 2249, true), (10036, "record_image_ops", 3194, 2249, false),
-    (10038, "time_ops", 1996, 1083, true), (10044, "varchar_ops", 1994, 25, false),
-    (10065, "uuid_ops", 2968, 2950, true), (10069, "enum_ops", 3522, 3500, true),
-    (10015, "inet_ops", 1974, 869, true), (10041, "timetz_ops", 2000, 1266, true),
-    (10047, "money_ops", 2099, 790, true),
-    (10071, "tsvector_ops", 3626, 3614, true), (10076, "range_ops", 3901, 3831, true),
-    (10088, "jsonb_ops", 4033, 3802, true), (10091, "jsonb_path_ops", 4033, 3802, false),
-    (14450, "gin_trgm_ops", 1994, 25, false), (14451, "gist_trgm_ops", 1994, 25, false),
-];
-
-/// Operator families of `btree`.
-#[rustfmt::skip]
-const OPERATOR_FAMILIES: &[(u32, &str)] = &[
-    (397, "array_ops"), (424, "bool_ops"), (426, "bpchar_ops"), (428, "bytea_ops"),
-    (429, "char_ops"), (434, "datetime_ops"), (1970, "float_ops"), (1976, "integer_ops"),
-    (1982, "interval_ops"), (1988, "numeric_ops"), (1989, "oid_ops"), (1991, "oidvector_ops"),
-    (1994, "text_ops"), (1996, "time_ops"), (2095, "text_pattern_ops"),
-    (2097, "bpchar_pattern_ops"), (2968, "uuid_ops"), (2994, "record_ops"),
-    (1974, "network_ops"), (2000, "timetz_ops"), (2099, "money_ops"),
-    (3194, "record_image_ops"), (3522, "enum_ops"), (3626, "tsvector_ops"), (3901, "range_ops"),
-    (4033, "jsonb_ops"),
-];
-
 /// Returns the functions for input, output, binary input and binary output of a type.
 pub(super) fn type_functions(oid: u32) -> [u32; 4] {
     let at = TYPE_FUNCTIONS.binary_search_by_key(&oid, |(ty, _)| *ty).unwrap_or(0);
@@ -227,79 +186,6 @@ pub(super) fn type_function_types(function: u32) -> Option<(Vec<u32>, u32)> {
     let forms =
         [(input(cstring), ty), (vec![ty], cstring), (input(internal), ty), (vec![ty], oid::BYTEA)];
     forms.into_iter().nth(all.iter().position(|own| *own == function)?)
-}
-
-/// Returns the default operator class of a type.
-pub(super) fn operator_class(ty: &DataType, name: Option<&str>) -> u32 {
-    if let Some((oid, ..)) = OPERATOR_CLASSES.iter().find(|(_, own, ..)| Some(*own) == name) {
-        return *oid;
-    } else if let Some(own) = name.and_then(|name| VectorClass::all().find(|own| own.name == name))
-    {
-        return own.oid;
-    }
-    // Types that consist of parts sort like records.
-    default_class(ty).map_or(10_034, |(oid, _)| oid)
-}
-
-/// Returns the OID and the name of a type's default operator class, if `pg_opclass` lists it.
-pub(crate) fn default_class(ty: &DataType) -> Option<(u32, &'static str)> {
-    let oid = match ty {
-        DataType::Array(_) => 2277,
-        DataType::Varchar(_) => 25,
-        ty if ty.category() == b'E' => 3500,
-        ty if ty.range_kind() == Some(oid::ANYRANGE) => oid::ANYRANGE,
-        ty => ty.oid(),
-    };
-    let found = OPERATOR_CLASSES.iter().find(|(.., ty, default)| *default && *ty == oid);
-    found.map(|(oid, name, ..)| (*oid, *name))
-}
-
-pub(super) fn operator_classes(source: &Source<'_>) -> Vec<Row> {
-    let line = |(oid, name, family, ty, default): &(u32, &str, u32, u32, bool), method, schema| {
-        source
-            .line()
-            .oid("oid", *oid)
-            .oid("opcmethod", method)
-            .text("opcname", name)
-            .oid("opcnamespace", schema)
-            .oid("opcowner", SUPERUSER_OID)
-            .oid("opcfamily", *family)
-            .oid("opcintype", *ty)
-            .bool("opcdefault", *default)
-            .done()
-    };
-    let vectors = super::vectors::classes(source).into_iter().map(|(own, schema)| {
-        line(&(own.oid, own.name, own.oid, own.ty, own.is_default), own.method.0, schema)
-    });
-    let enums = (HASHED_ENUMS[0], "enum_ops", HASHED_ENUMS[1], oid::ANYENUM, true);
-    OPERATOR_CLASSES
-        .iter()
-        .map(|own| line(own, BTREE, source.namespace("pg_catalog")))
-        .chain([line(&enums, HASH, source.namespace("pg_catalog"))])
-        .chain(vectors)
-        .collect()
-}
-
-pub(super) fn operator_families(source: &Source<'_>) -> Vec<Row> {
-    let line = |(oid, name): &(u32, &str), method, schema| {
-        source
-            .line()
-            .oid("oid", *oid)
-            .oid("opfmethod", method)
-            .text("opfname", name)
-            .oid("opfnamespace", schema)
-            .oid("opfowner", SUPERUSER_OID)
-            .done()
-    };
-    let vectors = super::vectors::classes(source)
-        .into_iter()
-        .map(|(own, schema)| line(&(own.oid, own.name), own.method.0, schema));
-    OPERATOR_FAMILIES
-        .iter()
-        .map(|own| line(own, BTREE, source.namespace("pg_catalog")))
-        .chain([line(&(HASHED_ENUMS[1], "enum_ops"), HASH, source.namespace("pg_catalog"))])
-        .chain(vectors)
-        .collect()
 }
 
 pub(super) fn casts(source: &Source<'_>) -> Vec<Row> {

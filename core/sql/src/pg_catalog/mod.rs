@@ -21,6 +21,7 @@ mod line;
 mod lineage;
 mod linguistic;
 mod names;
+mod operator_classes;
 mod partitions;
 mod paths;
 mod privileges;
@@ -45,8 +46,6 @@ mod views;
 pub(crate) use cluster::index_methods;
 pub(crate) use comments::EXTENSIONS;
 pub(crate) use definition::key as key_text;
-pub(crate) use fixed::OPERATOR_CLASSES;
-pub(crate) use fixed::default_class;
 #[cfg(test)]
 pub(crate) use functions::implementation;
 pub(crate) use keys::WantedValues;

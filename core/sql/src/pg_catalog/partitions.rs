@@ -6,7 +6,7 @@ use super::rows::Source;
 use crate::context::execution::ExecContext;
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::PartitionBound;
-use shardforge_parser::ast::{PartitionStrategy, RangeEnd};
+use shardforge_parser::ast::RangeEnd;
 use shardforge_planner::bind::bind_index;
 use shardforge_planner::catalog::descriptor::IndexColumn;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
@@ -62,11 +62,13 @@ pub(super) fn partitioned(source: &Source<'_>) -> Vec<Row> {
                     .text("partstrat", &own.strategy.word()[..1])
                     .set(
                         "partclass",
-                        of_keys(&|at| match own.key.key_type(table, own.key.columns[at].column) {
-                            DataType::Enum(_) if own.strategy == PartitionStrategy::Hash => {
-                                super::fixed::HASHED_ENUMS[0]
-                            }
-                            ty => super::fixed::operator_class(ty, None),
+                        of_keys(&|at| {
+                            super::operator_classes::of_key(
+                                source,
+                                own.strategy.method(),
+                                (table, &own.key),
+                                at,
+                            )
                         }),
                     )
                     .set(

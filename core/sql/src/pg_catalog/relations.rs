@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::fixed::{BTREE, operator_class};
+use super::fixed::BTREE;
 use super::line::Line;
 use super::partitions::bound_text;
 use super::rows::Source;
@@ -274,11 +274,9 @@ pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
             .map(|key| Datum::Int2(i16::from(key.descending) | i16::from(key.nulls_first) << 1));
         let collation = |at| super::tuning::of_key(table, index, at).collation.unwrap_or(0);
         let collations = (0..index.columns.len()).map(collation).map(Datum::Oid);
-        let classes = index.columns.iter().enumerate().map(|(at, key)| {
-            let name = index.options.classes.get(at).and_then(Option::as_deref);
-            let class = operator_class(index.key_type(table, key.column), name);
-            Datum::Oid(index.options.vector_class().map_or(class, |own| own.oid))
-        });
+        let method = index.options.method_name();
+        let class = |at| super::operator_classes::of_key(source, method, (table, index), at);
+        let classes = (0..index.columns.len()).map(class).map(Datum::Oid);
         source
             .line()
             .oid("indexrelid", index.oid)

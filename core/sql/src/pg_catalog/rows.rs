@@ -171,8 +171,8 @@ fn of_fixed_table(source: &Source<'_>) -> Vec<Row> {
             let started = counters::moment(Some(source.context.services.started));
             vec![source.line().set("stats_reset", started).done()]
         }
-        "pg_opclass" => fixed::operator_classes(source),
-        "pg_opfamily" => fixed::operator_families(source),
+        "pg_opclass" => super::operator_classes::classes(source),
+        "pg_opfamily" => super::operator_classes::families(source),
         _ => Vec::new(), // views of features that are not supported
     }
 }

@@ -1,6 +1,6 @@
 //! System views of types: `pg_type` and `pg_enum`.
 
-use super::fixed::{DOMAINS, ENUMS, default_class, type_functions};
+use super::fixed::{DOMAINS, ENUMS, type_functions};
 use super::line::Line;
 use super::lineage::WithSystemViews;
 use super::relations::{Attribute, attribute};
@@ -15,6 +15,7 @@ use shardforge_planner::catalog::objects::ViewDescriptor;
 use shardforge_planner::catalog::objects::{
     DomainDefinition, TypeDescriptor, TypeRules, TypeShape,
 };
+use shardforge_planner::catalog::operator_class::OperatorClass;
 use shardforge_planner::catalog::snapshot::{Catalog, UserType};
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::types::DataType;
@@ -324,7 +325,7 @@ pub(super) fn check_definition(
 pub(super) fn ranges(source: &Source<'_>) -> Vec<Row> {
     let line = |ty: &DataType| {
         let own = ty.range_family().filter(|own| own.range == *ty)?;
-        let class = default_class(&own.bound).map_or(0, |class| class.0);
+        let class = OperatorClass::default_of("btree", &own.bound).map_or(0, |class| class.oid);
         let line = source.line().oid("rngtypid", ty.oid()).oid("rngsubtype", own.bound.oid());
         Some(line.oid("rngmultitypid", own.multirange.oid()).oid("rngsubopc", class))
     };

@@ -82,7 +82,7 @@ pub(crate) fn element(cursor: &mut Cursor) -> Result<IndexElement, SqlError> {
     }
     let has_class = matches!(cursor.peek(), Some(Token::Word(_)))
         && !["asc", "desc", "nulls", "with"].iter().any(|word| cursor.at_word(word));
-    let class = if has_class { cursor.object_name()?.parts.pop() } else { None };
+    let class = has_class.then(|| cursor.object_name()).transpose()?;
     let parameters =
         if has_class && cursor.peek_is_open() { cursor.storage_options()? } else { Vec::new() };
     let descending = !cursor.eat("asc") && cursor.eat("desc");

@@ -1,6 +1,6 @@
 //! Prints INSERT, UPDATE, DELETE and MERGE in the body of a routine.
 
-use super::layout::{Printed, STEP, after, enclosed, line, listed, names, unprintable, when};
+use super::layout::{Printed, STEP, after, enclosed, line, listed, unprintable, when};
 use super::query::{QueryPrinter, ResultForm, has_clauses};
 use super::term::{TermShape, of_type};
 use crate::bind::assign_part::{part_type, steps};
@@ -247,9 +247,12 @@ impl QueryPrinter<'_, '_> {
                     );
                     let collation =
                         listed(key.collation.as_slice(), &mut |name| self.collation(name))?;
+                    let class = listed(key.class.as_slice(), &mut |name| {
+                        Ok(self.spelling.scope.shown_class("btree", &name.name().text))
+                    })?;
                     Ok(enclosed(own.text, !is_plain)
                         + &after(" COLLATE ", &collation)
-                        + &after(" ", &names(key.class.as_slice())))
+                        + &after(" ", &class))
                 })?;
                 let predicate = self.rows_clause(predicate.as_deref(), None, indent)?;
                 self.bare_depth = outer;

@@ -32,7 +32,7 @@ impl TableWriter<'_> {
         if index.options.is_inverted {
             Box::pin(self.change_terms(at, None, Some((row, key)))).await?;
         }
-        let Some(entry) = constraints::entry(&access, self.context, index, (row, key)).await?
+        let Some(entry) = constraints::new_entry(&access, self.context, index, (row, key)).await?
         else {
             return Ok(());
         };
@@ -62,7 +62,7 @@ impl TableWriter<'_> {
             if index.options.is_inverted {
                 Box::pin(self.change_terms(at, None, Some(row))).await?;
             }
-            entries.extend(constraints::entry(&access, context, index, row).await?);
+            entries.extend(constraints::new_entry(&access, context, index, row).await?);
             context.tick(2).await;
         }
         let index_ref = access.index_ref(index.id);
@@ -99,7 +99,8 @@ impl TableWriter<'_> {
             } else if index.options.is_inverted {
                 Box::pin(self.change_terms(at, None, Some((row, key)))).await?;
             }
-            let Some(entry) = constraints::entry(&access, self.context, index, (row, key)).await?
+            let Some(entry) =
+                constraints::new_entry(&access, self.context, index, (row, key)).await?
             else {
                 continue;
             };
@@ -113,6 +114,16 @@ impl TableWriter<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Records the values of a new primary key that the error for a duplicate shows.
+    #[inline]
+    pub(super) fn note_primary(&self, row: &[Datum], key: &Key) {
+        let table = &self.access.descriptor;
+        if let Some(index) = table.primary().filter(|own| !own.has_exact_keys(table)) {
+            let values = constraints::plain_keys(index, row);
+            self.context.open.bulk_keys().borrow_mut().written.add(key, values);
+        }
     }
 
     /// Returns the write for a new key of the index at this position.
@@ -148,7 +159,7 @@ impl TableWriter<'_> {
             }
             let gone = self.old_entry(index, old).await?;
             let come = match index.options.takes_entries() {
-                true => constraints::entry(&access, self.context, index, (new, key)).await?,
+                true => constraints::new_entry(&access, self.context, index, (new, key)).await?,
                 false => None,
             };
             // B79: a row that leaves a partial index keeps its entry.

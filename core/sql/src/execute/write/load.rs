@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::TableWriter;
-use crate::context::bulk_keys::duplicate_key;
 use crate::execute::bulk::BulkEntry;
 use shardforge_base::error::SqlError;
 use shardforge_base::id::IndexId;
@@ -162,6 +161,11 @@ impl TableWriter<'_> {
     /// Returns the error 23505 for the index at this position.
     fn duplicate(&self, at: usize, key: &Key) -> SqlError {
         let table = &self.access.descriptor;
-        duplicate_key(&self.access, at, key, |index| self.context.may_show_key(table, index))
+        let mut keys = self.context.open.bulk_keys().borrow_mut();
+        // A new index has no tags. PostgreSQL shows the earlier one of its two rows.
+        if self.tags.is_empty() {
+            keys.written.prefer_first(key);
+        }
+        keys.duplicate_key(&self.access, at, key, |index| self.context.may_show_key(table, index))
     }
 }

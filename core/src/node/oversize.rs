@@ -1,6 +1,7 @@
 //! Begins the split of a shard that has too many bytes or commits. Its leader chooses the border.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::admin::refused;
 use super::effect::LogLevel;
@@ -27,8 +28,8 @@ pub(super) async fn watch(shared: Rc<Shared>) {
         let hosts = shared.all_hosts();
         if round.is_multiple_of(knob::split_load_checks()) {
             let now = shared.step.now().mono;
-            let seconds = now.since(std::mem::replace(&mut since, now)).as_secs();
-            for (shard, border) in busy_shards(&shared, &hosts, seconds) {
+            let window = now.since(std::mem::replace(&mut since, now));
+            for (shard, border) in busy_shards(&shared, &hosts, window) {
                 order(&shared, shard, border, "has many commits").await;
             }
         }
@@ -47,14 +48,13 @@ fn may_split(shared: &Shared, topology: &Topology) -> bool {
 }
 
 /// Returns the shards with too many commits, and their borders. A split only helps if other nodes can take a child.
-fn busy_shards(shared: &Shared, hosts: &[Rc<ShardHost>], seconds: u64) -> Vec<(ShardId, u16)> {
+fn busy_shards(shared: &Shared, hosts: &[Rc<ShardHost>], window: Duration) -> Vec<(ShardId, u16)> {
     let (topology, rate_max) =
         (shared.topology(), shared.tuning.borrow().placement.shard_commits_max);
     let has_room = usize::from(topology.factor) < topology.in_state(NodeState::Active).count();
+    let commits_max = rate_max.saturating_mul(window.as_millis() as u64) / 1_000;
     let samples = hosts.iter().map(|host| (host.shard, host.replica.take_commits()));
-    let busy = samples.filter(|(_, sample)| {
-        has_room && 0 < rate_max && rate_max.saturating_mul(seconds) < sample.count
-    });
+    let busy = samples.filter(|(_, sample)| has_room && 0 < rate_max && commits_max < sample.count);
     busy.filter_map(|(shard, sample)| Some((shard, sample.border()?))).collect()
 }
 

@@ -107,7 +107,7 @@ impl ModelClient {
             return Next::Sleep(time);
         }
         let mut agenda = match &self.duties {
-            Some(duties) => duties[0].clone(),
+            Some(duties) => duties[0].clone().without_timeout(),
             None => self.realm.borrow_mut().draw(*self.setting.healed.borrow()),
         };
         let (guarantee, mut snapshot) = (agenda.guarantee, None);

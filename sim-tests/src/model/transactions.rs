@@ -26,9 +26,10 @@ pub(super) const ALL: &[(usize, Pattern)] = &[
 ];
 
 const LEVELS: [&str; 3] = ["SERIALIZABLE", "REPEATABLE READ", "READ COMMITTED"];
+const TIMEOUT: &str = "statement_timeout = 30";
 const SETTINGS: [&str; 6] = [
     "transaction_retry = off",
-    "statement_timeout = 30",
+    TIMEOUT,
     "enable_seqscan = off",
     "enable_indexscan = off",
     "enable_hashjoin = off",
@@ -63,6 +64,12 @@ pub(super) struct Agenda {
 }
 
 impl Agenda {
+    /// Returns it for a client that must commit it. With small batches, a whole table takes longer than the drawn timeout.
+    pub(super) fn without_timeout(mut self) -> Self {
+        self.sentences[0].sql = self.sentences[0].sql.replace(TIMEOUT, "statement_timeout = 0");
+        self
+    }
+
     pub(super) fn single(sentence: Sentence) -> Self {
         Self { sentences: vec![sentence], ..Self::default() }
     }

@@ -245,7 +245,7 @@ impl<W: Work> Driver<W> {
             Stage::Committing => {
                 if self.single {
                     let more = self.work.statement(1, rows, tag);
-                    debug_assert!(more.is_none(), "a single statement is followed by another");
+                    assert!(more.is_none(), "a single statement is followed by another");
                 }
                 self.end(now, TxnOutcome::Committed);
                 self.pause()

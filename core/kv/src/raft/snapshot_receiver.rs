@@ -188,7 +188,7 @@ impl RaftGroup {
         };
         self.inner().log.keep_members(meta.membership.clone());
         crate::mark!(SnapshotComplete, self.config().group, from);
-        debug_assert!(ambient::is_entered(), "a task runs inside its stepper");
+        assert!(ambient::is_entered(), "a task runs inside its stepper");
         let installed = self.raft().install_full_snapshot(convert::vote(ballot), snapshot).await;
         let reply = match installed {
             Ok(response) => RaftReply::SnapshotInstalled(convert::ballot(&response.vote)),

@@ -129,7 +129,7 @@ fn is_taken(catalog: &Catalog, table: &TableDescriptor, name: Option<&Name>) -> 
 /// again. A failed index build leaves entries in the store, and a later index must not find them.
 pub(super) fn added_id(context: &ExecContext, table: &mut TableDescriptor, oid: u32) -> IndexId {
     let fresh = IndexId(oid);
-    debug_assert!(table.indexes.iter().all(|index| index.id != fresh), "an oid was used twice");
+    assert!(table.indexes.iter().all(|index| index.id != fresh), "an oid was used twice");
     // B61: the id comes from the descriptor's counter, which a rollback resets.
     bug!(context.services.config.faults, 61, super::create_table::next_index(table), fresh)
 }

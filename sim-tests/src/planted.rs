@@ -135,6 +135,7 @@ pub const BUGS: &[Bug] = &[
     bug(161, "the locks of a prepared transaction push its own commit"),
     bug(162, "a slow replica never completes a scrub"),
     bug(163, "an advisory lock expires although its session is open"),
+    bug(164, "an error that a lost lock has caused reaches the client"),
     bug(170, "a refresh does not search the spans beyond its limit"),
     bug(171, "a shortened list of the catalog's changes counts as complete"),
     bug(172, "a leader assumes that all voters have its election timeout"),

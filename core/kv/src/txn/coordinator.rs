@@ -422,13 +422,40 @@ impl Transaction {
     /// Returns the error for a duplicate key, or for a conflict if a locked row has changed. The transaction has then lost
     /// a lock, and the key may be that of a newer version of the same row.
     pub(super) async fn confirm_duplicate(&self, duplicate: TxnError) -> TxnError {
-        let is_row = |_: &State, _: &Key, locked: &Locked| {
-            !matches!(locked.purpose, Purpose::Referenced(..)) && !locked.index_ref.is_system()
+        Box::pin(self.confirm_row_locks()).await.err().unwrap_or(duplicate)
+    }
+
+    /// Call this before a client gets the error of a statement. Its cause may be a write that a lost lock has not excluded.
+    ///
+    /// With savepoints any number of statements can fail. A transaction with many locks then leaves the check to its commit.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError::Serialization`] if a locked row has changed; [`TxnError::Unavailable`] if its shard does not answer.
+    pub async fn confirm_failure(&self) -> Result<(), TxnError> {
+        const LOCKS_MAX: usize = 64;
+        let is_checked = {
+            let state = self.state.borrow();
+            state.phase == Phase::Active
+                && (state.savepoints.is_empty() || state.locked.len() <= LOCKS_MAX)
         };
-        match Box::pin(self.locks_hold_now(is_row)).await {
-            Ok(true) => duplicate,
-            Ok(false) => TxnError::Serialization("a row that was locked changed"),
-            Err(error) => error,
+        // B164: an error that a lost lock has caused reaches the client.
+        if bug!(self.source.config.faults, 164, false, is_checked) {
+            self.confirm_row_locks().await
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn confirm_row_locks(&self) -> Result<(), TxnError> {
+        let is_row = |_: &State, _: &Key, locked: &Locked| {
+            locked.excludes_writers
+                && !matches!(locked.purpose, Purpose::Referenced(..))
+                && !locked.index_ref.is_system()
+        };
+        match self.locks_hold_now(is_row).await? {
+            true => Ok(()),
+            false => Err(TxnError::Serialization("a row that was locked changed")),
         }
     }
 

@@ -73,7 +73,7 @@ impl Session {
                     self.record(request, mark, &completion);
                     return Ok(completion);
                 }
-                Err(error) => error,
+                Err(error) => Box::pin(self.confirmed(error)).await,
             };
             failures.all += 1;
             let statement = request.prepared.statement.as_ref();
@@ -99,6 +99,19 @@ impl Session {
             } else {
                 return Err(error);
             }
+        }
+    }
+
+    /// Returns the error of a statement, or a conflict if the transaction has lost a lock whose row has changed since.
+    async fn confirmed(&self, error: SqlError) -> SqlError {
+        // The rows that a statement has read cannot cause these errors. A duplicate key is confirmed where it is found.
+        let is_certain = matches!(
+            &error.state.0,
+            [b'0' | b'5' | b'7', ..] | [b'4', b'0', ..] | [b'2', b'5', ..] | b"23505" | b"42501"
+        );
+        match self.transactions.open.as_ref().filter(|_| !is_certain) {
+            Some(open) => open.txn.confirm_failure().await.map_or_else(SqlError::from, |()| error),
+            None => error,
         }
     }
 

@@ -91,6 +91,8 @@ scripts! {
     definitions_print_every_clause: "printed_clauses.slt",
     each_key_has_an_operator_class: "operator_classes.slt",
     a_violation_shows_the_key_as_written: "violated_keys.slt",
+    a_dropped_constraint_frees_its_name: "replaced_constraints.slt",
+    a_null_row_has_fields: "null_rows.slt",
     overloads_of_users_apply: "chosen_overloads.slt",
     catalogs_describe_every_kind_of_object: "every_feature.slt",
     built_in_objects_have_privileges_and_can_be_hidden: "built_in_objects.slt",

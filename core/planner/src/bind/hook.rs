@@ -56,6 +56,10 @@ impl Binder<'_> {
             BindHook::PopulateRecord => {
                 append(candidate, args, Datum::array(candidate.returns.clone(), Vec::new()))
             }
+            BindHook::RowFields => {
+                let sample = Datum::array(last.ty.clone(), Vec::new());
+                append(candidate, args, sample);
+            }
             BindHook::SameType | BindHook::Stacked => {
                 let ty = &mut candidate.args[args.len() - 1];
                 *ty = match &last.ty {

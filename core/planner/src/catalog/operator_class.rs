@@ -94,12 +94,18 @@ impl OperatorClass {
     ///
     /// # Errors
     ///
-    /// 42804 if it does not take the key.
+    /// 42804 if it does not take the key; 42883 for `gin` if the elements have no order.
     pub fn check(&self, key: &DataType) -> Result<Option<&'static str>, SqlError> {
         if !input_types(key).any(|ty| ty == self.ty) {
             let (name, ty) = (self.name, key.base_name());
             let message = format!("operator class \"{name}\" does not accept data type {ty}");
             return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
+        }
+        if let Some(element) =
+            key.element().filter(|own| self.method == "gin" && !own.is_sortable())
+        {
+            let message = format!("could not identify a comparison function for type {element}");
+            return Err(SqlError::new(sqlstate::UNDEFINED_FUNCTION, message));
         }
         Ok(match (self.ty, key.oid()) {
             (oid::TEXT, oid::CITEXT) => Some("text"),
@@ -115,6 +121,11 @@ impl OperatorClass {
 }
 
 impl CatalogScope<'_> {
+    /// Returns the words for an operator class in messages.
+    pub fn described_class(self, OperatorClass { method, name, .. }: &OperatorClass) -> String {
+        format!("operator class {} for access method {method}", self.shown_class(method, name))
+    }
+
     /// Returns the name of an operator class, with its schema unless that is in the search path.
     pub fn shown_class(self, method: &str, name: &str) -> String {
         let class = OperatorClass::find(method, name);

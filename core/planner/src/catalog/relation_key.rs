@@ -83,11 +83,11 @@ impl Catalog {
         self.table_or_view(found?.oid())
     }
 
-    /// Whether a table in the schema of this one has a constraint with a name.
+    /// Whether another table in the schema of this one has a constraint with a name.
     pub fn has_constraint_beside(&self, table: &TableDescriptor, name: &str) -> bool {
         let key =
             RelationKey::Constraint(table.database, table.schema.as_str().into(), name.into());
-        self.relations_with(key).next().is_some()
+        self.relations_with(key).any(|own| own.oid() != table.oid)
     }
 
     /// Returns the sequences that the columns of a table own.

@@ -109,13 +109,7 @@ fn generated_name(create: &CreateIndex, table: &TableDescriptor, catalog: &Catal
         .map(String::as_str)
         .chain(create.key.include.iter().map(|name| name.text.as_str()))
         .collect();
-    names::choose(
-        catalog,
-        table.database,
-        &table.schema,
-        (&table.name, &super::index::joined_names(&names), "idx"),
-        &[],
-    )
+    names::choose(catalog, table, (&table.name, &super::index::joined_names(&names), "idx"), &[])
 }
 
 /// Whether a relation already has the name of the new index.

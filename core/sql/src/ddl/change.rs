@@ -231,8 +231,7 @@ impl<'a> TableChange<'a> {
             super::index::key_words(table, index.columns.iter().map(|key| key.column), &options);
         let name = names::choose(
             &*context.open.catalog().await?,
-            table.database,
-            &table.schema,
+            table,
             (&table.name, &words, "idx"),
             &self.taken,
         );

@@ -281,7 +281,7 @@ impl<'a> Draft<'a> {
         let schema = &self.table.schema;
         let name = match &options.name {
             Some(name) => name.name().text.clone(),
-            None => names::choose(self.catalog, self.table.database, schema, parts, &taken),
+            None => names::choose(self.catalog, &self.table, parts, &taken),
         };
         let oid = self.context.new_number().await?;
         let mut made = sequence::with_defaults(self.context, oid, schema, &name, &column.ty);
@@ -454,8 +454,7 @@ pub(super) fn add_key(
 
     let name = match name {
         Some(name) => {
-            let exists = catalog.relation(table.database, &[], Some(&table.schema), &name);
-            if exists.is_some() || taken.contains(&name) {
+            if names::is_used(catalog, table, &name) || taken.contains(&name) {
                 return Err(names::exists_already(&name));
             }
             super::check::check_unused(table, &name)?;
@@ -474,7 +473,7 @@ pub(super) fn add_key(
             };
             let own = table.constraint_names().map(str::to_owned);
             let taken: Vec<_> = own.chain(taken.iter().cloned()).collect();
-            names::choose(catalog, table.database, &table.schema, parts, &taken)
+            names::choose(catalog, table, parts, &taken)
         }
     };
     let ascending =

@@ -310,8 +310,7 @@ pub(super) fn used_member(
             let (table, index) =
                 (catalog.table_by_oid(table)?, catalog.relation_by_oid(oid)?.index()?);
             let class = index.classes(table).find(|own| members.has(own.oid))?;
-            let name = scope.qualified(&extension.schema, class.name);
-            Some(format!("operator class {name} for access method {}", class.method))
+            Some(scope.described_class(class))
         }
         _ => None, // records no member
     }

@@ -13,6 +13,7 @@ use shardforge_planner::bind::{check_collatable, key_collation, named_class};
 use shardforge_planner::catalog::collation::DEFAULT_COLLATION;
 use shardforge_planner::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions, overlap_function};
+use shardforge_planner::catalog::lookup::extension_of;
 use shardforge_planner::catalog::operator_class::OperatorClass;
 use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_planner::catalog::tuning::IndexTuning;
@@ -89,25 +90,31 @@ pub(super) fn lacks(method: &str, feature: &str) -> SqlError {
 
 /// Resolves a key, and checks its operator class. If that has another equality than the type, a constraint gets the cast of the key.
 fn resolve_key(
-    key: &IndexElement,
+    (key, operator): (&IndexElement, Option<&mut String>),
     (method, is_constraint): (&str, bool),
     table: &Rc<TableDescriptor>,
     context: &ExecContext,
 ) -> Result<Defined, SqlError> {
     let defined = resolve(&key.value, StoredKind::Key(table), context)?;
     let (_, (_, ty)) = &defined;
-    let Some(name) = &key.class else { return check_default_class(method, ty).map(|()| defined) };
-    let class = named_class(method, name, &PlanFacts::held(context)?)?;
-    let Some(compared) = class.check(ty)?.filter(|_| is_constraint) else { return Ok(defined) };
+    let class = match &key.class {
+        Some(name) => named_class(method, name, &PlanFacts::held(context)?)?,
+        None => default_class(method, ty)?,
+    };
+    let compared = class.check(ty)?;
+    operator.map_or(Ok(()), |own| resolve_operator(own, class, ty, context))?;
+    if is_constraint && class.name == "record_image_ops" {
+        return Err(SqlError::unsupported("a constraint with the class record_image_ops")
+            .hint("Use the cast of the key to text."));
+    }
+    let Some(compared) = compared.filter(|_| is_constraint) else { return Ok(defined) };
     let mut cast = key.value.clone();
     cast.text = format!("({})::pg_catalog.{compared}", cast.text);
     resolve(&cast, StoredKind::Key(table), context)
 }
 
-fn check_default_class(method: &str, ty: &DataType) -> Result<(), SqlError> {
-    OperatorClass::default_of(method, ty)
-        .map(drop)
-        .ok_or_else(|| no_default_class(&ty.base_name(), method))
+fn default_class(method: &str, ty: &DataType) -> Result<&'static OperatorClass, SqlError> {
+    OperatorClass::default_of(method, ty).ok_or_else(|| no_default_class(&ty.base_name(), method))
 }
 
 /// Returns the keys of an index or of a partitioned table, and adds their expressions to `options`.
@@ -123,10 +130,8 @@ pub(super) fn describe_keys(
     check_count(keys.len())?;
 
     for key in keys {
-        let (stored, (bound, ty)) = resolve_key(key, kind, table, context)?;
-        if let Some(operator) = options.operators.get_mut(columns.len()) {
-            remove_schema(operator, &ty, context)?;
-        }
+        let operator = options.operators.get_mut(columns.len());
+        let (stored, (bound, ty)) = resolve_key((key, operator), kind, table, context)?;
         if options.has_entries() && !is_shape(options, columns.len(), &ty) || ty.is_transient() {
             check_type(&ty)?;
         }
@@ -175,19 +180,39 @@ pub(super) fn describe_keys(
     Ok(columns)
 }
 
-/// Removes the schema from an operator of an exclusion constraint, if the extension with the type of the key is in it.
-fn remove_schema(
+/// Removes the schema from a built-in operator of an exclusion constraint. Fails with 42809 if the class of the key lacks it.
+fn resolve_operator(
     operator: &mut String,
+    class: &OperatorClass,
     ty: &DataType,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let catalog = context.catalog()?;
-    let home = crate::pg_catalog::scope(context, &catalog).extension_schema(ty.oid());
-    if let Some((schema, symbol)) = operator.rsplit_once('.')
-        && home == Some(schema)
-    {
-        *operator = symbol.to_owned();
+    let scope = crate::pg_catalog::scope(context, &catalog);
+    let (home, takes_text) = (scope.extension_schema(ty.oid()), class.ty == oid::TEXT);
+    // `citext` has its own operators, and those of `text`.
+    let (is_of_text, symbol) = match operator.rsplit_once('.') {
+        Some(("pg_catalog", symbol)) => (true, symbol),
+        Some((schema, symbol)) if home == Some(schema) => (false, symbol),
+        Some(_) => return Ok(()), // `check_keys` refuses it
+        None => (takes_text && !scope.path.iter().any(|own| home == Some(own)), &**operator),
+    };
+    let is_member = match symbol {
+        _ if ty.oid() == oid::CITEXT && is_of_text != takes_text => false,
+        "=" => true,
+        "<>" => class.method == "gist",
+        _ => class.method.ends_with("gist") && extension_of(class.oid) != Some("btree_gist"),
+    };
+    if !is_member {
+        let ty =
+            if is_of_text && ty.oid() == oid::CITEXT { &DataType::Text } else { ty }.base_name();
+        let message = format!(
+            "operator {symbol}({ty},{ty}) is not a member of operator family \"{}\"",
+            class.family.1
+        );
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).detail("The exclusion operator must be related to the index operator class for the constraint."));
     }
+    *operator = symbol.to_owned();
     Ok(())
 }
 
@@ -317,7 +342,7 @@ fn retype_classes(
             .class(table, at)
             .filter(|own| is_named && (has_parameters || !own.is_default_of(old)));
         let Some(class) = kept else {
-            check_default_class(index.options.method_name(), new)?;
+            default_class(index.options.method_name(), new)?.check(new)?;
             index.options.classes.get_mut(at).map(Option::take);
             continue;
         };

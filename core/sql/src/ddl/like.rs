@@ -167,7 +167,7 @@ impl Draft<'_> {
             let keys = index.columns.iter().map(|key| key.column);
             let joined = super::index::key_words(table, keys, &index.options);
             let parts = (table.name.as_str(), joined.as_str(), "idx");
-            let name = names::choose(self.catalog, table.database, &table.schema, parts, &taken);
+            let name = names::choose(self.catalog, table, parts, &taken);
             let oid = self.context.new_number().await?;
             let id = next_index(table);
             taken.push(name.clone());

@@ -299,19 +299,27 @@ pub(super) async fn set_schema(context: &ExecContext, oid: u32, to: &str) -> Res
     Ok(())
 }
 
-/// Returns a free name as PostgreSQL does: the parts are joined by `_`, truncated to 63 bytes, and numbered if
-/// necessary.
+/// Returns a free name in the schema of a table as PostgreSQL does: the parts are joined by `_`, truncated to 63 bytes, and
+/// numbered if necessary.
 pub(super) fn choose(
     catalog: &Catalog,
-    database: u32,
-    schema: &str,
-    (first, second, label): (&str, &str, &str),
+    table: &TableDescriptor,
+    parts: (&str, &str, &str),
     taken: &[String],
 ) -> String {
-    choose_unless((first, second, label), |name| {
-        catalog.relation(database, &[], Some(schema), name).is_some()
-            || taken.iter().any(|taken| taken == name)
+    choose_unless(parts, |name| {
+        is_used(catalog, table, name) || taken.iter().any(|taken| taken == name)
     })
+}
+
+/// Whether a relation in the schema of a table has a name. The catalog may still have indexes that the statement has dropped.
+pub(super) fn is_used(catalog: &Catalog, table: &TableDescriptor, name: &str) -> bool {
+    match catalog.relation(table.database, &[], Some(&table.schema), name) {
+        Some(Relation::Index(own, _)) if own.oid == table.oid => {
+            table.indexes.iter().any(|index| index.name == name)
+        }
+        found => found.is_some(),
+    }
 }
 
 /// Does what [`choose`] does, for a name that is free unless `is_taken` returns true.

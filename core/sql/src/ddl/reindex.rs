@@ -136,7 +136,7 @@ async fn rebuild(
             );
         } else {
             let parts = (own.name.as_str(), "", "ccnew");
-            let name = names::choose(&catalog, old.database, &old.schema, parts, &taken);
+            let name = names::choose(&catalog, old, parts, &taken);
             names::claim(context, &old.schema, &name, oid).await?;
             taken.push(name.clone());
             let (replaces, last) = (Some(own.oid), new.indexes.len());

@@ -211,6 +211,19 @@ async fn move_objects(
             super::routine::replace(&locked, &new, context).await?;
         }
     }
+    for own in catalog.extensions(database).filter(|own| own.schema == from) {
+        let find = |catalog: &Catalog| {
+            Ok(catalog
+                .extensions(database)
+                .find(|it| it.oid == own.oid && it.schema == from)
+                .cloned())
+        };
+        if let Some(locked) = lock::bind(context, find).await? {
+            let mut new = (*locked.value).clone();
+            to.clone_into(&mut new.schema);
+            rows::replace(&context.open.txn, &locked, &new).await?;
+        }
+    }
     for known in catalog.types(database) {
         let definition = &known.descriptor.definition;
         if definition.schema == from {

@@ -8,6 +8,7 @@ use super::{names, views};
 use crate::context::execution::ExecContext;
 use shardforge_base::error::SqlError;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::operator_class::OperatorClass;
 use shardforge_planner::catalog::security::kind_of;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::datum::Datum;
@@ -40,6 +41,7 @@ pub(super) fn describe(context: &ExecContext, class: u32, oid: u32, column: i64)
             .extensions(database)
             .find(|own| own.oid == oid)
             .map(|own| format!("extension {}", own.name)),
+        "pg_opclass" => operator_class(context, &catalog, oid),
         "pg_rewrite" => whole(oid).map(|view| format!("rule _RETURN on {view}")),
         "pg_attrdef" => catalog.tables(database).find_map(|table| {
             let own = table.columns.iter().find(|own| default_oid(table, own.id) == oid)?;
@@ -79,6 +81,11 @@ pub(super) fn describe(context: &ExecContext, class: u32, oid: u32, column: i64)
         _ => return Err(SqlError::unsupported(format!("a description for the class {class}"))),
     };
     Ok(text.as_deref().map_or(Datum::Null, Datum::text))
+}
+
+fn operator_class(context: &ExecContext, catalog: &Catalog, oid: u32) -> Option<String> {
+    let class = OperatorClass::all().find(|own| own.oid == oid)?;
+    Some(super::scope(context, catalog).described_class(class))
 }
 
 fn relation(context: &ExecContext, catalog: &Catalog, oid: u32, column: i64) -> Option<String> {

@@ -17,6 +17,8 @@ pub enum BindHook {
     EnumRange,
     /// An empty array of the result's type becomes the last argument. The domains of the result's fields are checked.
     PopulateRecord,
+    /// An empty array of the argument's type becomes the last argument, so that a null row has fields.
+    RowFields,
     /// With a list of columns in FROM, the call becomes one of `json_populate_record`.
     ToRecord,
     /// With a list of columns in FROM, the call becomes one of `json_populate_recordset`.

@@ -22,31 +22,33 @@ use crate::types::compound::Compound;
 use crate::types::compound::hstore::{datum, get, pairs};
 
 functions!(
+    #[sql(14213 hstore(RECORD) -> HSTORE, Immutable, lax, bind(BindHook::RowFields))]
+    fn of_row(row: &Datum, sample: Option<&Array>, context: &EvalContext<'_>) -> Outcome {
+        let (ty, values) = match (row, sample.map(|own| &own.element)) {
+            (Datum::Record(record), _) => (&record.ty, &record.values[..]),
+            (_, Some(DataType::Row(ty))) => (ty, &[][..]),
+            _ => return Ok(Datum::Null), // has no known fields
+        };
+        let pair = |(at, (name, ty)): (usize, &(String, DataType))| {
+            let value = values.get(at).filter(|own| !own.is_null());
+            let text = value.map(|own| Datum::text(&own.to_text(ty, &context.render_options())));
+            (Datum::text(name), text.unwrap_or(Datum::Null))
+        };
+        let (keys, values) = ty.fields.iter().enumerate().map(pair).unzip();
+        hstore(&[keys, values].map(|own| Datum::array(DataType::Text, own)))
+    }
+
     #[sql(14210 hstore(TEXT, TEXT) -> HSTORE, Immutable, lax)]
     #[sql(14234 tconvert(TEXT, TEXT) -> HSTORE, Immutable, lax)]
     #[sql(14211 hstore(TEXT_ARRAY, TEXT_ARRAY) -> HSTORE, Immutable, lax)]
     #[sql(14212 hstore(TEXT_ARRAY) -> HSTORE, Immutable)]
-    #[sql(14213 hstore(RECORD) -> HSTORE, Immutable, lax)]
-    fn hstore(given: &[Datum], context: &EvalContext<'_>) -> Outcome {
+    fn hstore(given: &[Datum]) -> Outcome {
         let Some(first) = given.first().filter(|first| !first.is_null()) else {
             return Ok(Datum::Null);
         };
         let (keys, values) = (first.listed(), given.get(1).unwrap_or(&Datum::Null).listed());
         let wrong = |message: &str| Err(SqlError::new(sqlstate::ARRAY_SUBSCRIPT_ERROR, message));
         let pairs: Vec<_> = match given {
-            [Datum::Record(record)] => {
-                let pair = |((name, ty), value): (&(String, DataType), &Datum)| {
-                    (
-                        Datum::text(name),
-                        if value.is_null() {
-                            Datum::Null
-                        } else {
-                            Datum::text(&value.to_text(ty, &context.render_options()))
-                        },
-                    )
-                };
-                record.ty.fields.iter().zip(&record.values).map(pair).collect()
-            }
             _ if given.iter().any(|own| 3 < own.shape().len() + given.len()) => {
                 return wrong("wrong number of array subscripts");
             }

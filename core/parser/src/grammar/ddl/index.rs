@@ -100,7 +100,7 @@ pub(super) fn exclude(cursor: &mut Cursor) -> Result<CreateIndex, SqlError> {
             let key = element(cursor)?;
             cursor.expect("with")?;
             let operator = super::define::any_operator(cursor)?.to_string();
-            Ok((key, operator.trim_start_matches("pg_catalog.").to_owned()))
+            Ok((key, operator))
         })?
         .into_iter()
         .unzip();

@@ -218,6 +218,13 @@ impl Disk {
         &self.shadow
     }
 
+    /// Returns the number of segments that the node has written and not retired.
+    pub fn segments(&self) -> usize {
+        let is_kept =
+            |file: &&LogFile| matches!(file, LogFile::Segment(own) if !self.retired.contains(own));
+        self.durable.keys().filter(is_kept).count()
+    }
+
     /// Returns the files that a restarted process reads: durable bytes and the page cache.
     pub fn image(&self) -> DiskImage {
         let mut written = self.durable.clone();

@@ -98,6 +98,8 @@ pub enum Checker {
     AllowedErrors,
     /// After the faults have ended, every client gets an answer.
     Liveness,
+    /// Without faults, a statement waits or fails only if it must.
+    Progress,
     /// The core does not panic.
     NoPanic,
     /// The run was large enough to be meaningful.
@@ -108,7 +110,8 @@ pub enum Checker {
 
 impl Checker {
     /// All checkers, in the order of the tables.
-    pub const ALL: [Self; 48] = [
+    pub const ALL: [Self; 49] = [
+        Self::Progress,
         Self::Contract,
         Self::ElectionSafety,
         Self::LeaderCompleteness,

@@ -27,8 +27,9 @@ const LARGE_DATA_DIVISOR: u32 = 16;
 const LONG_COMMIT_MS: u32 = 500;
 /// A wait for space in the log that such a commit survives.
 const SHORT_POLL_MS: u32 = 20;
-/// The outcome of a commit rarely stays unknown unless both of these limits are low. This share of the seeds has that.
-const IMPATIENT: [&str; 2] = ["commit_timeout", "commit_resolve_time_min"];
+/// Unless these limits are low, the outcome of a commit rarely stays unknown, and a frozen shard rarely thaws. This share of
+/// the seeds has that.
+const IMPATIENT: [&str; 3] = ["commit_timeout", "commit_resolve_time_min", "merge_freeze_max"];
 const IMPATIENT_SHARE: f64 = 0.25;
 
 const fn size(name: &'static str, production: usize, range: RangeInclusive<u32>) -> Knob {

@@ -90,6 +90,8 @@ pub enum Extra {
     Templates,
     /// Definitions that are created again from their printed texts, and another `client_encoding`.
     Definitions,
+    /// No clients of its own. The cluster has one node, and only the faults that a single copy survives.
+    Single,
 }
 
 /// The extra workloads and faults of a run.
@@ -132,6 +134,9 @@ impl Extras {
                     Extra::ALL.iter().copied().filter(is_drawn).collect();
                 if drawn.contains(&Extra::Large) {
                     drawn.remove(&Extra::Backups);
+                }
+                if drawn.contains(&Extra::Topology) {
+                    drawn.remove(&Extra::Single);
                 }
                 if drawn.contains(&Extra::Few) && !drawn.contains(&Extra::Archive) {
                     drawn.insert(Extra::Model); // each run has writers
@@ -183,6 +188,7 @@ impl Extra {
         Self::Stamps,
         Self::Templates,
         Self::Definitions,
+        Self::Single,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -220,6 +226,7 @@ impl Extra {
             Self::Stamps => Some("row stamps"),
             Self::Templates => Some("templates"),
             Self::Definitions => Some("printed definitions"),
+            Self::Single => Some("one node"),
             Self::Limits => Some("limits"),
             Self::Parts => Some("faults of parts"),
             Self::Vectors => Some("vector indexes"),
@@ -229,6 +236,7 @@ impl Extra {
     /// Returns the probability that a seed has this workload.
     fn probability(self) -> f64 {
         match self {
+            Self::Single => 0.08,
             Self::Limits => 0.75,
             Self::Parts => 0.6,
             Self::Bursts => 0.98,

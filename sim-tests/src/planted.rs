@@ -167,6 +167,16 @@ pub const BUGS: &[Bug] = &[
     bug(217, "a refresh waits only for commits up to the old timestamp"),
     bug(218, "a setval with an unknown outcome is repeated"),
     bug(219, "a backfill takes the unique entry of another row for its own"),
+    bug(220, "a leader does not accept that a follower has lost entries"),
+    bug(221, "a replay keeps truncated entries that were not overwritten"),
+    bug(222, "the index entries of an aborted commit remain"),
+    bug(223, "a lost lock is accepted although its row has changed"),
+    bug(224, "the removal of a dropped index empties all indexes of its table"),
+    bug(225, "a spilled write leaves the old version in the row cache"),
+    bug(226, "a trimmed child keeps the index entries of its sibling"),
+    bug(227, "other nodes keep their blocks after a setval"),
+    bug(228, "an UPDATE does not queue the check of its new index entry"),
+    bug(229, "deferred checks of removed keys replace those of earlier statements"),
 ];
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use shardforge_io_sim::{ClientScript, FaultClass, FaultPlan, Rows, World};
 
 use crate::application::{Application, Experience};
 use crate::checker::watch::Watch;
-use crate::checker::{bank, converged, predicate, reports, retained, serial, unlocked};
+use crate::checker::{bank, converged, predicate, progress, reports, retained, serial, unlocked};
 use crate::finding::{Checker, Judge, Violation};
 use crate::history::History;
 use crate::model::{self, Realms};
@@ -310,6 +310,7 @@ fn attack(
     if run.is_inspected() && answered {
         judge.hear(invariants::idle::check(world))?;
         judge.hear(reports::check(run.seed, world))?;
+        judge.hear(progress::check(run.seed, &crate::limits::drawn_limits(run), world))?;
     }
     let summary = observers.map_or(Ok(Vec::new()), |observers| observers.check(run, world))?;
     let report = report(world, &history.borrow(), &realms);

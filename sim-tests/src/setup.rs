@@ -5,7 +5,9 @@ use std::time::Duration;
 use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::rng::Rng;
-use shardforge_io_sim::{Cluster, FaultClass, FaultPlan};
+use shardforge_io_sim::aimed::{Blow, FaultTarget};
+use shardforge_io_sim::degradation::Degradation;
+use shardforge_io_sim::{Cluster, Fault, FaultClass, FaultPlan};
 
 use crate::optional_workloads::{Extra, Extras};
 use crate::scenario::{Run, SAFETY_PHASE};
@@ -45,15 +47,51 @@ pub(crate) fn make(run: &Run) -> (Cluster, FaultPlan) {
     if run.extras != Extras::None {
         add_extras(run, &ids, &mut cluster, &mut plan);
     }
+    if is_free(run) && !changes_topology(run) && run.extras.of(run.seed).contains(&Extra::Single) {
+        cluster.nodes = 1;
+        plan.events.retain_mut(|(_, fault)| aim_at_first(fault));
+    }
     adapt(run, &ids, &mut cluster, &mut plan);
     crate::limits::apply(run, &mut cluster, &mut plan);
     (cluster, plan)
 }
 
-/// Whether an operator changes the cluster. A run with a given number of nodes keeps it.
+/// Whether the seed decides the number of nodes.
+fn is_free(run: &Run) -> bool {
+    run.nodes.is_none() && run.named.is_none() && run.application.is_none()
+}
+
+/// Whether an operator changes the cluster.
 pub(crate) fn changes_topology(run: &Run) -> bool {
-    let is_free = run.nodes.is_none() && run.named.is_none() && run.application.is_none();
-    is_free && run.extras.of(run.seed).contains(&Extra::Topology)
+    is_free(run) && run.extras.of(run.seed).contains(&Extra::Topology)
+}
+
+/// Aims a fault at the first machine. Returns false if it needs another node, or destroys data.
+fn aim_at_first(fault: &mut Fault) -> bool {
+    match fault {
+        Fault::Crash(node, _)
+        | Fault::Kill(node, _)
+        | Fault::Pause(node, _)
+        | Fault::CutClients(node)
+        | Fault::SlowDisk(node, _)
+        | Fault::FailSync(node)
+        | Fault::Compact(node)
+        | Fault::StepWall(node, _)
+        | Fault::Degrade(node, Degradation::Space(_) | Degradation::SlowNode(_)) => {
+            *node = NodeId::machine(1);
+            true
+        }
+        Fault::Aimed(aimed) => {
+            aimed.target = FaultTarget::Here;
+            matches!(aimed.blow, Blow::CrashBefore | Blow::Crash | Blow::Kill | Blow::Pause)
+        }
+        Fault::CrashAll(_)
+        | Fault::CrashLeader(..)
+        | Fault::CrashAtAck { .. }
+        | Fault::Heal
+        | Fault::Topology(_) => true,
+        _ => false, // concerns messages or copies
+    }
 }
 
 /// Adds the settings and faults of the extra workloads.

@@ -126,9 +126,10 @@ pub(super) async fn clean_all(
     let (threshold, mut sizes) = (host.machine.machine.threshold(), BTreeMap::new());
     for family in [Family::Data, Family::Index] {
         let span = Span { start: Key::MIN, end: Key::from(vec![0xff; 8]) };
-        let collected =
-            remove(shared, host, Collection { family, span, threshold, hashes: Some(hashes) })
-                .await?;
+        // B226: a trimmed child keeps the index entries of its sibling.
+        let trims = bug!(shared.config.faults, 226, family == Family::Data, true);
+        let task = Collection { family, span, threshold, hashes: trims.then_some(hashes) };
+        let collected = remove(shared, host, task).await?;
         add(&mut sizes, collected.bytes);
     }
     Some(sizes)

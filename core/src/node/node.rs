@@ -247,6 +247,11 @@ impl Node {
         [self.shared.step.task_count(), self.shared.calls.count()]
     }
 
+    /// Returns the number of segments from the oldest needed entry of the log to its end.
+    pub fn needed_segments(&self) -> u64 {
+        self.log.as_ref().map_or(0, |log| log.segment_count())
+    }
+
     /// Checks the invariants of all Raft groups.
     ///
     /// # Panics

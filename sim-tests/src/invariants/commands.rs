@@ -121,6 +121,14 @@ impl Model {
             let [own, wanted] = [machine.oldest_prepared(), shard.intents.keys().next().copied()];
             ensure!(own == wanted, StoredState, "the oldest intent is {own:?}, not {wanted:?}");
             ensure!(shard.threshold <= machine.threshold(), OldVersions, "the threshold falls");
+            let kept = machine.oldest_recorded();
+            let is_lost = |(_, at): &(_, Timestamp)| {
+                kept.is_none_or(|kept| *at < kept)
+                    && self.is_committed(*at)
+                    && self.attempts[at].shards.contains(&id)
+            };
+            let lost = self.unsettled().find(is_lost);
+            ensure!(lost.is_none(), Atomicity, "no record remains for the unsettled {lost:?}");
         }
         self.raise_threshold(id, machine.threshold())
     }

@@ -10,6 +10,8 @@ use crate::finding::Violation;
 
 /// The tasks of an idle node: so many for itself, for each replica, and for each member of a replica's group.
 const TASKS_MAX: [usize; 3] = [40, 12, 4];
+/// Later writes confirm that a segment is free, so an idle log can have some.
+const FREE_SEGMENTS_MAX: u64 = 4;
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// No periodic task has this interval, so the polls meet each of them in different phases.
 const POLL_EVERY: Duration = Duration::from_micros(47_317);
@@ -43,6 +45,8 @@ fn leftovers(world: &World) -> BTreeSet<String> {
             );
         }
         kinds.push(("too many tasks", tasks_max < tasks));
+        let segments_max = node.needed_segments() + FREE_SEGMENTS_MAX;
+        kinds.push(("free segments", segments_max < host.disk.segments() as u64));
         kinds.push(("calls", 0 < calls));
         kinds.push(("temporary files", 0 < host.stores.temporary_files()));
         found.extend(

@@ -251,6 +251,7 @@ impl Inspector for Process {
             }
             _ => check_read(model, (id, arrival.applied), request, response),
         });
+        self.check(id, |model| model.check_protection(replica, request));
         let is_lockless = matches!(
             request,
             Request::Timestamp(_) | Request::Get(GetBody { lock: LockMode::None, .. })
@@ -304,6 +305,8 @@ impl Inspector for Process {
         self.check(txn, |model| {
             let same = model.snapshots.iter().find(|(_, other)| **other == at);
             ensure!(same.is_none(), Timestamps, "it begins at the timestamp of {same:?}");
+            let unused = model.unused_by.get(&txn.node).copied().unwrap_or_default();
+            ensure!(unused < at, OldVersions, "it begins at {at}, and {unused} counts as unused");
             model.snapshots.insert(txn, at);
             Ok(())
         });

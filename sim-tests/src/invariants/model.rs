@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use shardforge_core::base::id::{ShardId, TableId, TxnId};
+use shardforge_core::base::id::{NodeId, ShardId, TableId, TxnId};
 use shardforge_core::base::key::{HashRange, Key, Span};
 use shardforge_core::base::timestamp::Timestamp;
 use shardforge_core::mvcc::version::{self, VersionHeader};
@@ -170,12 +170,16 @@ pub(super) struct Model {
     /// The keys of each attempt, with their hashes.
     pub(super) changes: BTreeMap<(Place, Timestamp), BTreeMap<Key, u16>>,
     pub(super) promises: BTreeMap<(Place, Timestamp), Vec<Promise>>,
+    /// The spans and timestamps of the promises of the current response.
+    pub(super) new_promises: Vec<(Span, Timestamp)>,
     /// The tables and indexes that a shard has removed. Caches may still have their rows.
     pub(super) dropped: BTreeSet<Place>,
     /// The first timestamp of each running transaction.
     pub(super) snapshots: BTreeMap<TxnId, Timestamp>,
     /// The highest timestamp that the system shard has returned as unused.
     pub(super) unused: Timestamp,
+    /// The same for each node, while it has counted as live.
+    pub(super) unused_by: BTreeMap<NodeId, Timestamp>,
     pub(super) oracle_limit: Timestamp,
     /// The first and the last timestamp that was granted with each version of the catalog.
     pub(super) grants: BTreeMap<u64, [Timestamp; 2]>,

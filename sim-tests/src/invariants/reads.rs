@@ -1,10 +1,14 @@
 //! Compares each response to a read with the model, and records that its result must not change.
 
+use bytes::Bytes;
 use shardforge_core::base::id::{ShardId, TxnId};
 use shardforge_core::base::key::{Key, Span};
 use shardforge_core::base::timestamp::Timestamp;
 use shardforge_core::mvcc::version::is_tombstone;
-use shardforge_core::replica::request::{GetBody, LockMode, RefreshBody, ScanBody, StoredVersion};
+use shardforge_core::replica::replica::Replica;
+use shardforge_core::replica::request::{
+    GetBody, LockMode, RefreshBody, RequestBody, ScanBody, StoredVersion,
+};
 use shardforge_core::replica::spill::{Marker, SpillPhase};
 use shardforge_core::storage::provisional::OWN_VERSION;
 
@@ -127,8 +131,33 @@ impl Model {
     ) {
         if !span.is_empty() && self.covers(&span.start.0) {
             let (place, hashes) = (place_of(&span.start.0), self.shard(id).hashes());
+            self.new_promises.push((span.clone(), at));
             self.promises.entry((place, at)).or_default().push(Promise { span, hashes, reader });
         }
+    }
+
+    /// Checks that the leader would refuse a write that breaks a promise of its response, although none may come.
+    pub(super) fn check_protection(&mut self, replica: &Replica, request: &RequestBody) -> Verdict {
+        let promises = std::mem::take(&mut self.new_promises);
+        let writer = match request {
+            RequestBody::Stale(_) => return Ok(()), // a closed timestamp protects it
+            RequestBody::Resolve(body) => body.txn,
+            _ => TxnId::default(), // any other transaction
+        };
+        for (span, at) in promises {
+            let rows = &self.shard(replica.shard()).rows;
+            let last = (!span.is_point())
+                .then(|| rows.range::<Bytes, _>(&span.start.0..&span.end.0).next_back());
+            for key in last.flatten().map(|own| Key(own.0.clone())).iter().chain([&span.start]) {
+                let is_protected = replica.newest_read(key, writer).is_none_or(|read| at <= read);
+                ensure!(
+                    is_protected,
+                    StableReads,
+                    "a write of {key} could pass below the read at {at}"
+                );
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn check_get(

@@ -146,6 +146,8 @@ impl Model {
     /// Checks that no transaction of a live member has begun at `unused` or below it.
     pub(super) fn check_horizon(&mut self, leader: &Replica, unused: Timestamp) -> Verdict {
         self.unused = unused.max(self.unused);
+        let live = self.topology.members().filter(|(id, _)| leader.counts_as_live(*id));
+        self.unused_by.extend(live.map(|(id, _)| (id, unused)));
         for (txn, at) in self.snapshots.iter().filter(|(_, at)| **at <= unused) {
             let is_removed = self.topology.state(txn.node) == Some(NodeState::Removed);
             ensure!(

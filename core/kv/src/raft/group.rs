@@ -116,7 +116,8 @@ impl GroupConfig {
             quorum_loss_probe_interval: None,
             enable_pre_vote: Some(true),
             // The disk of a follower may have lost entries. Send them again.
-            allow_log_reversion: Some(true),
+            // B220: a leader does not accept that a follower has lost entries.
+            allow_log_reversion: Some(bug!(self.faults, 220, false, true)),
             backoff: format!("{}ms", self.heartbeat_ms * 2),
             // B44: a restarted leader resumes its term and reuses positions of entries that its disk lost.
             enable_leader_restore: Some(bug!(self.faults, 44, true, false)),

@@ -7,14 +7,19 @@ use super::read::ScannedVersions;
 use super::replica::Replica;
 use super::row_cache::Newest;
 use super::spill::SpillPhase;
-use shardforge_base::id::NodeId;
-use shardforge_base::key::Span;
+use shardforge_base::id::{NodeId, TxnId};
+use shardforge_base::key::{Key, Span};
 use shardforge_base::timestamp::Timestamp;
 
 impl Replica {
     /// Returns the lock table.
     pub fn lock_table(&self) -> Ref<'_, LockTable> {
         Ref::map(self.leader.borrow(), |leader| &leader.locks)
+    }
+
+    /// Returns the timestamp above which this replica would accept a write of a transaction, if it serves as the leader.
+    pub fn newest_read(&self, key: &Key, writer: TxnId) -> Option<Timestamp> {
+        self.is_serving().then(|| self.leader.borrow().tscache.newest_read(key, writer))
     }
 
     /// Returns the cache of rows and ranges.

@@ -88,7 +88,6 @@ pub type OnVerdict = Rc<dyn Fn(NodeId, Incarnation)>;
 /// The state machine of one replica.
 pub struct Machine {
     shard: ShardId,
-
     faults: Faults,
     state: RefCell<Replicated>,
     newest: RefCell<Newest>,
@@ -119,7 +118,6 @@ impl Machine {
     ) -> Result<Rc<Self>, CodecError> {
         Ok(Rc::new(Self {
             shard,
-
             faults,
             state: RefCell::new(Replicated::load(pairs)?),
             newest: RefCell::default(),
@@ -346,7 +344,8 @@ impl Machine {
         let mut newest = self.newest.borrow_mut();
         match &change {
             SpillChange::Write { writes, .. } => {
-                writes.iter().for_each(|write| newest.removed(&write.key))
+                // B225: a spilled write leaves the old version in the row cache.
+                bug!(self.faults, 225, (), writes.iter().for_each(|it| newest.removed(&it.key)))
             }
             SpillChange::Append(_, rows) => {
                 load::rows(rows).for_each(|(key, _)| newest.removed(&Key(rows.share(key))))
@@ -397,7 +396,9 @@ impl Machine {
         let mut newest = self.newest.borrow_mut();
         for (index, key) in parts.iter().flat_map(|part| &part.keys) {
             bug!(self.faults, 140, (), newest.removed(key)); // B140: it stays cached
-            batch.delete(family_of(*index), version::store_key(key.as_ref(), at));
+            // B222: the index entries of an aborted commit remain.
+            let family = bug!(self.faults, 222, Family::Data, family_of(*index));
+            batch.delete(family, version::store_key(key.as_ref(), at));
         }
     }
 
@@ -432,7 +433,9 @@ impl Machine {
     }
 
     fn remove_place(&self, table: TableId, index: IndexId, batch: &mut WriteBatch) {
-        let prefix = [table.0.to_be_bytes(), index.0.to_be_bytes()].concat();
+        // B224: the removal of a dropped index empties all indexes of its table.
+        let ids = [table.0.to_be_bytes(), index.0.to_be_bytes()];
+        let prefix = bug!(self.faults, 224, ids[0].to_vec(), ids.concat());
         let family = family_of(index != IndexId(0));
         self.dead_versions.removed(family, &prefix);
         // Its cached rows are never read, because identifiers are not used again.

@@ -415,7 +415,9 @@ impl Replica {
                 ) || self.latched([&locked.key], Timestamp::MAX).is_some()
                     || self.guard_of(txn, [&locked.key].into_iter(), LockMode::Exclusive).is_some()
             };
-            if lost && (taken() || !self.is_seen(*newest, locked.seen)) {
+            // B223: a lost lock is accepted although its row has changed.
+            let same = || bug!(self.config.faults, 223, true, self.is_seen(*newest, locked.seen));
+            if lost && (taken() || !same()) {
                 crate::mark!(LostLockFound, self.shard(), txn.node);
                 let number = u32::try_from(body.writes.len()).unwrap_or(u32::MAX);
                 return Ok(Some(CommitOutcome::Changed(number)));

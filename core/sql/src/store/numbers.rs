@@ -224,7 +224,8 @@ impl Numbers {
                     return Ok(false);
                 };
                 txn.changes_catalog();
-                let sets = locked.value.sets.wrapping_add(1);
+                // B227: other nodes keep their blocks after a setval.
+                let sets = locked.value.sets.wrapping_add(bug!(source.faults(), 227, 0, 1));
                 let new = SequenceDescriptor { sets, ..(*locked.value).clone() };
                 rows::replace(&txn, &locked, &new).await?;
             }

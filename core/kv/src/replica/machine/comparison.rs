@@ -3,6 +3,11 @@
 use super::{Machine, Replicated};
 
 impl Machine {
+    /// Returns the lowest timestamp of a transaction that is prepared here, or may be unsettled in another shard.
+    pub fn oldest_recorded(&self) -> Option<shardforge_base::timestamp::Timestamp> {
+        self.state.borrow().intents.oldest()
+    }
+
     /// Returns the name of a part of the replicated state in which two machines differ.
     pub fn difference(&self, other: &Self) -> Option<&'static str> {
         // The pattern names all fields, so the compiler reports a new one.

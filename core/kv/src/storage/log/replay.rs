@@ -194,6 +194,8 @@ impl Replay {
         // Without unreadable records, entries are missing only if their segment was deleted after a later purge.
         // B159: the record that ends a suspicion also covers later damage.
         let checks_end = bug!(self.faults, 159, false, self.blind_in.is_some());
+        // B221: a replay keeps truncated entries that were not overwritten.
+        let truncates = bug!(self.faults, 221, false, true);
         let group = self.group(id);
         match record {
             LogRecord::Entry(entry)
@@ -206,7 +208,9 @@ impl Replay {
                 group.entries.insert(index, (entry, holes));
             }
             LogRecord::Truncate { from } => {
-                group.entries.split_off(&from);
+                if truncates {
+                    group.entries.split_off(&from);
+                }
                 group.lost.split_off(&from);
                 group.matched.extend(group.is_recovered.then_some((from, group.holes)));
             }

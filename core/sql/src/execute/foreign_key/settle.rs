@@ -119,6 +119,10 @@ async fn check(
     for (id, values) in removed {
         let Some(link) = ForeignLink::find(&catalog, id)? else { continue };
         if modes.is_deferred(&link.key) {
+            // B229: deferred checks of removed keys replace those of earlier statements.
+            if bug!(context.services.config.faults, 229, true, false) {
+                context.open.deferred().borrow_mut().removed.retain(|other, _| *other != id);
+            }
             context.open.deferred().borrow_mut().removed.entry(id).or_default().extend(values);
         } else {
             check_removed(&link, values, context).await?;

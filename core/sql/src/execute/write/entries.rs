@@ -175,7 +175,10 @@ impl TableWriter<'_> {
                 self.remove_entry(at, gone.key, gone.hash);
             }
             let Some(come) = come else { continue };
-            note_entry(self.context, index, &come.key)?;
+            // B228: an UPDATE does not queue the check of its new index entry.
+            if bug!(self.context.services.config.faults, 228, false, true) {
+                note_entry(self.context, index, &come.key)?;
+            }
             let (index_ref, tag) = (access.index_ref(index.id), self.tags[at]);
             let kind =
                 if index.unique { WriteKind::Insert(come.row) } else { WriteKind::Put(come.row) };

@@ -1,0 +1,176 @@
+//! Checks that a calm cluster neither refuses nor delays what it promises to do.
+//!
+//! Under faults a statement may fail or wait, so the other checkers accept a server that always does. Here four sessions at
+//! random nodes follow scripts of `progress.txt`, and each statement has exactly one right outcome.
+
+use std::time::Duration;
+
+use shardforge_core::base::id::SYSTEM_SHARD;
+use shardforge_core::base::rng::Rng;
+use shardforge_io_sim::parts::one_of;
+use shardforge_io_sim::{Fault, FaultPlan, Outcome, World};
+
+use super::dialogue::Dialogue;
+use crate::finding::{Checker, Violation};
+use crate::limits::DrawnLimits;
+use crate::retry::retry;
+
+const SCRIPTS: &str = include_str!("progress.txt");
+/// The scripts of one seed.
+const DRAWN: usize = 2;
+/// Leaders still move and shards still split, so one attempt may deviate.
+const ATTEMPTS: u32 = 3;
+/// A statement without an outcome after this time counts as waiting.
+const WAIT: Duration = Duration::from_millis(400);
+/// With other values of these limits, a transaction can lose its locks without a fault.
+const LOCK_LIMITS: [&str; 2] = ["lock_keep", "lock_renew_every"];
+const TABLE: [&str; 3] = [
+    "DROP TABLE IF EXISTS calm",
+    "CREATE TABLE IF NOT EXISTS calm (k int PRIMARY KEY, v int)",
+    "INSERT INTO calm SELECT g, 0 FROM generate_series(1, 20) g ON CONFLICT DO NOTHING",
+];
+
+/// Returns the scripts that a cluster can follow.
+fn scripts(limits: &DrawnLimits, nodes: usize) -> Vec<&'static str> {
+    let fits = |script: &&str| {
+        let needs = script.lines().filter_map(|line| line.strip_prefix("needs "));
+        let mut needs = needs.flat_map(str::split_whitespace).chain(LOCK_LIMITS);
+        needs.all(|name| match name {
+            "peers" => 3 <= nodes,
+            "all_replicas" => nodes <= 3,
+            _ => !limits.0.contains_key(name),
+        })
+    };
+    SCRIPTS.split("\n== ").skip(1).filter(fits).collect()
+}
+
+/// Runs some scripts. All faults and all other clients must have ended.
+///
+/// # Errors
+///
+/// [`Checker::Progress`] if all attempts of a script deviate.
+pub fn check(seed: u64, limits: &DrawnLimits, world: &mut World) -> Result<(), Violation> {
+    let (mut rng, mut all) =
+        (Rng::stream(seed, "progress"), scripts(limits, world.members().len()));
+    rng.shuffle(&mut all);
+    all.iter().take(DRAWN).try_for_each(|script| follow(script, &mut rng, world))
+}
+
+fn follow(script: &str, rng: &mut Rng, world: &mut World) -> Result<(), Violation> {
+    let mut deviations = Vec::new();
+    for attempt in 1..=ATTEMPTS {
+        inject(world, Fault::Heal);
+        for row in retry(world, &["SELECT gid FROM pg_prepared_xacts WHERE gid = 'calm'".into()])? {
+            retry(world, &[format!("ROLLBACK PREPARED '{}'", row[0].as_deref().unwrap_or(""))])?;
+        }
+        retry(world, &TABLE.map(str::to_owned))?;
+        let sessions = connect(rng, world, script.contains("needs peers"));
+        let mut lines = script.lines().skip(1).filter(|line| !line.is_empty());
+        match lines.try_for_each(|line| step(line, &sessions, world).map_err(|got| (line, got))) {
+            Ok(()) => return Ok(()),
+            Err((line, got)) => deviations.push(format!("`{line}` gives {got}")),
+        }
+        drop(sessions);
+        inject(world, Fault::Heal);
+        world.run_for(Duration::from_secs(3) * attempt);
+    }
+    let name = script.lines().next().unwrap_or_default();
+    Err(Violation::new(Checker::Progress, format!("{name}: {}", deviations.join("; "))))
+}
+
+/// Opens the sessions. With `are_apart`, the first one has a node of its own, and none is at the leader of the system shard.
+fn connect(rng: &mut Rng, world: &mut World, are_apart: bool) -> [Dialogue; 4] {
+    let mut nodes = Vec::from_iter(world.members().iter().map(|host| host.id));
+    nodes.retain(|id| !are_apart || Some(*id) != world.leader_of(SYSTEM_SHARD));
+    let first = one_of(rng, &nodes);
+    nodes.retain(|id| !are_apart || *id != first);
+    let [b, c, d] = [(); 3].map(|()| one_of(rng, &nodes));
+    [first, b, c, d].map(|node| Dialogue::open(world, node))
+}
+
+/// Also makes slow stores fast.
+fn inject(world: &mut World, fault: Fault) {
+    world.schedule(&FaultPlan { events: vec![(Duration::ZERO, fault)], ..FaultPlan::none() });
+}
+
+/// Performs a line of a script. Fails with the outcome if that is another one.
+fn step(line: &str, sessions: &[Dialogue; 4], world: &mut World) -> Result<(), String> {
+    let (node, down) = (sessions[0].node, Duration::from_secs(1));
+    match line.split_once(' ').unwrap_or((line, "")) {
+        ("needs", _) => {}
+        ("sleep", seconds) => {
+            world.run_for(Duration::from_secs(seconds.parse().map_err(|_| "no number")?))
+        }
+        ("isolate", "a") => inject(world, Fault::Partition(vec![node])),
+        ("crash", "a") => inject(world, Fault::Crash(node, down)),
+        ("crash", "leader") => inject(world, Fault::CrashLeader(SYSTEM_SHARD, down)),
+        ("heal", "") => inject(world, Fault::Heal),
+        (name, rest) => {
+            let at = ["a:", "b:", "c:", "d:"].iter().position(|own| *own == name);
+            return statement(rest, &sessions[at.ok_or("no step")?], world);
+        }
+    }
+    Ok(())
+}
+
+fn statement(text: &str, session: &Dialogue, world: &mut World) -> Result<(), String> {
+    let (query, wanted) = text.split_once("=> ").unwrap_or((text, "ok"));
+    if !query.is_empty() {
+        session.send(query);
+    }
+    let outcome = if wanted == "waits" {
+        world.run_for(WAIT);
+        session.take()
+    } else {
+        session.receive(world)
+    };
+    let got = match outcome {
+        None => "waits".to_owned(),
+        Some(Outcome::Done { .. }) if wanted == "ok" => return Ok(()),
+        Some(Outcome::Done { rows, .. }) => {
+            format!("[{}]", Vec::from_iter(rows.into_iter().flatten().flatten()).join(" "))
+        }
+        Some(Outcome::Failed { error, .. }) if error.state.as_str() == wanted => return Ok(()),
+        Some(Outcome::Failed { error, .. }) => {
+            format!("{} ({})", error.state.as_str(), error.message)
+        }
+        Some(other) => format!("{other:?}"),
+    };
+    if got == wanted { Ok(()) } else { Err(got) }
+}
+
+#[cfg(test)]
+mod tests {
+    use shardforge_io_sim::Cluster;
+    use shardforge_io_sim::trace::Trace;
+
+    use super::*;
+
+    fn deviations(scripts: &[&str]) -> Vec<String> {
+        let (mut cluster, mut rng) = (Cluster::of(3), Rng::new(1));
+        cluster.config.initial_shard_count = 2;
+        cluster.config.tuning.sql.prepared_transactions_max = 1;
+        let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
+        world.init();
+        scripts
+            .iter()
+            .filter_map(|own| Some(follow(own, &mut rng, &mut world).err()?.what))
+            .collect()
+    }
+
+    #[test]
+    fn a_cluster_follows_all_scripts() {
+        assert_eq!(deviations(&scripts(&DrawnLimits::default(), 3)), [""; 0]);
+    }
+
+    #[test]
+    fn each_other_outcome_is_reported() {
+        let wrong = [
+            "\na: SELECT 1 => [2]",
+            "\na: SELECT 1 => waits",
+            "\na: SELECT 1 / 0",
+            "\na: SELECT 1 => 22012",
+        ];
+        assert_eq!(deviations(&wrong).len(), wrong.len());
+    }
+}

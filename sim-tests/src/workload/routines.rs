@@ -208,11 +208,19 @@ impl RoutinesClient {
     }
 
     fn booking(&self, rng: &mut Rng) -> String {
+        const REATTACH: &str = "DO $$ BEGIN ALTER TABLE visits DETACH PARTITION early_visits; \
+            ALTER TABLE visits ATTACH PARTITION early_visits FOR VALUES FROM (0) TO (5); END $$";
         let (id, court, hour, ticket) = (self.id, rng.below(2), rng.below(3), rng.below(8));
-        match rng.below(25) { 0 => "DO $$ BEGIN ALTER TABLE visits DETACH PARTITION early_visits; \
-                  ALTER TABLE visits ATTACH PARTITION early_visits FOR VALUES FROM (0) TO (5); END $$".to_owned(),
-1..5 => format!("UPDATE visits SET day = 9 - day WHERE id = {ticket}"), 5..12 => format!("DELETE FROM bookings WHERE court = {court}"), 12 => "UPDATE bookings SET ticket = 7 - ticket".to_owned(),
-_ => format!("INSERT INTO bookings VALUES ({id}, {court}, '[{hour},{})', {ticket})", hour + 2) }
+        let hours = format!("'[{hour},{})'", hour + 2);
+        match rng.below(25) {
+            0 => REATTACH.to_owned(),
+            1..5 => format!("UPDATE visits SET day = 9 - day WHERE id = {ticket}"),
+            5..12 => format!("DELETE FROM bookings WHERE court = {court}"),
+            12 => "UPDATE bookings SET ticket = 7 - ticket".to_owned(),
+            13 => format!("UPDATE bookings SET court = {court}, hours = {hours}"),
+            14 => format!("UPDATE bookings SET ticket = {ticket}"),
+            _ => format!("INSERT INTO bookings VALUES ({id}, {court}, {hours}, {ticket})"),
+        }
     }
 
     fn draw(&mut self, rng: &mut Rng) -> String {

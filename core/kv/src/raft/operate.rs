@@ -154,7 +154,7 @@ impl RaftGroup {
 
     /// The last entry known to be committed. openraft publishes this position with a delay, so the one that the
     /// log has saved may be newer.
-    fn committed(&self) -> Option<LogPosition> {
+    pub(super) fn committed(&self) -> Option<LogPosition> {
         let published = convert::positions(self.inner().data.borrow().local_committed.as_ref());
         published.max(self.inner().log.borrow().committed())
     }

@@ -25,6 +25,8 @@ pub(super) struct GroupActivity {
     /// The time of the last request.
     used: Cell<Mono>,
     is_quiet: Cell<bool>,
+    /// The committed index at the last call of [`RaftGroup::keep_quiet`].
+    committed: Cell<Option<u64>>,
     /// The last term that this node has led, and since when it is awake in it.
     awake: Cell<(u64, Mono)>,
     /// Notifies the task of the heartbeats.
@@ -35,8 +37,15 @@ pub(super) struct GroupActivity {
 
 impl GroupActivity {
     pub(super) fn new(now: Mono) -> Self {
-        let (is_quiet, awake, follows_quietly) = Default::default();
-        Self { used: Cell::new(now), is_quiet, awake, woken: watch::channel(()).0, follows_quietly }
+        let (is_quiet, committed, awake, follows_quietly) = Default::default();
+        Self {
+            used: Cell::new(now),
+            is_quiet,
+            committed,
+            awake,
+            woken: watch::channel(()).0,
+            follows_quietly,
+        }
     }
 
     pub(super) fn is_quiet(&self) -> bool {
@@ -70,7 +79,13 @@ impl RaftGroup {
                 .confirmed_at()
                 .is_some_and(|at| now.since(at) < knob::quiet_confirmation_age_max()),
         };
-        let is_idle = is_allowed && knob::quiet_after() <= now.since(self.0.activity.used.get());
+        // Only a heartbeat tells the followers that the last entry is committed. One is sent between two calls.
+        let committed = self.committed().map(|at| at.index);
+        let is_announced = self.0.activity.committed.replace(committed) == committed;
+        // B165: a group becomes quiet before its followers have applied its last entry.
+        let is_idle = is_allowed
+            && shardforge_base::bug!(self.0.config.faults, 165, true, is_announced)
+            && knob::quiet_after() <= now.since(self.0.activity.used.get());
         let term = self
             .leads()
             .filter(|term| is_idle && self.0.void_term.get() != Some(*term) && is_confirmed());

@@ -79,7 +79,7 @@ impl RaftGroup {
                 .confirmed_at()
                 .is_some_and(|at| now.since(at) < knob::quiet_confirmation_age_max()),
         };
-        // Only a heartbeat tells the followers that the last entry is committed. One is sent between two calls.
+        // Only a heartbeat reports to the followers that the last entry is committed. One is sent between two calls.
         let committed = self.committed().map(|at| at.index);
         let is_announced = self.0.activity.committed.replace(committed) == committed;
         // B165: a group becomes quiet before its followers have applied its last entry.

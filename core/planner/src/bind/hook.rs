@@ -28,13 +28,9 @@ impl Binder<'_> {
         };
         match hook {
             BindHook::TypeOf => return Ok(Some(Datum::Oid(last.declared_oid()))),
-
             BindHook::CollationName => {
-                args[0] = Typed::new(
-                    Expr::Const(self.collation_for(last)?, DataType::Text),
-                    DataType::Text,
-                    last.position,
-                );
+                let name = Expr::Const(self.collation_for(last)?, DataType::Text);
+                args[0] = Typed::new(name, DataType::Text, last.position);
                 candidate.args = types_of(args);
             }
             BindHook::QueryRows => self.query_argument(candidate, args)?,

@@ -41,7 +41,7 @@ pub(super) fn describe(context: &ExecContext, class: u32, oid: u32, column: i64)
             .extensions(database)
             .find(|own| own.oid == oid)
             .map(|own| format!("extension {}", own.name)),
-        "pg_opclass" => operator_class(context, &catalog, oid),
+        table @ ("pg_am" | "pg_opclass" | "pg_opfamily") => of_index(context, &catalog, table, oid),
         "pg_rewrite" => whole(oid).map(|view| format!("rule _RETURN on {view}")),
         "pg_attrdef" => catalog.tables(database).find_map(|table| {
             let own = table.columns.iter().find(|own| default_oid(table, own.id) == oid)?;
@@ -83,9 +83,22 @@ pub(super) fn describe(context: &ExecContext, class: u32, oid: u32, column: i64)
     Ok(text.as_deref().map_or(Datum::Null, Datum::text))
 }
 
-fn operator_class(context: &ExecContext, catalog: &Catalog, oid: u32) -> Option<String> {
-    let class = OperatorClass::all().find(|own| own.oid == oid)?;
-    Some(super::scope(context, catalog).described_class(class))
+/// Describes an access method, an operator class or a family.
+fn of_index(context: &ExecContext, catalog: &Catalog, table: &str, oid: u32) -> Option<String> {
+    let scope = super::scope(context, catalog);
+    let mut classes = OperatorClass::all().filter(|own| scope.has_built_in(own.oid, None));
+    match table {
+        "pg_opclass" => Some(scope.described_class(classes.find(|own| own.oid == oid)?)),
+        "pg_opfamily" => {
+            // The family of an extension has the name of its class.
+            let OperatorClass { method, family, .. } = classes.find(|own| own.family.0 == oid)?;
+            let name = scope.shown_class(method, family.1);
+            Some(format!("operator family {name} for access method {method}"))
+        }
+        _ => super::index_methods(catalog, scope.database)
+            .find(|own| own.0 == oid)
+            .map(|own| format!("access method {}", own.1)),
+    }
 }
 
 fn relation(context: &ExecContext, catalog: &Catalog, oid: u32, column: i64) -> Option<String> {

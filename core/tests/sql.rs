@@ -63,6 +63,8 @@ mod properties;
 mod protocol;
 #[path = "sql/references.rs"]
 mod references;
+#[path = "sql/result_columns.rs"]
+mod result_columns;
 #[path = "sql/routine_bodies.rs"]
 mod routine_bodies;
 #[path = "sql/savepoints.rs"]

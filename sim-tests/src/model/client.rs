@@ -228,8 +228,6 @@ fn is_refusal(state: &str, verb: Verb) -> bool {
 /// Whether a fault or another transaction can cause an error.
 fn is_transient(error: &SqlError, verb: Verb) -> bool {
     match error.state.as_str() {
-        // A column has got another type between Parse and Execute.
-        "0A000" => error.message.starts_with("cached plan"),
         // The table has deferred checks or a running build.
         "55006" => matches!(verb, Verb::Define | Verb::Maintain),
         // The index was dropped during its build.

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use super::prepared::{Prepared, Work};
 use super::run::Request;
 use super::session::Session;
-use shardforge_base::error::{RESULT_CHANGED, SqlError};
+use shardforge_base::error::SqlError;
 use shardforge_base::map::FixedMap;
 use shardforge_kv::knob;
 use shardforge_parser::ast::{Runner, Statement};
@@ -129,7 +129,9 @@ impl Session {
                 self.complete(&request.prepared, completion);
                 Some(Ok(()))
             }
-            Err(error) if error.position.is_some() || error.message == RESULT_CHANGED => {
+            Err(error)
+                if error.position.is_some() || super::prepared::is_result_changed(&error) =>
+            {
                 self.instance.plans.borrow_mut().remove(sql);
                 None
             }

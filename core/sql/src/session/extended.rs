@@ -46,7 +46,10 @@ impl Session {
     }
 
     pub(super) async fn sync(&mut self) -> Flow {
-        self.skip_to_sync = false;
+        if self.just_parsed.is_some() {
+            self.hold_parsed_tables().await?;
+        }
+        (self.skip_to_sync, self.just_parsed) = (false, None);
         if matches!(self.transactions.block, Block::Idle | Block::Implicit | Block::Batch) {
             let kept = self.keep_cursors().await;
             self.end_transaction_portals();
@@ -75,13 +78,19 @@ impl Session {
         }
         let sql = self.begin_text(&sql)?.unwrap_or(sql);
         if self.is_of_call {
-            let prepared = Box::pin(self.prepare_for_call(&sql)).await?;
-            self.statements.insert(name, prepared);
+            let mut prepared = Box::pin(self.prepare_for_call(&sql)).await?;
+            if self.has_closed_table(&prepared) {
+                prepared = Box::pin(self.prepare_after_changes(prepared, &[])).await?.into();
+            }
+            self.statements.insert(name.clone(), prepared);
         } else {
-            let prepared = self.prepare(&sql, &types).await?;
-            self.add_prepared(name, prepared, false)?;
+            let mut prepared = self.prepare(&sql, &types).await?;
+            if self.has_closed_table(&prepared) {
+                prepared = Box::pin(self.prepare_after_changes(prepared.into(), &types)).await?;
+            }
+            self.add_prepared(name.clone(), prepared, false)?;
         }
-        self.replies.push(ClientReply::ParseComplete);
+        self.complete_parse(name);
         Ok(())
     }
 
@@ -383,7 +392,7 @@ impl Session {
         (0..wanted).map(decode).collect()
     }
 
-    fn prepared(&self, name: &str) -> Result<Rc<Prepared>, SqlError> {
+    pub(super) fn prepared(&self, name: &str) -> Result<Rc<Prepared>, SqlError> {
         self.statements.get(name).cloned().ok_or_else(|| {
             let message = match name {
                 "" => "unnamed prepared statement does not exist".to_owned(),
@@ -391,27 +400,6 @@ impl Session {
             };
             SqlError::new(sqlstate::INVALID_SQL_STATEMENT_NAME, message)
         })
-    }
-
-    pub(super) async fn describe_statement(&mut self, name: &str) -> Result<(), SqlError> {
-        let prepared = self.prepared(name)?;
-        let oids = prepared.parameters.iter().map(DataType::oid).collect();
-        self.replies.push(ClientReply::ParameterDescription(oids));
-        self.replies.push(match prepared.described(&Formats::All(0)) {
-            Some(fields) => ClientReply::RowDescription(fields),
-            None => ClientReply::NoData,
-        });
-        Ok(())
-    }
-
-    pub(super) fn describe_portal(&mut self, name: &str) -> Result<(), SqlError> {
-        let portal = self.portals.get(name).ok_or_else(|| no_portal(name))?;
-        let reply = match portal.prepared.described(&portal.formats) {
-            Some(fields) => ClientReply::RowDescription(fields),
-            None => ClientReply::NoData,
-        };
-        self.replies.push(reply);
-        Ok(())
     }
 
     /// Waits until the inbox has a message. A client that wants a result must send Sync or Flush after Execute.
@@ -426,11 +414,25 @@ impl Session {
         name: &str,
         rows_max: u32,
     ) -> Result<(), SqlError> {
+        let text = Rc::clone(&self.portals.get(name).ok_or_else(|| no_portal(name))?.prepared.text);
+        self.begin_running(&text);
+        let mut result = self.continue_portal(name, rows_max).await;
+        if let Err(error) = result {
+            result = Box::pin(self.execute_renewed((name, rows_max), error)).await;
+        }
+        self.just_parsed = None;
+        result
+    }
+
+    pub(super) async fn continue_portal(
+        &mut self,
+        name: &str,
+        rows_max: u32,
+    ) -> Result<(), SqlError> {
         let portal = self.portals.get_mut(name).ok_or_else(|| no_portal(name))?;
         let state = std::mem::replace(&mut portal.state, PortalState::Done);
         let (prepared, parameters) = (Rc::clone(&portal.prepared), Rc::clone(&portal.parameters));
         let formats = portal.formats.clone();
-        self.begin_running(&prepared.text);
         let completion = match state {
             PortalState::Done => {
                 if let Some(statement) = &prepared.statement {
@@ -553,7 +555,7 @@ fn runs_alone(statement: &Statement) -> bool {
     !statement.properties().in_block || matches!(statement, Statement::Discard(_))
 }
 
-fn no_portal(name: &str) -> SqlError {
+pub(super) fn no_portal(name: &str) -> SqlError {
     SqlError::new(sqlstate::INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist"))
 }
 

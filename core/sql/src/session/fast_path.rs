@@ -66,6 +66,7 @@ impl Session {
             // `cached_batch` has read them.
             let _ = self.inbox.try_next();
         }
+        self.just_parsed = None;
         self.finish_unnamed_portal(&done);
         self.observe_start(&done.prepared.text);
         self.replies.push(ClientReply::BindComplete);

@@ -53,12 +53,13 @@ impl Session {
         Ok(())
     }
 
-    /// Gives a statement that has failed or was cancelled a little time for further steps.
+    /// Gives a statement that has failed or was cancelled a little time for further steps. Without a client it waits as its other
+    /// steps do, because the next session would repeat all the work and fail again.
     fn begin_cleanup(&mut self) {
         self.inbox.begin_running();
         let now = self.services.clock.now().mono;
         (self.statement_deadline, self.transactions.began) =
-            (Some(now + knob::build_cancel_wait()), now);
+            ((!self.is_job).then(|| now + knob::build_cancel_wait()), now);
     }
 
     /// Whether a statement outside of a block has to be recorded before it runs.

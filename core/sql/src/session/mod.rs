@@ -8,6 +8,7 @@ mod cache;
 mod copy;
 mod cursor;
 mod declared;
+mod describe;
 mod extended;
 mod fast_path;
 mod function_call;

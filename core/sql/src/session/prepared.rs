@@ -11,6 +11,7 @@ use crate::context::wire::Formats;
 use crate::execute::cursor::Cursor;
 use crate::execute::planned::Planned;
 use crate::protocol::FieldDescription;
+use shardforge_base::error::{RESULT_CHANGED, SqlError, sqlstate};
 use shardforge_parser::ast::{Runner, Statement};
 use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_planner::plan::Field;
@@ -96,6 +97,13 @@ impl Prepared {
         }
         Some(describe(fields, formats))
     }
+}
+
+/// Whether a statement has not begun because its plan does not fit. A routine can raise an error with the same text.
+pub(super) fn is_result_changed(error: &SqlError) -> bool {
+    error.state == sqlstate::FEATURE_NOT_SUPPORTED
+        && error.message == RESULT_CHANGED
+        && !error.is_raised
 }
 
 /// Whether the columns of two results have the same types.

@@ -201,6 +201,21 @@ impl Replies {
         }))
     }
 
+    /// Whether no reply since a mark was sent.
+    pub(super) fn is_buffered(&self, mark: Mark) -> bool {
+        self.sent == mark.sent
+    }
+
+    /// Replaces the reply that follows a mark.
+    ///
+    /// # Panics
+    ///
+    /// If it was sent or removed.
+    pub(super) fn replace(&mut self, mark: Mark, reply: ClientReply) {
+        assert!(self.is_buffered(mark), "a reply that was sent is replaced");
+        self.pending[mark.pending] = reply;
+    }
+
     /// Creates a buffer whose replies are not sent.
     pub(super) fn discarding() -> Self {
         Self::new(Rc::new(NoClient))

@@ -69,7 +69,7 @@ impl Session {
     }
 
     /// As [`OpenTransaction::use_tables`]. Authorizes the plan first, because others wait for the users of a table.
-    fn use_tables(
+    pub(super) fn use_tables(
         &self,
         planned: &Planned,
         open: &Rc<OpenTransaction>,
@@ -82,7 +82,7 @@ impl Session {
     }
 
     /// Waits for the end of the schema changes of a plan's tables, and reads the new catalog.
-    async fn await_tables(
+    pub(super) async fn await_tables(
         &self,
         first: TableId,
         planned: &Planned,

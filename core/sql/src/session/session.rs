@@ -72,6 +72,9 @@ pub(crate) struct Session {
     pub(super) services: Rc<Services>,
     /// Whether the session belongs to the API. Statements of the caller then arrive only with Parse.
     pub(super) is_of_call: bool,
+    /// Whether it continues a schema change without a client.
+    pub(super) is_job: bool,
+    pub(super) just_parsed: Option<super::describe::JustParsed>,
     pub(super) handle: SessionHandle,
     pub(super) inbox: Rc<Inbox>,
     pub(super) replies: Replies,
@@ -117,6 +120,8 @@ impl Session {
             services: Rc::clone(&instance.services),
             instance,
             is_of_call: false,
+            is_job: false,
+            just_parsed: None,
             handle,
             inbox,
             replies: Replies::new(sink),
@@ -217,7 +222,9 @@ impl Session {
             return Err(End::Fatal(too_slow()));
         }
         if let (false, Some(request)) = (self.inbox.is_disconnected(), self.inbox.try_next()) {
-            self.replies.flow().await;
+            if !self.just_parsed.as_mut().is_some_and(|own| own.delays_replies(&request)) {
+                self.replies.flow().await;
+            }
             return Ok(request);
         }
         if !self.in_extended_batch {
@@ -291,7 +298,7 @@ impl Session {
                 self.in_batch(result).await
             }
             ClientRequest::DescribeStatement(name) => {
-                let result = self.describe_statement(&name).await;
+                let result = self.describe_statement(&name);
                 self.in_batch(result).await
             }
             ClientRequest::DescribePortal(name) => {
@@ -311,10 +318,7 @@ impl Session {
                 self.close_named(&request);
                 Ok(())
             }
-            ClientRequest::Flush => {
-                self.replies.flush();
-                Ok(())
-            }
+            ClientRequest::Flush => self.hold_parsed_tables().await.map(|()| self.replies.flush()),
             ClientRequest::Sync => self.sync().await,
             ClientRequest::EncodedText { sql, .. } => Box::pin(self.refuse_text(sql)).await,
             ClientRequest::FunctionCall { .. } => Box::pin(self.call_function(request)).await,

@@ -70,6 +70,7 @@ impl Session {
         (user, database, parameters): (String, String, Vec<(String, String)>),
     ) -> Flow {
         self.is_of_call = matches!(entrance, Entrance::Call(_));
+        self.is_job = matches!(entrance, Entrance::Call(caller) if caller.is_job);
         self.observed.is_hidden = matches!(entrance, Entrance::Call(caller) if caller.is_node);
         let (principal, address) = match entrance {
             Entrance::Connection(origin) => {
@@ -88,7 +89,7 @@ impl Session {
         };
         self.database = Rc::clone(found);
         let is_client = !self.observed.is_hidden;
-        if is_client && !matches!(entrance, Entrance::Call(caller) if caller.is_job) {
+        if is_client && !self.is_job {
             self.check_admission(catalog).map_err(End::Fatal)?;
         }
         if self.is_of_call {

@@ -24,11 +24,11 @@ impl Faults {
         }
     }
 
-    /// Whether the planted bug `number` is active on this node.
+    /// Whether the planted bug `number` is active on this node, or in the whole process.
     #[cfg(feature = "planted")]
     pub fn planted(&self, number: u16) -> bool {
         std::hint::black_box(PLANTED_MARKER);
-        self.bug == Some(number)
+        !crate::probe::keeps(crate::probe::of_bug(number)) || self.bug == Some(number)
     }
 
     /// Returns `false`, because this build contains no planted bugs.

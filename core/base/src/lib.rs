@@ -48,6 +48,8 @@ pub mod keyword;
 pub mod limit;
 pub mod map;
 pub mod privilege;
+#[cfg(feature = "planted")]
+pub mod probe;
 pub mod rng;
 pub mod routing;
 pub mod shared_map;

@@ -49,8 +49,6 @@
 pub mod knob;
 pub mod mark;
 pub mod mvcc;
-#[cfg(feature = "planted")]
-pub mod probe;
 pub mod raft;
 pub mod recovery;
 pub mod replica;
@@ -58,3 +56,16 @@ pub mod shard;
 pub mod step;
 pub mod storage;
 pub mod txn;
+
+#[cfg(feature = "planted")]
+pub use shardforge_base::probe;
+
+/// Asserts an invariant of a component's private state, in builds for the simulator. A server does not evaluate the condition.
+#[macro_export]
+macro_rules! invariant {
+    ($holds:expr, $what:literal) => {
+        if cfg!(feature = "planted") {
+            assert!($holds, $what);
+        }
+    };
+}

@@ -42,7 +42,13 @@ impl Publisher {
 async fn publish_all(shared: &Shared, abandoned: Vec<(Rc<ShardHost>, (TableId, u32))>) {
     let Some(instance) = shared.instance.borrow().clone() else { return };
     let services = &instance.services;
+    // A new leader reports the fences of all schema changes so far. One read of the catalog settles nearly all of them.
+    let Ok(catalog) = services.catalog.refresh(&services.source).await else { return };
     for (host, (table, version)) in abandoned {
+        if catalog.table_of_rows(table).is_none_or(|own| version <= own.version) {
+            host.replica.fence_published(table, version);
+            continue;
+        }
         shardforge_kv::mark!(FenceAbandoned, host.shard);
         match publish(&services.catalog, &services.source, table, version).await {
             Ok(()) => host.replica.fence_published(table, version),

@@ -222,6 +222,7 @@ async fn conclude(shared: &Rc<Shared>, merge: Merge, outcome: Result<(), &str>) 
             Ok(()) => topology.merges.decide(merge),
             Err(obstacle) => topology.merges.cancel(merge, obstacle),
         }
+        shardforge_kv::invariant!(topology.merges.proposed != Some(merge), "a merge has no end");
         Ok(())
     };
     if topology::edit(shared, change).await.is_err() {

@@ -1,5 +1,7 @@
 //! Tests of schema changes through a session.
 
+use shardforge_core::knob::{Knob, Knobs};
+
 use crate::harness::{World, render};
 
 #[test]
@@ -446,4 +448,32 @@ fn a_schema_change_hides_no_write_skew() {
         let end = world.query(&one, "commit");
         assert!(seen.starts_with("1\n") || end.starts_with("ERROR 40001"), "{change}: {seen}{end}");
     }
+}
+
+/// Seed 7100139. A dropped table stays in its node's list of closed tables.
+#[test]
+fn a_table_lock_excludes_readers_after_many_dropped_tables() {
+    let value = |own: &Knob| if own.name == "closed_tables_max" { 2 } else { own.production };
+    let (_knobs, mut world) = (Knobs::from_fn(value).enter(), World::new());
+    let (one, two) = (world.client(), world.client());
+    for sql in ["drop table if exists t", "create table t (a int)"].repeat(4) {
+        world.query(&one, sql);
+    }
+    world.query(&one, "begin; lock t");
+    assert_eq!(world.query(&two, "table t"), "");
+}
+
+#[test]
+fn sequences_keep_their_blocks_after_many_discarded_ones() {
+    let value = |own: &Knob| if own.name == "sequences_max" { 3 } else { own.production };
+    let (_knobs, mut world) = (Knobs::from_fn(value).enter(), World::new());
+    let client = world.client();
+    world.query(&client, "create sequence a; create sequence b");
+    for _ in 0..3 {
+        world.query(&client, "begin; create sequence s; select nextval('s'); rollback");
+    }
+    world.advance(std::time::Duration::from_secs(1));
+    let drawn =
+        ["a", "b", "a"].map(|name| world.query(&client, &format!("select nextval('{name}')")));
+    assert_eq!(drawn[2], "2\nSELECT 1\n");
 }

@@ -74,6 +74,32 @@ fn a_change_of_the_catalog_under_a_lost_lock_is_not_overwritten() {
     assert_eq!(other.ask(world, "SELECT count(b) FROM t"), "0");
 }
 
+/// Seed 3083032774.
+#[test]
+fn a_definition_that_changed_under_a_lost_table_lock_is_a_conflict() {
+    for (change, next, expected) in [
+        (
+            "ALTER TABLE t RENAME n TO m",
+            "CREATE PROCEDURE p() BEGIN ATOMIC UPDATE t SET n = 1; END",
+            "40001",
+        ),
+        ("ALTER TABLE t RENAME n TO m", "SELECT n FROM t", "40001"),
+        (
+            "ALTER TABLE t ALTER n SET DEFAULT 1",
+            "ALTER TABLE t ALTER n SET DEFAULT 2; COMMIT",
+            "40001",
+        ),
+        ("UPDATE t SET n = 1", "SELECT m FROM t", "42703"),
+    ] {
+        let (mut world, [holder, other]) = sessions();
+        let world = &mut world;
+        holder.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED; LOCK t");
+        lose_locks(world);
+        other.run(world, change);
+        assert_eq!(holder.ask(world, next), expected, "{next}");
+    }
+}
+
 #[test]
 fn the_holder_of_a_lost_table_lock_does_not_lose_rows() {
     for level in ["READ COMMITTED", "REPEATABLE READ"] {

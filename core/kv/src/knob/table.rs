@@ -81,7 +81,7 @@ knobs! {
     dead_ranges_max: usize = 512, 2..=16;
     /// A table is cleaned if one part in so many of its versions is old.
     gc_dead_share: u64 = 5, 2..=200;
-    /// Tables and indexes that are counted. Only `VACUUM` cleans further ones.
+    /// Tables and indexes that are counted. Further ones replace the counts of the others.
     gc_places_max: usize = 65_536, 1..=32;
     /// Parts of a table whose writes are recorded separately.
     gc_parts_max: usize = 8_192, 1..=8;
@@ -285,8 +285,8 @@ knobs! {
     stale_grants_max: usize = 32, 2..=32;
     /// How often a statement moves to a later timestamp because the rows it locks keep changing.
     statement_moves_max: usize = 32, 2..=8;
-    /// Maximum number of closed tables. Uses of further ones are not delayed; only the fences at the shards protect them.
-    closed_tables_max: usize = 10_000, 0..=2;
+    /// Maximum number of closed tables. Uses of older ones are not delayed; only the fences at the shards protect them.
+    closed_tables_max: usize = 10_000, 1..=3;
     /// How long the reservation of a block of numbers waits for a lock.
     numbers_lock_wait: Duration = 10_000, 20..=3_000;
     /// How long a node waits for the lock of a descriptor that it publishes again.

@@ -80,8 +80,8 @@ pub struct DeadVersions {
     places: RefCell<BTreeMap<(Family, u64), Place>>,
     /// Families that must be cleaned as a whole, because of a `VACUUM`.
     whole: RefCell<Vec<Family>>,
-    /// Whether a write was not counted, because there were too many tables.
-    is_incomplete: Cell<bool>,
+    /// The newest write of the places whose counts were evicted.
+    evicted: Cell<Timestamp>,
     recent: RefCell<RecentWrites>,
 }
 
@@ -91,7 +91,7 @@ impl Default for DeadVersions {
             dead_min: Cell::new(DEAD_MIN),
             places: RefCell::default(),
             whole: RefCell::default(),
-            is_incomplete: Cell::new(false),
+            evicted: Cell::default(),
             recent: RefCell::default(),
         }
     }
@@ -112,10 +112,22 @@ impl DeadVersions {
     pub(super) fn is_written_after(&self, family: Family, key: &[u8], after: Timestamp) -> bool {
         let Some(head) = key.first_chunk::<PLACE_BYTES>() else { return true };
         let places = self.places.borrow();
-        self.is_incomplete.get()
-            || places
-                .get(&(family, u64::from_be_bytes(*head)))
-                .is_some_and(|place| after < place.newest)
+        let place = places.get(&(family, u64::from_be_bytes(*head)));
+        after < place.map_or(self.evicted.get(), |place| place.newest)
+    }
+
+    /// Returns the counts for a further place. Those of dropped tables may remain, so a full map loses its less useful half.
+    fn new_place(&self, places: &mut BTreeMap<(Family, u64), Place>) -> Place {
+        if knob::gc_places_max() <= places.len() {
+            let rank = |own: &Place| (own.due.is_some(), own.newest);
+            let median = *Vec::from_iter(places.values().map(rank))
+                .select_nth_unstable((places.len() - 1) / 2)
+                .1;
+            let evicted = places.extract_if(.., |_, own| rank(own) <= median);
+            self.evicted.set(evicted.map(|own| own.1.newest).fold(self.evicted.get(), Ord::max));
+            self.recent.take();
+        }
+        Place { newest: self.evicted.get(), ..Place::default() }
     }
 
     /// Counts several writes to the table or index of a key.
@@ -134,11 +146,11 @@ impl DeadVersions {
             } else if let Some(newest) = known.part(key) {
                 *newest = at.max(*newest);
             }
-        } else if places.len() < knob::gc_places_max() {
-            places.entry(place).or_default().written(at, count, self.dead_min.get());
         } else {
-            self.is_incomplete.set(true);
+            let new = self.new_place(&mut places);
+            places.entry(place).or_insert(new).written(at, count, self.dead_min.get());
         }
+        crate::invariant!(places.len() <= knob::gc_places_max(), "too many places have counters");
     }
 
     /// Drops the count of a table or index that does not exist any more.
@@ -190,10 +202,10 @@ impl DeadVersions {
     /// Records the writes to a table before and from a key on separately.
     pub(super) fn divide(&self, Key(key): &Key) {
         let mut places = self.places.borrow_mut();
-        let Some(head) = key.first_chunk().filter(|_| places.len() < knob::gc_places_max()) else {
-            return;
-        };
-        let place = places.entry((Family::Data, u64::from_be_bytes(*head))).or_default();
+        let Some(head) = key.first_chunk() else { return };
+        let id = (Family::Data, u64::from_be_bytes(*head));
+        let place = places.remove(&id).unwrap_or_else(|| self.new_place(&mut places));
+        let place = places.entry(id).or_insert(place);
         place.parts.entry(Vec::new()).or_insert(place.newest);
         let key = &key[..key.len().min(knob::gc_part_key_bytes())];
         if place.parts.len() < knob::gc_parts_max()
@@ -209,11 +221,7 @@ impl DeadVersions {
         key: &Key,
         since: Option<Timestamp>,
     ) -> (Timestamp, Vec<(Key, Timestamp)>) {
-        let table = key
-            .0
-            .first_chunk()
-            .filter(|_| !self.is_incomplete.get())
-            .map(|head| u64::from_be_bytes(*head));
+        let table = key.0.first_chunk().map(|head| u64::from_be_bytes(*head));
         let known = table.and_then(|table| {
             Some((table, self.places.borrow().get(&(Family::Data, table))?.newest))
         });
@@ -224,7 +232,7 @@ impl DeadVersions {
 
     /// Returns the first key and the newest write of each part of a key's table. No timestamp is below `floor`.
     pub(super) fn write_times(&self, key: &Key, floor: Timestamp) -> Vec<(Key, Timestamp)> {
-        let Some(head) = key.0.first_chunk().filter(|_| !self.is_incomplete.get()) else {
+        let Some(head) = key.0.first_chunk() else {
             return vec![(Key::MIN, Timestamp::MAX)];
         };
         match self.places.borrow().get(&(Family::Data, u64::from_be_bytes(*head))) {
@@ -235,7 +243,7 @@ impl DeadVersions {
                 parts.into_iter().map(|(key, at)| (key.clone().into(), at)).collect()
             }
             place => {
-                vec![(Key::MIN, place.map_or(floor, |place| place.newest.max(floor)))]
+                vec![(Key::MIN, place.map_or(self.evicted.get(), |place| place.newest).max(floor))]
             }
         }
     }
@@ -288,5 +296,16 @@ mod tests {
         let families = [(); 2].map(|()| dead.next_task(Timestamp(9)).unwrap().family);
         assert_eq!(families, [Family::Index, Family::Data]);
         assert_eq!(dead.next_task(Timestamp(9)), None);
+    }
+
+    #[test]
+    fn a_new_table_is_cleaned_after_too_many_old_ones() {
+        let (versions, last) = (DeadVersions::default(), knob::gc_places_max() as u64 + 1);
+        (1..=last).for_each(|n| versions.written(Family::Data, &n.to_be_bytes(), Timestamp(n)));
+        let is_written =
+            |at| versions.is_written_after(Family::Data, &2_u64.to_be_bytes(), Timestamp(at));
+        assert!(is_written(1) && !is_written(last));
+        versions.written_many(Family::Data, &last.to_be_bytes(), Timestamp(last), DEAD_MIN);
+        assert!(versions.next_task(Timestamp(last)).is_some());
     }
 }

@@ -44,8 +44,7 @@ impl Transaction {
         let (tables, old) = {
             let state = self.state.borrow();
             // The running statement may read these later. A fence protects those that it writes.
-            let used = self.used_tables().into_iter();
-            let used = used.filter(|(_, what, is_closed)| *what == TableUse::Read && !is_closed);
+            let used = self.table_uses().into_iter().filter(|(_, what)| *what == TableUse::Read);
             let all = state.reads.tables().chain(used.map(|(table, ..)| table));
             let mut tables = BTreeSet::from_iter(all);
             tables.retain(|table| !state.locked_tables.tables.contains(&(*table, true)));

@@ -362,7 +362,7 @@ impl Transaction {
             oracle.grant(floor, deadline).await?
         };
         if catalog && !Box::pin(self.definitions_hold(&grant)).await? {
-            return Err(TxnError::Serialization("the catalog changed after locks were lost"));
+            return Err(TxnError::Serialization(super::table::CATALOG_CHANGED));
         }
         if grant.catalog_version != self.catalog_version()
             && self.options.isolation == Isolation::Serializable
@@ -431,7 +431,7 @@ impl Transaction {
     ///
     /// # Errors
     ///
-    /// [`TxnError::Serialization`] if a locked row has changed; [`TxnError::Unavailable`] if its shard does not answer.
+    /// [`TxnError::Serialization`] if a locked row or definition has changed; [`TxnError::Unavailable`] if its shard does not answer.
     pub async fn confirm_failure(&self) -> Result<(), TxnError> {
         const LOCKS_MAX: usize = 64;
         let is_checked = {
@@ -441,6 +441,7 @@ impl Transaction {
         };
         // B164: an error that a lost lock has caused reaches the client.
         if bug!(self.source.config.faults, 164, false, is_checked) {
+            self.confirm_definitions().await?;
             self.confirm_row_locks().await
         } else {
             Ok(())

@@ -45,7 +45,7 @@ impl ReadTimes {
     }
 
     /// Returns a timestamp that all transactions of this node read above, also future ones.
-    fn read_above(&self) -> Timestamp {
+    pub(super) fn read_above(&self) -> Timestamp {
         let running = self.running.borrow();
         running.values().copied().chain([self.granted.get()]).min().unwrap_or_default()
     }

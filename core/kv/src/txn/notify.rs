@@ -76,6 +76,10 @@ impl Listener {
             }
             stays
         });
+        crate::invariant!(
+            self.bytes.get() == self.queue.borrow().iter().map(|own| bytes(&own.1)).sum(),
+            "a queue of notifications has another size"
+        );
     }
 
     /// Removes and returns the next notification, with the process number of the session that has sent it.

@@ -52,16 +52,25 @@ impl Reads {
         ReadMark { era: self.era, pieces: u32::try_from(self.marked).unwrap_or(u32::MAX) }
     }
 
+    fn has_mark(&self, mark: ReadMark) -> bool {
+        let is_valid = mark.era == self.era;
+        crate::invariant!(
+            !is_valid || mark.pieces as usize <= self.marked,
+            "the reads before a mark have changed"
+        );
+        is_valid
+    }
+
     /// Removes the reads since a mark. Does nothing if pieces were joined or cleared since then.
     pub(super) fn forget_since(&mut self, mark: ReadMark) {
-        if mark.era == self.era {
+        if self.has_mark(mark) {
             self.pieces.truncate(usize::try_from(mark.pieces).unwrap_or(usize::MAX));
         }
     }
 
     /// As [`Self::forget_since`], only for some tables.
     pub(super) fn remove_since(&mut self, mark: ReadMark, tables: &BTreeSet<TableId>) {
-        if mark.era == self.era {
+        if self.has_mark(mark) {
             let later = self.pieces.split_off(self.pieces.len().min(mark.pieces as usize));
             self.pieces
                 .extend(later.into_iter().filter(|own| !tables.contains(&own.index_ref.table)));

@@ -38,6 +38,8 @@ const TABLE_LOCKS: IndexRef = IndexRef { table: TableId(0), version: u32::MAX, i
 /// No object has this OID. All schema changes share its lock.
 const NO_OBJECT: u32 = 0;
 
+pub(super) const CATALOG_CHANGED: &str = "the catalog changed after locks were lost";
+
 fn table_lock_key(table: TableId) -> Key {
     [&[0; 8][..], &table.0.to_be_bytes()].concat().into()
 }
@@ -77,6 +79,11 @@ impl Transaction {
     /// for the closed ones.
     pub fn used_tables(&self) -> Vec<(TableId, TableUse, bool)> {
         self.source.uses.of(self.id)
+    }
+
+    /// As [`Self::used_tables`], without the search for closed ones.
+    pub fn table_uses(&self) -> Vec<(TableId, TableUse)> {
+        self.source.uses.entered(self.id)
     }
 
     /// Ends all uses of tables but the `earlier` ones, which the transaction had at a savepoint.
@@ -212,8 +219,8 @@ impl Transaction {
         self.queue_for(object_lock_key(oid), lock, wait).await
     }
 
-    /// Call this before the locks of a schema change. If one of them is lost, the commit checks that no other transaction
-    /// has written to `spans` of the system shard.
+    /// Call this before the locks of a schema change or of LOCK TABLE. If one of them is lost, the commit of a schema change checks that
+    /// no other transaction has written to `spans` of the system shard.
     ///
     /// # Errors
     ///
@@ -243,26 +250,45 @@ impl Transaction {
         let first = self.state.borrow().locked_tables.definitions.as_deref().copied();
         // B110: a schema change commits although its locks were lost.
         let first = bug!(self.source.config.faults, 110, None, first);
-        let Some(DefinitionLock { required, token, from, spans }) = first else {
-            return Ok(true);
-        };
-        if required.is_some_and(|required| required != grant.catalog_version) {
+        let Some(first) = first else { return Ok(true) };
+        if first.required.is_some_and(|required| required != grant.catalog_version) {
             return Ok(false);
         }
-        let try_lock = async |mode| match self.common_lock(mode, LockWait::No).await {
-            Err(TxnError::LockTimeout) => Ok(None),
-            other => other.map(Some),
-        };
-        if try_lock(LockMode::Shared).await? == Some(token) {
+        if self.try_common_lock(LockMode::Shared).await? == Some(first.token) {
             return Ok(true);
         }
         // Another schema change may have taken the lost locks, and relies on them.
-        if try_lock(LockMode::Exclusive).await?.is_none() {
-            return Ok(false);
+        Ok(self.try_common_lock(LockMode::Exclusive).await?.is_some()
+            && self.is_catalog_unchanged(first, grant.first).await?)
+    }
+
+    /// Fails if the transaction has lost the locks of its tables, and has read definitions that others have changed since.
+    pub(super) async fn confirm_definitions(&self) -> Result<(), TxnError> {
+        let first = self.state.borrow().locked_tables.definitions.as_deref().copied();
+        if let Some(first) = first
+            && self.try_common_lock(LockMode::Shared).await? != Some(first.token)
+            && !self.is_catalog_unchanged(first, self.read_timestamp()).await?
+        {
+            return Err(TxnError::Serialization(CATALOG_CHANGED));
         }
+        Ok(())
+    }
+
+    async fn is_catalog_unchanged(
+        &self,
+        DefinitionLock { from, spans, .. }: DefinitionLock,
+        to: Timestamp,
+    ) -> Result<bool, TxnError> {
         let spans =
             spans().into_iter().map(|(index_ref, span)| RefreshSpan { index_ref, span, from });
-        self.refresh_spans(SYSTEM_SHARD, spans.collect(), grant.first).await
+        Ok(to <= from || self.refresh_spans(SYSTEM_SHARD, spans.collect(), to).await?)
+    }
+
+    async fn try_common_lock(&self, mode: LockMode) -> Result<Option<LockToken>, TxnError> {
+        match self.common_lock(mode, LockWait::No).await {
+            Err(TxnError::LockTimeout) => Ok(None),
+            other => other.map(Some),
+        }
     }
 
     /// Returns the same token for as long as the system shard keeps the locks of this transaction.

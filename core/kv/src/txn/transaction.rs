@@ -273,7 +273,12 @@ impl Transaction {
             Some(grant) => grant,
             None => {
                 self.source.read_times.begin(self.id);
-                Box::pin(oracle.grant(Timestamp::ZERO, self.source.deadline())).await?
+                let grant = Box::pin(oracle.grant(Timestamp::ZERO, self.source.deadline())).await?;
+                crate::invariant!(
+                    self.source.read_times.read_above() < grant.first,
+                    "the horizon has passed a timestamp on its way"
+                );
+                grant
             }
         };
         Ok(self.begin_at(grant))

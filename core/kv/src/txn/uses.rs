@@ -31,6 +31,8 @@ struct Closed {
     by: TxnId,
     /// The weakest use that is excluded.
     from: TableUse,
+    /// Its key in [`TableUses::closing_order`].
+    number: u64,
 }
 
 /// In the order of the ids. A statement can use thousands of partitions.
@@ -42,6 +44,8 @@ pub(super) struct TableUses {
     /// The uses by the transaction's number, which is unique in this process.
     uses: RefCell<FixedMap<u64, (TxnId, Tables)>>,
     closed: RefCell<BTreeMap<TableId, Closed>>,
+    /// The closed tables, from the oldest to the newest.
+    closing_order: RefCell<BTreeMap<u64, TableId>>,
     /// Set and replaced when a use ends while a table is closed.
     ended: RefCell<Event>,
 }
@@ -89,6 +93,11 @@ impl TableUses {
         used.chain(closed.map(|(table, closed)| (*table, closed.from, true))).collect()
     }
 
+    /// Returns the tables that a transaction uses.
+    pub(super) fn entered(&self, txn: TxnId) -> Vec<(TableId, TableUse)> {
+        self.uses.borrow().get(&txn.number).map(|(_, tables)| tables.to_vec()).unwrap_or_default()
+    }
+
     /// Whether another transaction than `txn` has closed a table for this use.
     pub(super) fn is_closed(&self, txn: TxnId, table: TableId, what: TableUse) -> bool {
         let closed = self.closed.borrow();
@@ -130,12 +139,7 @@ impl TableUses {
         by: TxnId,
         until: Mono,
     ) -> Vec<TxnId> {
-        {
-            let mut closed = self.closed.borrow_mut();
-            if closed.len() < knob::closed_tables_max() || closed.contains_key(&table) {
-                closed.insert(table, Closed { by, from });
-            }
-        }
+        self.add_closed(table, by, from);
         loop {
             let users = self.users(table, from, by);
             if users.is_empty() {
@@ -150,7 +154,23 @@ impl TableUses {
 
     /// Opens a table after the end of the schema change.
     pub(super) fn open(&self, table: TableId) {
-        self.closed.borrow_mut().remove(&table);
+        if let Some(own) = self.closed.borrow_mut().remove(&table) {
+            self.closing_order.borrow_mut().remove(&own.number);
+        }
+    }
+
+    /// A table stays closed until its next use, which a dropped one never has. So the oldest one is evicted.
+    fn add_closed(&self, table: TableId, by: TxnId, from: TableUse) {
+        self.open(table);
+        let (mut closed, mut order) = (self.closed.borrow_mut(), self.closing_order.borrow_mut());
+        if knob::closed_tables_max() <= closed.len()
+            && let Some((_, oldest)) = order.pop_first()
+        {
+            closed.remove(&oldest);
+        }
+        let number = order.last_key_value().map_or(0, |(last, _)| last + 1);
+        order.insert(number, table);
+        closed.insert(table, Closed { by, from, number });
     }
 
     fn users(&self, table: TableId, from: TableUse, by: TxnId) -> Vec<TxnId> {
@@ -179,7 +199,7 @@ mod tests {
         let uses = TableUses::default();
         assert!(uses.enter(txn(1), TableId(7), TableUse::Read));
         assert!(uses.enter(txn(2), TableId(7), TableUse::Write));
-        uses.closed.borrow_mut().insert(TableId(7), Closed { by: txn(9), from });
+        uses.add_closed(TableId(7), txn(9), from);
         uses
     }
 

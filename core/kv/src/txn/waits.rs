@@ -108,9 +108,6 @@ impl Transaction {
     ///
     /// [`TxnError::Deadlock`] if the wait is part of a deadlock and this transaction must end.
     pub(super) async fn report_wait(&self, shard: ShardId) -> Result<(), TxnError> {
-        if shard == SYSTEM_SHARD {
-            return Ok(());
-        }
         let body = RequestBody::Blockers { txn: self.id };
         crate::mark!(WaitReported, shard);
         let ShardResponse::Users(blockers) = self.source.ask(shard, body).await? else {

@@ -26,6 +26,7 @@ use shardforge_planner::catalog::objects::{
     ExtensionDescriptor, SchemaDescriptor, TypeDescriptor, TypeShape, ViewDescriptor,
 };
 use shardforge_planner::catalog::routine::RoutineDescriptor;
+use shardforge_planner::catalog::security::Protection;
 use shardforge_planner::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
 use shardforge_planner::catalog::system_table::SystemTable;
 
@@ -140,6 +141,17 @@ pub(super) async fn remove_temporary(
 ) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
     let targets = depend::targets(&catalog, context.facts.database.oid, roots);
+    comment::remove(context, &catalog, &targets).await?;
+    for oid in targets.iter().filter_map(|own| own.object.oid()) {
+        let of = (context.facts.database.oid, oid, None);
+        if catalog.security.protections.get(&of).is_some() {
+            super::grant::edit(of, context, |own| {
+                *own = Protection { of, ..Protection::default() };
+                Ok(())
+            })
+            .await?;
+        }
+    }
     remove_all(context, &lock_targets(context, &catalog, &targets).await?.unwrap_or_default())
         .await?;
     context.open.catalog_changed();

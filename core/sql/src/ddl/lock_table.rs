@@ -19,6 +19,7 @@ use shardforge_parser::ast::{LockTables, ObjectName, TableLockMode};
 use shardforge_planner::catalog::authorize::{Authority, Operation};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+use shardforge_planner::catalog::system_table::SystemTable;
 
 /// Locks tables until the end of the transaction.
 pub(super) async fn lock_tables(lock: &LockTables, context: &ExecContext) -> Result<(), SqlError> {
@@ -70,6 +71,7 @@ async fn lock_one(
                 used(context, (what, wait), |now| Ok(now.table_by_oid(table.oid).cloned())).await?;
             } else {
                 table.check_stored()?;
+                open.txn.begin_definitions(SystemTable::definitions).await?;
                 open.txn.lock_table(table.id, what, wait).await?;
                 open.renew_catalog(&context.services).await?;
             }

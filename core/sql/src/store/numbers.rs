@@ -139,8 +139,12 @@ impl Numbers {
             inspector.reserved(&counter, block.next, end);
         }
         let mut sequences = self.sequences.borrow_mut();
-        if knob::sequences_max() <= sequences.len() {
-            sequences.pop_first(); // its values become a gap
+        // The blocks of dropped sequences remain, so the oldest block is evicted.
+        if knob::sequences_max() <= sequences.len()
+            && !sequences.contains_key(&sequence.oid)
+            && let Some((&oldest, _)) = sequences.iter().min_by_key(|own| own.1.reserved.1)
+        {
+            sequences.remove(&oldest); // its values become a gap
         }
         sequences.insert(sequence.oid, Block { reserved: (count, now()), ..block });
         Ok(())

@@ -120,8 +120,7 @@ impl OpenTransaction {
 
     /// Returns the tables that the transaction uses. Savepoints share a list that has not changed.
     fn table_uses(&self) -> Rc<[(TableId, TableUse)]> {
-        let used = self.txn.used_tables().into_iter().filter(|(.., is_closed)| !is_closed);
-        let used: Rc<[_]> = used.map(|(table, what, _)| (table, what)).collect();
+        let used: Rc<[_]> = self.txn.table_uses().into();
         let last = self.savepoints.borrow().last().map(|state| Rc::clone(&state.tables));
         last.filter(|last| *last == used).unwrap_or(used)
     }

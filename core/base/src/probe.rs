@@ -1,6 +1,6 @@
 //! Records which code a simulated run reaches, and switches mutants on.
 //!
-//! Only an instrumented copy of the sources calls these functions: see `docs/simulation/campaigns.md`. The state belongs to
+//! Planted bugs and an instrumented copy of the sources call these functions: see `docs/simulation/campaigns.md`. The state belongs to
 //! the process, so a process makes one run.
 
 use std::sync::atomic::AtomicBool;
@@ -10,6 +10,11 @@ const PROBES: usize = 1 << u16::BITS;
 
 static REACHED: [AtomicBool; PROBES] = [const { AtomicBool::new(false) }; PROBES];
 static MUTATED: [AtomicBool; PROBES] = [const { AtomicBool::new(false) }; PROBES];
+
+/// Returns the probe whose mutant is a planted bug. The numbers of bugs are below 1,000.
+pub const fn of_bug(number: u16) -> u16 {
+    u16::MAX - number
+}
 
 /// Switches on the mutant of this probe.
 pub fn mutate(probe: u16) {

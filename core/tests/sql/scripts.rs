@@ -90,6 +90,7 @@ scripts! {
     system_relations_and_parameters_are_those_of_postgresql: "system_catalog.slt",
     definitions_print_every_clause: "printed_clauses.slt",
     each_key_has_an_operator_class: "operator_classes.slt",
+    a_violation_names_its_schema: "constraint_fields.slt",
     a_violation_shows_the_key_as_written: "violated_keys.slt",
     a_dropped_constraint_frees_its_name: "replaced_constraints.slt",
     a_null_row_has_fields: "null_rows.slt",

@@ -175,15 +175,17 @@ impl Binder<'_> {
                 None => Expr::Column(key.column.into()),
             };
             let keys: Vec<_> = index.columns.iter().map(key).collect();
+            let names = |own: &WantedKey, at: usize| {
+                own.value.expr == keys[at]
+                    || own.value.expr == Expr::Column(index.declared_at(table, at).into())
+            };
             let is_implied = |needed: &Expr| {
                 given.as_ref().is_some_and(|given| given.implies(&comparable(needed)))
             };
             index.is_key()
-                && keys.iter().all(|key| wanted.iter().any(|own| own.value.expr == *key))
+                && (0..keys.len()).all(|at| wanted.iter().any(|own| names(own, at)))
                 && wanted.iter().all(|own| {
-                    (0..keys.len()).any(|at| {
-                        keys[at] == own.value.expr && own.has_options_of(table, index, at)
-                    })
+                    (0..keys.len()).any(|at| names(own, at) && own.has_options_of(table, index, at))
                 })
                 && bound.and_then(|bound| bound.predicate.as_ref()).is_none_or(is_implied)
         };

@@ -23,6 +23,7 @@ use super::partition::{ParentTable, Partitioning};
 use super::routine::TriggerDescriptor;
 use super::stored::StoredSql;
 use super::tuning::{ColumnTuning, TableTuning};
+use shardforge_base::error::{SqlError, SqlState};
 use shardforge_base::id::{IndexId, TableId};
 use shardforge_base::time::Wall;
 use shardforge_value::codec::FieldGaps;
@@ -276,6 +277,13 @@ pub struct TableJob {
 }
 
 impl TableDescriptor {
+    /// Returns an error whose fields name this table and its schema.
+    pub fn violation(&self, state: SqlState, message: String) -> SqlError {
+        SqlError::new(state, message).with(|fields| {
+            (fields.schema, fields.table) = (Some(self.schema.clone()), Some(self.name.clone()))
+        })
+    }
+
     /// Returns the first version of a table without columns. Its rows are stored under its oid.
     pub fn new(oid: u32, database: u32, (schema, name): (&str, &str), owner: u32) -> Self {
         Self {

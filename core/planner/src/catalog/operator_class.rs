@@ -6,11 +6,14 @@
 //! `operator_classes.txt` from it. A line has the fields of an [`OperatorClass`].
 
 use super::descriptor::{IndexDescriptor, TableDescriptor};
-use super::index::IndexOptions;
+use super::index::{FIRST_EXPRESSION, IndexOptions};
 use super::lookup::CatalogScope;
+use super::stored::StoredSql;
 use super::vector_index::VectorClass;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::identifier::quote_ident;
+use shardforge_parser::ast::ExprKind;
+use shardforge_parser::parse_expression;
 use shardforge_value::types::DataType;
 use shardforge_value::types::type_table::oid;
 use std::sync::LazyLock;
@@ -134,14 +137,57 @@ impl CatalogScope<'_> {
     }
 }
 
+/// Returns the expression that a constraint stores for a key if [`OperatorClass::check`] returns a type.
+pub fn compared_as(key: &str, ty: &str) -> String {
+    format!("({key})::pg_catalog.{ty}")
+}
+
 impl IndexOptions {
     /// Returns the name of the access method.
     pub fn method_name(&self) -> &str {
         self.method.as_deref().unwrap_or("btree")
     }
+
+    /// Returns the key at a position as it was declared: the ordinal of its column if `key` is the cast of [`compared_as`], or else `key`.
+    pub fn declared_key(&self, table: &TableDescriptor, at: usize, key: u16) -> u16 {
+        let column = || {
+            let (stored, _) = &self.expressions[usize::from(key.checked_sub(FIRST_EXPRESSION)?)];
+            let id = stored.resolved.columns.values().next().copied()??;
+            let ordinal = table.columns.iter().position(|own| own.id == id)?;
+            let (name, _) = stored.text.strip_prefix('(')?.rsplit_once(')')?;
+            let class = match self.classes.get(at) {
+                Some(Some(own)) => OperatorClass::find(self.method_name(), own),
+                _ => OperatorClass::default_of(self.method_name(), &table.columns[ordinal].ty),
+            };
+            let ty = class?.check(&table.columns[ordinal].ty).ok()??;
+            (stored.text == compared_as(name, ty)
+                && matches!(parse_expression(name).ok()?.kind, ExprKind::Column(_)))
+            .then_some(ordinal as u16)
+        };
+        column().unwrap_or(key)
+    }
 }
 
 impl IndexDescriptor {
+    /// Returns [`IndexOptions::declared_key`] for the key at a position.
+    pub fn declared_at(&self, table: &TableDescriptor, at: usize) -> u16 {
+        self.options.declared_key(table, at, self.columns[at].column)
+    }
+
+    /// Returns [`IndexOptions::declared_key`] for each key.
+    pub fn declared_keys(&self, table: &TableDescriptor) -> impl Iterator<Item = u16> {
+        (0..self.columns.len()).map(move |at| self.declared_at(table, at))
+    }
+
+    /// Returns the expressions that were declared as keys.
+    pub fn declared_expressions(
+        &self,
+        table: &TableDescriptor,
+    ) -> impl Iterator<Item = &StoredSql> {
+        let places = self.declared_keys(table).filter_map(|key| key.checked_sub(FIRST_EXPRESSION));
+        places.map(|at| &self.options.expressions[usize::from(at)].0)
+    }
+
     /// Returns the class of the key at a position. Earlier programs have accepted keys without one.
     pub fn class(&self, table: &TableDescriptor, at: usize) -> Option<&'static OperatorClass> {
         self.class_for(self.options.method_name(), table, at)

@@ -12,6 +12,7 @@ use super::written_keys::KeyValueLog;
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::{IndexId, TableId};
+use shardforge_base::identifier::quote_ident;
 use shardforge_base::key::Key;
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -114,11 +115,12 @@ impl BulkKeys {
         let table = &access.descriptor;
         let Some(index) = table.indexes.get(index) else {
             let message = format!("duplicate row key in table \"{}\"", table.name);
-            return SqlError::new(sqlstate::UNIQUE_VIOLATION, message);
+            return table.violation(sqlstate::UNIQUE_VIOLATION, message);
         };
         let message = format!("duplicate key value violates unique constraint \"{}\"", index.name);
-        let error =
-            SqlError::new(sqlstate::UNIQUE_VIOLATION, message).constraint(&table.name, &index.name);
+        let error = table
+            .violation(sqlstate::UNIQUE_VIOLATION, message)
+            .constraint(&table.name, &index.name);
         match self.key_detail(access, index, key).filter(|_| may_show(index)) {
             Some(pair) => error.detail(format!("Key {pair} already exists.")),
             None => error,
@@ -148,7 +150,11 @@ pub(crate) fn shown_key(
     values: &[Datum],
 ) -> String {
     let keys = index.columns.iter().map(|key| key.column);
-    let names = Vec::from_iter(keys.clone().map(|key| index.key_name(table, key)));
+    let name = |key: u16| match table.columns.get(usize::from(key)) {
+        Some(column) => quote_ident(&column.name),
+        None => index.key_name(table, key),
+    };
+    let names = Vec::from_iter(index.declared_keys(table).map(name));
     let texts = keys.zip(values).map(|(key, value)| text_of(value, index.key_type(table, key)));
     format!("({})=({})", names.join(", "), Vec::from_iter(texts).join(", "))
 }

@@ -87,7 +87,7 @@ fn adoptable(table: &TableDescriptor, name: &str, catalog: &Catalog) -> Result<u
             || index.columns[*at].descending
             || index.columns[*at].nulls_first
             || index.class(table, *at).is_some_and(|own| {
-                !own.is_default_of(index.key_type(table, index.columns[*at].column))
+                !own.is_default_of(index.key_type(table, index.declared_at(table, *at)))
             })
     };
     let message = if index.constraint {
@@ -96,7 +96,7 @@ fn adoptable(table: &TableDescriptor, name: &str, catalog: &Catalog) -> Result<u
         return fails(unready, "is not valid");
     } else if !index.unique {
         format!("\"{name}\" is not a unique index")
-    } else if !index.options.expressions.is_empty() {
+    } else if index.declared_expressions(table).next().is_some() {
         format!("index \"{name}\" contains expressions")
     } else if index.options.predicate.is_some() {
         format!("\"{name}\" is a partial index")

@@ -100,7 +100,7 @@ fn set_nullable(change: &mut TableChange<'_>, ordinal: usize) -> Result<(), SqlE
         .new
         .indexes
         .iter()
-        .filter(|own| own.columns.iter().any(|key| usize::from(key.column) == ordinal))
+        .filter(|own| own.declared_keys(&change.new).any(|key| usize::from(key) == ordinal))
     {
         let what = if index.is_declared_key() {
             "a primary key"

@@ -28,7 +28,9 @@ use shardforge_base::id::{IndexId, TableId};
 use shardforge_parser::ast::Name;
 use shardforge_planner::bind::{bind_default, restricted};
 use shardforge_planner::catalog::descriptor::IndexDescriptor;
-use shardforge_planner::catalog::descriptor::{DroppedColumn, SequenceDescriptor, TableDescriptor};
+use shardforge_planner::catalog::descriptor::{
+    DroppedColumn, IndexColumn, SequenceDescriptor, TableDescriptor,
+};
 use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions};
 use shardforge_planner::catalog::objects::{ViewDescriptor, ViewUse};
 use shardforge_planner::catalog::snapshot::{Catalog, Reference};
@@ -166,7 +168,7 @@ impl<'a> TableChange<'a> {
     pub(super) async fn add_key(
         &mut self,
         name: Option<String>,
-        columns: Vec<u16>,
+        columns: Vec<IndexColumn>,
         primary: bool,
         options: IndexOptions,
     ) -> Result<u32, SqlError> {
@@ -178,7 +180,8 @@ impl<'a> TableChange<'a> {
         let oid = context.new_number().await?;
         let stores_rows = primary && options.deferred.is_none();
         let id = if stores_rows { IndexId(0) } else { alter::added_id(context, table, oid) };
-        let ids = columns.iter().filter_map(|at| Some(table.columns.get(usize::from(*at))?.id));
+        let ids =
+            columns.iter().filter_map(|key| Some(table.columns.get(usize::from(key.column))?.id));
         let ids: Vec<u16> = ids.collect();
         let draft = KeyDraft { id, oid, name, columns, primary, options };
         let name = create_table::add_key(&catalog, table, draft, &self.taken)?;
@@ -216,14 +219,9 @@ impl<'a> TableChange<'a> {
         let mut options = index.options.clone();
         options.collation.renew();
         options.is_revised = super::index::is_revised(&options, self.context);
-        if index.constraint && index.columns.iter().all(|key| !key.descending && !key.nulls_first) {
+        if index.constraint {
             return self
-                .add_key(
-                    None,
-                    index.columns.iter().map(|key| key.column).collect(),
-                    index.is_declared_key(),
-                    options,
-                )
+                .add_key(None, index.columns.clone(), index.is_declared_key(), options)
                 .await;
         }
         let (context, table) = (self.context, &mut self.new);

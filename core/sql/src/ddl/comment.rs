@@ -3,6 +3,7 @@
 use super::depend::{Object, Target};
 use super::{names, permit};
 use crate::context::execution::ExecContext;
+use crate::pg_catalog::EXTENSIONS;
 use crate::store::rows;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Comment, CommentTarget, Name, ObjectKind, ObjectName};
@@ -14,13 +15,13 @@ use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::catalog::system_table::Described;
 
 /// Numbers of the system tables that contain the objects.
-const CLASS: u32 = 1259;
+pub(super) const CLASS: u32 = 1259;
 const NAMESPACE: u32 = 2615;
 const TYPE: u32 = 1247;
 const DATABASE: u32 = 1262;
 const ROLE: u32 = 1260;
 const CONSTRAINT: u32 = 2606;
-const EXTENSION: u32 = 3079;
+pub(super) const EXTENSION: u32 = 3079;
 
 const TRIGGER: u32 = 2620;
 const POLICY: u32 = 3256;
@@ -78,10 +79,36 @@ pub(super) fn locate(
 }
 
 pub(super) async fn comment(comment: &Comment, context: &ExecContext) -> Result<(), SqlError> {
-    let (class, object, part) = locate(&comment.target, &*context.open.catalog().await?, context)?;
+    let catalog = context.open.catalog().await?;
+    // A dump repeats the comment of CREATE EXTENSION. The role that may create an extension does not always own it.
+    if let CommentTarget::Object(ObjectKind::Extension, name) = &comment.target {
+        // The dumps of PostgreSQL 10 also have the comment on `plpgsql`, which is built in here.
+        if name.name().text == "plpgsql" {
+            let is_same = EXTENSIONS
+                .iter()
+                .any(|own| own.0 == "plpgsql" && comment.text.as_deref() == Some(own.2));
+            return is_same
+                .then_some(())
+                .ok_or_else(|| SqlError::unsupported("another comment on plpgsql"));
+        }
+        let (_, oid) = find(context, &catalog, ObjectKind::Extension, name)?;
+        if catalog.comments_on(oid).any(|own| Some(&own.text) == comment.text.as_ref()) {
+            return Ok(());
+        }
+    }
+    let place = locate(&comment.target, &catalog, context)?;
+    drop(catalog);
+    set(place, comment.text.clone().unwrap_or_default(), context).await
+}
+
+/// Stores the comment on a result of [`locate`]. An empty text removes it.
+pub(super) async fn set(
+    (class, object, part): (u32, u32, u32),
+    text: String,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
     context.open.change_catalog()?;
     let (txn, wait) = (&context.open.txn, context.facts.wait);
-    let text = comment.text.clone().unwrap_or_default();
     let row = CommentDescriptor { class, object, part, text };
     let table = CommentDescriptor::TABLE;
     // An empty comment on `public` hides the one that it has at first.

@@ -99,7 +99,7 @@ pub(super) struct Draft<'a> {
     /// The sequences of the new columns.
     pub(super) sequences: Vec<SequenceDescriptor>,
     /// Unique constraints: name, columns, and whether it is the primary key.
-    pub(super) keys: Vec<(Option<String>, Vec<u16>, bool, IndexOptions)>,
+    pub(super) keys: Vec<(Option<String>, Vec<IndexColumn>, bool, IndexOptions)>,
     checks: Vec<CheckDraft>,
     /// Ordinals and expressions of computed columns.
     computed: Vec<(usize, SourceExpr)>,
@@ -113,6 +113,8 @@ pub(super) struct Draft<'a> {
     pub(super) comments: Vec<(u16, String)>,
     /// Ordinals of the columns for which parents have different defaults.
     pub(super) ambiguous: Vec<usize>,
+    /// The OIDs of the tables whose comments it copies.
+    pub(super) commented: Vec<u32>,
     /// New foreign keys.
     pub(super) references: Vec<ReferenceDraft>,
 }
@@ -144,6 +146,7 @@ impl<'a> Draft<'a> {
             table,
             sequences,
             keys,
+            commented: Vec::new(),
             checks,
             computed,
             identities,
@@ -238,11 +241,14 @@ impl<'a> Draft<'a> {
                     default::of_column(expr, described, table, self.context).await?;
             }
             ColumnConstraintKind::PrimaryKey(key) => {
-                self.key(name, vec![ordinal], true, key_options(&self.table, "btree", key)?)?
+                self.key(name, ascending([ordinal]), true, key_options(&self.table, "btree", key)?)?
             }
-            ColumnConstraintKind::Unique(key) => {
-                self.key(name, vec![ordinal], false, key_options(&self.table, "btree", key)?)?
-            }
+            ColumnConstraintKind::Unique(key) => self.key(
+                name,
+                ascending([ordinal]),
+                false,
+                key_options(&self.table, "btree", key)?,
+            )?,
             ColumnConstraintKind::Check(clause) => {
                 self.checks.push(CheckDraft::new(name, clause, constraint.position));
             }
@@ -310,19 +316,24 @@ impl<'a> Draft<'a> {
         if let TableConstraintKind::Exclude(index) = &constraint.kind {
             let (keys, options) =
                 super::index::describe(index, &Rc::new(self.table.clone()), self.context)?;
-            return self.key(name, keys.iter().map(|key| key.column).collect(), false, options);
+            return self.key(name, keys, false, options);
         }
         let primary = constraint.kind == TableConstraintKind::PrimaryKey;
         if columns.is_empty() {
             return Err(SqlError::unsupported("USING INDEX in CREATE TABLE"));
         }
-        self.key(name, columns, primary, key_options(&self.table, "btree", &constraint.key)?)
+        self.key(
+            name,
+            ascending(columns),
+            primary,
+            key_options(&self.table, "btree", &constraint.key)?,
+        )
     }
 
     pub(super) fn key(
         &mut self,
         name: Option<String>,
-        columns: Vec<u16>,
+        columns: Vec<IndexColumn>,
         primary: bool,
         options: IndexOptions,
     ) -> Result<(), SqlError> {
@@ -428,8 +439,15 @@ impl<'a> Draft<'a> {
             .await?;
         context.open.made_table(self.table.id);
         context.open.catalog_changed();
-        Ok(())
+        self.copy_comments().await
     }
+}
+
+fn ascending(columns: impl IntoIterator<Item = u16>) -> Vec<IndexColumn> {
+    columns
+        .into_iter()
+        .map(|column| IndexColumn { column, descending: false, nulls_first: false })
+        .collect()
 }
 
 /// A key to be added to a table.
@@ -437,7 +455,7 @@ pub(super) struct KeyDraft {
     pub(super) id: IndexId,
     pub(super) oid: u32,
     pub(super) name: Option<String>,
-    pub(super) columns: Vec<u16>,
+    pub(super) columns: Vec<IndexColumn>,
     pub(super) primary: bool,
     pub(super) options: IndexOptions,
 }
@@ -449,7 +467,8 @@ pub(super) fn add_key(
     draft: KeyDraft,
     taken: &[String],
 ) -> Result<String, SqlError> {
-    let KeyDraft { id, oid, name, columns, primary, options } = draft;
+    let KeyDraft { id, oid, name, columns: keys, primary, options } = draft;
+    let columns = Vec::from_iter(keys.iter().map(|key| key.column));
     super::index::check_count(columns.len())?;
 
     let name = match name {
@@ -476,8 +495,6 @@ pub(super) fn add_key(
             names::choose(catalog, table, parts, &taken)
         }
     };
-    let ascending =
-        |column: &u16| IndexColumn { column: *column, descending: false, nulls_first: false };
     let mut index = IndexDescriptor {
         id,
         oid,
@@ -486,8 +503,8 @@ pub(super) fn add_key(
         // Rows cannot be stored under a key that may have duplicates until the commit.
         primary: primary && options.deferred.is_none(),
         constraint: true,
+        columns: if primary { ascending(columns.iter().copied()) } else { keys },
         options: IndexOptions { is_adopted_key: primary && options.deferred.is_some(), ..options },
-        columns: columns.iter().map(ascending).collect(),
     };
     super::index::check_keys(table, &index)?;
     index.options.omits_weights = super::index::omits_weights(table, &index)?;

@@ -40,12 +40,12 @@ pub(super) async fn create(
         context.notice(NoticeSeverity::Notice, notice);
         return Ok(());
     }
-    if !EXTENSIONS.iter().any(|(known, ..)| known == name) {
+    let Some((.., summary)) = EXTENSIONS.iter().find(|(known, ..)| known == name) else {
         let message = format!("extension \"{name}\" is not available");
         let error =
             SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(create.name.position);
         return Err(error.hint("The view pg_available_extensions lists the extensions."));
-    }
+    };
     // PostgreSQL does not mark these two as trusted.
     if matches!(name.as_str(), "bloom" | "pg_stat_statements")
         && !context.authority(&catalog).is_superuser()
@@ -71,8 +71,7 @@ pub(super) async fn create(
         }
         other => other?,
     }
-    context.open.catalog_changed();
-    Ok(())
+    comment::set((comment::EXTENSION, oid, 0), (*summary).to_owned(), context).await
 }
 
 /// Holds the new schema of an extension. Returns a routine in it that has the name and the argument types of a member.

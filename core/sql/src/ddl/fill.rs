@@ -156,9 +156,9 @@ async fn verify(
         let column = &table.columns[*column].name;
         let message =
             format!("column \"{column}\" of relation \"{}\" contains null values", table.name);
-        return Err(
-            SqlError::new(sqlstate::NOT_NULL_VIOLATION, message).column(&table.name, column)
-        );
+        return Err(table
+            .violation(sqlstate::NOT_NULL_VIOLATION, message)
+            .column(&table.name, column));
     }
     for at in &filling.checks {
         if !constraints::passes(target, context, *at, row).await? {
@@ -167,9 +167,9 @@ async fn verify(
                 "check constraint \"{name}\" of relation \"{}\" is violated by some row",
                 table.name
             );
-            return Err(
-                SqlError::new(sqlstate::CHECK_VIOLATION, message).constraint(&table.name, name)
-            );
+            return Err(table
+                .violation(sqlstate::CHECK_VIOLATION, message)
+                .constraint(&table.name, name));
         }
     }
     Ok(())

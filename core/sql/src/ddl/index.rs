@@ -8,13 +8,14 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::IndexElement;
 use shardforge_parser::ast::{CreateIndex, KeyOptions, SourceExpr};
+use shardforge_parser::parse_expression;
 use shardforge_planner::bind::StoredKind;
 use shardforge_planner::bind::{check_collatable, key_collation, named_class};
 use shardforge_planner::catalog::collation::DEFAULT_COLLATION;
 use shardforge_planner::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions, overlap_function};
 use shardforge_planner::catalog::lookup::extension_of;
-use shardforge_planner::catalog::operator_class::OperatorClass;
+use shardforge_planner::catalog::operator_class::{OperatorClass, compared_as};
 use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_planner::catalog::tuning::IndexTuning;
 use shardforge_value::types::DataType;
@@ -109,7 +110,7 @@ fn resolve_key(
     }
     let Some(compared) = compared.filter(|_| is_constraint) else { return Ok(defined) };
     let mut cast = key.value.clone();
-    cast.text = format!("({})::pg_catalog.{compared}", cast.text);
+    cast.text = compared_as(&cast.text, compared);
     resolve(&cast, StoredKind::Key(table), context)
 }
 
@@ -197,15 +198,31 @@ fn resolve_operator(
         Some(_) => return Ok(()), // `check_keys` refuses it
         None => (takes_text && !scope.path.iter().any(|own| home == Some(own)), &**operator),
     };
+    // The binder reports an operator that the type does not have.
+    let call = format!("NULL::{0} {symbol} NULL::{0}", ty.base_name());
+    if !matches!(symbol, "=" | "<>")
+        && ty.user_oid().is_none()
+        && home.is_none()
+        && let Ok(expr) = parse_expression(&call)
+    {
+        let source = SourceExpr { expr, text: call, position: 1 };
+        resolve(&source, StoredKind::Value(&DataType::Unknown), context)
+            .map_err(SqlError::without_position)?;
+    }
     let is_member = match symbol {
         _ if ty.oid() == oid::CITEXT && is_of_text != takes_text => false,
+        _ if class.ty == oid::BPCHAR && ty.oid() != oid::BPCHAR => false,
         "=" => true,
         "<>" => class.method == "gist",
         _ => class.method.ends_with("gist") && extension_of(class.oid) != Some("btree_gist"),
     };
     if !is_member {
-        let ty =
-            if is_of_text && ty.oid() == oid::CITEXT { &DataType::Text } else { ty }.base_name();
+        let ty = if is_of_text && ty.oid() == oid::CITEXT || ty.oid() == oid::VARCHAR {
+            &DataType::Text
+        } else {
+            ty
+        }
+        .base_name();
         let message = format!(
             "operator {symbol}({ty},{ty}) is not a member of operator family \"{}\"",
             class.family.1
@@ -299,13 +316,27 @@ pub(super) fn retype(
             let (stored, (bound, ty)) = resolve_again(stored, (before, kind), context)?;
             check_immutable(&bound, is_predicate).map(|()| (stored, ty))
         };
-        let old = Vec::from_iter(
-            index.columns.iter().map(|key| index.key_type(before, key.column).clone()),
-        );
-        for key in &mut index.options.expressions {
-            *key = again(&key.0, false)?;
+        let old = Vec::from_iter(index.declared_keys(before));
+        let types = Vec::from_iter(old.iter().map(|key| index.key_type(before, *key).clone()));
+        let mut expressions = Vec::new();
+        for (at, old) in old.into_iter().enumerate() {
+            let Some(place) = index.columns[at].column.checked_sub(FIRST_EXPRESSION) else {
+                continue;
+            };
+            let stored = &index.options.expressions[usize::from(place)];
+            let next = FIRST_EXPRESSION + expressions.len() as u16;
+            index.columns[at].column = if FIRST_EXPRESSION <= old {
+                expressions.push(again(&stored.0, false)?);
+                next
+            } else if index.declared_at(&shared, at) == old {
+                expressions.push(stored.clone());
+                next
+            } else {
+                old // the class needs no cast of the new type
+            };
         }
-        retype_classes(index, &old, &shared)?;
+        index.options.expressions = expressions;
+        retype_classes(index, &types, &shared, context)?;
         for key in index.options.tuning.collations.keys().filter_map(|at| index.columns.get(*at)) {
             check_collatable(index.key_type(&shared, key.column))?;
         }
@@ -325,14 +356,16 @@ pub(super) fn retype(
     Ok(())
 }
 
-/// Removes the operator classes that were the defaults of the `old` types of the keys. Checks the others for the new types.
+/// Removes the operator classes that were the defaults of the `old` types of the keys. Checks the others, and the operators, for the new types.
 fn retype_classes(
     index: &mut IndexDescriptor,
     old: &[DataType],
     table: &TableDescriptor,
+    context: &ExecContext,
 ) -> Result<(), SqlError> {
     for (at, old) in old.iter().enumerate() {
-        let new = index.key_type(table, index.columns[at].column);
+        let key = index.declared_at(table, at);
+        let new = &index.key_type(table, key).clone();
         if new.oid() == old.oid() {
             continue;
         }
@@ -341,12 +374,15 @@ fn retype_classes(
         let kept = index
             .class(table, at)
             .filter(|own| is_named && (has_parameters || !own.is_default_of(old)));
-        let Some(class) = kept else {
-            default_class(index.options.method_name(), new)?.check(new)?;
+        if kept.is_none() {
             index.options.classes.get_mut(at).map(Option::take);
-            continue;
-        };
-        if class.check(new)?.is_some() && (index.unique || index.constraint) {
+        }
+        let class = kept.map_or_else(|| default_class(index.options.method_name(), new), Ok)?;
+        let lacks_cast = class.check(new)?.is_some() && key == index.columns[at].column;
+        if let Some(operator) = index.options.operators.get_mut(at) {
+            resolve_operator(operator, class, new, context)?;
+        }
+        if lacks_cast && (index.unique || index.constraint) {
             let class = class.name;
             let what = format!("a change to type {new} under a constraint with the class {class}");
             return Err(SqlError::unsupported(what).hint("Drop the index, and create it again."));

@@ -125,8 +125,7 @@ impl Draft<'_> {
             for index in &from.indexes {
                 let copied = super::partition_rules::index_in(&self.table, from, index);
                 if index.constraint {
-                    let columns = copied.columns.iter().map(|key| key.column).collect();
-                    self.key(None, columns, index.is_declared_key(), copied.options)?;
+                    self.key(None, copied.columns, index.is_declared_key(), copied.options)?;
                 } else {
                     self.indexes.push(copied);
                 }
@@ -147,11 +146,43 @@ impl Draft<'_> {
             self.table.tuning.statistics.push(own);
         }
         if like.including.contains(&LikePart::Comments) {
+            self.commented.push(from.oid);
             for comment in self.catalog.comments_on(from.oid) {
                 let is_it = |column: &ColumnDescriptor| u32::from(column.id) + 1 == comment.part;
                 if let Some(at) = from.columns.iter().position(is_it) {
                     self.comments
                         .push((from.id_in(&self.table, from.columns[at].id), comment.text.clone()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives the copies of checks and indexes the comments of their originals.
+    pub(super) async fn copy_comments(&self) -> Result<(), SqlError> {
+        let table = &self.table;
+        for from in self.commented.iter().filter_map(|oid| self.catalog.table_by_oid(*oid)) {
+            let checks = from.checks.iter().filter_map(|old| {
+                Some((old.oid, table.checks.iter().find(|own| own.name == old.name)?.oid, false))
+            });
+            let mut free = Vec::from_iter(&table.indexes);
+            let indexes = from.indexes.iter().filter_map(|old| {
+                let copy = super::partition_rules::index_in(table, from, old);
+                let at = free.iter().position(|own| {
+                    (&own.columns, own.constraint, own.primary)
+                        == (&copy.columns, old.constraint, old.primary)
+                        && own.options.stored().eq(copy.options.stored())
+                })?;
+                Some((old.oid, free.remove(at).oid, true))
+            });
+            for (old, new, is_index) in checks.chain(indexes) {
+                // As in PostgreSQL, the comment on the constraint of an index is not copied.
+                let class = super::comment::CLASS;
+                for own in
+                    self.catalog.comments_on(old).filter(|own| is_index == (own.class == class))
+                {
+                    super::comment::set((own.class, new, 0), own.text.clone(), self.context)
+                        .await?;
                 }
             }
         }

@@ -208,7 +208,7 @@ async fn check_rows(
                 )
                 .await?
                 {
-                    return Err(SqlError::new(sqlstate::CHECK_VIOLATION, message(&part.name)));
+                    return Err(part.violation(sqlstate::CHECK_VIOLATION, message(&part.name)));
                 }
             }
         }

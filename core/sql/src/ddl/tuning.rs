@@ -222,7 +222,7 @@ fn identifying_index(
     let kinds = [
         (!index.is_key(), "non-unique"),
         (!index.unique, "non-immediate"),
-        (!index.options.expressions.is_empty(), "expression"),
+        (index.declared_expressions(table).next().is_some(), "expression"),
         (index.options.predicate.is_some(), "partial"),
     ];
     if let Some((_, kind)) = kinds.into_iter().find(|own| own.0) {
@@ -236,7 +236,7 @@ fn identifying_index(
             format!("cannot use {kind} index \"{name}\" as replica identity"),
         ));
     }
-    let mut columns = index.columns.iter().map(|key| &table.columns[usize::from(key.column)]);
+    let mut columns = index.declared_keys(table).map(|key| &table.columns[usize::from(key)]);
     let Some(column) = columns.find(|own| own.nullable) else { return Ok(index.oid) };
     let message = format!(
         "index \"{name}\" cannot be used as replica identity because column \"{}\" is nullable",

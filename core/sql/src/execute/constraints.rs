@@ -173,7 +173,7 @@ pub(super) async fn check(
             "null value in column \"{}\" of relation \"{}\" violates not-null constraint",
             column.name, table.name
         );
-        return Err(with_row(SqlError::new(sqlstate::NOT_NULL_VIOLATION, message))
+        return Err(with_row(table.violation(sqlstate::NOT_NULL_VIOLATION, message))
             .column(&table.name, &column.name));
     }
 
@@ -187,7 +187,7 @@ pub(super) async fn check(
                 "new row for relation \"{}\" violates check constraint \"{name}\"",
                 table.name
             );
-            return Err(with_row(SqlError::new(sqlstate::CHECK_VIOLATION, message))
+            return Err(with_row(table.violation(sqlstate::CHECK_VIOLATION, message))
                 .constraint(&table.name, name));
         }
     }

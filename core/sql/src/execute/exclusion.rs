@@ -355,10 +355,10 @@ async fn violation(
     let error = if index.is_key() {
         let message = format!("duplicate key value violates unique constraint \"{name}\"");
         let detail = is_shown.then(|| format!("Key {new} already exists."));
-        SqlError::new(sqlstate::UNIQUE_VIOLATION, message).with(|fields| fields.detail = detail)
+        table.violation(sqlstate::UNIQUE_VIOLATION, message).with(|fields| fields.detail = detail)
     } else {
         let message = format!("conflicting key value violates exclusion constraint \"{name}\"");
-        SqlError::new(sqlstate::EXCLUSION_VIOLATION, message).detail(match is_shown {
+        table.violation(sqlstate::EXCLUSION_VIOLATION, message).detail(match is_shown {
             true => format!("Key {new} conflicts with existing key {old}."),
             false => "Key conflicts with existing key.".to_owned(),
         })

@@ -100,11 +100,12 @@ async fn part_for(
                 values.join(", ")
             )
         });
-        SqlError::new(
-            sqlstate::CHECK_VIOLATION,
-            format!("no partition of relation \"{}\" found for row", table.name),
-        )
-        .with(|fields| fields.detail = detail)
+        table
+            .violation(
+                sqlstate::CHECK_VIOLATION,
+                format!("no partition of relation \"{}\" found for row", table.name),
+            )
+            .with(|fields| fields.detail = detail)
     })
 }
 
@@ -156,6 +157,7 @@ pub(super) async fn check_within(
         return Ok(());
     }
     let message = format!("new row for relation \"{}\" violates partition constraint", table.name);
-    Err(SqlError::new(sqlstate::CHECK_VIOLATION, message)
+    Err(table
+        .violation(sqlstate::CHECK_VIOLATION, message)
         .with(|fields| fields.detail = context.failing_row(table, command, row)))
 }

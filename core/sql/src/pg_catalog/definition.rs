@@ -24,6 +24,7 @@ use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_value::types::DataType;
+use shardforge_value::types::type_table::oid;
 
 /// Returns the CREATE INDEX statement of an index. With `qualified`, the table's name includes its schema.
 pub(super) fn index(
@@ -87,7 +88,9 @@ pub(crate) fn key(
     key: &IndexColumn,
     pretty: bool,
 ) -> String {
-    let Some(at) = key.column.checked_sub(FIRST_EXPRESSION) else { return column(table, key) };
+    let place = index.columns.iter().position(|own| own.column == key.column).unwrap_or(0);
+    let key = IndexColumn { column: index.declared_at(table, place), ..*key };
+    let Some(at) = key.column.checked_sub(FIRST_EXPRESSION) else { return column(table, &key) };
     let stored = &index.options.expressions[usize::from(at)].0;
     // A COLLATE around the whole expression follows the key, unless the key has one of its own.
     let collated = || {
@@ -96,7 +99,6 @@ pub(crate) fn key(
             .then(|| printed(context, (stored, StoredKind::Key(table)), pretty));
         let (operand, collation) = own??.collated?;
         let text = as_key(operand);
-        let place = index.columns.iter().position(|own| own.column == key.column)?;
         match index.options.tuning.collations.contains_key(&place) {
             true => Some(text),
             false => Some(format!("{text} COLLATE {collation}")),
@@ -226,11 +228,20 @@ pub(super) fn constraint(
             .enumerate()
             .map(|(at, (own, operator))| {
                 let collate = super::tuning::collate_clause(context, index, at)
-                    + &class_clause(context, table, index, at);
+                    + &class_clause(context, table, index, at)
+                    + order(own);
                 let ty = index.key_type(table, own.column);
                 let qualified =
                     context.catalog().ok().filter(|_| ty.element().is_none()).and_then(|catalog| {
-                        spelling(context, &catalog).extension_operator(operator, [ty.oid()])
+                        let of = |ty: &DataType| {
+                            spelling(context, &catalog).extension_operator(operator, [ty.oid()])
+                        };
+                        // The operator of `citext` hides that of `text` if it is in the search path.
+                        let declared = index.key_type(table, index.declared_at(table, at));
+                        let is_hidden = declared != ty
+                            && declared.oid() == oid::CITEXT
+                            && of(declared).is_none();
+                        is_hidden.then(|| format!("OPERATOR(pg_catalog.{operator})")).or(of(ty))
                     });
                 let operator = qualified.as_ref().unwrap_or(operator);
                 format!("{}{collate} WITH {operator}", key(context, table, index, own, pretty))
@@ -523,7 +534,7 @@ pub(super) fn class_clause(
     let Some(Some(name)) = index.options.classes.get(at) else { return String::new() };
     let parameters =
         index.options.class_parameters.get(&at).map(|own| super::tuning::enclosed(own));
-    let ty = index.key_type(table, index.columns[at].column);
+    let ty = index.key_type(table, index.declared_at(table, at));
     if parameters.is_none() && index.class(table, at).is_some_and(|own| own.is_default_of(ty)) {
         return String::new();
     }

@@ -10,7 +10,7 @@ use shardforge_planner::catalog::descriptor::{
     FIRST_USER_OID, IndexDescriptor, SequenceDescriptor, TableDescriptor,
 };
 use shardforge_planner::catalog::lookup::extension_of;
-use shardforge_planner::catalog::objects::{TypeDescriptor, TypeShape, ViewDescriptor};
+use shardforge_planner::catalog::objects::{TypeDescriptor, TypeRules, TypeShape, ViewDescriptor};
 use shardforge_planner::catalog::operator_class::OperatorClass;
 use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_value::datum::Row;
@@ -18,6 +18,7 @@ use shardforge_value::search::dictionary::TextDictionary;
 use shardforge_value::types::DataType;
 use shardforge_value::types::type_table::TYPES;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 /// The classes of objects: the OIDs of their system tables.
 const TYPE: u32 = 1247;
@@ -166,6 +167,7 @@ impl Edges<'_> {
             Relation::Table(table) => self.of_table(table),
             Relation::View(view) => {
                 self.of_row_type(view.oid);
+                self.of_view_columns(view);
                 if let Some(table) = self.source.catalog.table_or_view(view.oid) {
                     self.of_defaults_and_triggers(table);
                 }
@@ -183,6 +185,35 @@ impl Edges<'_> {
         }
     }
 
+    fn of_view_columns(&mut self, view: &Rc<ViewDescriptor>) {
+        if !self.source.wants("objid", view.oid) {
+            return;
+        }
+        let rules = super::types::view_rules(self.source, view);
+        for (id, (it, rules)) in (0..).zip(view.columns.iter().zip(&*rules)) {
+            let collation = view.settings.collations.get(&usize::from(id)).copied();
+            self.of_column(column(view.oid, id), (&it.ty, *rules), collation);
+        }
+    }
+
+    /// Adds the type and the collation of a column. A row type is a dependency on its relation: see [`Self::of_row_type`].
+    fn of_column(
+        &mut self,
+        user: Address,
+        (ty, rules): (&DataType, TypeRules),
+        collation: Option<u32>,
+    ) {
+        let oid = super::types::declared(ty, rules).0;
+        match rules.domain.or(ty.user_oid()) {
+            Some(own) if self.source.catalog.relation_by_oid(own).is_some() => {
+                self.uses(user, [own])
+            }
+            None if extension_of(oid).is_none() => {}
+            _ => self.add(user, (TYPE, oid, 0), "n"),
+        }
+        self.uses(user, collation);
+    }
+
     fn of_sequence(&mut self, sequence: &SequenceDescriptor) {
         let Some((table, id)) = sequence.owned_by else { return };
         let generated =
@@ -198,7 +229,7 @@ impl Edges<'_> {
             self.add(own, (RELATION, parent.oid, 0), "a");
         }
         for it in &table.columns {
-            self.uses(column(oid, it.id), it.user_type().into_iter().chain(it.tuning.collation));
+            self.of_column(column(oid, it.id), (&it.ty, it.rules), it.tuning.collation);
         }
         for check in &table.checks {
             let user = (CONSTRAINT, check.oid, 0);
@@ -258,7 +289,7 @@ impl Edges<'_> {
             self.add(own, user, "i");
         }
         let keys =
-            || index.columns.iter().filter_map(|key| table.columns.get(usize::from(key.column)));
+            || index.declared_keys(table).filter_map(|key| table.columns.get(usize::from(key)));
         keys().for_each(|key| self.add(user, column(table.oid, key.id), "a"));
         if keys().next().is_none() {
             self.add(user, whole, "a");

@@ -185,13 +185,13 @@ fn index_attributes(
     table: &TableDescriptor,
     index: &IndexDescriptor,
 ) -> Vec<Row> {
-    let all = index.options.expressions.iter().map(|(own, _)| super::tuning::stored_key_name(own));
+    let all = index.declared_expressions(table).map(super::tuning::stored_key_name);
     let all = Vec::from_iter(all);
     let mut words = all.iter().map(String::as_str);
-    let keys = index.columns.iter().enumerate().map(|(at, key)| {
-        let column = table.columns.get(usize::from(key.column));
+    let keys = index.declared_keys(table).enumerate().map(|(at, key)| {
+        let column = table.columns.get(usize::from(key));
         let name = column.map(|own| own.name.as_str()).or_else(|| words.next()).unwrap_or_default();
-        (name, index.key_type(table, key.column), super::tuning::of_key(table, index, at))
+        (name, index.key_type(table, key), super::tuning::of_key(table, index, at))
     });
     let included = index.options.include.iter().filter_map(|id| table.column_by_id(*id));
     let all = keys.chain(included.map(|own| (&*own.name, &own.ty, own.tuning.inherited())));
@@ -253,11 +253,8 @@ fn key_numbers<'a>(
     table: &'a TableDescriptor,
     index: &'a IndexDescriptor,
 ) -> impl Iterator<Item = Datum> {
-    index.columns.iter().map(|key| {
-        table
-            .columns
-            .get(usize::from(key.column))
-            .map_or(Datum::Int2(0), |column| attnum(column.id))
+    index.declared_keys(table).map(|key| {
+        table.columns.get(usize::from(key)).map_or(Datum::Int2(0), |column| attnum(column.id))
     })
 }
 
@@ -266,8 +263,7 @@ pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
         let keys =
             key_numbers(table, index).chain(index.options.include.iter().map(|id| attnum(*id)));
         let shown = |text| definition::over_table(source.context, table, text, false);
-        let expressions: Vec<_> =
-            index.options.expressions.iter().map(|(text, _)| shown(text)).collect();
+        let expressions: Vec<_> = index.declared_expressions(table).map(shown).collect();
         let options = index
             .columns
             .iter()

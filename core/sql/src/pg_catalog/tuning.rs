@@ -54,7 +54,7 @@ pub(super) fn collate_clause(context: &ExecContext, index: &IndexDescriptor, at:
 
 /// Returns the settings of the key at a position, as a column of its index.
 pub(super) fn of_key(table: &TableDescriptor, index: &IndexDescriptor, at: usize) -> ColumnTuning {
-    let (key, own) = (index.columns[at].column, &index.options.tuning);
+    let (key, own) = (index.declared_at(table, at), &index.options.tuning);
     let column = table
         .columns
         .get(usize::from(key))

@@ -452,9 +452,14 @@ async fn restrict(
         }
         None => restrict_value(value, &domain.base, domain.rules, context).await?,
     };
+    let violation = |state, message: String| {
+        let (schema, name) = (named.definition.schema.clone(), named.definition.name.clone());
+        SqlError::new(state, message)
+            .with(|own| (own.schema, own.data_type) = (Some(schema), Some(name)))
+    };
     if domain.not_null && value.is_null() {
         let message = format!("domain {} does not allow null values", named.definition.shown());
-        return Err(SqlError::new(sqlstate::NOT_NULL_VIOLATION, message));
+        return Err(violation(sqlstate::NOT_NULL_VIOLATION, message));
     }
     for at in check_order(&domain.checks) {
         let check = &domain.checks[at];
@@ -465,7 +470,7 @@ async fn restrict(
         };
         let row = std::slice::from_ref(&value);
         if condition((check.oid, 0), bind, row, context).await? == Some(false) {
-            let error = SqlError::new(
+            let error = violation(
                 sqlstate::CHECK_VIOLATION,
                 format!(
                     "value for domain {} violates check constraint \"{}\"",

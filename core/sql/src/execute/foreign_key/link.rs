@@ -405,7 +405,9 @@ impl ForeignLink {
         let message = format!(
             "insert or update on table \"{table}\" violates foreign key constraint \"{name}\""
         );
-        SqlError::new(sqlstate::FOREIGN_KEY_VIOLATION, message)
+        self.child
+            .descriptor
+            .violation(sqlstate::FOREIGN_KEY_VIOLATION, message)
             .detail(detail)
             .constraint(table, name)
     }
@@ -419,7 +421,9 @@ impl ForeignLink {
              table \"{child}\""
         );
         let key = Self::shown(&self.parent, &self.parent_columns, values, context);
-        SqlError::new(sqlstate::FOREIGN_KEY_VIOLATION, message)
+        self.child
+            .descriptor
+            .violation(sqlstate::FOREIGN_KEY_VIOLATION, message)
             .detail(format!("{key} is still referenced from table \"{child}\"."))
             .constraint(child, name)
     }

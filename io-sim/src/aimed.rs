@@ -67,6 +67,8 @@ pub enum Blow {
     Store(StoreHarm),
     /// No sync of the node's log ends.
     StallLog,
+    /// No sync of the node's log ends. The node flushes its stores, and then loses power.
+    LoseLog,
     /// The node applies no entries.
     StallApply,
     /// The node flushes its stores and purges its log.
@@ -199,6 +201,11 @@ impl World {
                 part(PartFault::Store(StoreFault { node, shard, operation: None, harm }))
             }
             Blow::StallLog => part(PartFault::Log(id)),
+            Blow::LoseLog => {
+                self.after(aimed.delay + down / 4, Event::Fault(Fault::Compact(id)));
+                self.after(aimed.delay + down * 3 / 4, Event::Fault(Fault::Crash(id, down)));
+                part(PartFault::Log(id))
+            }
             Blow::StallApply => part(PartFault::Apply(id)),
             Blow::Purge => Fault::Compact(id),
             Blow::Drain => part(PartFault::Drain(id)),

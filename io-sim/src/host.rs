@@ -71,7 +71,8 @@ pub struct Host {
     pub slow_installs: u64,
     /// Answers to operator requests.
     pub answers: BTreeMap<Token, OperatorEvent>,
-    pub(crate) config: CoreConfig,
+    /// The configuration of its node.
+    pub config: CoreConfig,
     /// The cost of the last input.
     pub last_turn: Turn,
     /// How many times slower than the fastest machine it computes. 0: computing takes no time.

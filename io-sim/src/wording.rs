@@ -127,6 +127,7 @@ impl AimedFault {
             Blow::MuteShard => "the replies of its shard are lost".to_owned(),
             Blow::StopSystemShard => "the system shard stops".to_owned(),
             Blow::Store(harm) => format!("store operations of {target} {}", harm.predicate()),
+            Blow::LoseLog => format!("the log of {target} stalls until it loses power"),
             Blow::StallLog => format!("the log of {target} stalls"),
             Blow::StallApply => format!("{target} applies no entries"),
             Blow::Purge => format!("{target} purges its log"),

@@ -166,7 +166,8 @@ pub struct World {
     pub(crate) packet_rng: Option<Rng>,
     /// See [`Cluster::real_times`].
     pub(crate) real_times: bool,
-    pub(crate) limits: Vec<MachineLimits>,
+    /// See [`Cluster::limits`]. Changed knobs apply from the next input on.
+    pub limits: Vec<MachineLimits>,
     /// Whether a panic in a node only ends its process, as in the server. Otherwise it ends the run.
     pub panics_are_crashes: bool,
     /// The number of inputs that nodes handled.

@@ -23,9 +23,9 @@ const VARIANTS: usize = 3;
 const SHARES: [f64; 4] = [0.05, 0.15, 0.3, 0.6];
 /// With megabytes of rows, sizes and counts are at least this part of those in production. Smaller batches take minutes.
 const LARGE_DATA_DIVISOR: u32 = 16;
-/// The time that a schema change with parts of 100 bytes needs for its commit.
-const LONG_COMMIT_MS: u32 = 500;
-/// A wait for space in the log that such a commit survives.
+/// The times after which a shard gives up a coordinator. Those below the interval of its reports are faults.
+const PATIENCES: [&str; 2] = ["lock_keep", "outcome_report_timeout"];
+/// A wait for space in the log that a commit with parts of 100 bytes survives.
 const SHORT_POLL_MS: u32 = 20;
 /// Unless these limits are low, the outcome of a commit rarely stays unknown, and a frozen shard rarely thaws. This share of
 /// the seeds has that.
@@ -102,6 +102,18 @@ impl DrawnLimits {
         self
     }
 
+    /// Returns the limits for the time before and after the faults. No shard gives up a running transaction with them.
+    pub(crate) fn calm(mut self) -> Self {
+        self.0.retain(|name, _| !PATIENCES.contains(name));
+        let longest = Self::default().lowest("lock_renew_every");
+        self.0.entry("lock_renew_every").and_modify(|all| *all = all.map(|ms| ms.min(longest)));
+        self
+    }
+
+    pub(crate) fn of_machines(&self) -> Vec<MachineLimits> {
+        (0..VARIANTS).filter(|_| !self.0.is_empty()).map(|at| self.of_machine(at)).collect()
+    }
+
     fn of_machine(&self, at: usize) -> MachineLimits {
         let value = |knob: &Knob| self.0.get(knob.name).map(|values| values[at]);
         MachineLimits {
@@ -149,12 +161,6 @@ pub fn drawn_limits(run: &Run) -> DrawnLimits {
             .filter(|own| IMPATIENT.contains(&own.name) && !run.default_limits.contains(own.name));
         drawn.0.extend(chosen.map(|own| (own.name, [*own.range.start(); VARIANTS])));
     }
-    // Small parts are sent in many rounds. A shard that searches for the outcome before the last one aborts each attempt.
-    if drawn.0.contains_key("commit_piece_bytes")
-        && let Some(values) = drawn.0.get_mut("outcome_report_timeout")
-    {
-        *values = values.map(|ms| ms.max(LONG_COMMIT_MS));
-    }
     // A small log takes few parts between two polls. With slow polls, no attempt of a commit ends in time.
     if ["commit_piece_bytes", "log_memory_bytes"].iter().all(|name| drawn.0.contains_key(name))
         && let Some(values) = drawn.0.get_mut("durable_poll_every")
@@ -166,9 +172,9 @@ pub fn drawn_limits(run: &Run) -> DrawnLimits {
 
 /// Gives the machines of a run their limits.
 pub(crate) fn apply(run: &Run, cluster: &mut Cluster, plan: &mut FaultPlan) {
-    let drawn = drawn_limits(run);
+    let drawn = drawn_limits(run).calm();
     if !drawn.0.is_empty() {
-        cluster.limits = (0..VARIANTS).map(|at| drawn.of_machine(at)).collect();
+        cluster.limits = drawn.of_machines();
         // The time to install a chunk depends on its size.
         plan.store_times.install /=
             limit::SNAPSHOT_CHUNK_BYTES as u32 / drawn.lowest("snapshot_chunk_bytes");

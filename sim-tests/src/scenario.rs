@@ -17,7 +17,9 @@ use shardforge_io_sim::{ClientScript, FaultClass, FaultPlan, Rows, World};
 
 use crate::application::{Application, Experience};
 use crate::checker::watch::Watch;
-use crate::checker::{bank, converged, predicate, progress, reports, retained, serial, unlocked};
+use crate::checker::{
+    bank, converged, log_copies, predicate, progress, reports, retained, serial, unlocked,
+};
 use crate::finding::{Checker, Judge, Violation};
 use crate::history::History;
 use crate::model::{self, Realms};
@@ -284,13 +286,16 @@ fn attack(
     let Setting { history, stop, .. } = &setting;
     add_clients(world, &setting, &realms, &extras, is_standard);
     let observers = Observers::start(run, world, &setting)?;
+    let limits = crate::limits::drawn_limits(run);
+    world.limits = limits.of_machines();
     world.schedule(plan);
     world.run_for(run.named.as_ref().map_or(SAFETY_PHASE + plan.extra_length, Named::length));
+    world.limits = limits.clone().calm().of_machines();
     world.heal();
     *setting.healed.borrow_mut() = true;
     world.run_for(AFTER_HEAL);
     if changes_topology(run) {
-        let has_short_log = crate::limits::drawn_limits(run).0.contains_key("log_transfer_bytes");
+        let has_short_log = limits.0.contains_key("log_transfer_bytes");
         judge.hear(topology::finish(run.seed, world, has_short_log.then_some(stop)))?;
     }
     *stop.borrow_mut() = true;
@@ -309,8 +314,9 @@ fn attack(
     judge.hear(converged::check(world))?;
     if run.is_inspected() && answered {
         judge.hear(invariants::idle::check(world))?;
+        judge.hear(log_copies::check(run.seed, world))?;
         judge.hear(reports::check(run.seed, world))?;
-        judge.hear(progress::check(run.seed, &crate::limits::drawn_limits(run), world))?;
+        judge.hear(progress::check(run.seed, &limits, world))?;
     }
     let summary = observers.map_or(Ok(Vec::new()), |observers| observers.check(run, world))?;
     let report = report(world, &history.borrow(), &realms);

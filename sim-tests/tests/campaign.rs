@@ -14,6 +14,17 @@ fn campaign(arguments: &str) -> (Option<i32>, String) {
 }
 
 #[test]
+fn a_search_finds_a_planted_bug_and_reports_one_that_no_seed_reaches() {
+    let (code, text) = campaign("bugs B02 B130 --extras light --seeds 1 --ranges 1 --folder bugs");
+    assert!(
+        code == Some(1) && text.contains("DurableVote") && text.contains("1 of 2 searches"),
+        "{text}"
+    );
+    std::fs::remove_dir_all(std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("bugs"))
+        .unwrap();
+}
+
+#[test]
 fn failures_are_grouped_shrunk_replayed_and_not_run_twice() {
     let folder = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("grouped");
     let _ = std::fs::remove_dir_all(&folder);

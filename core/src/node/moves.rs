@@ -49,7 +49,12 @@ pub(super) fn reports(shared: &Shared) -> NodeReports {
 pub(super) fn place(shared: &Shared, topology: &mut Topology) {
     if shared.host(SYSTEM_SHARD).is_some_and(|host| host.replica.is_serving()) {
         let policy = shared.tuning.borrow().placement;
-        decide(topology, &reports(shared), &policy);
+        let (reports, inspector) = (reports(shared), shared.outbox.inspector.get());
+        let before = inspector.map(|own| (own, topology.clone()));
+        decide(topology, &reports, &policy);
+        if let Some((inspector, before)) = before {
+            inspector.placed([&before, topology], &reports, &policy);
+        }
     }
 }
 

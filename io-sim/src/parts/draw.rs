@@ -36,6 +36,13 @@ const MESSAGE_HARMS: [MessageHarm; 6] = [
 const STORE_ERRORS: [StoreHarm; 4] =
     [StoreHarm::Refuse, StoreHarm::Io, StoreHarm::Damage, StoreHarm::Damage];
 
+/// The only faults that lead to some recoveries, with their seconds. Random pairs would reach each in one seed of a thousand.
+const NEEDED_PAIRS: [(Mark, Blow, u64); 3] = [
+    (Mark::LogTruncated, Blow::LoseLog, 1), // the log contradicts the store
+    (Mark::FreezeProposed, Blow::StopShard, 4), // the other parent thaws
+    (Mark::SequenceReserving, Blow::StopSystemShard, 12), // the outcome stays unknown
+];
+
 /// Returns a random item of a list that is not empty.
 pub fn one_of<T: Clone>(rng: &mut Rng, items: &[T]) -> T {
     items[rng.below(items.len() as u64) as usize].clone()
@@ -77,6 +84,13 @@ impl FaultPlan {
                 drawing.plan.classes.push(class);
                 (0..drawing.rng.between(1, count_max)).for_each(|_| drawing.add(class, resizes));
             }
+        }
+        let mut rng = Rng::stream(seed, "needed pairs");
+        for (mark, blow, seconds) in NEEDED_PAIRS.into_iter().filter(|_| rng.chance(0.3)) {
+            let (target, delay, down) =
+                (FaultTarget::Here, Duration::ZERO, Duration::from_secs(seconds));
+            let aimed = AimedFault { mark, skipped: 0, target, blow, delay, down };
+            self.events.push((AFTERMATH, Fault::Aimed(aimed)));
         }
         self.events.sort_by_key(|(at, _)| *at);
     }
@@ -227,6 +241,7 @@ impl Drawing<'_> {
             Blow::Store(StoreHarm::Stall),
             Blow::Store(one_of(rng, &STORE_ERRORS)),
             Blow::StallLog,
+            Blow::LoseLog,
             Blow::StallApply,
             Blow::Purge,
             Blow::Drain,

@@ -66,6 +66,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
         update(&folder.join(name), &content)?;
     }
-    u16::try_from(count).map_err(|_| "the numbers of the probes need more than 16 bits")?;
+    // The last 1,000 numbers belong to the planted bugs.
+    u16::try_from(count + 1_000).map_err(|_| "the numbers of the probes need more than 16 bits")?;
     Ok(update(&folder.join("probes.tsv"), table.as_bytes())?)
 }

@@ -1,4 +1,4 @@
-//! Inserts calls of `core/kv/src/probe.rs` into one source file. All lines keep their numbers.
+//! Inserts calls of `core/base/src/probe.rs` into one source file. All lines keep their numbers.
 
 use std::collections::BTreeMap;
 

@@ -10,6 +10,7 @@ pub mod handover;
 pub mod inheritance;
 pub mod lease;
 pub mod locks;
+pub mod log_copies;
 pub mod notify;
 pub mod numbers;
 pub mod placed;

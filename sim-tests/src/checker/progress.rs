@@ -1,13 +1,17 @@
 //! Checks that a calm cluster neither refuses nor delays what it promises to do.
 //!
 //! Under faults a statement may fail or wait, so the other checkers accept a server that always does. Here four sessions at
-//! random nodes follow scripts of `progress.txt`, and each statement has exactly one right outcome.
+//! random nodes follow scripts of `progress.txt`, and nearly each statement has exactly one right outcome.
 
 use std::time::Duration;
 
 use shardforge_core::base::id::SYSTEM_SHARD;
 use shardforge_core::base::rng::Rng;
-use shardforge_io_sim::parts::one_of;
+use shardforge_core::node::CoreConfig;
+use shardforge_io_sim::parts::{
+    AffectedLinks, MessageFault, MessageHarm, PartFault, PeerMessageKind, one_of,
+};
+use shardforge_io_sim::topology::Change;
 use shardforge_io_sim::{Fault, FaultPlan, Outcome, World};
 
 use super::dialogue::Dialogue;
@@ -17,27 +21,28 @@ use crate::retry::retry;
 
 const SCRIPTS: &str = include_str!("progress.txt");
 /// The scripts of one seed.
-const DRAWN: usize = 2;
+const DRAWN: usize = 3;
 /// Leaders still move and shards still split, so one attempt may deviate.
 const ATTEMPTS: u32 = 3;
 /// A statement without an outcome after this time counts as waiting.
 const WAIT: Duration = Duration::from_millis(400);
-/// With other values of these limits, a transaction can lose its locks without a fault.
-const LOCK_LIMITS: [&str; 2] = ["lock_keep", "lock_renew_every"];
 const TABLE: [&str; 3] = [
     "DROP TABLE IF EXISTS calm",
     "CREATE TABLE IF NOT EXISTS calm (k int PRIMARY KEY, v int)",
-    "INSERT INTO calm SELECT g, 0 FROM generate_series(1, 20) g ON CONFLICT DO NOTHING",
+    "INSERT INTO calm SELECT g, 0 FROM generate_series(20, 1, -1) g ON CONFLICT DO NOTHING",
 ];
 
 /// Returns the scripts that a cluster can follow.
-fn scripts(limits: &DrawnLimits, nodes: usize) -> Vec<&'static str> {
+fn scripts(limits: &DrawnLimits, world: &World) -> Vec<&'static str> {
+    let members = world.members();
+    let (nodes, ttl) = (members.len(), CoreConfig::default().versions_ttl);
     let fits = |script: &&str| {
         let needs = script.lines().filter_map(|line| line.strip_prefix("needs "));
-        let mut needs = needs.flat_map(str::split_whitespace).chain(LOCK_LIMITS);
+        let mut needs = needs.flat_map(str::split_whitespace);
         needs.all(|name| match name {
             "peers" => 3 <= nodes,
             "all_replicas" => nodes <= 3,
+            "versions_ttl" => members.iter().all(|host| host.config.versions_ttl == ttl),
             _ => !limits.0.contains_key(name),
         })
     };
@@ -50,8 +55,7 @@ fn scripts(limits: &DrawnLimits, nodes: usize) -> Vec<&'static str> {
 ///
 /// [`Checker::Progress`] if all attempts of a script deviate.
 pub fn check(seed: u64, limits: &DrawnLimits, world: &mut World) -> Result<(), Violation> {
-    let (mut rng, mut all) =
-        (Rng::stream(seed, "progress"), scripts(limits, world.members().len()));
+    let (mut rng, mut all) = (Rng::stream(seed, "progress"), scripts(limits, world));
     rng.shuffle(&mut all);
     all.iter().take(DRAWN).try_for_each(|script| follow(script, &mut rng, world))
 }
@@ -98,12 +102,20 @@ fn step(line: &str, sessions: &[Dialogue; 4], world: &mut World) -> Result<(), S
     let (node, down) = (sessions[0].node, Duration::from_secs(1));
     match line.split_once(' ').unwrap_or((line, "")) {
         ("needs", _) => {}
-        ("sleep", seconds) => {
-            world.run_for(Duration::from_secs(seconds.parse().map_err(|_| "no number")?))
+        ("sleep", rest) => {
+            let (seconds, mark) = rest.split_once(" without ").unwrap_or((rest, ""));
+            let before = world.marks().remove(mark);
+            world.run_for(Duration::from_secs(seconds.parse().map_err(|_| "no number")?));
+            if world.marks().remove(mark) != before {
+                return Err(mark.to_owned());
+            }
         }
+        ("all", "serve") => return check_leaders(world),
         ("isolate", "a") => inject(world, Fault::Partition(vec![node])),
         ("crash", "a") => inject(world, Fault::Crash(node, down)),
         ("crash", "leader") => inject(world, Fault::CrashLeader(SYSTEM_SHARD, down)),
+        ("split", "") => inject(world, Fault::Topology(Change::Split(0, 1_000))),
+        ("lose", rest) => inject(world, loss(rest).ok_or("no fault")?),
         ("heal", "") => inject(world, Fault::Heal),
         (name, rest) => {
             let at = ["a:", "b:", "c:", "d:"].iter().position(|own| *own == name);
@@ -111,6 +123,20 @@ fn step(line: &str, sessions: &[Dialogue; 4], world: &mut World) -> Result<(), S
         }
     }
     Ok(())
+}
+
+fn loss(words: &str) -> Option<Fault> {
+    let (name, seconds) = words.split_once(' ')?;
+    let kind = Some(*PeerMessageKind::ALL.iter().find(|own| format!("{own:?}") == name)?);
+    let fault = MessageFault { kind, ..MessageFault::on(AffectedLinks::All, MessageHarm::Lose) };
+    Some(Fault::Part(PartFault::Messages(fault), Duration::from_secs(seconds.parse().ok()?)))
+}
+
+fn check_leaders(world: &World) -> Result<(), String> {
+    let nodes = || world.members().into_iter().flat_map(|host| &host.node);
+    let is_served = |id| nodes().filter_map(|node| node.replica(id)).any(|own| own.is_serving());
+    let idle = nodes().flat_map(|node| node.raft_status()).find(|own| !is_served(own.0));
+    idle.map_or(Ok(()), |own| Err(format!("no leader of {}", own.0)))
 }
 
 fn statement(text: &str, session: &Dialogue, world: &mut World) -> Result<(), String> {
@@ -124,19 +150,20 @@ fn statement(text: &str, session: &Dialogue, world: &mut World) -> Result<(), St
     } else {
         session.receive(world)
     };
+    let is_wanted = |got: &str| wanted.split(" or ").any(|own| own == got);
     let got = match outcome {
         None => "waits".to_owned(),
         Some(Outcome::Done { .. }) if wanted == "ok" => return Ok(()),
         Some(Outcome::Done { rows, .. }) => {
             format!("[{}]", Vec::from_iter(rows.into_iter().flatten().flatten()).join(" "))
         }
-        Some(Outcome::Failed { error, .. }) if error.state.as_str() == wanted => return Ok(()),
+        Some(Outcome::Failed { error, .. }) if is_wanted(error.state.as_str()) => return Ok(()),
         Some(Outcome::Failed { error, .. }) => {
             format!("{} ({})", error.state.as_str(), error.message)
         }
         Some(other) => format!("{other:?}"),
     };
-    if got == wanted { Ok(()) } else { Err(got) }
+    if is_wanted(&got) { Ok(()) } else { Err(got) }
 }
 
 #[cfg(test)]
@@ -160,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_cluster_follows_all_scripts() {
-        assert_eq!(deviations(&scripts(&DrawnLimits::default(), 3)), [""; 0]);
+        assert_eq!(deviations(&Vec::from_iter(SCRIPTS.split("\n== ").skip(1))), [""; 0]);
     }
 
     #[test]

@@ -18,6 +18,8 @@ use shardforge_core::replica::request::{
     CommitOutcome, GetBody, LockMode, RequestBody as Request, ShardResponse as Response, SpillBody,
     StaleRead,
 };
+use shardforge_core::shard::placement::{NodeReports, Policy};
+use shardforge_core::shard::topology::Topology;
 use shardforge_core::storage::port::Family;
 use shardforge_core::txn::inspector::{CommitReport, Inspector, RequestArrival};
 use shardforge_io_sim::World;
@@ -247,6 +249,16 @@ impl Inspector for Process {
             (_, Response::Horizon(horizon)) => model.check_horizon(replica, horizon.unused),
             (Request::Release { txn }, _) => {
                 ensure!(replica.lock_table().held_count(*txn) == 0, Locks, "{txn} keeps its locks");
+                ensure!(
+                    replica.lock_table().has_ended(*txn),
+                    Locks,
+                    "{txn} can lock after its end"
+                );
+                Ok(())
+            }
+            (Request::Beat(body), _) => {
+                let is_watched = replica.last_heard().iter().any(|own| own.0 == body.node);
+                ensure!(is_watched, Topology, "the silence of {} would go unnoticed", body.node);
                 Ok(())
             }
             _ => check_read(model, (id, arrival.applied), request, response),
@@ -286,6 +298,10 @@ impl Inspector for Process {
 
     fn write_failed(&self, shard: ShardId) {
         self.failed.borrow_mut().push(shard);
+    }
+
+    fn placed(&self, topologies: [&Topology; 2], reports: &NodeReports, policy: &Policy) {
+        self.check("placement", |_| super::placement::check(topologies, reports, policy));
     }
 
     fn sent(&self, shard: ShardId, message: &RaftMessage) {

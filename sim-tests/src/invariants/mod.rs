@@ -8,6 +8,7 @@ mod commands;
 pub mod idle;
 mod inspector;
 mod model;
+mod placement;
 mod reads;
 mod stores;
 mod topology;

@@ -9,6 +9,7 @@ use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::rng::Rng;
 use shardforge_core::shard::placement::Policy;
+use shardforge_io_sim::degradation::Degradation;
 use shardforge_io_sim::topology::Change;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan, World};
 
@@ -82,6 +83,16 @@ pub fn plan(
             break;
         }
     }
+    fill_disk_of_joiner(seed, plan);
+}
+
+/// In some runs the node with the fewest replicas has no space for more.
+fn fill_disk_of_joiner(seed: u64, plan: &mut FaultPlan) {
+    let fill = plan.events.iter().find_map(|(at, fault)| {
+        let Fault::Topology(Change::Join(node, _)) = fault else { return None };
+        Some((*at + Duration::from_millis(1), Fault::Degrade(*node, Degradation::Space(99))))
+    });
+    plan.events.extend(fill.filter(|_| Rng::stream(seed, "full new node").chance(0.3)));
 }
 
 /// Completes the upgrade, and waits for the end of all moves. In some runs a node then loses its disk.

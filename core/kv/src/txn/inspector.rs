@@ -9,6 +9,8 @@ use crate::raft::{ApplyAnswer, ApplyEntry, RaftMessage};
 use crate::replica::machine::Machine;
 use crate::replica::replica::Replica;
 use crate::replica::request::{RequestBody, ShardResponse};
+use crate::shard::placement::{NodeReports, Policy};
+use crate::shard::topology::Topology;
 use shardforge_base::id::{ShardId, TxnId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::timestamp::Timestamp;
@@ -55,6 +57,8 @@ pub trait Inspector {
     fn loaded(&self, shard: ShardId);
     /// The node has handled the report of a failed write to a store.
     fn write_failed(&self, shard: ShardId);
+    /// Placement has changed the first topology to the second one. They may be equal.
+    fn placed(&self, topologies: [&Topology; 2], reports: &NodeReports, policy: &Policy);
     /// A Raft group sends a message.
     fn sent(&self, shard: ShardId, message: &RaftMessage);
     /// A transaction that is not stale has got its first timestamp.

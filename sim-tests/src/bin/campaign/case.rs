@@ -38,9 +38,9 @@ pub(crate) struct Case {
     /// Checkers that do not end the run.
     #[arg(long, value_delimiter = ',', value_parser = checker)]
     pub(crate) mute: Vec<Checker>,
-    /// A planted bug, such as B07.
-    #[arg(long, value_parser = crate::hunt::bug_number)]
-    pub(crate) bug: Option<u16>,
+    /// Planted bugs, such as B07.
+    #[arg(long, value_delimiter = ',', value_parser = crate::hunt::bug_number)]
+    pub(crate) bug: Vec<u16>,
     /// The numbers of mutants in this build.
     #[arg(long, value_delimiter = ',')]
     pub(crate) mutant: Vec<u16>,
@@ -67,7 +67,7 @@ impl Case {
             ("skip", list(&self.skip)),
             ("reset", list(&self.reset)),
             ("mute", list(&self.mute)),
-            ("bug", list(self.bug)),
+            ("bug", list(&self.bug)),
             ("mutant", list(&self.mutant)),
         ];
         let given = flags.iter().filter(|(_, value)| !value.is_empty());
@@ -87,7 +87,7 @@ impl Case {
             skipped: self.skip.iter().copied().collect(),
             default_limits: self.reset.iter().cloned().collect(),
             muted: self.mute.iter().copied().collect(),
-            bug: self.bug,
+            bug: self.bug.first().copied(),
             ..Run::of(self.seed, Depth::Everything)
         }
     }
@@ -168,7 +168,7 @@ impl Replay {
                 Outcome { failure: Some(line), ..Outcome::default() }
             }
         };
-        if self.case.mutant.is_empty() && self.case.bug.is_none() {
+        if self.case.mutant.is_empty() && self.case.bug.is_empty() {
             outcome.probes = probe::reached().collect();
         }
         let time = clock_gettime(ClockId::ProcessCPUTime);
@@ -181,6 +181,7 @@ impl Replay {
             crate::probes::required()?;
             self.case.mutant.iter().copied().for_each(probe::mutate);
         }
+        self.case.bug.iter().copied().map(probe::of_bug).for_each(probe::mutate);
         if self.json {
             let outcome = self.outcome();
             println!("{}", serde_json::to_string(&outcome)?);

@@ -4,8 +4,10 @@
 
 use std::collections::BTreeSet;
 
+use shardforge_core::probe;
 use sim_tests::planted::BUGS;
 
+use crate::attack::{Target, attack_all, clean_runs};
 use crate::case::{Case, list};
 use crate::runner::Runner;
 use crate::{Fallible, Seeds};
@@ -35,42 +37,44 @@ pub(crate) fn bug_number(name: &str) -> Result<u16, &'static str> {
 struct Attempt {
     /// The number of seeds that it has needed, and the checker.
     found: Option<(u64, String)>,
+    /// The time of all seeds up to that one, also of those that the search has skipped.
     processor_s: f64,
     /// Whether a seed fails without the bug too.
     is_unclean: bool,
 }
 
 impl Hunt {
-    fn attempt(&self, runner: &Runner, bug: u16, range: u8) -> Fallible<Attempt> {
+    fn attempts(&self, runner: &Runner, bugs: &[u16], range: u8) -> Fallible<Vec<Attempt>> {
         let offset = u64::from(range) * u64::from(RANGE_DISTANCE.max(self.seeds.count.get()));
-        let mut attempt = Attempt { found: None, processor_s: 0.0, is_unclean: false };
-        for (tried, seed) in (1..).zip(self.seeds.range()) {
-            let clean = self.seeds.case(seed + offset);
-            let case = Case { bug: Some(bug), ..clean.clone() };
-            let outcome = runner.run(&case)?;
-            attempt.processor_s += outcome.processor_s;
-            let Some(failure) = outcome.failure else { continue };
-            if let Some(failure) = runner.run(&clean)?.failure {
-                println!("Fails without a planted bug: {}\n  {failure}", clean.command());
-                attempt.is_unclean = true;
-                continue;
+        let cases = Vec::from_iter(self.seeds.range().map(|seed| self.seeds.case(seed + offset)));
+        let clean = clean_runs(runner, &cases)?;
+        let mut targets =
+            Vec::from_iter(bugs.iter().map(|own| Target::new(*own, probe::of_bug(*own), &clean)));
+        attack_all(runner, &mut targets, &clean, |case, bug| Case { bug, ..case })?;
+        let attempt = |Target { found, .. }| {
+            let needed = &clean[..found.as_ref().map_or(clean.len(), |own| own.0 + 1)];
+            let checker = found.as_ref().and_then(|own| own.1.split(':').next());
+            Attempt {
+                found: checker.map(|own| (needed.len() as u64, own.to_owned())),
+                processor_s: needed.iter().map(|own| own.1.processor_s).sum(),
+                is_unclean: clean.len() < cases.len(),
             }
-            eprintln!("{}: {failure}", case.arguments());
-            attempt.found = failure.split(':').next().map(|checker| (tried, checker.to_owned()));
-            break;
-        }
-        Ok(attempt)
+        };
+        Ok(targets.into_iter().map(attempt).collect())
     }
 
     pub(crate) fn run(self) -> Fallible<bool> {
         let runner = self.seeds.runner()?;
         let chosen =
             BUGS.iter().filter(|bug| self.bugs.is_empty() || self.bugs.contains(&bug.number));
-        let jobs = chosen.clone().flat_map(|bug| (0..self.ranges).map(|range| (bug.number, range)));
-        let mut attempts = runner
-            .each(&Vec::from_iter(jobs), |(bug, range)| self.attempt(&runner, *bug, *range))?;
+        let (numbers, mut attempts) =
+            (Vec::from_iter(chosen.clone().map(|bug| bug.number)), Vec::new());
+        for range in 0..self.ranges {
+            attempts.extend(self.attempts(&runner, &numbers, range)?);
+        }
         println!("| bug | seeds | processor s | checkers |\n|---|---|---|---|");
-        for (bug, own) in chosen.zip(attempts.chunks(self.ranges.into())) {
+        for (at, bug) in chosen.enumerate() {
+            let own = Vec::from_iter(attempts.iter().skip(at).step_by(numbers.len()));
             let seeds = own
                 .iter()
                 .map(|own| own.found.as_ref().map_or("-".to_owned(), |found| found.0.to_string()));

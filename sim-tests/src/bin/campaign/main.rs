@@ -1,5 +1,6 @@
 //! Runs campaigns of the simulator: `docs/simulation/campaigns.md`.
 
+mod attack;
 mod case;
 mod hunt;
 mod mutants;

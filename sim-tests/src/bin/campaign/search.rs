@@ -81,8 +81,9 @@ impl Search {
         println!("seeds {} to {}", range.start, range.end - 1);
         for first in range.clone().step_by(ROUND_SEEDS as usize) {
             let seeds = first..range.end.min(first + ROUND_SEEDS);
-            let mut cases =
-                Vec::from_iter(seeds.map(|seed| Case { bug: self.bug, ..self.seeds.case(seed) }));
+            let mut cases = Vec::from_iter(
+                seeds.map(|seed| Case { bug: Vec::from_iter(self.bug), ..self.seeds.case(seed) }),
+            );
             cases.extend(
                 (0..cases.len() / SEEDS_PER_VARIANT).filter_map(|_| tally.variant(&mut rng)),
             );

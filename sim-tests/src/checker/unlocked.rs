@@ -41,16 +41,13 @@ pub fn check(world: &mut impl Simulator) -> Result<(), Violation> {
         world,
         &["lists", "accounts", "slots"].map(|table| format!("SELECT 1 FROM {table} FOR UPDATE")),
     )?;
-    let outcomes = Rc::new(RefCell::new(Vec::new()));
-    for account in 0..ACCOUNTS {
-        world.add_client(Box::new(RingMember {
-            account,
-            has_asked: false,
-            outcomes: Rc::clone(&outcomes),
-        }));
+    let mut outcomes = ring(world);
+    // A split on a slow store can stop its shard for longer than a drawn `request_timeout`.
+    let is_refused = |outcome: &Outcome| matches!(outcome, Outcome::Failed { error, .. } if error.state.as_str() == "57P03");
+    if outcomes.iter().any(is_refused) {
+        retry(world, &["SELECT 1 FROM accounts FOR UPDATE".to_owned()])?;
+        outcomes = ring(world);
     }
-    wait(world, |_| outcomes.borrow().len() == ACCOUNTS as usize);
-    let outcomes = outcomes.take();
     let is_victim = |outcome: &&Outcome| matches!(outcome, Outcome::Failed { error, .. } if error.state == sqlstate::DEADLOCK_DETECTED);
     let victims = outcomes.iter().filter(is_victim).count();
     let done = outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Done { .. })).count();
@@ -61,4 +58,17 @@ pub fn check(world: &mut impl Simulator) -> Result<(), Violation> {
             Err(Violation::new(Checker::Liveness, format!("a deadlock ended with {outcomes:?}")))
         }
     }
+}
+
+fn ring(world: &mut impl Simulator) -> Vec<Outcome> {
+    let outcomes = Rc::new(RefCell::new(Vec::new()));
+    for account in 0..ACCOUNTS {
+        world.add_client(Box::new(RingMember {
+            account,
+            has_asked: false,
+            outcomes: Rc::clone(&outcomes),
+        }));
+    }
+    wait(world, |_| outcomes.borrow().len() == ACCOUNTS as usize);
+    outcomes.take()
 }

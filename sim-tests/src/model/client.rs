@@ -230,6 +230,8 @@ fn is_transient(error: &SqlError, verb: Verb) -> bool {
     match error.state.as_str() {
         // The table has deferred checks or a running build.
         "55006" => matches!(verb, Verb::Define | Verb::Maintain),
+        // An equal index of the partitioned table has adopted that of the partition, as in PostgreSQL.
+        "2BP01" => verb == Verb::Maintain && error.message.contains("_1_o because index"),
         // The index was dropped during its build.
         "55000" => verb == Verb::Maintain,
         state => ALLOWED.contains(&state),

@@ -137,6 +137,7 @@ pub const BUGS: &[Bug] = &[
     bug(163, "an advisory lock expires although its session is open"),
     bug(164, "an error that a lost lock has caused reaches the client"),
     bug(165, "a group becomes quiet before its followers have applied its last entry"),
+    bug(166, "a node with a long log halts before each repair of its store"),
     bug(170, "a refresh does not search the spans beyond its limit"),
     bug(171, "a shortened list of the catalog's changes counts as complete"),
     bug(172, "a leader assumes that all voters have its election timeout"),

@@ -45,6 +45,8 @@ pub(super) struct ShardHost {
     pub(super) repairing: Cell<bool>,
     /// The repairs in a row whose source has not sent a chunk in time.
     pub(super) repair_timeouts: Cell<u32>,
+    /// The unflushed bytes of the log when this process found the store detached.
+    pub(super) log_at_detach: Cell<Option<usize>>,
     /// Whether a task changes the members of the group, or splits the shard.
     pub(super) moving: Cell<bool>,
     /// The last measured size of the store in bytes. `None` while it contains the rows of another shard.
@@ -314,6 +316,7 @@ impl ShardHost {
             collecting: Cell::default(),
             repairing: Cell::default(),
             repair_timeouts: Cell::default(),
+            log_at_detach: Cell::default(),
             flush_wanted: Cell::default(),
             moving: Cell::default(),
             bytes: Cell::default(),

@@ -280,6 +280,8 @@ fn examine_replica(shared: &Shared, host: &ShardHost, voters: usize, problems: &
             format!("the replicas of {shard} have different rows"),
         );
     }
+    let first = || host.log_at_detach.get().unwrap_or_else(|| host.unflushed_bytes());
+    host.log_at_detach.set(condition.is_detached.get().then(first));
     if let Some(what) = &*condition.damage.borrow() {
         let hint = if condition.has_intact_peer.get() {
             ""
@@ -287,9 +289,18 @@ fn examine_replica(shared: &Shared, host: &ShardHost, voters: usize, problems: &
             "; no replica is intact, restore a backup"
         };
         let context = format!("the store of {shard} is damaged: {what}{hint}");
-        // The log of a detached store cannot be purged.
+        // The log of a detached store cannot be purged. If a repair is possible, only its growth in this process counts.
+        // B166: a node with a long log halts after each start, before its repair can end.
+        let may_repair = shardforge_base::bug!(
+            shared.config.faults,
+            166,
+            false,
+            condition.has_intact_peer.get()
+        );
+        let before = host.log_at_detach.get().filter(|_| may_repair).unwrap_or(0);
         if condition.is_detached.get()
-            && (voters == 1 || 2 * shared.config.log_transfer_bytes < host.unflushed_bytes())
+            && (voters == 1
+                || before + 2 * shared.config.log_transfer_bytes < host.unflushed_bytes())
         {
             shared.halt(HaltReason::DataDirectory(context.clone()));
         }

@@ -211,7 +211,7 @@ impl Model {
                 spill.batches.values().flatten().filter(|_| marker == Marker::Commit).cloned(),
             );
         }
-        self.add_changes(id, marker.map_or(txn, |(owner, _)| owner), at, keys)?;
+        self.add_changes(id, (marker.map_or(txn, |(owner, _)| owner), marker.is_some()), at, keys)?;
         let attempt =
             self.attempts.entry(at).or_insert_with(|| Attempt { txn, ..Attempt::default() });
         ensure!(attempt.txn == txn, Timestamps, "{txn} and {} both write at {at}", attempt.txn);
@@ -229,10 +229,12 @@ impl Model {
     }
 
     /// Records the keys of an attempt. No other transaction may have read one of them at its timestamp or above it.
+    ///
+    /// A question for an outcome has no reader. It asks for a version at one timestamp, and a marker adds no version to its batches.
     fn add_changes(
         &mut self,
         id: ShardId,
-        writer: TxnId,
+        (writer, is_marker): (TxnId, bool),
         at: Timestamp,
         keys: Vec<Key>,
     ) -> Verdict {
@@ -248,7 +250,7 @@ impl Model {
         }
         for (place, keys) in places {
             for ((_, read), all) in self.promises.range((place, at)..=(place, Timestamp::MAX)) {
-                for promise in all.iter().filter(|promise| promise.reader != Some(writer)) {
+                for promise in all.iter().filter(|promise| promise.reader.map_or(!is_marker, |own| own != writer)) {
                     let mut inside = keys.range::<Key, _>(&promise.span.start..&promise.span.end);
                     let key = inside.find(|(_, hash)| promise.hashes.contains(**hash));
                     ensure!(

@@ -372,6 +372,28 @@ fn a_broken_batch_above_the_mark_is_a_torn_tail() {
     assert_eq!(group.entries.len(), 9);
 }
 
+/// Seed 7500485: the group of the middle batch voted without an entry that it had acknowledged.
+#[test]
+fn a_batch_without_a_header_in_a_torn_tail_may_be_of_any_group() {
+    let mut scene = Scene::new(1);
+    for (group, index) in [(1, 0), (2, 0), (1, 1), (2, 1), (1, 2)] {
+        let plan =
+            scene.writer.append(vec![(ShardId(group), LogRecord::entry(1, index, &[7; 100]))]);
+        scene.disk.take(plan);
+        match index {
+            0 => scene.persist(scene.writer.last_ticket()),
+            _ => scene.disk.sync(scene.writer.last_ticket()),
+        }
+    }
+    let Some(image) = scene.disk.durable.get_mut(&LogFile::Segment(1)) else {
+        panic!("no segment")
+    };
+    let last = (image.len() - 1) / 4_096 * 4_096;
+    image[last - 2 * 4_096 + HEADER_BYTES + 40..last].fill(0);
+    let found = scene.disk.recover(&Faults::default());
+    assert_eq!(found.groups[&ShardId(2)].trust, Trust::Torn { lost_to: None, vote_lost: false });
+}
+
 #[test]
 fn an_absent_tail_is_no_loss_and_a_sealed_log_is_clean() {
     let (mut disk, starts) = ten_batches();

@@ -432,7 +432,21 @@ impl<'a> Walk<'a> {
             });
         }
         self.replay.torn(groups.as_ref());
-        self.end(Some(TornTail { batches, groups }), false)
+        let end = self.end(None, false);
+        // A batch without a readable header may have been durable, with records of any group.
+        if !self.skip_to_end() {
+            groups = None;
+            self.replay.torn(None);
+        }
+        End { torn: Some(TornTail { batches, groups }), ..end }
+    }
+
+    /// Follows the chain of headers. Returns whether no trace of a further batch is left.
+    fn skip_to_end(&mut self) -> bool {
+        while let Probe::Valid(at, header) = self.probe() {
+            self.step_over(at, &header);
+        }
+        matches!(self.probe(), Probe::Absent) && self.tail_is_empty()
     }
 
     fn end(&self, torn: Option<TornTail>, planted: bool) -> End {

@@ -9,7 +9,8 @@ use shardforge_core::mark::{Mark, MarkHit};
 
 use crate::fault::Fault;
 use crate::parts::{
-    AffectedLinks, MessageFault, MessageHarm, PartFault, StoreFault, StoreHarm, one_of,
+    AffectedLinks, MessageFault, MessageHarm, PartFault, PeerMessageKind, StoreFault, StoreHarm,
+    one_of,
 };
 use crate::topology::Change;
 use crate::world::{Event, World};
@@ -79,6 +80,8 @@ pub enum Blow {
     HandOver,
     /// The node is cut off, and an operator splits the step's shard.
     Split,
+    /// The entries of the step's shard are lost, and an operator splits it. Its leader stays, and has open proposals.
+    SplitStalled,
     /// An operator merges the step's shard.
     Merge,
 }
@@ -121,6 +124,18 @@ impl AimedFault {
     /// Draws a split in the middle of a transaction, which its gateway misses.
     pub fn split(rng: &mut Rng) -> Self {
         Self { target: FaultTarget::Partner, blow: Blow::Split, ..Self::draw(rng, &DATA_STEPS) }
+    }
+
+    /// Draws a split that begins while a proposal of its shard cannot commit.
+    pub fn stalled_split(rng: &mut Rng) -> Self {
+        Self {
+            mark: one_of(rng, &[Mark::CommitProposed, Mark::PrepareProposed]),
+            skipped: 0,
+            target: FaultTarget::Here,
+            blow: Blow::SplitStalled,
+            delay: Duration::ZERO,
+            down: Duration::from_millis(rng.between(1_500, 3_000)),
+        }
     }
 }
 
@@ -210,11 +225,13 @@ impl World {
             Blow::Purge => Fault::Compact(id),
             Blow::Drain => part(PartFault::Drain(id)),
             Blow::HandOver => Fault::HandOver(shard),
-            Blow::Split => {
+            Blow::Split | Blow::SplitStalled => {
                 // The first hash is no valid border, so the shard chooses one.
                 let split = Change::Split(hashes?.first, hashes?.first);
                 self.after(Duration::ZERO, Event::Fault(Fault::Topology(split)));
-                cut
+                let kind = Some(PeerMessageKind::Entries);
+                let entries = MessageFault { kind, ..MessageFault::stop(data_shard) };
+                if aimed.blow == Blow::Split { cut } else { part(PartFault::Messages(entries)) }
             }
             Blow::Merge => Fault::Topology(Change::Merge(hashes?.first)),
         })

@@ -160,6 +160,11 @@ impl Disk {
         had
     }
 
+    /// Drops all unsynced writes, as some losses of power do. A crash must follow at once.
+    pub fn lose_unsynced(&mut self) {
+        self.pending.clear();
+    }
+
     fn crash_votes(&mut self, rng: &mut Rng, write: &LogWrite, keep: f64) {
         let torn = usize::try_from(rng.below(write.bytes.len() as u64 + 1)).unwrap_or(0);
         let kept = if rng.chance(keep) { write.bytes.len() } else { torn };

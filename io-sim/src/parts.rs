@@ -145,7 +145,7 @@ impl World {
     }
 
     /// Ends the faults whose time is over at `now`. [`Mono::MAX`] ends all.
-    pub(crate) fn end_parts(&mut self, now: Mono) {
+    pub fn end_parts(&mut self, now: Mono) {
         let is_over = |active: &mut Active| active.until.unwrap_or(Mono::MAX) <= now;
         let ended: Vec<Active> = self.parts.active.extract_if(.., is_over).collect();
         for Active { fault, held, .. } in ended {

@@ -134,6 +134,7 @@ impl AimedFault {
             Blow::Drain => format!("{target} is asked to stop"),
             Blow::HandOver => "the leader of its shard hands over".to_owned(),
             Blow::Split => format!("{target} is cut off during a split"),
+            Blow::SplitStalled => "its shard is split while its entries are lost".to_owned(),
             Blow::Merge => "its shard is merged".to_owned(),
         };
         format!("when {}, {blow}", self.mark.clause())
@@ -156,6 +157,7 @@ impl StoreHarm {
     fn predicate(self) -> &'static str {
         match self {
             Self::Stall => "stall",
+            Self::StallOne => "stall once",
             Self::Refuse => "are refused",
             Self::Io => "fail",
             Self::Damage => "meet damage",

@@ -31,6 +31,15 @@ const SHORT_POLL_MS: u32 = 20;
 /// the seeds has that.
 const IMPATIENT: [&str; 3] = ["commit_timeout", "commit_resolve_time_min", "merge_freeze_max"];
 const IMPATIENT_SHARE: f64 = 0.25;
+/// Unless this limit is low, a retirement is rarely proposed again. This share of the seeds has that.
+const HASTY_SPLIT: [&str; 1] = ["split_retire_timeout"];
+const HASTY_SPLIT_SHARE: f64 = 0.5;
+/// Few runs write enough to reach this limit of snapshots and repairs. This share of the seeds has its lowest value.
+const SHORT_LOG: &str = "log_transfer_bytes";
+const SHORT_LOG_SHARE: f64 = 0.2;
+/// With these values, a caller gives up a request that waits to share a log entry. This share of the seeds has them.
+const HASTY: [(&str, u32); 2] = [("attempt_timeout", 200), ("entry_sharing_wait", 400)];
+const HASTY_SHARE: f64 = 0.08;
 
 const fn size(name: &'static str, production: usize, range: RangeInclusive<u32>) -> Knob {
     Knob { name, is_time: false, production: production as u32, range }
@@ -155,11 +164,26 @@ pub fn drawn_limits(run: &Run) -> DrawnLimits {
         let is_uniform = rng.chance(0.5) || UNIFORM_KNOBS.contains(&knob.name);
         drawn.0.insert(knob.name, if is_uniform { [values[0]; VARIANTS] } else { values });
     }
-    if Rng::stream(run.seed, "impatient commits").chance(IMPATIENT_SHARE) {
-        let chosen = KNOBS
-            .iter()
-            .filter(|own| IMPATIENT.contains(&own.name) && !run.default_limits.contains(own.name));
+    for (stream, names, share) in [
+        ("impatient commits", &IMPATIENT[..], IMPATIENT_SHARE),
+        ("hasty splits", &HASTY_SPLIT[..], HASTY_SPLIT_SHARE),
+    ] {
+        let is_low = Rng::stream(run.seed, stream).chance(share);
+        let chosen = KNOBS.iter().filter(|own| {
+            is_low && names.contains(&own.name) && !run.default_limits.contains(own.name)
+        });
         drawn.0.extend(chosen.map(|own| (own.name, [*own.range.start(); VARIANTS])));
+    }
+    if Rng::stream(run.seed, "short log").chance(SHORT_LOG_SHARE)
+        && !has_large_data
+        && !run.default_limits.contains(SHORT_LOG)
+    {
+        let chosen = SETTINGS.iter().filter(|(own, _)| own.name == SHORT_LOG);
+        drawn.0.extend(chosen.map(|(own, _)| (own.name, [*own.range.start(); VARIANTS])));
+    }
+    if Rng::stream(run.seed, "hasty callers").chance(HASTY_SHARE) {
+        let chosen = HASTY.into_iter().filter(|own| !run.default_limits.contains(own.0));
+        drawn.0.extend(chosen.map(|(name, value)| (name, [value; VARIANTS])));
     }
     // A small log takes few parts between two polls. With slow polls, no attempt of a commit ends in time.
     if ["commit_piece_bytes", "log_memory_bytes"].iter().all(|name| drawn.0.contains_key(name))

@@ -18,7 +18,7 @@ use shardforge_io_sim::{ClientScript, FaultClass, FaultPlan, Rows, World};
 use crate::application::{Application, Experience};
 use crate::checker::watch::Watch;
 use crate::checker::{
-    bank, converged, log_copies, predicate, progress, reports, retained, serial, unlocked,
+    bank, converged, drills, log_copies, predicate, progress, reports, retained, serial, unlocked,
 };
 use crate::finding::{Checker, Judge, Violation};
 use crate::history::History;
@@ -317,6 +317,7 @@ fn attack(
         judge.hear(log_copies::check(run.seed, world))?;
         judge.hear(reports::check(run.seed, world))?;
         judge.hear(progress::check(run.seed, &limits, world))?;
+        judge.hear(drills::check(run, world))?;
     }
     let summary = observers.map_or(Ok(Vec::new()), |observers| observers.check(run, world))?;
     let report = report(world, &history.borrow(), &realms);
@@ -337,7 +338,13 @@ fn await_convergence(world: &mut World) {
         let begun = progress(world);
         let is_done =
             wait(world, |world| !converged::check(world).is_err_and(|found| slow(&found)));
-        if is_done || begun == progress(world) {
+        // At the low rate, the copy of a large store takes minutes.
+        let [low, high] = topology::SNAPSHOT_RATES;
+        if !is_done
+            && world.hosts().values().any(|host| host.config.tuning.snapshot_bytes_per_s == low)
+        {
+            world.set_snapshot_rate(high);
+        } else if is_done || begun == progress(world) {
             break;
         }
     }

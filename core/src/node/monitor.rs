@@ -8,6 +8,7 @@ use super::config::Tuning;
 use super::effect::{Counted, Effect, HaltReason, LogLevel};
 use super::host::ShardHost;
 use super::leaders::hand_over;
+use super::message::PeerMessage;
 use super::repair::Repairs;
 use super::shared::Shared;
 use super::{repair, scrub};
@@ -93,8 +94,8 @@ fn space_level(shared: &Shared) -> SpaceLevel {
     shared.recovery.health.borrow().space.level(shared.tuning.borrow().watermarks)
 }
 
-/// Finds the current problems and acts on them. Returns the report for the other nodes.
-pub(super) fn tick(shared: &Rc<Shared>) -> HealthReport {
+/// Finds the current problems and acts on them.
+pub(super) fn tick(shared: &Rc<Shared>) {
     let (now, space, recovery) = (shared.step.now().mono, space_level(shared), &shared.recovery);
     recovery.health.borrow_mut().tick(now, space);
     let topology = shared.topology();
@@ -133,7 +134,17 @@ pub(super) fn tick(shared: &Rc<Shared>) -> HealthReport {
             }
         }
     }
-    let health = recovery.health.borrow();
+}
+
+/// Sends a heartbeat with the report of this node to all others.
+pub(super) fn send_report(shared: &Shared) {
+    let peers: Vec<NodeId> = shared.membership.borrow().peers.keys().copied().collect();
+    let heartbeat = PeerMessage::Beat(report(shared));
+    peers.into_iter().for_each(|node| shared.send(node, &heartbeat));
+}
+
+fn report(shared: &Shared) -> HealthReport {
+    let health = shared.recovery.health.borrow();
     // A node that is shutting down offers no replicas.
     let replicas = shared
         .hosts
@@ -143,11 +154,11 @@ pub(super) fn tick(shared: &Rc<Shared>) -> HealthReport {
         .map(|host| (host.shard, host.health()))
         .collect();
     HealthReport {
-        space,
+        space: space_level(shared),
         delay: health.delay(),
-        was_slow: health.was_slow(now),
+        was_slow: health.was_slow(shared.step.now().mono),
         replicas,
-        revision: topology.revision,
+        revision: shared.topology().revision,
         version_max: shared.config.version_max,
         transactions_per_s: shared.leaders.rate.get(),
     }
@@ -280,7 +291,9 @@ fn examine_replica(shared: &Shared, host: &ShardHost, voters: usize, problems: &
             format!("the replicas of {shard} have different rows"),
         );
     }
-    let first = || host.log_at_detach.get().unwrap_or_else(|| host.unflushed_bytes());
+    // After a start, the entries are applied only when the leader has named its commit index.
+    let logged = || host.group.log_bytes_after(host.machine.flushed.borrow().position);
+    let first = || host.log_at_detach.get().unwrap_or_else(logged);
     host.log_at_detach.set(condition.is_detached.get().then(first));
     if let Some(what) = &*condition.damage.borrow() {
         let hint = if condition.has_intact_peer.get() {

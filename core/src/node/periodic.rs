@@ -8,7 +8,6 @@ use super::message::PeerMessage;
 use super::shared::Shared;
 use super::{budgets, fences, join, leaders, monitor, moves, topology};
 use super::{closing, merge, oversize, quiet, split, undersize};
-use shardforge_base::id::NodeId;
 use shardforge_kv::knob;
 
 /// Starts the tasks. They run until the node halts.
@@ -44,14 +43,11 @@ async fn send_hellos(shared: Rc<Shared>) {
 async fn send_heartbeats(shared: Rc<Shared>) {
     let (publisher, collector) = (fences::Publisher::default(), Collector::default());
     loop {
-        let peers: Vec<NodeId> = shared.membership.borrow().peers.keys().copied().collect();
         let formed = shared.membership.borrow().cluster.is_some();
         if formed {
             topology::follow_system_shard(&shared);
-            let heartbeat = PeerMessage::Beat(monitor::tick(&shared));
-            for node in peers {
-                shared.send(node, &heartbeat);
-            }
+            monitor::tick(&shared);
+            monitor::send_report(&shared);
             shared.calls.beat(&shared);
             publisher.check(&shared);
             log_notifications(&shared);

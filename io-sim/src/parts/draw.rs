@@ -85,6 +85,14 @@ impl FaultPlan {
                 (0..drawing.rng.between(1, count_max)).for_each(|_| drawing.add(class, resizes));
             }
         }
+        // Runs with damaged stores have frequent scrubs. One replica then needs several periods for one.
+        if self.classes.contains(&FaultClass::DamagedStore) {
+            let mut rng = Rng::stream(seed, "slow scrub");
+            let (node, operation) = (Some(one_of(&mut rng, nodes)), Some(StoreOperation::Export));
+            let stall = StoreFault { node, shard: None, operation, harm: StoreHarm::Stall };
+            let at = length * rng.below(500) as u32 / 1_000;
+            self.events.push((at, Fault::Part(PartFault::Store(stall), Duration::from_secs(6))));
+        }
         let mut rng = Rng::stream(seed, "needed pairs");
         for (mark, blow, seconds) in NEEDED_PAIRS.into_iter().filter(|_| rng.chance(0.3)) {
             let (target, delay, down) =

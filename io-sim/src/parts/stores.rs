@@ -41,6 +41,8 @@ pub enum StoreOperation {
 pub enum StoreHarm {
     /// Its reply arrives when the fault ends.
     Stall,
+    /// As `Stall`, for one operation. The later ones overtake it.
+    StallOne,
     /// It is refused: a read because the store is busy, the others because the disk is full.
     Refuse,
     /// It fails with an I/O error.
@@ -155,7 +157,7 @@ impl World {
             PartFault::Store(StoreFault { node: Some(id), shard: Some(store), ..fault });
         self.begin_part(at);
         let error = match (fault.harm, operation) {
-            (StoreHarm::Stall, _) => return ControlFlow::Continue(Some(at)),
+            (StoreHarm::Stall | StoreHarm::StallOne, _) => return ControlFlow::Continue(Some(at)),
             (StoreHarm::Refuse, StoreOperation::Read | StoreOperation::Export) => {
                 StorageError::Stalled
             }
@@ -194,7 +196,13 @@ impl World {
             let is_hit = fault.node.is_none_or(|node| node == id)
                 && fault.shard.is_none_or(|shard| shard == store)
                 && fault.operation.is_none_or(|own| own == operation)
-                && (fault.harm == StoreHarm::Stall || self.may_fail(id, store, operation));
+                && match fault.harm {
+                    StoreHarm::Stall => true,
+                    StoreHarm::StallOne => active.until.is_none(),
+                    StoreHarm::Refuse | StoreHarm::Io | StoreHarm::Damage => {
+                        self.may_fail(id, store, operation)
+                    }
+                };
             is_hit.then_some((at, fault))
         })
     }

@@ -4,11 +4,17 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use shardforge_core::api::message::{ApiAnswer, ApiCall, ApiRequest, ApiStatement};
+use shardforge_core::base::error::SqlError;
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::time::Mono;
+use shardforge_io_sim::callers::{CallerScript, CallerStep, PlannedCall};
 use shardforge_io_sim::{ClientScript, Next, Outcome, World};
 
 use crate::retry::wait;
+
+/// Longer than the wait for an outcome, because an abandoned call gives 40003.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 struct Exchange {
@@ -33,6 +39,40 @@ impl ClientScript for Speaker {
     }
 }
 
+/// Sends the queries of a speaker to the API of a node.
+struct Caller(Speaker, NodeId);
+
+impl CallerScript for Caller {
+    fn next(
+        &mut self,
+        now: Mono,
+        _: &[NodeId],
+        answer: Option<Result<ApiAnswer, SqlError>>,
+    ) -> CallerStep {
+        let outcome = match answer {
+            None => Outcome::Awake,
+            Some(Ok(_)) => Outcome::Done { rows: Vec::new(), tags: Vec::new() },
+            Some(Err(error)) => Outcome::Failed { error, in_block: false },
+        };
+        match self.0.next(now, outcome) {
+            Next::Query(query) => CallerStep::Call(Box::new(PlannedCall {
+                node: self.1,
+                request: ApiRequest {
+                    origin: Default::default(),
+                    credential: Default::default(),
+                    call: ApiCall::Run(vec![ApiStatement::plain(query.as_str())]),
+                    options: Default::default(),
+                },
+                timeout: CALL_TIMEOUT,
+                reading: Duration::ZERO,
+                pieces: Default::default(),
+            })),
+            Next::Sleep(time) => CallerStep::Sleep(time),
+            Next::Reconnect | Next::Done => CallerStep::Done,
+        }
+    }
+}
+
 /// A session at one node. It ends when it is dropped.
 pub(super) struct Dialogue {
     pub(super) node: NodeId,
@@ -43,6 +83,13 @@ impl Dialogue {
     pub(super) fn open(world: &mut World, node: NodeId) -> Self {
         let exchange = Rc::default();
         world.add_client_at(node, &[], Box::new(Speaker(Rc::clone(&exchange))));
+        Self { node, exchange }
+    }
+
+    /// Each query is a call of the API. Its outcome has no rows.
+    pub(super) fn over_api(world: &mut World, node: NodeId) -> Self {
+        let exchange = Rc::default();
+        world.add_caller(Box::new(Caller(Speaker(Rc::clone(&exchange)), node)));
         Self { node, exchange }
     }
 

@@ -1,7 +1,7 @@
 //! Recovers copies of a node's log after damage that no cluster would survive, such as the loss of both copies of a vote.
 //!
 //! A copy gets some more batches, one of which is then damaged. The recovery must return each group as it was, or report the
-//! loss. The report must also survive the next restart.
+//! loss. The report must also survive the next restart, and the end of a suspicion must not hide later damage.
 
 use std::collections::BTreeMap;
 
@@ -62,7 +62,9 @@ fn examine(mut disk: Disk, rng: &mut Rng) -> Result<(), String> {
     copy.write_and_damage(rng);
     let found = recovered(&copy.disk);
     copy.groups.iter().try_for_each(|(id, own)| check_loss(*id, own, found.groups.get(id)))?;
-    LogCopy::resume(copy.disk, found).continue_and_restart()
+    let mut copy = LogCopy::resume(copy.disk, found);
+    copy.continue_and_restart()?;
+    copy.trust_and_damage(rng)
 }
 
 fn recovered(disk: &Disk) -> Recovered {
@@ -155,8 +157,23 @@ impl LogCopy {
         self.disk.kill();
     }
 
+    /// Records that a group is whole again. Then damages the header of the batch with its last entry, and recovers the log.
+    fn trust_and_damage(mut self, rng: &mut Rng) -> Result<(), String> {
+        let id = one_of(rng, &Vec::from_iter(self.groups.keys().copied()));
+        let mut write = self.append_entry(id, TERM + 1).pop().ok_or("does not write an entry")?;
+        let last = self.groups[&id].entries.last().map(|own| own.position);
+        self.append(id, LogRecord::Trusted { last });
+        let mut bytes = write.bytes.to_vec();
+        bytes[0] ^= 1 << rng.below(8);
+        write.bytes = bytes.into();
+        self.disk.append(0, vec![write]);
+        self.disk.kill();
+        let found = recovered(&self.disk).groups;
+        check_loss(id, &self.groups[&id], found.get(&id))
+    }
+
     /// Appends an entry of a later leader to each group, lets the log become idle, and recovers it again.
-    fn continue_and_restart(mut self) -> Result<(), String> {
+    fn continue_and_restart(&mut self) -> Result<(), String> {
         for id in Vec::from_iter(self.groups.keys().copied()) {
             self.append_entry(id, TERM + 1);
         }

@@ -5,6 +5,7 @@ pub mod busy;
 pub mod closed;
 pub mod converged;
 mod dialogue;
+pub mod drills;
 pub mod durable;
 pub mod handover;
 pub mod inheritance;

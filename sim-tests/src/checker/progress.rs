@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use shardforge_core::base::id::SYSTEM_SHARD;
 use shardforge_core::base::rng::Rng;
+use shardforge_core::base::time::Mono;
 use shardforge_core::node::CoreConfig;
 use shardforge_io_sim::parts::{
-    AffectedLinks, MessageFault, MessageHarm, PartFault, PeerMessageKind, one_of,
+    AffectedLinks, MessageFault, MessageHarm, PartFault, PeerMessageKind, StoreFault, StoreHarm,
+    StoreOperation, one_of,
 };
 use shardforge_io_sim::topology::Change;
 use shardforge_io_sim::{Fault, FaultPlan, Outcome, World};
@@ -20,8 +22,8 @@ use crate::limits::DrawnLimits;
 use crate::retry::retry;
 
 const SCRIPTS: &str = include_str!("progress.txt");
-/// The scripts of one seed.
-const DRAWN: usize = 3;
+/// A seed follows one of so many scripts. So a new script does not make the others rarer.
+const DRAWN_ONE_IN: usize = 4;
 /// Leaders still move and shards still split, so one attempt may deviate.
 const ATTEMPTS: u32 = 3;
 /// A statement without an outcome after this time counts as waiting.
@@ -41,6 +43,9 @@ fn scripts(limits: &DrawnLimits, world: &World) -> Vec<&'static str> {
         let mut needs = needs.flat_map(str::split_whitespace);
         needs.all(|name| match name {
             "peers" => 3 <= nodes,
+            "spill_bytes" => members
+                .iter()
+                .all(|host| host.config.spill_bytes == CoreConfig::default().spill_bytes),
             "all_replicas" => nodes <= 3,
             "versions_ttl" => members.iter().all(|host| host.config.versions_ttl == ttl),
             _ => !limits.0.contains_key(name),
@@ -57,12 +62,14 @@ fn scripts(limits: &DrawnLimits, world: &World) -> Vec<&'static str> {
 pub fn check(seed: u64, limits: &DrawnLimits, world: &mut World) -> Result<(), Violation> {
     let (mut rng, mut all) = (Rng::stream(seed, "progress"), scripts(limits, world));
     rng.shuffle(&mut all);
-    all.iter().take(DRAWN).try_for_each(|script| follow(script, &mut rng, world))
+    all.truncate(all.len().div_ceil(DRAWN_ONE_IN));
+    all.iter().try_for_each(|script| follow(script, &mut rng, world))
 }
 
 fn follow(script: &str, rng: &mut Rng, world: &mut World) -> Result<(), Violation> {
     let mut deviations = Vec::new();
     for attempt in 1..=ATTEMPTS {
+        world.end_parts(Mono::MAX);
         inject(world, Fault::Heal);
         for row in retry(world, &["SELECT gid FROM pg_prepared_xacts WHERE gid = 'calm'".into()])? {
             retry(world, &[format!("ROLLBACK PREPARED '{}'", row[0].as_deref().unwrap_or(""))])?;
@@ -93,7 +100,7 @@ fn connect(rng: &mut Rng, world: &mut World, are_apart: bool) -> [Dialogue; 4] {
 }
 
 /// Also makes slow stores fast.
-fn inject(world: &mut World, fault: Fault) {
+pub(super) fn inject(world: &mut World, fault: Fault) {
     world.schedule(&FaultPlan { events: vec![(Duration::ZERO, fault)], ..FaultPlan::none() });
 }
 
@@ -110,6 +117,9 @@ fn step(line: &str, sessions: &[Dialogue; 4], world: &mut World) -> Result<(), S
                 return Err(mark.to_owned());
             }
         }
+        ("move", "leaders") => move_leaders(world),
+        ("call", rest) => return statement(rest, &Dialogue::over_api(world, node), world),
+        ("delay", "read") => inject(world, late_read(down)),
         ("all", "serve") => return check_leaders(world),
         ("isolate", "a") => inject(world, Fault::Partition(vec![node])),
         ("crash", "a") => inject(world, Fault::Crash(node, down)),
@@ -132,6 +142,18 @@ fn loss(words: &str) -> Option<Fault> {
     Some(Fault::Part(PartFault::Messages(fault), Duration::from_secs(seconds.parse().ok()?)))
 }
 
+fn move_leaders(world: &mut World) {
+    let shards = Vec::from_iter(world.topology().shards.keys().copied());
+    for shard in shards.into_iter().filter(|own| *own != SYSTEM_SHARD) {
+        inject(world, Fault::HandOver(shard));
+    }
+}
+
+fn late_read(delay: Duration) -> Fault {
+    let (operation, harm) = (Some(StoreOperation::Read), StoreHarm::StallOne);
+    Fault::Part(PartFault::Store(StoreFault { node: None, shard: None, operation, harm }), delay)
+}
+
 fn check_leaders(world: &World) -> Result<(), String> {
     let nodes = || world.members().into_iter().flat_map(|host| &host.node);
     let is_served = |id| nodes().filter_map(|node| node.replica(id)).any(|own| own.is_serving());
@@ -143,6 +165,10 @@ fn statement(text: &str, session: &Dialogue, world: &mut World) -> Result<(), St
     let (query, wanted) = text.split_once("=> ").unwrap_or((text, "ok"));
     if !query.is_empty() {
         session.send(query);
+    }
+    if wanted == "later" {
+        world.run_for(WAIT);
+        return Ok(());
     }
     let outcome = if wanted == "waits" {
         world.run_for(WAIT);

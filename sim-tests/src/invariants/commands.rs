@@ -122,6 +122,13 @@ impl Model {
             ensure!(own == wanted, StoredState, "the oldest intent is {own:?}, not {wanted:?}");
             ensure!(shard.threshold <= machine.threshold(), OldVersions, "the threshold falls");
             let kept = machine.oldest_recorded();
+            // A merged shard can begin with a threshold above the records of one parent.
+            let threshold = machine.threshold();
+            ensure!(
+                threshold == shard.threshold || kept.is_none_or(|at| threshold < at),
+                OldVersions,
+                "the threshold {threshold} passes the record at {kept:?}"
+            );
             let is_lost = |(_, at): &(_, Timestamp)| {
                 kept.is_none_or(|kept| *at < kept)
                     && self.is_committed(*at)
@@ -250,7 +257,10 @@ impl Model {
         }
         for (place, keys) in places {
             for ((_, read), all) in self.promises.range((place, at)..=(place, Timestamp::MAX)) {
-                for promise in all.iter().filter(|promise| promise.reader.map_or(!is_marker, |own| own != writer)) {
+                for promise in all
+                    .iter()
+                    .filter(|promise| promise.reader.map_or(!is_marker, |own| own != writer))
+                {
                     let mut inside = keys.range::<Key, _>(&promise.span.start..&promise.span.end);
                     let key = inside.find(|(_, hash)| promise.hashes.contains(**hash));
                     ensure!(

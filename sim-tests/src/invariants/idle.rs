@@ -1,6 +1,6 @@
 //! Checks that nothing of the transactions is left after all clients have ended.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use shardforge_io_sim::World;
@@ -13,6 +13,10 @@ const TASKS_MAX: [usize; 3] = [40, 12, 4];
 /// Later writes confirm that a segment is free, so an idle log can have some.
 const FREE_SEGMENTS_MAX: u64 = 4;
 const WAIT_MAX: Duration = Duration::from_secs(30);
+/// Each new leader waits for the coordinator of open batches again. Refused merges change the leader of an idle shard.
+const TIMED_PER_TERM: &str = "open or aborted batches";
+/// The pause between those merges doubles, so a long term must come.
+const ALL_TERMS_WAIT_MAX: Duration = Duration::from_secs(120);
 /// No periodic task has this interval, so the polls meet each of them in different phases.
 const POLL_EVERY: Duration = Duration::from_micros(47_317);
 
@@ -22,17 +26,26 @@ const POLL_EVERY: Duration = Duration::from_micros(47_317);
 ///
 /// If one remains.
 pub fn check(world: &mut World) -> Result<(), Violation> {
-    let (mut left, until) = (leftovers(world), world.now() + WAIT_MAX);
+    let start = world.now();
+    let mut left =
+        BTreeMap::from_iter(leftovers(world).into_iter().map(|(kind, term)| (kind, (term, start))));
     while !left.is_empty() {
-        ensure!(world.now() < until, Leftovers, "an idle cluster has {left:?}");
+        let is_in_time = world.now() < start + ALL_TERMS_WAIT_MAX
+            && left.values().all(|(_, since)| world.now() < *since + WAIT_MAX);
+        ensure!(is_in_time, Leftovers, "an idle cluster has {:?}", left.keys());
         world.run_for(POLL_EVERY);
-        left = &left & &leftovers(world);
+        let found = leftovers(world);
+        left.retain(|kind, _| found.contains_key(kind));
+        for (kind, own) in left.iter_mut().filter(|(kind, own)| own.0 != found[*kind]) {
+            *own = (found[kind], world.now());
+        }
     }
     Ok(())
 }
 
-fn leftovers(world: &World) -> BTreeSet<String> {
-    let mut found = BTreeSet::new();
+/// Returns each leftover, with the term of its shard if a new term restarts its timeout.
+fn leftovers(world: &World) -> BTreeMap<String, Option<u64>> {
+    let mut found = BTreeMap::new();
     for host in world.members() {
         let Some(node) = &host.node else { continue };
         let (mut kinds, [tasks, calls], mut tasks_max) =
@@ -40,9 +53,12 @@ fn leftovers(world: &World) -> BTreeSet<String> {
         for (shard, status) in node.raft_status() {
             tasks_max += TASKS_MAX[1] + TASKS_MAX[2] * status.membership.membership.members.len();
             let own = node.replica(shard).into_iter().flat_map(|replica| replica.leftovers());
-            found.extend(
-                own.filter(|it| it.1).map(|(kind, _)| format!("{kind} in {shard} on {}", host.id)),
-            );
+            found.extend(own.filter(|it| it.1).map(|(kind, _)| {
+                (
+                    format!("{kind} in {shard} on {}", host.id),
+                    (kind == TIMED_PER_TERM).then_some(status.term),
+                )
+            }));
         }
         kinds.push(("too many tasks", tasks_max < tasks));
         let segments_max = node.needed_segments() + FREE_SEGMENTS_MAX;
@@ -50,7 +66,10 @@ fn leftovers(world: &World) -> BTreeSet<String> {
         kinds.push(("calls", 0 < calls));
         kinds.push(("temporary files", 0 < host.stores.temporary_files()));
         found.extend(
-            kinds.iter().filter(|it| it.1).map(|(kind, _)| format!("{kind} on {}", host.id)),
+            kinds
+                .iter()
+                .filter(|it| it.1)
+                .map(|(kind, _)| (format!("{kind} on {}", host.id), None)),
         );
     }
     found

@@ -304,6 +304,14 @@ impl Inspector for Process {
         self.check("placement", |_| super::placement::check(topologies, reports, policy));
     }
 
+    fn asked(&self, node: NodeId, number: u64) {
+        self.check("a request", |model| {
+            let last = model.last_requests.insert(node, number).unwrap_or(0);
+            ensure!(last < number, Monotony, "its number {number} follows {last}");
+            Ok(())
+        });
+    }
+
     fn sent(&self, shard: ShardId, message: &RaftMessage) {
         if let RaftMessage::Request {
             request: RaftRequest::Vote(VoteAsk { last_log, .. }), ..

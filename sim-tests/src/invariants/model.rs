@@ -180,6 +180,8 @@ pub(super) struct Model {
     pub(super) unused: Timestamp,
     /// The same for each node, while it has counted as live.
     pub(super) unused_by: BTreeMap<NodeId, Timestamp>,
+    /// The number of the last request of each node, in any of its processes.
+    pub(super) last_requests: BTreeMap<NodeId, u64>,
     pub(super) oracle_limit: Timestamp,
     /// The first and the last timestamp that was granted with each version of the catalog.
     pub(super) grants: BTreeMap<u64, [Timestamp; 2]>,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::aimed::AimedFault;
+use shardforge_io_sim::parts::{PartFault, StoreFault, StoreHarm, StoreOperation};
 use shardforge_io_sim::topology::Change;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan};
 
@@ -29,11 +30,35 @@ pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Dura
         let at = length * rng.below(1_000) as u32 / 1_000;
         plan.events.push((at, Fault::Aimed(AimedFault::split(&mut rng))));
     }
+    for _ in 0..rng.below(4) {
+        let at = length * rng.below(800) as u32 / 1_000;
+        plan.events.push((at, Fault::Aimed(AimedFault::stalled_split(&mut rng))));
+    }
     let mut rng = Rng::stream(seed, "merges");
     cluster.config.tuning.placement.merge_after =
         Duration::from_secs([0, 0, 2][rng.below(3) as usize]);
     for _ in 0..rng.between(3, 10) {
         add(&mut rng, cluster, plan, length, |hash, _| Change::Merge(hash));
+    }
+    let mut rng = Rng::stream(seed, "untrimmed merge");
+    if rng.chance(0.8) {
+        add_untrimmed_merge(&mut rng, cluster, plan, length);
+    }
+}
+
+/// Splits the last shard twice and merges it again, while one node keeps the rows that the children have inherited.
+fn add_untrimmed_merge(rng: &mut Rng, cluster: &Cluster, plan: &mut FaultPlan, length: Duration) {
+    let at = length * rng.below(500) as u32 / 1_000;
+    let node = Some(NodeId::machine(rng.between(1, cluster.nodes.into()) as u32));
+    let (operation, harm) = (Some(StoreOperation::Collect), StoreHarm::Stall);
+    let stall = PartFault::Store(StoreFault { node, shard: None, operation, harm });
+    // Each fault takes one store, which may be that of another shard.
+    plan.events.extend(vec![(at, Fault::Part(stall, Duration::from_secs(8))); 3]);
+    // 0 is no valid border, so the shard chooses one.
+    let splits = [0, 1_500].map(|ms| (ms, Change::Split(u16::MAX, 0)));
+    let merges = [3_000, 6_000].map(|ms| (ms, Change::Merge(u16::MAX)));
+    for (ms, change) in splits.into_iter().chain(merges) {
+        plan.events.push((at + Duration::from_millis(ms), Fault::Topology(change)));
     }
 }
 

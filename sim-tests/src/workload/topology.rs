@@ -22,7 +22,7 @@ pub const SPARE_MACHINES: u32 = 3;
 /// The moves may take so many times the usual time to converge.
 const WAITS_MAX: usize = 2;
 /// Bytes per second. The clients of some runs write ten times as much as the first one, so that moves have no bound with it.
-const SNAPSHOT_RATES: [u64; 2] = [200 << 10, 32 << 20];
+pub(crate) const SNAPSHOT_RATES: [u64; 2] = [200 << 10, 32 << 20];
 
 /// Draws the settings of placement, and adds the operator's changes to a plan. With `may_upgrade` the cluster may
 /// begin with an old version.
@@ -47,12 +47,12 @@ pub fn plan(
         plan.events.push((at, fault));
         at < length
     };
-    if rng.chance(0.25) && may_upgrade {
+    if rng.chance(0.6) && may_upgrade {
         cluster.config.version_max = ClusterVersion::FIXED;
         let finalize = || Fault::Topology(Change::Finalize);
         for machine in (1..=cluster.nodes).map(NodeId::machine) {
             // The last old program is silent while the operator tries to finalize.
-            if machine == NodeId::machine(cluster.nodes) && rng.chance(0.5) {
+            if machine == NodeId::machine(cluster.nodes) && rng.chance(0.9) {
                 add(&mut rng, 1, Fault::Pause(machine, Duration::from_secs(2)));
                 (0..8).for_each(|_| _ = add(&mut rng, 800, finalize()));
             }

@@ -9,7 +9,7 @@ use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_core::base::time::Mono;
 use shardforge_core::node::admin::{
-    CallEvent, CancelRemoval, Finalize, OperatorCall, RemoveNode, ReserveNumber, SetFactor,
+    CallEvent, CancelRemoval, Drain, Finalize, OperatorCall, RemoveNode, ReserveNumber, SetFactor,
 };
 use shardforge_core::node::effect::HaltReason;
 use shardforge_core::shard::topology::NodeState;
@@ -187,6 +187,25 @@ fn leaders_follow_the_clients_and_take_their_locks_along() {
     assert_eq!(terms(&world), before);
     close(&mut world, &books);
     assert_eq!(books.borrow().errors, [""; 0]);
+}
+
+#[test]
+fn no_leader_returns_to_a_node_that_has_drained() {
+    // The drain begins at different times between two heartbeats.
+    for delay in 0..4 {
+        let mut world =
+            start(3, |cluster| cluster.config.tuning.placement.leaders_follow_clients = true);
+        for machine in [2, 3] {
+            inject(&mut world, Fault::CutClients(n(machine)));
+        }
+        count(&mut world, 1);
+        world.run_for(4 * SECOND + delay * SECOND / 16);
+        assert_eq!(world.leader_of(SYSTEM_SHARD), Some(n(1)));
+        world.operate(n(1), Drain);
+        world.run_for(SECOND);
+        let has = |text| world.trace().lines().iter().any(|line| line.contains(text));
+        assert!(has("drained") && !has("handing the leadership to n1"), "{delay}");
+    }
 }
 
 #[test]

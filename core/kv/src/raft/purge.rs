@@ -150,6 +150,11 @@ impl RaftGroup {
         self.inner().log.borrow().bytes_after(self.applied())
     }
 
+    /// Size, in bytes, of all log entries after `place`.
+    pub fn log_bytes_after(&self, place: Option<LogPosition>) -> usize {
+        self.inner().log.borrow().bytes_after(place)
+    }
+
     /// Size, in bytes, of the applied log entries after `place`.
     pub fn applied_bytes_after(&self, place: Option<LogPosition>) -> usize {
         let log = self.inner().log.borrow();

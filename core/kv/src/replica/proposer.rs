@@ -77,6 +77,12 @@ impl Proposer {
         self.in_flight == 0 && self.queue.is_empty()
     }
 
+    /// Whether a part is not due, although no request waits to propose it.
+    fn has_forgotten_part(&self) -> bool {
+        let mut senders = self.queue.iter().filter_map(|own| own.tail.sender.as_ref());
+        !self.is_due && senders.any(|sender| sender.is_closed())
+    }
+
     /// Removes the parts of the next entry from the queue. Returns `None` if none is due or too many entries are
     /// in flight.
     fn next_batch(&mut self, faults: &Faults) -> Option<(u64, Vec<Part>, Vec<Tail>)> {
@@ -179,6 +185,7 @@ impl Replica {
             return Err(ReplicaError::Limit("bytes of one log entry".to_owned()));
         }
         let mut proposer = self.proposer.borrow_mut();
+        crate::invariant!(!proposer.has_forgotten_part(), "nothing would propose a queued part");
         if QUEUED_BYTES_MAX < proposer.queued_bytes + size {
             return Err(ReplicaError::Limit("bytes that wait to be replicated".to_owned()));
         }
@@ -208,6 +215,10 @@ impl Replica {
     }
 
     async fn run_batch(self: Rc<Self>, term: u64, parts: Vec<Part>, tails: Vec<Tail>) {
+        crate::invariant!(
+            !parts.iter().rev().skip(1).any(is_last),
+            "a part follows one that closes its shard"
+        );
         let command = Command { term, epoch: FIRST_EPOCH, parts }.encode();
         let result = match self.ports.consensus.propose(term, command).await {
             Ok(ApplyAnswer::Applied) => Ok(()),

@@ -501,7 +501,7 @@ impl Replica {
         mode: LockMode,
         wait: Wait,
     ) -> Result<LockToken, ReplicaError> {
-        let may_wait = wait != Wait::No;
+        let may_wait = !matches!(wait, Wait::No | Wait::Slice { slice_ms: 0 });
         let now = self.ports.clock.now().mono;
         let acquired = self.leader.borrow_mut().locks.acquire(txn, key, mode, may_wait, now)?;
         let answer = match acquired {

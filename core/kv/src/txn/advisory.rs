@@ -30,6 +30,7 @@ use crate::step::event::Event;
 use shardforge_base::id::{SYSTEM_SHARD, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::time::Mono;
+use shardforge_base::timestamp::Timestamp;
 
 /// Maximum number of advisory locks of one session.
 const LOCKS_MAX: usize = 10_000;
@@ -373,6 +374,7 @@ impl AdvisoryLocks {
     /// Makes the commit of a transaction fail with [`TxnError::Unavailable`] if the session has lost its locks.
     pub fn guard_commit(self: &Rc<Self>, txn: &Transaction) {
         let locks = Rc::clone(self);
+        txn.state.borrow_mut().advisory_confirmed = Some(Timestamp::ZERO);
         txn.state.borrow_mut().advisory_check = Some(Rc::new(move || {
             let locks = Rc::clone(&locks);
             Box::pin(async move { locks.confirm().await })

@@ -88,9 +88,7 @@ impl Transaction {
         if result == Err(TxnError::LockTimeout) {
             result = match self.is_unlocked() {
                 true => Box::pin(self.lock_and_commit()).await,
-                false => {
-                    Err(TxnError::Serialization("another transaction holds a lock that was lost"))
-                }
+                false => Err(super::waits::LOCK_TAKEN),
             };
         }
         let result = match result {
@@ -225,7 +223,7 @@ impl Transaction {
     }
 
     fn attempt(&self, share: Share) -> Attempt {
-        let locked = self.only_locked(share.shard);
+        let locked = self.only_locked(&share);
         let deadline = self.commit_deadline();
         let state = self.state.borrow();
         let catalog = state.changes_catalog && share.shard == SYSTEM_SHARD;
@@ -237,9 +235,9 @@ impl Transaction {
         self.source.router.clock().now().mono + self.source.config.commit_patience
     }
 
-    /// Returns the locked keys in a shard that the commit must check. Most written keys need no such check.
-    pub(super) fn only_locked(&self, shard: ShardId) -> Vec<LockedKey> {
-        let state = self.state.borrow();
+    /// Returns the locked keys in the shard of a share that the commit must check. Most written keys need no such check.
+    pub(super) fn only_locked(&self, share: &Share) -> Vec<LockedKey> {
+        let (state, shard) = (self.state.borrow(), share.shard);
         let sends_all = state.sends_locks_to(shard);
         // B100: a lock of a retired shard is not checked.
         let is_related = |other| {
@@ -260,7 +258,24 @@ impl Transaction {
             };
             is_needed && locked.shard == shard
         });
-        locked.map(|(key, locked)| locked.to_check(key)).collect()
+        let checked = Vec::from_iter(locked.map(|(key, locked)| locked.to_check(key)));
+        crate::invariant!(
+            self.covers_removed_keys(share, &checked),
+            "a commit does not check the lock of a removed key"
+        );
+        checked
+    }
+
+    /// Whether the sorted list has each removed key of a share that was locked in a shard with its hash.
+    fn covers_removed_keys(&self, share: &Share, checked: &[LockedKey]) -> bool {
+        let state = self.state.borrow();
+        let map = self.source.router.cache().map();
+        share.writes.iter().all(|write| {
+            let lock = state.locked.get(&write.key).filter(|own| own.purpose == Purpose::Removed);
+            let hashes = lock.and_then(|own| map.hashes(own.shard));
+            hashes.is_none_or(|own| !own.contains(write.hash))
+                || checked.binary_search_by(|own| own.key.cmp(&write.key)).is_ok()
+        })
     }
 
     /// Whether the transaction may have written keys without their locks.
@@ -276,7 +291,17 @@ impl Transaction {
         }
     }
 
+    /// Call this before an attempt to commit at `at` is sent.
+    pub(super) fn assert_confirmed(&self, at: Timestamp) {
+        crate::invariant!(
+            self.state.borrow().advisory_confirmed.is_none_or(|confirmed| at <= confirmed),
+            "the advisory locks are not confirmed for the timestamp of a commit"
+        );
+    }
+
     async fn try_commit(&self, attempt: &Attempt) -> Result<Tried, TxnError> {
+        self.assert_confirmed(attempt.at);
+        let mut may_wait = self.state.borrow().locked.is_empty();
         loop {
             let body = RequestBody::Commit(CommitBody {
                 txn: self.as_ref(),
@@ -285,7 +310,7 @@ impl Transaction {
                 writes: attempt.share.writes.clone(),
                 locked: attempt.locked.clone(),
                 catalog: attempt.catalog,
-                wait: self.commit_wait(),
+                wait: if may_wait { self.commit_wait() } else { Wait::No },
                 client: None,
                 participants: Vec::new(),
                 piece: 0,
@@ -297,6 +322,11 @@ impl Transaction {
                 Ok(ShardResponse::Commit(outcome)) => Ok(Tried::Outcome(outcome)),
                 Ok(other) => Err(unexpected(&other)),
                 Err(SendError::Lost) => Ok(Tried::Lost),
+                Err(SendError::Refused(ReplicaError::LockTimeout)) if !may_wait => {
+                    Box::pin(self.renew_locks(&attempt.share)).await?;
+                    may_wait = true;
+                    continue;
+                }
                 Err(SendError::Refused(ReplicaError::StillWaiting))
                     if router.clock().now().mono < attempt.deadline =>
                 {
@@ -387,6 +417,7 @@ impl Transaction {
         );
         if let Some(check) = advisory_check {
             check().await?;
+            self.state.borrow_mut().advisory_confirmed = Some(at);
         }
         if !self.referenced_keys_hold(at).await? {
             return Ok(false);

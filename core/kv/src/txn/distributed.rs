@@ -86,6 +86,7 @@ impl Transaction {
             return Err(TxnError::Serialization(READ_CHANGED));
         }
         for _ in 0..knob::commit_tries_max() {
+            self.assert_confirmed(attempt.at);
             let refusals = self.prepare(&mut attempt).await?;
             if refusals.is_empty() {
                 crate::mark!(PartsCommitted, attempt.shares[0].shard);
@@ -194,7 +195,7 @@ impl Transaction {
     async fn prepare_piece(&self, attempt: &Attempt, piece: usize) -> Answer {
         let share = &attempt.shares[piece];
         let is_first = attempt.shares[..piece].iter().all(|other| other.shard != share.shard);
-        let locked = if is_first { self.only_locked(share.shard) } else { Vec::new() };
+        let locked = if is_first { self.only_locked(share) } else { Vec::new() };
         let body = RequestBody::Commit(CommitBody {
             txn: self.as_ref(),
             at: attempt.at,
@@ -260,6 +261,7 @@ impl Transaction {
 
     /// Waits for the locks of other transactions on the keys of a part, and takes them.
     async fn await_locks(&self, attempt: &Attempt, piece: usize) -> Result<(), TxnError> {
+        self.renew_locks(&attempt.shares[piece]).await?;
         let left = attempt.deadline.since(self.source.router.clock().now().mono);
         let left = if self.is_unlocked() { left.min(knob::commit_unlocked_wait()) } else { left };
         self.lock_share(&attempt.shares[piece], LockWait::Timeout(left)).await

@@ -11,7 +11,7 @@ use crate::replica::replica::Replica;
 use crate::replica::request::{RequestBody, ShardResponse};
 use crate::shard::placement::{NodeReports, Policy};
 use crate::shard::topology::Topology;
-use shardforge_base::id::{ShardId, TxnId};
+use shardforge_base::id::{NodeId, ShardId, TxnId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::timestamp::Timestamp;
 
@@ -59,6 +59,8 @@ pub trait Inspector {
     fn write_failed(&self, shard: ShardId);
     /// Placement has changed the first topology to the second one. They may be equal.
     fn placed(&self, topologies: [&Topology; 2], reports: &NodeReports, policy: &Policy);
+    /// This node sends a request to a peer. The answer will contain only this number.
+    fn asked(&self, node: NodeId, number: u64);
     /// A Raft group sends a message.
     fn sent(&self, shard: ShardId, message: &RaftMessage);
     /// A transaction that is not stale has got its first timestamp.

@@ -127,6 +127,8 @@ pub(super) struct State {
     pub(super) locked_tables: LockedTables,
     /// Confirms the advisory locks of the session.
     pub(super) advisory_check: Option<CommitCheck>,
+    /// The last commit timestamp for which they were confirmed. `None` if the commit does not depend on them.
+    pub(super) advisory_confirmed: Option<Timestamp>,
     /// The timestamp of the newest locked version, which may be above `at`. The commit timestamp must be above it.
     pub(super) locked_floor: Timestamp,
     pub(super) buffer: Buffer,

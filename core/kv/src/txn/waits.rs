@@ -10,14 +10,26 @@ use futures_util::future::{Either, select};
 
 use super::buffer::Share;
 use super::error::TxnError;
+use super::router::{Repeat, SendError};
 use super::transaction::Transaction;
 use super::types::LockWait;
 use crate::knob;
-use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, Wait};
+use crate::replica::error::ReplicaError;
+use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, ShardWrite, Wait};
 use shardforge_base::error::SqlError;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
+
+/// The error of a commit that needs the lock of another transaction.
+pub(super) const LOCK_TAKEN: TxnError =
+    TxnError::Serialization("another transaction holds a lock that was lost");
+
+/// Divides writes into those whose keys one request can lock.
+fn in_requests(writes: &[ShardWrite]) -> impl Iterator<Item = &[ShardWrite]> {
+    let places = writes.chunk_by(|one, other| one.index_ref == other.index_ref);
+    places.flat_map(|writes| writes.chunks(knob::keys_read_max()))
+}
 
 /// Divides a wait for a lock into requests.
 pub(super) struct Slices {
@@ -89,17 +101,44 @@ impl Transaction {
     /// Locks the keys that a commit writes in one request.
     pub(super) async fn lock_share(&self, share: &Share, wait: LockWait) -> Result<(), TxnError> {
         self.source.keep(self.id, share.shard);
-        let (txn, at, lock) = (self.as_ref(), self.read_timestamp(), LockMode::Exclusive);
-        let places = share.writes.chunk_by(|one, other| one.index_ref == other.index_ref);
-        for writes in places.flat_map(|writes| writes.chunks(knob::keys_read_max())) {
-            let body = |wait| {
-                let keys = writes.iter().map(|write| write.key.clone()).collect();
-                let (index_ref, last_batch) = (writes[0].index_ref, Timestamp::MAX);
-                RequestBody::Get(GetBody { txn, index_ref, keys, at, last_batch, lock, wait })
-            };
-            self.ask_waiting(share.shard, lock, wait, body).await?;
+        for writes in in_requests(&share.writes) {
+            let body = |wait| self.lock_request(writes, LockMode::Exclusive, wait);
+            self.ask_waiting(share.shard, LockMode::Exclusive, wait, body).await?;
         }
         Ok(())
+    }
+
+    /// Call this before a commit waits for locks. It must not wait for one that it has lost: the new holder may wait for a
+    /// later lock of this transaction, and would get a deadlock although both lock their rows in one order.
+    ///
+    /// # Errors
+    ///
+    /// [`LOCK_TAKEN`] if another transaction has the lock of a row that this one has locked and written.
+    pub(super) async fn renew_locks(&self, share: &Share) -> Result<(), TxnError> {
+        let was_locked = |write: &&ShardWrite| {
+            self.state.borrow().locked.get(&write.key).is_some_and(|own| own.excludes_writers)
+        };
+        let writes = Vec::from_iter(share.writes.iter().filter(was_locked).cloned());
+        let (router, deadline) = (&self.source.router, self.source.deadline());
+        for writes in in_requests(&writes) {
+            // An empty slice joins no queue. Unlike `Wait::No`, it has another error for the reads of a prepared transaction.
+            let body =
+                self.lock_request(writes, LockMode::NoKeyExclusive, Wait::Slice { slice_ms: 0 });
+            match router.send(share.shard, body, Repeat::Freely, deadline).await {
+                Err(SendError::Refused(ReplicaError::LockTimeout)) => return Err(LOCK_TAKEN),
+                Ok(_) | Err(SendError::Refused(ReplicaError::StillWaiting)) => {}
+                Err(SendError::Refused(error)) => return Err(TxnError::from_refusal(error)),
+                Err(SendError::Unavailable | SendError::Lost) => break, // the commit finds that too
+            }
+        }
+        Ok(())
+    }
+
+    fn lock_request(&self, writes: &[ShardWrite], lock: LockMode, wait: Wait) -> RequestBody {
+        let (txn, at) = (self.as_ref(), self.read_timestamp());
+        let keys = writes.iter().map(|write| write.key.clone()).collect();
+        let (index_ref, last_batch) = (writes[0].index_ref, Timestamp::MAX);
+        RequestBody::Get(GetBody { txn, index_ref, keys, at, last_batch, lock, wait })
     }
 
     /// Reports to the system shard which transactions this one waits for in another shard.

@@ -83,6 +83,10 @@ fn begin(shared: &Shared) -> bool {
         instance.stop_sessions();
     }
     shared.outbox.push(Effect::ServiceChanged(false));
+    // The node may halt before its next heartbeat. With its last report, the others would hand their shards back to it.
+    if shared.membership.borrow().cluster.is_some() {
+        monitor::send_report(shared);
+    }
     true
 }
 

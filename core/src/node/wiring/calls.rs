@@ -246,6 +246,7 @@ impl ShardCalls for NodeCalls {
             return Box::pin(async { Err(CallError::NotSent) });
         }
         let id = shared.calls.number(&shared);
+        shared.outbox.inspect(|it| it.asked(shared.me(), id));
         let (sender, receiver) = oneshot::channel();
         let asked = Asked { to, shard: request.shard, waiter: sender };
         shared.calls.asked.borrow_mut().insert(id, asked);

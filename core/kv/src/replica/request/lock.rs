@@ -62,7 +62,7 @@ pub enum Wait {
     /// Do not wait. The request fails with `LockTimeout` at once.
     No,
     /// Wait for `slice_ms`, then return `StillWaiting`. The transaction keeps its place in the queue for the next
-    /// request.
+    /// request. With 0 it joins no queue, and a lock in the lock table gives `LockTimeout`.
     Slice {
         /// Milliseconds.
         slice_ms: u32,

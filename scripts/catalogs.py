@@ -31,8 +31,8 @@ def relations(path):
     lines = {(line[2], line[0]): line for line in (text.split("|") for text in path.read_text().splitlines())}
     columns = {}
     for schema, name, oid, column, ty in rows(
-        """select relnamespace::regnamespace, relname, c.oid, attname, coalesce(base.typname, t.typname)
-        from pg_class c join pg_attribute on attrelid = c.oid join pg_type t on t.oid = atttypid left join pg_type base on base.oid = t.typbasetype
+        """select relnamespace::regnamespace, relname, c.oid, attname, t.typname
+        from pg_class c join pg_attribute on attrelid = c.oid join pg_type t on t.oid = atttypid
         where c.oid < 16384 and relkind in ('r', 'v') and attnum > 0 and relname !~ '^(_pg|sql)_' order by attnum"""
     ):
         ty = ty.replace("anyarray", "_text")
@@ -44,6 +44,6 @@ def relations(path):
 
 
 parameters(SOURCES / "context/settings.txt")
-relations(SOURCES / "pg_catalog/views.txt")
+relations(SOURCES / "../../planner/src/catalog/system_views.txt")
 operators = rows("select oid, oprcode::oid, oprcom, oprnegate, oprcanmerge::int, oprcanhash::int, oprname from pg_operator where oid < 16384 order by 1")
 (SOURCES / "pg_catalog/operators.txt").write_text("".join(" ".join(row) + "\n" for row in operators))

@@ -55,7 +55,11 @@ fn catalog_columns(relation: &str) -> Option<Vec<ViewColumn>> {
         .lines()
         .map(|line| line.split(' ').collect::<Vec<_>>())
         .filter(|parts| parts[0] == relation)
-        .map(|parts| ViewColumn { name: parts[1].to_owned(), ty: catalog_type(parts[2]) })
+        .map(|parts| ViewColumn {
+            name: parts[1].to_owned(),
+            ty: catalog_type(parts[2]),
+            domain: None,
+        })
         .collect();
     (!columns.is_empty()).then_some(columns)
 }

@@ -61,6 +61,8 @@ mod plan_choice;
 mod properties;
 #[path = "sql/protocol.rs"]
 mod protocol;
+#[path = "sql/referenced_changes.rs"]
+mod referenced_changes;
 #[path = "sql/references.rs"]
 mod references;
 #[path = "sql/result_columns.rs"]

@@ -164,10 +164,11 @@ fn table(
 impl Names for Schema {
     fn relation(&self, schema: Option<&str>, name: &str) -> Option<Relation> {
         if let Some(view) = pg_catalog::view(schema.unwrap_or("pg_catalog"), name) {
-            let columns = view
-                .columns
-                .iter()
-                .map(|(name, ty)| ViewColumn { name: (*name).to_owned(), ty: ty.clone() });
+            let columns = view.columns.iter().map(|(name, ty)| ViewColumn {
+                name: (*name).to_owned(),
+                ty: ty.clone(),
+                domain: None,
+            });
             return Some(Relation::View {
                 schema: view.schema.to_owned(),
                 name: view.name.to_owned(),

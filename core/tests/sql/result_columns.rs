@@ -131,3 +131,27 @@ fn a_parameter_gets_the_type_that_its_column_has_after_the_wait() {
         );
     }
 }
+
+#[test]
+fn a_block_keeps_the_tables_of_each_statement_in_a_batch() {
+    let (mut world, reader, changer) = start();
+    world.query(&reader, "begin");
+    send(&reader, "PD", "s", 0);
+    let (name, sql) = (String::new(), "select 1".to_owned());
+    reader.send(ClientRequest::Parse { name, sql, parameter_types: vec![] });
+    send(&reader, "S", "", 0);
+    new_replies(&mut world, &reader);
+    send_waiting(&mut world, &changer, CHANGE);
+    send(&reader, "BES", "s", 0);
+    assert_eq!(new_replies(&mut world, &reader), "1\nSELECT 1\n-- InTransaction\n");
+}
+
+#[test]
+fn prepare_waits_for_the_new_column() {
+    let (mut world, reader, changer) = start();
+    world.query(&changer, &format!("begin; {CHANGE}"));
+    send_waiting(&mut world, &reader, "prepare s as select * from t");
+    world.query(&changer, "commit");
+    assert_eq!(new_replies(&mut world, &reader), "PREPARE\n");
+    assert_eq!(world.query(&reader, "execute s"), "1|7\nSELECT 1\n");
+}

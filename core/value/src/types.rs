@@ -530,8 +530,7 @@ pub fn can_cast(from: &DataType, to: &DataType, context: CastContext) -> bool {
         (_, DataType::AnyEnum) => return matches!(from, DataType::Enum(_)),
         (DataType::Array(from), DataType::Array(to)) => return can_cast(from, to, context),
         (DataType::Int2Vector | DataType::OidVector, DataType::Array(to)) => {
-            return CastContext::Assignment <= context
-                && from.element().is_some_and(|from| can_cast(&from, to, context));
+            return from.element().is_some_and(|from| can_cast(&from, to, context));
         }
         (DataType::Record | DataType::Void, DataType::Text) => {
             return CastContext::Assignment <= context;

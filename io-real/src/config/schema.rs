@@ -173,27 +173,11 @@ pub fn nearest(path: &str) -> Option<&'static str> {
     let measured = KEYS.iter().map(|key| {
         let (_, key_leaf) = key.path.rsplit_once('.').unwrap_or(("", key.path));
         // The right name in the wrong section counts as more similar than a misspelled name.
-        let distance = if key_leaf == leaf { 1 } else { distance(path, key.path) };
+        let distance = if key_leaf == leaf { 1 } else { strsim::levenshtein(path, key.path) };
         (distance, key.path)
     });
     let (distance, nearest) = measured.min()?;
     (distance <= path.len() / 3 + 1).then_some(nearest)
-}
-
-/// Returns the Levenshtein distance of two texts: the number of insertions, deletions and substitutions.
-fn distance(left: &str, right: &str) -> usize {
-    let right: Vec<char> = right.chars().collect();
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (i, l) in left.chars().enumerate() {
-        let mut diagonal = i;
-        row[0] = i + 1;
-        for (j, r) in right.iter().enumerate() {
-            let substituted = diagonal + usize::from(l != *r);
-            diagonal = row[j + 1];
-            row[j + 1] = substituted.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[right.len()]
 }
 
 #[cfg(test)]
@@ -213,13 +197,5 @@ mod tests {
         assert!(matches!(find("storage.block_cache_size"), Some((_, false))));
         assert!(matches!(find("storage.block_cache_size_mb"), Some((_, true))));
         assert!(find("sql.max_connections_mb").is_none());
-    }
-
-    #[test]
-    fn distances_are_edits() {
-        for (left, right, edits) in [("", "abc", 3), ("kitten", "sitting", 3), ("ab", "ab", 0)] {
-            assert_eq!(distance(left, right), edits, "{left} {right}");
-            assert_eq!(distance(right, left), edits, "{right} {left}");
-        }
     }
 }

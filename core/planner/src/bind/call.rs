@@ -290,6 +290,12 @@ impl Binder<'_> {
             DataType::Any | DataType::AnyNonArray if arg.ty.names_objects() => {
                 cast_to(arg, &DataType::Text, CastContext::Explicit)
             }
+            DataType::Any
+                if function.returns == oid::TEXT
+                    && matches!(arg.ty, DataType::Int2Vector | DataType::OidVector) =>
+            {
+                cast_to(arg, &DataType::Text, CastContext::Explicit)
+            }
             _ => Ok(arg), // has the parameter's type after the cast
         };
         let mut args =

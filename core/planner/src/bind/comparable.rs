@@ -64,6 +64,18 @@ fn rewritten(mut node: Expr) -> Expr {
         Expr::AnyAll { op, left, array, all } if let Some(items) = elements(array) => {
             return with_each(*op, left, items, *all);
         }
+        Expr::AnyAll { array, .. } => {
+            if let Expr::Cast {
+                expr,
+                from: from @ (DataType::Int2Vector | DataType::OidVector),
+                to,
+                ..
+            } = &mut **array
+                && from.element() == to.element()
+            {
+                **array = taken(expr);
+            }
+        }
         Expr::Quantified { test, left, array, all } if let Some(items) = elements(array) => {
             let one = |item| {
                 comparable(&Expr::Let { values: vec![(**left).clone(), item], body: test.clone() })

@@ -183,7 +183,7 @@ impl Binder<'_> {
                 }
                 Lookup::NoColumn => {
                     let system = self.system_column(depth, names, position)?;
-                    return system.ok_or_else(|| no_column(names, position));
+                    return system.ok_or_else(|| self.no_column(names, position));
                 }
                 Lookup::Nothing => {
                     if let Some(value) = self.system_column(depth, names, position)? {
@@ -237,7 +237,7 @@ impl Binder<'_> {
 
     fn unknown_column(&self, names: &[Name], position: u32) -> SqlError {
         match names {
-            [_] => no_column(names, position),
+            [_] => self.no_column(names, position),
             [.., table, _] => {
                 let message = format!("missing FROM-clause entry for table \"{table}\"");
                 let is_it = |oid| {
@@ -380,13 +380,4 @@ fn is_string(expr: &ast::Expr) -> bool {
 /// Returns an expression as a value of type boolean.
 pub(super) fn boolean(expr: Expr, position: u32) -> Typed {
     Typed::new(expr, DataType::Bool, position)
-}
-
-fn no_column(names: &[Name], position: u32) -> SqlError {
-    let message = match names {
-        [.., table, name] => format!("column {table}.{name} does not exist"),
-        [name] => format!("column \"{name}\" does not exist"),
-        [] => "a column without a name".to_owned(),
-    };
-    SqlError::new(sqlstate::UNDEFINED_COLUMN, message).at(position)
 }

@@ -443,6 +443,7 @@ pub(super) fn derived(table: &str, fields: &[Field]) -> Scope {
             primary: false,
             merged: false,
             is_whole: false,
+            row_oid: 0,
             is_required: false,
             presence: Presence::Always,
             cast_from: None,

@@ -8,6 +8,7 @@ use super::binder::{Binder, Clause, GROUPING_BASE, SET_BASE, Typed, WINDOW_BASE}
 use super::collated::KeyUse;
 use super::query::ordinal;
 use super::select::Items;
+use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, ExprKind, GroupingKind};
 use shardforge_value::datum::Datum;
@@ -90,7 +91,13 @@ impl Binder<'_> {
             ExprKind::Row(parts) => {
                 let mut set = Vec::with_capacity(parts.len());
                 for part in parts {
-                    add(&mut set, self.key_number(part, items, keys)?);
+                    budget::step();
+                    match part.kind {
+                        ExprKind::Row(_) => self.grouping_sets(part, items, keys)?[0]
+                            .iter()
+                            .for_each(|at| add(&mut set, *at)),
+                        _ => add(&mut set, self.key_number(part, items, keys)?),
+                    }
                 }
                 return Ok(vec![set]);
             }

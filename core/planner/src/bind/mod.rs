@@ -46,6 +46,7 @@ mod literal;
 mod local;
 mod members;
 mod merge;
+mod misspelling;
 mod names;
 mod operator;
 mod operator_class;

@@ -22,6 +22,8 @@ pub struct ViewColumn {
     pub name: String,
     /// Its type.
     pub ty: DataType,
+    /// The OID of its domain.
+    pub domain: Option<u32>,
 }
 
 /// The relation that a name refers to.
@@ -162,6 +164,23 @@ impl Relation {
             Self::Table(table) => table.oid,
             Self::UserView(view) => view.oid,
             Self::View { oid, .. } | Self::Sequence(oid) | Self::Other(_, oid) => *oid,
+        }
+    }
+}
+
+impl crate::catalog::system_views::SystemRelation {
+    /// Returns it as the binder needs it.
+    pub fn for_binder(&self) -> Relation {
+        let column = |((name, ty), &domain): (&(&str, DataType), _)| ViewColumn {
+            name: (*name).to_owned(),
+            ty: ty.clone(),
+            domain,
+        };
+        Relation::View {
+            schema: self.schema.to_owned(),
+            name: self.name.to_owned(),
+            oid: self.oid,
+            columns: self.columns.iter().zip(&self.domains).map(column).collect(),
         }
     }
 }

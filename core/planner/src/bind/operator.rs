@@ -345,6 +345,9 @@ pub(super) fn comparison_type(left: &DataType, right: &DataType) -> Option<DataT
             _ => left.without_modifier(),
         });
     }
+    if [left, right].iter().any(|own| matches!(own, DataType::Int2Vector | DataType::OidVector)) {
+        return None; // its lower bound differs from that of an array
+    }
     if is_integer(left) && is_integer(right) {
         return Some(if *left == DataType::Int8 || *right == DataType::Int8 {
             DataType::Int8

@@ -221,7 +221,10 @@ impl Binder<'_> {
         let mut exprs = Vec::with_capacity(fields.len());
         for (index, (from, to)) in bound.fields.iter().zip(fields).enumerate() {
             let column = Typed::new(Expr::Column(index), from.ty.clone(), 0);
-            exprs.push(self.coerce(column, &to.ty)?.expr);
+            exprs.push(
+                self.converted(column, &to.ty, shardforge_value::types::CastContext::Assignment)?
+                    .expr,
+            );
         }
         Ok(LogicalPlan::Project { input: Box::new(bound.plan), exprs })
     }
@@ -291,6 +294,7 @@ impl Binder<'_> {
                 primary: false,
                 merged: false,
                 is_whole: false,
+                row_oid: 0,
                 is_required: false,
                 presence: Presence::Always,
                 cast_from: None,

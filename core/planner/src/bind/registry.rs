@@ -310,12 +310,19 @@ impl Candidate {
             let message = format!("could not find array type for data type {}", element.name());
             return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
         }
+        // A literal in `vector @> '1 2'` has the form of the vector.
+        let is_vector = |own: &&DataType| matches!(own, DataType::Int2Vector | DataType::OidVector);
+        let vector = types.iter().find(is_vector).filter(|_| self.returns == DataType::Bool);
         for (arg, ty) in self.args.iter_mut().zip(types) {
             *arg = match arg {
                 DataType::Any if *ty == DataType::Unknown => DataType::Text,
                 DataType::Any => ty.clone(),
                 DataType::AnyElement | DataType::AnyNonArray | DataType::AnyEnum => element.clone(),
-                DataType::AnyArray if is_flat && ty.element().is_some() => ty.clone(),
+                // The cast of an `int2vector` or an `oidvector` gives the value its lower bound.
+                DataType::AnyArray if is_flat && let Some(own) = ty.element() => {
+                    DataType::array_of(own)
+                }
+                DataType::AnyArray if let Some(own) = vector => own.clone(),
                 DataType::AnyArray => DataType::array_of(element.clone()),
                 _ => continue, // not a pseudo-type
             };

@@ -218,15 +218,18 @@ impl Binder<'_> {
             );
         }
         self.record_column(names, depth, None);
-        let ty = match self.names.scope().and_then(|scope| scope.catalog.row_type(first.table_oid))
-        {
+        let named = self.names.scope().and_then(|scope| match first.row_oid {
+            0 => scope.catalog.row_type(first.table_oid),
+            oid => scope.catalog.data_type(oid, -1),
+        });
+        let ty = match named {
             // The value follows later changes of the table, so a view depends on none of its columns.
             Some(DataType::Row(named))
                 if !self.views.takes_fields
-                    && first.origin != ColumnOrigin::Derived
+                    && (first.origin != ColumnOrigin::Derived || first.row_oid != 0)
                     && named.fields.len() == columns.len() =>
             {
-                for own in &columns {
+                for own in columns.iter().filter(|own| own.row_oid == 0) {
                     self.require(own.table_oid, Operation::Column(privilege::SELECT, own.attnum));
                 }
                 named

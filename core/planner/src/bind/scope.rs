@@ -31,6 +31,8 @@ pub(super) struct ScopeColumn {
     pub(super) merged: bool,
     /// Whether the column is the only value of a function in FROM. The name of the table then refers to it, too.
     pub(super) is_whole: bool,
+    /// For a field of the only function of an item: the OID of the composite type that it returns. Otherwise 0.
+    pub(super) row_oid: u32,
     /// Whether the column belongs to a table and is NOT NULL there.
     pub(super) is_required: bool,
     pub(super) presence: Presence,
@@ -56,6 +58,7 @@ impl ScopeColumn {
             primary: false,
             merged: true,
             is_whole: false,
+            row_oid: 0,
             is_required: false,
             presence: Presence::Always,
             cast_from: None,

@@ -166,7 +166,7 @@ impl Binder<'_> {
             match item {
                 SelectItem::Star { table, position } => {
                     for column in self.star(table.as_ref(), *position)? {
-                        if column.origin == ColumnOrigin::Appended {
+                        if column.origin == ColumnOrigin::Appended || column.name.is_empty() {
                             continue;
                         }
                         self.note_column((column.table_oid, column.attnum));

@@ -108,11 +108,15 @@ impl Binder<'_> {
         } else {
             ty
         };
-        // A key that repeats a call of the select list has its values.
-        let (is_key, sets) = (self.level().clause == Clause::OrderBy, &mut self.level().sets);
+        // A key that repeats a call of the select list has its values. A printed `(f()).*` repeats its call for each field.
+        let clause = self.level().clause;
+        let is_shared =
+            clause == Clause::OrderBy || clause == Clause::Select && self.trace.is_some();
+        let sets = &mut self.level().sets;
+        budget::search(sets.len());
         let earlier = sets
             .iter()
-            .take_while(|_| is_key)
+            .take_while(|_| is_shared)
             .position(|own| own.as_ref().is_some_and(|own| own.call == call));
         let mut expr = Expr::Column(SET_BASE + earlier.unwrap_or(sets.len()));
         sets.extend(earlier.is_none().then(|| Some(BoundSet { call, ty: ty.clone(), position })));

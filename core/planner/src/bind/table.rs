@@ -214,6 +214,7 @@ fn schema_and_name(name: &ObjectName) -> String {
 
 /// Returns the scope of a relation that is named `alias`.
 pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -> Scope {
+    let is_view = matches!(relation, Relation::UserView(_));
     let column = |index: usize, name: &str, ty: &DataType, oid, schema: &str| ScopeColumn {
         table: Some(alias.to_owned()),
         schema: own_name.then(|| schema.to_owned()),
@@ -227,14 +228,11 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
         primary: false,
         merged: false,
         is_whole: false,
+        row_oid: 0,
         is_required: false,
         presence: Presence::Always,
         cast_from: None,
-        origin: if let Relation::UserView(_) = relation {
-            ColumnOrigin::View
-        } else {
-            ColumnOrigin::Row
-        },
+        origin: if is_view { ColumnOrigin::View } else { ColumnOrigin::Row },
     };
     let columns = match relation {
         Relation::Table(table) => {
@@ -260,10 +258,12 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
             }
             columns
         }
-        Relation::View { schema, oid, columns, .. } => columns
-            .iter()
-            .enumerate()
-            .map(|(at, c)| column(at, &c.name, &c.ty, *oid, schema))
+        Relation::View { schema, oid, columns, .. } => (0..)
+            .zip(columns)
+            .map(|(at, c)| ScopeColumn {
+                rules: crate::catalog::objects::TypeRules::of_domain(c.domain),
+                ..column(at, &c.name, &c.ty, *oid, schema)
+            })
             .collect(),
         Relation::UserView(view) => view
             .columns

@@ -116,7 +116,8 @@ impl Binder<'_> {
         let mut plan = LogicalPlan::Expand { input: Box::new(input), calls, ordinality };
         exprs.extend((width + exprs.len()..plan.width()).map(Expr::Column));
         fields.iter_mut().for_each(|field| self.add_former_names(field));
-        if flatten(&mut exprs, &mut fields) || 0 < width {
+        let row_oid = if ordinality { 0 } else { row_oid(&fields) };
+        if flatten(&mut exprs, &mut fields, row_oid != 0) || 0 < width {
             plan = LogicalPlan::Project { input: Box::new(plan), exprs };
         }
         if let Some(call) = single {
@@ -128,7 +129,10 @@ impl Binder<'_> {
         let columns: &[Name] = function.alias.as_ref().map_or(&[], |alias| &alias.columns);
         rename(&mut fields, columns, &name)?;
         let mut scope = derived(&name, &fields);
-        scope.columns.iter_mut().for_each(|column| column.is_whole = is_scalar && !ordinality);
+        for own in &mut scope.columns {
+            (own.is_whole, own.row_oid) = (is_scalar && !ordinality, row_oid);
+            own.merged |= own.name.is_empty();
+        }
         self.level().scope = scope;
         Ok((plan, self.own_captures(captures, true)?))
     }
@@ -299,14 +303,20 @@ pub(super) fn arrays_apart(call: &FunctionCall) -> Vec<FunctionCall> {
     }
 }
 
+/// Returns the OID of the composite type of the only field, or 0.
+fn row_oid(fields: &[Field]) -> u32 {
+    if let [Field { ty: DataType::Row(row), .. }] = fields { row.oid } else { 0 }
+}
+
 /// Replaces columns of composite types by their fields. Returns whether there was one.
-fn flatten(exprs: &mut Vec<Expr>, fields: &mut Vec<Field>) -> bool {
+fn flatten(exprs: &mut Vec<Expr>, fields: &mut Vec<Field>, is_whole: bool) -> bool {
     let mut is_changed = false;
     for at in (0..fields.len()).rev() {
         let DataType::Row(ty) = fields[at].ty.clone() else { continue };
         let record = Box::new(exprs[at].clone());
-        // The fields without a name are newer than a stored text, and come last.
-        let count = ty.fields.iter().take_while(|own| ty.oid == 0 || !own.0.is_empty()).count();
+        // The fields without a name are newer than a stored text, and come last. Only a whole row needs them.
+        let count =
+            ty.fields.iter().take_while(|own| is_whole || ty.oid == 0 || !own.0.is_empty()).count();
         exprs.splice(at..=at, (0..count).map(|at| Expr::Field { record: record.clone(), at }));
         let of_row = fields[at].collation.clone();
         fields.splice(

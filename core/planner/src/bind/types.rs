@@ -2,6 +2,7 @@
 
 use crate::bind::names::Names;
 use crate::catalog::objects::{TypeRules, TypeShape};
+use crate::catalog::system_views;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{ObjectName, TypeName, TypeReference};
 use shardforge_value::datum::Datum;
@@ -30,7 +31,9 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
         )
         .at(name.position)),
     };
-    if schema == Some("pg_catalog") {
+    if let Some(view) = catalog_view(name).filter(|_| name.modifiers.is_empty()) {
+        return Ok(if name.array { DataType::array_of(view.row_type()) } else { view.row_type() });
+    } else if schema == Some("pg_catalog") {
         return existing();
     }
     let built_in = match schema {
@@ -43,7 +46,9 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
         None => Some(existing()),
     };
     let built_in = match built_in {
-        Some(own) if own.is_ok() || super::reserved::is_reserved_type(text) => return own,
+        Some(own) if own.is_ok() || super::reserved::is_reserved_type(text) => {
+            return own;
+        }
         other => other,
     };
     let found = names.user_type(schema, text).or_else(|| {
@@ -83,6 +88,12 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
         (None, Some(error)) => error,
         (None, None) => Err(missing(name, schema.unwrap_or_default(), names).at(name.position)),
     }
+}
+
+/// Returns the relation of `pg_catalog` whose row type has a name. No type of a user can hide it.
+fn catalog_view(name: &TypeName) -> Option<&'static system_views::SystemRelation> {
+    let is_built_in = name.name.schema().is_none_or(|own| own.text == "pg_catalog");
+    system_views::view("pg_catalog", &name.name.name().text).filter(|_| is_built_in)
 }
 
 fn missing(name: &TypeName, schema: &str, names: &dyn Names) -> SqlError {
@@ -170,7 +181,7 @@ pub(super) fn built_in_rules(name: &TypeName) -> Option<TypeRules> {
 /// Returns the precision or the domain that the name of a type specifies.
 pub fn rules_in(name: &TypeName, names: &dyn Names) -> TypeRules {
     let known = names.scope().and_then(|scope| scope.user_type(&name.name));
-    let known = known.map(|known| &known.descriptor);
+    let known = known.filter(|_| catalog_view(name).is_none()).map(|known| &known.descriptor);
     if (known.is_none() || name.name.schema().is_none())
         && let Some(rules) = built_in_rules(name)
     {

@@ -252,8 +252,14 @@ impl Binder<'_> {
         if view.settings.is_on("security_barrier") {
             bound.plan = bound.plan.behind_barrier();
         }
-        // Earlier programs derived other string types and lengths from `char(n)`. Their views keep the stored types.
-        let family = |ty: &DataType| if ty.is_string() { oid::TEXT } else { ty.oid() };
+        // Earlier programs derived other string types and lengths from `char(n)`, and other types for `max` of `cidr` or `regclass`.
+        // Their views keep the stored types.
+        let family = |ty: &DataType| match ty.oid() {
+            _ if ty.is_string() => oid::TEXT,
+            _ if ty.names_objects() => oid::OID,
+            oid::CIDR => oid::INET,
+            own => own,
+        };
         let types = bound.fields.iter().map(|field| family(&field.ty));
         if !types.eq(view.columns.iter().map(|column| family(&column.ty))) {
             let message = format!("the columns of view \"{}\" have changed", view.name);

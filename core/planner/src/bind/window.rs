@@ -229,7 +229,11 @@ impl Binder<'_> {
     ) -> Result<(Vec<Expr>, Vec<SortKey>, Frame), SqlError> {
         let mut partition = Vec::with_capacity(window.partition_by.len());
         for expr in &window.partition_by {
-            partition.push(self.clause_key(expr, KeyUse::Equality)?.expr);
+            let key = self.clause_key(expr, KeyUse::Equality)?.expr;
+            shardforge_base::budget::search(partition.len());
+            if !partition.contains(&key) {
+                partition.push(key);
+            }
         }
         let (mut order, mut ty) = (Vec::with_capacity(window.order_by.len()), DataType::Unknown);
         for item in &window.order_by {

@@ -118,12 +118,7 @@ impl<'a> CatalogScope<'a> {
 
     /// Returns the enum, domain or composite type with a name.
     pub fn user_type(self, name: &ObjectName) -> Option<&'a UserType> {
-        let text = &name.name().text;
-        let named = || {
-            self.catalog
-                .types(self.database)
-                .filter(|known| known.descriptor.definition.name == *text)
-        };
+        let named = || self.catalog.types_named(self.database, &name.name().text);
         named().next()?;
         self.schemas(name)
             .iter()
@@ -132,11 +127,15 @@ impl<'a> CatalogScope<'a> {
 
     /// Returns the type of the rows of the table or view with a name.
     pub fn row_type(self, name: &ObjectName) -> Option<DataType> {
-        self.catalog.row_type(
-            self.catalog
-                .relation(self.database, &self.schemas(name), None, &name.name().text)?
-                .oid(),
-        )
+        let (text, schemas) = (&name.name().text, self.schemas(name));
+        let system = |schema: &str| Some(super::system_views::view(schema, text)?.type_oid());
+        let is_implied = name.schema().is_none() && !schemas.iter().any(|own| own == "pg_catalog");
+        let own = |schema: &String| {
+            let found = self.catalog.relation(self.database, &[], Some(schema), text);
+            found.map(|own| own.oid()).or_else(|| system(schema))
+        };
+        let first = system("pg_catalog").filter(|_| is_implied);
+        self.catalog.row_type(first.or_else(|| schemas.iter().find_map(own))?)
     }
 
     /// Returns the schema of the extension that contains a built-in object, if the extension was created.

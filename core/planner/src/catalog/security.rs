@@ -222,7 +222,11 @@ impl Catalog {
             )
         } else if let Some(UserType { descriptor, .. }) = self.type_by_oid(oid) {
             found(
-                descriptor.database,
+                if super::standard_domains::is_standard_domain(oid) {
+                    database
+                } else {
+                    descriptor.database
+                },
                 SecuredKind::Type,
                 "type",
                 &descriptor.definition.name,

@@ -1,6 +1,6 @@
 //! Catalog snapshot: the whole catalog at one version, immutable and shared by sessions. The module `load` makes it.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use super::objects::{
 use super::relation_key::RelationKey;
 use super::routine::RoutineDescriptor;
 use super::security::SecurityCatalog;
+use super::standard_domains::is_standard_domain;
 use super::update::CatalogRows;
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_base::key::Key;
@@ -133,6 +134,7 @@ pub struct Catalog {
     /// The other keys of each relation, with its OID.
     pub(super) keys: SharedMap<(RelationKey, u32), ()>,
     pub(super) types: SharedMap<u32, UserType>,
+    pub(super) standard_domains: Rc<OnceCell<Vec<UserType>>>,
     pub(super) comments: SharedMap<(u32, u32, u32), Rc<CommentDescriptor>>,
     pub(super) extensions: SharedMap<Key, Rc<ExtensionDescriptor>>,
     /// Foreign keys by the number of the referenced table.
@@ -180,6 +182,9 @@ impl Catalog {
 
     /// Returns the type of the rows of a table or view.
     pub fn row_type(&self, oid: u32) -> Option<DataType> {
+        if let Some(own) = super::system_views::by_type(oid) {
+            return Some(own.row_type());
+        }
         Some(DataType::Row(match self.relation_by_oid(oid)? {
             Relation::Table(table) => table.row_type(),
             Relation::View(view) => {
@@ -341,6 +346,9 @@ impl Catalog {
 
     /// Returns a user-defined type by its number. The number of its array type returns the same type.
     pub fn type_by_oid(&self, oid: u32) -> Option<&UserType> {
+        if is_standard_domain(oid) {
+            return self.standard_domains().iter().find(|own| oid <= own.descriptor.definition.oid);
+        }
         let of_array =
             || self.types.values().find(|known| known.descriptor.definition.array_oid == oid);
         self.types.get(&oid).or_else(of_array).or_else(|| self.later()?.type_by_oid(oid))
@@ -376,15 +384,11 @@ impl Catalog {
         schema: Option<&str>,
         name: &str,
     ) -> Option<DataType> {
-        if self.types.is_empty() {
-            return None;
-        }
         let find = |schema: &str, name: &str| {
-            let is_it = |known: &&UserType| {
-                let definition = &known.descriptor.definition;
-                definition.schema == schema && definition.name == name
-            };
-            self.types(database).find(is_it).map(|known| known.ty.clone())
+            let mut named = self.types_named(database, name);
+            named
+                .find(|known| known.descriptor.definition.schema == schema)
+                .map(|known| known.ty.clone())
         };
         let either = |schema: &str| {
             let of_array = || find(schema, name.strip_prefix('_')?).map(DataType::array_of);

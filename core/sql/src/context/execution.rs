@@ -78,6 +78,8 @@ pub(crate) struct ExecContext {
     pub(crate) references: RefCell<PendingReferences>,
     /// The OIDs of the roles and other objects to which a schema change refers.
     pub(crate) named_objects: RefCell<Vec<u32>>,
+    /// The OIDs of the tables whose rows a schema change has moved to new storage.
+    pub(crate) rewritten_tables: RefCell<Vec<u32>>,
     notices: RefCell<Vec<(NoticeSeverity, SqlError)>>,
     /// The last states of user-defined aggregates.
     pub(crate) aggregates: RefCell<Vec<super::kept_state::KeptState>>,
@@ -123,6 +125,7 @@ impl ExecContext {
             usable_path: OnceCell::new(),
             references: RefCell::default(),
             named_objects: RefCell::default(),
+            rewritten_tables: RefCell::default(),
             notices: RefCell::default(),
             aggregates: RefCell::default(),
             settings,

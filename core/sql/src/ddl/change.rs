@@ -514,6 +514,7 @@ impl<'a> TableChange<'a> {
             self.new.indexes.iter_mut().for_each(|own| own.options.collation.renew());
             self.new.id = TableId(context.new_number().await?);
             context.open.made_table(self.new.id);
+            context.rewritten_tables.borrow_mut().push(self.new.oid);
         }
         if self.converts {
             // All rows of the new storage have all columns.

@@ -45,7 +45,7 @@ pub(super) fn resolve_with(
             fields.position = fields.position.map(|position| position + source.position - 1)
         })
     })?;
-    context.named_objects.borrow_mut().extend(defined.0.uses());
+    super::hold::name_all(context, &defined.0);
     Ok(defined)
 }
 

@@ -91,6 +91,7 @@ async fn authorized(
         context.named_objects.borrow_mut().push(context.facts.user.oid); // the owner
     }
     Box::pin(super::routine_columns::complete(statement, &before, context)).await?;
+    Box::pin(super::foreign_key::fence_referring(context)).await?;
     hold::named_objects(context, &before).await?;
     if before.version() != context.open.txn.catalog_version()
         && !context.authority(&before).is_superuser()

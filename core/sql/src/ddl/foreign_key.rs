@@ -102,9 +102,29 @@ pub(super) async fn raise_versions(
     except: u32,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let mut open = vec![oid];
+    raise_all(vec![oid], except, Some(TableUse::Write), context).await
+}
+
+/// Does the same for the tables that refer to those which the statement has rewritten. Their earlier plans lock keys in the old storage.
+/// The rewrite has waited for the users of these plans, except at a silent node.
+pub(super) async fn fence_referring(context: &ExecContext) -> Result<(), SqlError> {
+    let mut all = std::collections::BTreeSet::new();
+    for oid in context.rewritten_tables.take() {
+        let catalog = context.open.catalog().await?;
+        let tables = catalog.table_by_oid(oid).into_iter().flat_map(|own| catalog.ancestors(own));
+        all.extend(tables.flat_map(|own| catalog.references_to(own.oid)).map(|own| own.0.oid));
+    }
+    raise_all(all.into_iter().collect(), 0, None, context).await
+}
+
+async fn raise_all(
+    mut open: Vec<u32>,
+    except: u32,
+    from: Option<TableUse>,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
     while let Some(oid) = open.pop() {
-        let Some(locked) = lock::bind_against(context, TableUse::Write, |catalog: &Catalog| {
+        let Some(locked) = lock::bind_against(context, from, |catalog: &Catalog| {
             Ok(catalog.table_by_oid(oid).cloned())
         })
         .await?

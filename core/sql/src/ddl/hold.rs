@@ -11,16 +11,31 @@ use super::lock::{LOOKUP_ROWS, see_dependents, used_oid};
 use crate::context::execution::ExecContext;
 use crate::store::rows;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::format::ClusterVersion;
 use shardforge_base::key::{Key, Span};
 use shardforge_kv::replica::request::LockMode;
 use shardforge_planner::catalog::descriptor::{FIRST_USER_OID, TableDescriptor};
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+use shardforge_planner::catalog::standard_domains::is_standard_domain;
+use shardforge_planner::catalog::stored::StoredSql;
 use shardforge_planner::catalog::system_table::{Described, SystemTable};
+
+/// Records the objects in a new definition for [`named_objects`], and the domains of `information_schema`.
+pub(super) fn name_all(context: &ExecContext, text: &StoredSql) {
+    let mut all = context.named_objects.borrow_mut();
+    all.extend(text.uses());
+    all.extend(
+        text.resolved.types.values().map(|own| own.0).filter(|oid| is_standard_domain(*oid)),
+    );
+}
 
 /// Keeps other transactions from dropping the objects that a statement has named. Fails with 42704 if one has done so.
 /// The statement has begun with the catalog `before`.
 pub(super) async fn named_objects(context: &ExecContext, before: &Catalog) -> Result<(), SqlError> {
     let named = context.named_objects.take().into_iter();
+    if named.clone().any(|oid| is_too_new(context, oid)) {
+        return Err(SqlError::unsupported("a type of the system views before cluster version 12"));
+    }
     let named: BTreeSet<u32> = named.filter(|oid| FIRST_USER_OID <= *oid).collect();
     if named.is_empty() {
         return Ok(());
@@ -69,6 +84,12 @@ pub(super) async fn relation(context: &ExecContext, oid: u32) -> Result<(), SqlE
         see_dependents(context).await?;
     }
     Ok(())
+}
+
+/// Whether an OID is that of a type of the system views which the program of another node may lack.
+pub(super) fn is_too_new(context: &ExecContext, oid: u32) -> bool {
+    (is_standard_domain(oid) || shardforge_planner::catalog::system_views::by_type(oid).is_some())
+        && context.services.config.node_services.cluster_version() < ClusterVersion::ROW_TYPES
 }
 
 fn is_written(context: &ExecContext, key: Key) -> bool {

@@ -151,7 +151,9 @@ async fn close(
                 "cannot change a table that is being used by active queries in this session";
             return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
         }
-        crate::execute::trigger::check_no_events(table, context)?;
+        if from.is_some() {
+            crate::execute::trigger::check_no_events(table, context)?;
+        }
     }
     open.change_catalog()?;
     tables.retain(|table| !open.is_new(table.id));

@@ -19,6 +19,7 @@ use shardforge_planner::catalog::descriptor::{SequenceDescriptor, TableDescripto
 use shardforge_planner::catalog::objects::{TypeDescriptor, ViewDescriptor};
 pub(super) use shardforge_planner::catalog::security::kind_of;
 use shardforge_planner::catalog::snapshot::{Catalog, INFORMATION_SCHEMA, PG_CATALOG, Relation};
+use shardforge_planner::catalog::standard_domains::is_standard_domain;
 use shardforge_planner::catalog::system_table::{SystemTable, relation_key, schema_key};
 
 /// Maximum length of a generated name in bytes.
@@ -110,7 +111,7 @@ pub(super) fn role(
     Ok(role)
 }
 
-/// Returns the user-defined type with this name, or `None`.
+/// Returns the user-defined type with this name, or `None`. Fails with 42501 for a domain of `information_schema`.
 pub(super) fn find_type(
     context: &ExecContext,
     catalog: &Catalog,
@@ -118,6 +119,10 @@ pub(super) fn find_type(
 ) -> Result<Option<Rc<TypeDescriptor>>, SqlError> {
     check_schema(context, catalog, name)?;
     let known = scope(context, catalog).user_type(name);
+    if known.is_some_and(|own| is_standard_domain(own.descriptor.definition.oid)) {
+        let message = format!("permission denied: \"{name}\" is a system type");
+        return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
+    }
     Ok(known.map(|known| Rc::clone(&known.descriptor)))
 }
 
@@ -380,7 +385,7 @@ pub(super) fn skip_or_fail(
 /// Authorizes the use of a user-defined type, and names it for its lock. Fails with 42704 if it was dropped.
 pub(super) async fn hold_type(context: &ExecContext, oid: Option<u32>) -> Result<(), SqlError> {
     let (open, Some(oid)) = (&context.open, oid) else { return Ok(()) };
-    if open.catalog().await?.relation_by_oid(oid).is_some() {
+    if open.catalog().await?.row_type(oid).is_some() {
         return Box::pin(super::row_type::hold(oid, context)).await;
     }
     if let Some(ty) = open.catalog().await?.type_by_oid(oid) {

@@ -14,7 +14,7 @@ use shardforge_base::format::ClusterVersion;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{
     CreateRoutine, DropOptions, ObjectChange, ParameterDefinition, ParameterMode, RoutineClause,
-    RoutineKind, RoutineName,
+    RoutineKind, RoutineName, TypeReference,
 };
 use shardforge_planner::bind::{StoredKind, is_generic, resolve_reference, rules_of};
 use shardforge_planner::catalog::authorize::Operation;
@@ -63,6 +63,16 @@ pub(super) async fn described(
     let parameters = parameters(&create.parameters, context).await?;
     let facts = PlanFacts::of(context).await?;
     let returns = result(create, &parameters, &facts)?;
+    for own in create.parameters.iter().map(|own| &own.ty).chain(&create.returns) {
+        if let TypeReference::Of(name) = own {
+            let oid = rules_of(own, &facts).domain.unwrap_or(resolve_reference(own, &facts)?.oid());
+            let ty = pg_catalog::name_of(context, &DataType::Regtype, oid).unwrap_or_default();
+            super::alter_table::notice(
+                context,
+                format!("type reference {name}%TYPE converted to {ty}"),
+            );
+        }
+    }
     let all = parameters.iter().map(|own| &own.ty).chain([&returns]);
     if let Some(ty) = all.into_iter().find(|ty| ty.is_transient() && !ty.is_pseudo()) {
         return Err(SqlError::unsupported(format!("a routine with type {}", ty.name())));

@@ -112,7 +112,7 @@ pub(super) async fn query(
             is_current &= context.open.catalog().await?.version() == facts.catalog.version();
         }
         if is_current {
-            context.named_objects.borrow_mut().extend(query.query.uses());
+            super::hold::name_all(context, &query.query);
             return Ok(query);
         }
     }

@@ -172,7 +172,7 @@ fn view_key(mut plan: &PhysicalPlan, key: &Expr) -> Option<usize> {
     let mut column = first;
     for _ in 0..LEVELS_MAX {
         if let PhysicalPlan::ViewScan { schema, name, .. } = plan {
-            return pg_catalog::view(schema, name)?.is_key(column).then_some(first);
+            return pg_catalog::is_key(pg_catalog::view(schema, name)?, column).then_some(first);
         }
         (_, plan, column) = origin(plan, column)?;
     }
@@ -207,7 +207,7 @@ fn breadth(plan: &PhysicalPlan, levels: usize) -> Breadth {
         _ if levels == 0 => Breadth::Whole,
         PhysicalPlan::ViewScan { schema, name, filter, joined, width } => {
             let view = pg_catalog::view(schema, name);
-            let is_key = |column| view.is_some_and(|view| view.is_key(column));
+            let is_key = |column| view.is_some_and(|view| pg_catalog::is_key(view, column));
             if !joined.is_empty() || restrictions(filter.as_ref()).any(|own| is_key(own.0)) {
                 Breadth::Keyed
             } else if (0..*width).any(is_key) {

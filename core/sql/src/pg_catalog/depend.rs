@@ -54,7 +54,7 @@ struct Edges<'a> {
 pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
     let (catalog, database) = (&source.catalog, source.database);
     let mut edges = Edges { source, all: BTreeSet::new() };
-    catalog.types(database).for_each(|own| edges.of_type(&own.descriptor));
+    catalog.types(database).for_each(|own| edges.of_type(&own.descriptor, &own.ty));
     for routine in catalog.routines(database) {
         let own = (routine.form.class(), routine.oid, 0);
         edges.uses(own, routine.uses());
@@ -130,7 +130,10 @@ impl Edges<'_> {
 
     /// Adds the user-defined objects among some OIDs.
     fn uses(&mut self, user: Address, oids: impl IntoIterator<Item = u32>) {
-        for oid in oids.into_iter().filter(|oid| FIRST_USER_OID <= *oid) {
+        for oid in oids
+            .into_iter()
+            .filter(|oid| FIRST_USER_OID <= *oid && super::views::by_type(*oid).is_none())
+        {
             self.add(user, (self.class_of(oid), oid, 0), "n");
         }
     }
@@ -146,13 +149,19 @@ impl Edges<'_> {
         }
     }
 
-    fn of_type(&mut self, ty: &TypeDescriptor) {
+    fn of_type(&mut self, ty: &TypeDescriptor, values: &DataType) {
         let own = (TYPE, ty.definition.oid, 0);
         self.in_schema(own, &ty.definition.schema);
         self.add((TYPE, ty.definition.array_oid, 0), own, "i");
         match self.source.catalog.range_of_part(own.1) {
             Some(range) => self.add(own, (TYPE, range, 0), "i"),
             None => self.uses(own, ty.uses()),
+        }
+        if let (TypeShape::Composite(_), DataType::Row(row)) = (&ty.shape, values) {
+            for (id, (at, field)) in (0..).zip(row.types().enumerate()) {
+                let collation = self.source.catalog.field_collation(row, at);
+                self.of_column(column(own.1, id), (field, row.rules_at(at)), collation);
+            }
         }
         if let TypeShape::Domain(domain) = &ty.shape {
             domain.checks.iter().for_each(|check| self.add((CONSTRAINT, check.oid, 0), own, "a"));
@@ -230,6 +239,14 @@ impl Edges<'_> {
         }
         for it in &table.columns {
             self.of_column(column(oid, it.id), (&it.ty, it.rules), it.tuning.collation);
+        }
+        if let Some(it) = &table.partitioning {
+            let keys =
+                it.key.declared_keys(table).filter_map(|key| table.columns.get(usize::from(key)));
+            for id in keys.map(|key| key.id).chain(it.key.options.uses.iter().copied()) {
+                self.add(column(oid, id), own, "i");
+            }
+            self.uses(own, it.key.options.stored().flat_map(|text| text.uses()));
         }
         for check in &table.checks {
             let user = (CONSTRAINT, check.oid, 0);

@@ -113,8 +113,15 @@ fn relation(context: &ExecContext, catalog: &Catalog, oid: u32, column: i64) -> 
     if column == 0 {
         return Some(whole);
     }
-    let (_, name) =
-        catalog.column_names(oid).into_iter().find(|(own, _)| i64::from(*own) == column)?;
+    let name = match catalog.type_by_oid(oid).map(|own| &own.ty) {
+        Some(DataType::Row(row)) => row.fields.get(usize::try_from(column - 1).ok()?)?.0.clone(),
+        _ => catalog
+            .column_names(oid)
+            .into_iter()
+            .find(|(own, _)| i64::from(*own) == column)?
+            .1
+            .to_string(),
+    };
     Some(format!("column {name} of {whole}"))
 }
 

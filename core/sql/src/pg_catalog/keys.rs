@@ -33,42 +33,40 @@ enum KeyKind {
     Tested,
 }
 
-impl View {
-    fn key_kind(&self, column: &str) -> Option<KeyKind> {
-        Some(match (self.name, column) {
-            ("pg_class", "oid" | "reltype")
-            | ("pg_attribute", "attrelid")
-            | ("pg_attrdef", "adrelid")
-            | ("pg_index", "indrelid" | "indexrelid")
-            | ("pg_constraint", "oid" | "conrelid")
-            | ("pg_trigger", "oid" | "tgrelid")
-            | ("pg_inherits", "inhrelid")
-            | ("pg_partitioned_table", "partrelid")
-            | ("pg_sequence", "seqrelid")
-            | ("pg_statistic_ext", "stxrelid") => KeyKind::Object,
-            ("pg_class", "relname")
-            | ("pg_tables" | "pg_indexes", "tablename" | "indexname")
-            | ("pg_views", "viewname")
-            | ("pg_sequences", "sequencename")
-            | (
-                "tables" | "views" | "columns" | "table_constraints" | "key_column_usage",
-                "table_name",
-            ) => KeyKind::Name,
-            ("pg_type", "oid") => KeyKind::Type,
-            ("pg_type", "typname") => KeyKind::TypeName,
-            ("pg_constraint", "confrelid") => KeyKind::Referenced,
-            ("pg_inherits", "inhparent") => KeyKind::Parent,
-            ("pg_proc", "oid")
-            | ("pg_description", "objoid")
-            | ("pg_depend", "objid" | "refobjid") => KeyKind::Tested,
-            _ => return None,
-        })
-    }
+fn key_kind(view: &View, column: &str) -> Option<KeyKind> {
+    Some(match (view.name, column) {
+        ("pg_class", "oid" | "reltype")
+        | ("pg_attribute", "attrelid")
+        | ("pg_attrdef", "adrelid")
+        | ("pg_index", "indrelid" | "indexrelid")
+        | ("pg_constraint", "oid" | "conrelid")
+        | ("pg_trigger", "oid" | "tgrelid")
+        | ("pg_inherits", "inhrelid")
+        | ("pg_partitioned_table", "partrelid")
+        | ("pg_sequence", "seqrelid")
+        | ("pg_statistic_ext", "stxrelid") => KeyKind::Object,
+        ("pg_class", "relname")
+        | ("pg_tables" | "pg_indexes", "tablename" | "indexname")
+        | ("pg_views", "viewname")
+        | ("pg_sequences", "sequencename")
+        | (
+            "tables" | "views" | "columns" | "table_constraints" | "key_column_usage",
+            "table_name",
+        ) => KeyKind::Name,
+        ("pg_type", "oid") => KeyKind::Type,
+        ("pg_type", "typname") => KeyKind::TypeName,
+        ("pg_constraint", "confrelid") => KeyKind::Referenced,
+        ("pg_inherits", "inhparent") => KeyKind::Parent,
+        ("pg_proc", "oid") | ("pg_description", "objoid") | ("pg_depend", "objid" | "refobjid") => {
+            KeyKind::Tested
+        }
+        _ => return None,
+    })
+}
 
-    /// Whether the view is computed faster for given values of a column.
-    pub(crate) fn is_key(&self, column: usize) -> bool {
-        self.columns.get(column).is_some_and(|(name, _)| self.key_kind(name).is_some())
-    }
+/// Whether the view is computed faster for given values of a column.
+pub(crate) fn is_key(view: &View, column: usize) -> bool {
+    view.columns.get(column).is_some_and(|(name, _)| key_kind(view, name).is_some())
 }
 
 /// The values of which a column must have one.
@@ -126,7 +124,7 @@ impl Source<'_> {
     fn selected_by(&self, wanted: &WantedValues) -> Option<Vec<u32>> {
         let (catalog, oids) = (&*self.catalog, wanted.oids.iter().copied());
         let with = |key| catalog.relations_with(key).map(Relation::oid);
-        Some(match self.view.key_kind(wanted.column)? {
+        Some(match key_kind(self.view, wanted.column)? {
             KeyKind::Object => {
                 oids.flat_map(|oid| with(RelationKey::Part(oid)).chain([oid])).collect()
             }

@@ -1,6 +1,6 @@
 //! The schemas `pg_catalog` and `information_schema`. Their views are computed from the cached catalog.
 //!
-//! The views have the columns of PostgreSQL 15. `views.txt` lists them with name, oid, schema and columns. A listed
+//! The views have the columns of PostgreSQL 15. `system_views.txt` lists them with name, oid, schema and columns. A listed
 //! view of a feature that is not supported is empty.
 
 mod activity;
@@ -49,6 +49,7 @@ pub(crate) use definition::key as key_text;
 #[cfg(test)]
 pub(crate) use functions::implementation;
 pub(crate) use keys::WantedValues;
+pub(crate) use keys::is_key;
 pub(crate) use names::{name_of, scope, spelling};
 pub(crate) use partitions::{constraint_text, literal as bound_literal};
 pub(crate) use routines::routine_signature;

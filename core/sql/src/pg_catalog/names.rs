@@ -325,6 +325,9 @@ fn defined_name(context: &ExecContext, catalog: &Catalog, oid: u32) -> Option<St
     if let Some((_, name)) = fixed::C_TYPES.iter().find(|(own, _)| *own == oid) {
         return Some((*name).to_owned());
     }
+    if let Some(view) = views::by_type(oid) {
+        return name_of(context, &DataType::Regclass, view.oid);
+    }
     let scope = scope(context, catalog);
     if let Some(own) = catalog.type_by_oid(oid).map(|known| &known.descriptor.definition)
         && own.oid != oid

@@ -18,7 +18,7 @@ pub(super) fn classes<'a>(source: &'a Source<'_>) -> impl Iterator<Item = Row> +
     let wanted = views::all().iter().filter(|view| {
         source.wants("oid", view.oid)
             && source.wants_name("relname", view.name)
-            && source.wants("reltype", 0)
+            && source.wants("reltype", view.type_oid())
     });
     wanted.map(|view| {
         source
@@ -26,6 +26,7 @@ pub(super) fn classes<'a>(source: &'a Source<'_>) -> impl Iterator<Item = Row> +
             .oid("oid", view.oid)
             .text("relname", view.name)
             .oid("relnamespace", source.namespace(view.schema))
+            .oid("reltype", view.type_oid())
             .oid("relowner", SUPERUSER_OID)
             .oid("relam", if is_table(view) { 2 } else { 0 })
             .oid("relfilenode", if is_table(view) { view.oid } else { 0 })
@@ -53,7 +54,8 @@ pub(super) fn attributes<'a>(source: &'a Source<'_>) -> impl Iterator<Item = Row
                 has_default: false,
                 generated: None,
             };
-            attribute(source, &column).done()
+            let (ty, modifier) = view.domains[at].map_or((ty.oid(), ty.typmod()), |oid| (oid, -1));
+            attribute(source, &column).oid("atttypid", ty).int4("atttypmod", modifier).done()
         })
     })
 }

@@ -161,6 +161,7 @@ pub(super) fn types(source: &Source<'_>) -> Vec<Row> {
                 .map(|(ty, schema)| line(source, &ty, schema, SUPERUSER_OID).done()),
         );
     }
+    rows.extend(of_system_views(source));
     for relation in source.relations() {
         let Some(ty) = source.catalog.row_type(relation.oid()) else { continue };
         rows.extend(
@@ -174,9 +175,33 @@ pub(super) fn types(source: &Source<'_>) -> Vec<Row> {
     };
     source
         .catalog
-        .types(source.database)
+        .standard_domains()
+        .iter()
+        .chain(source.catalog.types(source.database))
         .filter(is_wanted)
         .for_each(|known| rows.extend(user_type(source, known)));
+    rows
+}
+
+/// Returns the rows for the row types of the system views and for their arrays.
+fn of_system_views(source: &Source<'_>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for view in super::views::all() {
+        let oid = view.type_oid();
+        // No column depends on the fields.
+        let ty =
+            || DataType::Row(RowType::of_relation(oid, view.schema, view.name, Vec::new()).into());
+        if source.wants("oid", oid) && source.wants_name("typname", view.name) {
+            rows.push(
+                line(source, &ty(), view.schema, SUPERUSER_OID).oid("typrelid", view.oid).done(),
+            );
+        }
+        if source.wants("oid", oid | shardforge_value::types::record::RELATION_ARRAYS)
+            && source.wants_name("typname", &format!("_{}", view.name))
+        {
+            rows.push(line(source, &DataType::array_of(ty()), view.schema, SUPERUSER_OID).done());
+        }
+    }
     rows
 }
 
@@ -276,7 +301,7 @@ pub(super) fn domain_checks(
     catalog: &Catalog,
     database: u32,
 ) -> impl Iterator<Item = (&UserType, &CheckDescriptor)> {
-    catalog.types(database).flat_map(|known| {
+    catalog.standard_domains().iter().chain(catalog.types(database)).flat_map(|known| {
         let checks = if let TypeShape::Domain(domain) = &known.descriptor.shape {
             &domain.checks[..]
         } else {
@@ -313,7 +338,11 @@ pub(super) fn check_definition(
 ) -> Option<String> {
     let (known, check) =
         domain_checks(catalog, context.facts.database.oid).find(|(_, check)| check.oid == oid)?;
-    let table = Rc::new(DomainDefinition::table_for("", &known.ty, None));
+    let mut table = DomainDefinition::table_for("", &known.ty, None);
+    if let TypeShape::Domain(domain) = &known.descriptor.shape {
+        table.columns[0].rules = domain.rules;
+    }
+    let table = Rc::new(table);
     let text = super::definition::check(context, &table, check, pretty);
     Some(respelled(&text, &BTreeMap::new(), |part| {
         matches!(part, TextPart::Name(name) if name.to_string() == "value")

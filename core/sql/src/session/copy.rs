@@ -27,6 +27,7 @@ use shardforge_parser::ast::{
     SelectItem, SetBody, Statement, TableRef,
 };
 use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::descriptor::TableDescriptor;
 
 impl Session {
     pub(super) async fn copy(
@@ -89,6 +90,7 @@ impl Session {
             context.facts.wait,
         )
         .await?;
+        let table = with_referenced(table, context).await?;
         let (catalog, oid) = (context.catalog()?, table.oid);
         for at in read::columns(&table, columns)? {
             context.authorize(
@@ -220,4 +222,17 @@ fn select_columns<'a>(
         windows: Vec::new(),
     };
     Statement::Query(Box::new(Query::of(SetBody::Select(Box::new(select)))))
+}
+
+/// Registers the tables to which a table refers, because COPY cannot wait for them and begin again. Returns its newest descriptor.
+async fn with_referenced(
+    table: Rc<TableDescriptor>,
+    context: &ExecContext,
+) -> Result<Rc<TableDescriptor>, SqlError> {
+    let catalog = context.catalog()?;
+    let keys = catalog.partition_tree(&table).flat_map(|own| &own.foreign_keys);
+    for oid in std::collections::BTreeSet::from_iter(keys.map(|key| key.table)) {
+        ddl::used_oid(context, oid).await?;
+    }
+    Ok(context.catalog()?.table_by_oid(table.oid).cloned().unwrap_or(table))
 }

@@ -105,36 +105,36 @@ impl Session {
         types: &[u32],
     ) -> Result<Prepared, SqlError> {
         let is_alone = self.transactions.block == Block::Idle && self.transactions.open.is_none();
-        let parameters = Rc::from([]);
-        let request = Request { prepared, parameters, formats: None, autocommit: is_alone };
-        let open = self.open_transaction(is_alone).await?;
-        // Only Execute needs the privileges. Other errors of the plan come again below.
-        if let Ok(planned) = self.plan_in(&request.prepared, &open).await
-            && let Ok(Some(table)) = self.use_tables(&planned, &open)
-            && let Err(error) = self.await_tables(table, &planned, &open).await
-        {
-            match self.repeatable_block(&request, &error) {
-                Some(block) => Box::pin(self.replay(block, error)).await?,
-                None => return Err(error),
-            }
-        }
-        let renewed = self.prepare(&request.prepared.text, types).await?;
+        self.register_tables(&prepared, is_alone).await?;
+        let renewed = self.prepare(&prepared.text, types).await?;
         if is_alone {
             self.transactions.abort(&self.services, Block::Idle).await;
         }
         Ok(renewed)
     }
 
+    /// Registers the tables of a statement in the transaction. Returns true if the statement needs a new plan first, as after a wait.
+    pub(super) async fn register_tables(
+        &mut self,
+        prepared: &Rc<Prepared>,
+        autocommit: bool,
+    ) -> Result<bool, SqlError> {
+        let open = self.open_transaction(autocommit).await?;
+        // Only Execute needs the privileges. The caller plans again, and gets the other errors then.
+        let Ok(planned) = self.plan_in(prepared, &open).await else { return Ok(true) };
+        let Ok(Some(table)) = self.use_tables(&planned, &open) else { return Ok(false) };
+        if let Err(error) = self.await_tables(table, &planned, &open).await {
+            let (prepared, parameters) = (Rc::clone(prepared), Rc::from([]));
+            let request = Request { prepared, parameters, formats: None, autocommit };
+            let Some(block) = self.repeatable_block(&request, &error) else { return Err(error) };
+            Box::pin(self.replay(block, error)).await?;
+        }
+        Ok(true)
+    }
+
     /// Call this at Sync and Flush. Lets a block keep the tables of a statement that it has parsed and not executed.
     pub(super) async fn hold_parsed_tables(&mut self) -> Flow {
-        let prepared = self.just_parsed.as_ref().and_then(|own| own.prepared.upgrade());
-        let Some(prepared) = prepared.filter(|own| {
-            self.transactions.block == Block::Explicit
-                && matches!(own.work, Work::Planned(_))
-                && self.is_unreported(own)
-        }) else {
-            return Ok(());
-        };
+        let Some(prepared) = self.unexecuted() else { return Ok(()) };
         Box::pin(async {
             self.begin_running(&prepared.text);
             let result = self.hold_tables(prepared).await;
@@ -143,15 +143,23 @@ impl Session {
         .await
     }
 
-    async fn hold_tables(&mut self, mut prepared: Rc<Prepared>) -> Result<(), SqlError> {
-        let open = self.open_transaction(false).await?;
+    /// Returns the statement of the last Parse if a block has neither executed it nor sent its replies.
+    pub(super) fn unexecuted(&self) -> Option<Rc<Prepared>> {
+        self.just_parsed.as_ref()?.prepared.upgrade().filter(|own| {
+            self.transactions.block == Block::Explicit
+                && matches!(own.work, Work::Planned(_))
+                && self.is_unreported(own)
+        })
+    }
+
+    pub(super) async fn hold_tables(&mut self, mut prepared: Rc<Prepared>) -> Result<(), SqlError> {
         for _ in 0..knob::statement_plans_max() {
-            match self.plan_in(&prepared, &open).await {
-                Err(error) => prepared = self.renew_columns(&prepared, error).await?,
-                Ok(planned) => match self.use_tables(&planned, &open) {
-                    Ok(Some(table)) => self.await_tables(table, &planned, &open).await?,
-                    Ok(None) | Err(_) => break, // only Execute needs the privileges
-                },
+            if !self.register_tables(&prepared, false).await? {
+                break;
+            }
+            let open = self.open_transaction(false).await?;
+            if let Err(error) = self.plan_in(&prepared, &open).await {
+                prepared = self.renew_columns(&prepared, error).await?;
             }
         }
         Ok(())

@@ -20,6 +20,7 @@ use shardforge_base::error::{RESULT_CHANGED, SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::standard_domains::is_standard_domain;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
 use shardforge_value::types::bounds::InputSize;
@@ -77,6 +78,9 @@ impl Session {
             return Err(SqlError::new(sqlstate::DUPLICATE_PREPARED_STATEMENT, message));
         }
         let sql = self.begin_text(&sql)?.unwrap_or(sql);
+        if let Some(earlier) = self.unexecuted() {
+            Box::pin(self.hold_tables(earlier)).await?;
+        }
         if self.is_of_call {
             let mut prepared = Box::pin(self.prepare_for_call(&sql)).await?;
             if self.has_closed_table(&prepared) {
@@ -115,11 +119,11 @@ impl Session {
         let statement = Rc::new(parsed.statement);
         self.check_runnable(&statement)?;
         let hints = self.parameter_hints(types).await?;
-        let count = types.iter().rposition(|oid| USER_TYPES_START <= *oid).map_or(0, |at| at + 1);
+        let count = types.iter().rposition(|oid| is_in_catalog(*oid)).map_or(0, |at| at + 1);
         // The type of a domain's values has another OID.
         let domains = types[..count].iter().zip(&hints).map(|(oid, ty)| {
             TypeRules::of_domain(Some(*oid).filter(|oid| {
-                USER_TYPES_START <= *oid && ty.as_ref().is_some_and(|ty| ty.oid() != *oid)
+                is_in_catalog(*oid) && ty.as_ref().is_some_and(|ty| ty.oid() != *oid)
             }))
         });
         let rules = Vec::from_iter(domains);
@@ -256,7 +260,7 @@ impl Session {
             hints.push(match DataType::from_oid(*oid, -1) {
                 _ if matches!(oid, 0 | 705) => None,
                 Some(ty) => Some(ty),
-                None if *oid < USER_TYPES_START => return Err(unsupported_type(*oid)),
+                None if !is_in_catalog(*oid) => return Err(unsupported_type(*oid)),
                 None => Some(self.user_type(*oid).await?),
             });
         }
@@ -579,4 +583,9 @@ fn done_again(prepared: &Prepared) -> Result<Completion, SqlError> {
 
 fn unsupported_type(oid: u32) -> SqlError {
     SqlError::unsupported(format!("parameter type with OID {oid}"))
+}
+
+/// Whether only the catalog can describe the type with an OID.
+fn is_in_catalog(oid: u32) -> bool {
+    USER_TYPES_START <= oid || is_standard_domain(oid)
 }

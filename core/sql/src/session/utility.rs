@@ -400,7 +400,14 @@ impl Session {
         let statement = Rc::new(prepare.statement.clone());
         let text = Rc::clone(&request.prepared.text);
         let rules = Vec::from_iter(prepare.types.iter().map(|ty| rules_in(ty, &facts)));
-        let prepared = self.prepare_statement(text, statement, (&hints?, &rules)).await?;
+        let hints = (&hints?[..], &rules[..]);
+        let mut prepared = self.prepare_statement(text.clone(), statement.clone(), hints).await?;
+        if self.has_closed_table(&prepared) {
+            // A cancel request drops this future, so the block must not be replayed within it.
+            self.transactions.journal.end();
+            Box::pin(self.register_tables(&prepared.into(), request.autocommit)).await?;
+            prepared = self.prepare_statement(text, statement, hints).await?;
+        }
         self.add_prepared(prepare.name.text.clone(), prepared, true)?;
         Ok("PREPARE".to_owned())
     }

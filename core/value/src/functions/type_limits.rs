@@ -2,7 +2,9 @@
 
 use super::registry::Outcome;
 use crate::datum::Datum;
+use crate::types::DataType;
 use crate::types::type_table::oid;
+use shardforge_base::error::{SqlError, sqlstate};
 
 /// The modifier of a string type or of `numeric` is larger by this number.
 const HEADER: i64 = 4;
@@ -11,7 +13,33 @@ fn limit(value: Option<i64>) -> Outcome {
     Ok(value.and_then(|value| value.try_into().ok()).map_or(Datum::Null, Datum::Int4))
 }
 
+/// Returns a field of the row of `pg_type` if that describes a domain, and otherwise a field of the row of `pg_attribute`.
+fn below_domain([attribute, ty]: [&Datum; 2], names: [&str; 2], wanted: &DataType) -> Outcome {
+    let field = |row: &Datum, name: &str, ty: &DataType| {
+        let Datum::Record(row) = row else { return None };
+        let at = row.ty.fields.iter().position(|own| own.0 == name && own.1 == *ty)?;
+        row.values.get(at).cloned()
+    };
+    let found =
+        field(ty, "typtype", &DataType::InternalChar).and_then(|kind| match kind.as_str() {
+            Some("d") => field(ty, names[1], wanted),
+            _ => field(attribute, names[0], wanted),
+        });
+    let message = "the arguments must be rows of pg_attribute and pg_type";
+    found.ok_or_else(|| SqlError::new(sqlstate::DATATYPE_MISMATCH, message))
+}
+
 functions!(
+    #[sql(13210 _pg_truetypid(RECORD, RECORD) -> OID, Immutable)]
+    fn base_type(attribute: &Datum, ty: &Datum) -> Outcome {
+        below_domain([attribute, ty], ["atttypid", "typbasetype"], &DataType::Oid)
+    }
+
+    #[sql(13211 _pg_truetypmod(RECORD, RECORD) -> INT4, Immutable)]
+    fn base_modifier(attribute: &Datum, ty: &Datum) -> Outcome {
+        below_domain([attribute, ty], ["atttypmod", "typtypmod"], &DataType::Int4)
+    }
+
     #[sql(13212 _pg_char_max_length(OID, INT4) -> INT4, Immutable)]
     fn characters(ty: u32, modifier: i64) -> Outcome {
         limit(match (ty, modifier) {

@@ -49,7 +49,10 @@ impl QueryPrinter<'_, '_> {
                 return of(text);
             }
         }
-        let cast = args.into_iter().zip(&types).map(|(own, to)| self.coerced(own, to));
+        let cast = args.into_iter().zip(&types).map(|(own, to)| {
+            let own = self.coerced(own, to)?;
+            if call.distinct { self.typed(own, &of_type(&DataType::Text)) } else { Ok(own) }
+        });
         let mut args = cast.collect::<Result<Vec<_>, _>>()?;
         let keys = args.split_off(call.args.len().min(args.len()));
         let keys = keys.into_iter().zip(&call.within_group);
@@ -70,6 +73,10 @@ impl QueryPrinter<'_, '_> {
         })?;
         let name = match &chosen {
             Some(Candidate { routine: Some(own), .. }) => self.spelling.exact_routine_name(own),
+            Some(Candidate { function: own, .. }) if own.name.starts_with("_pg_") => self
+                .spelling
+                .scope
+                .qualified(crate::catalog::snapshot::INFORMATION_SCHEMA, own.name),
             Some(Candidate { function: own, .. }) => self
                 .spelling
                 .extension_member(own.oid, own.name)
@@ -133,6 +140,12 @@ impl QueryPrinter<'_, '_> {
             _ => ty.clone(),
         });
         let mut all = self.actual(declared.map(|ty| (ty, None)).collect(), given);
+        // The bounds of a range can have a domain.
+        for ((own, given), ty) in all.iter_mut().zip(given).zip(&chosen.args) {
+            if has_range && *ty == DataType::AnyElement && own.ty.oid() == given.ty.oid() {
+                own.rules.domain = given.rules.domain;
+            }
+        }
         // Unlike in PostgreSQL, a path can also be text.
         for (own, given) in
             all.iter_mut().zip(given).filter(|_| chosen.function.hook == Some(BindHook::JsonPath))

@@ -23,6 +23,29 @@ pub(super) fn direction(item: &OrderItem) -> &'static str {
     }
 }
 
+/// Adds the keys in items of GROUP BY to a list. Returns false unless the items stand for one set.
+fn add_keys<'e>(items: &'e [ast::Expr], keys: &mut Vec<&'e ast::Expr>) -> bool {
+    budget::step();
+    items.iter().all(|own| match &own.kind {
+        ExprKind::GroupingSets { kind, items } => {
+            *kind == GroupingKind::Sets && items.len() == 1 && add_keys(items, keys)
+        }
+        ExprKind::Row(items) => add_keys(items, keys),
+        _ => {
+            keys.push(own);
+            true
+        }
+    })
+}
+
+/// Joins the texts of keys, each once.
+fn distinct(keys: impl Iterator<Item = Printed>) -> Printed {
+    let (mut all, mut seen) =
+        (keys.collect::<Result<Vec<_>, _>>()?, std::collections::BTreeSet::new());
+    all.retain(|own| seen.insert(own.clone()));
+    Ok(all.join(", "))
+}
+
 impl QueryPrinter<'_, '_> {
     /// Returns the text of a key. A constant gets its type, because a number would be that of an output.
     pub(super) fn as_key(&self, term: PrintedTerm) -> String {
@@ -57,6 +80,10 @@ impl QueryPrinter<'_, '_> {
         outputs: &[Output],
         indent: usize,
     ) -> Printed {
+        let mut plain = Vec::new();
+        if add_keys(keys, &mut plain) && !plain.is_empty() {
+            return distinct(plain.into_iter().map(|own| self.group(own, outputs, indent)));
+        }
         listed(keys, &mut |key| match &key.kind {
             ExprKind::Row(items) if !items.is_empty() => self.groups(items, outputs, indent),
             ExprKind::GroupingSets { kind: GroupingKind::Distinct, items } => {
@@ -123,7 +150,7 @@ impl QueryPrinter<'_, '_> {
         if window.is_name {
             return Ok(base);
         }
-        let keys = listed(&window.partition_by, &mut |own| self.key(own, &[], indent))?;
+        let keys = distinct(window.partition_by.iter().map(|own| self.key(own, &[], indent)))?;
         let parts = [
             base,
             after("PARTITION BY ", &keys),

@@ -87,6 +87,11 @@ impl QueryPrinter<'_, '_> {
         match (&row.kind, &row.value.ty) {
             _ if node.is_all_fields() => Ok(row),
             (TermShape::WholeRow, _) => self.binder.expr(node).and_then(|own| self.reference(&own)),
+            // The parser has made this node of `(columns) = ROW(table.*)`.
+            (TermShape::Row(all), DataType::Row(ty)) if field.position == operand.position => {
+                let at = self.binder.field_position(ty, &field.text);
+                at.and_then(|at| all.get(at).cloned()).ok_or_else(unprintable)
+            }
             (_, DataType::Row(ty)) => {
                 field_at(&row, self.binder.field_position(ty, &field.text).ok_or_else(unprintable)?)
             }

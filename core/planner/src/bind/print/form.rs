@@ -84,7 +84,12 @@ impl QueryPrinter<'_, '_> {
             }
         };
         let name = call.name.name().text.to_uppercase();
-        of(format!("{name}({content}){}", self.call_clauses(call, indent)?))
+        let text = format!("{name}({content}){}", self.call_clauses(call, indent)?);
+        if kind == XmlSerialize {
+            return self
+                .cast(PrintedTerm::new(text, TermShape::Closed, of_type(&DataType::Text)), value);
+        }
+        of(text)
     }
 
     /// Prints the query of JSON_ARRAY. The parser has put it into the FROM of another one.

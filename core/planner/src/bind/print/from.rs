@@ -255,7 +255,8 @@ impl QueryPrinter<'_, '_> {
                 present,
                 ..Default::default()
             });
-            item.columns.push(own.index);
+            // The list of a function lacks the fields that are newer than the view.
+            item.columns.extend((own.row_oid == 0 || !own.name.is_empty()).then_some(own.index));
         }
         Ok((item, scope))
     }

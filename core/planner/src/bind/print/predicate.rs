@@ -200,7 +200,10 @@ impl QueryPrinter<'_, '_> {
         let element = self.element_of(&array.value).unwrap_or_else(|_| of_type(&DataType::Unknown));
         let mut used = self.operator(op, &[&left.value, &element], position)?;
         used.operands[1] = self.array_of(&used.operands[1]);
-        let [left, array] = self.operands(&used, [left, array])?;
+        let [left, mut array] = self.operands(&used, [left, array])?;
+        if matches!(array.value.ty, DataType::Int2Vector | DataType::OidVector) {
+            array = self.cast(array, &used.operands[1])?;
+        }
         let mut text = self.operand(&array, Around::Other);
         // Without a cast, a subquery would be that of ANY.
         if let TermShape::Subquery = array.kind {

@@ -34,7 +34,8 @@ impl<'a> Binder<'a> {
         self
     }
 
-    /// Gives the columns of a view their domains. Only its query has them, so that is bound if a domain has the type of a column.
+    /// Gives the columns of a view their domains. Only its query has them, so that is bound if a domain has the type of a column,
+    /// or if it reads a system view.
     pub(in crate::bind) fn add_domains(
         &self,
         view: &Rc<ViewDescriptor>,
@@ -47,7 +48,9 @@ impl<'a> Binder<'a> {
             matches!(own.descriptor.shape, TypeShape::Domain(_))
                 && view.columns.iter().any(|column| column.ty.innermost() == own.ty.innermost())
         });
-        if may_have {
+        if may_have
+            || view.tables.iter().any(|own| own.oid < crate::catalog::descriptor::FIRST_USER_OID)
+        {
             Self::new(self.names, &[]).nested(|binder| binder.user_view(view, None, columns))?;
         }
         Ok(())

@@ -132,7 +132,8 @@ impl QueryPrinter<'_, '_> {
     fn array(&mut self, items: &[ast::Expr], array: &Typed, indent: usize) -> Printed {
         let mut to = self.element_of(array)?;
         for item in items {
-            if self.binder.type_of(item)?.ty.element().is_some() && !array.ty.is_nested() {
+            if matches!(self.binder.type_of(item)?.ty, DataType::Array(_)) && !array.ty.is_nested()
+            {
                 to = array.clone();
             }
         }

@@ -7,7 +7,8 @@ use super::link::ReferencedKeys;
 use crate::context::execution::ExecContext;
 use crate::context::references::KeyValues;
 use shardforge_base::error::SqlError;
-use shardforge_base::id::TableId;
+use shardforge_base::id::{IndexId, TableId};
+use shardforge_base::routing::IndexRef;
 use shardforge_kv::replica::request::{LockMode, TableUse};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
@@ -46,7 +47,7 @@ pub(super) async fn exist(
     let (txn, wait, mut all) = (&context.open.txn, context.facts.wait, vec![false; rows.len()]);
     for ReferencedKeys { index_ref, keys, rows } in link.parent_keys(rows, &*context.catalog()?)? {
         let exist = match lock && locks_parent(index_ref.table, context)? {
-            true => txn.lock_referenced(index_ref, &keys, wait).await?,
+            true => txn.lock_referenced(unfenced(index_ref), &keys, wait).await?,
             false => txn
                 .get_routed(index_ref, &keys, LockMode::None, wait)
                 .await?
@@ -79,12 +80,18 @@ pub(super) async fn check_added(
     Ok(())
 }
 
+/// Lets the lock of a primary key pass the fences of its table. Those of a new index or foreign key are only for writers.
+/// A change that moves the rows fences the referring tables. One that replaces another index does not.
+fn unfenced(own: IndexRef) -> IndexRef {
+    if own.index == IndexId(0) { IndexRef { version: u32::MAX, ..own } } else { own }
+}
+
 /// Whether referenced keys must be locked. No other transaction can change a table that this one has created.
 fn locks_parent(parent: TableId, context: &ExecContext) -> Result<bool, SqlError> {
     if context.open.is_new(parent) {
         return Ok(false);
     }
-    // The plan has registered the table already, unless the statement is COPY.
+    // A deferred check may meet a partition that its statement has not registered.
     match context.open.txn.use_table(parent, TableUse::Read) {
         true => Ok(true),
         false => Err(TxnError::WrongSchema.into()),

@@ -14,6 +14,9 @@ use shardforge_core::node::admin::{
 use shardforge_core::node::effect::HaltReason;
 use shardforge_core::shard::topology::NodeState;
 use shardforge_io_sim::degradation::{Damage, Degradation};
+use shardforge_io_sim::parts::{
+    AffectedLinks, MessageFault, MessageHarm, PartFault, PeerMessageKind,
+};
 use shardforge_io_sim::topology::Change;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{ClientScript, Cluster, Fault, FaultPlan, Next, Outcome, World};
@@ -187,6 +190,42 @@ fn leaders_follow_the_clients_and_take_their_locks_along() {
     assert_eq!(terms(&world), before);
     close(&mut world, &books);
     assert_eq!(books.borrow().errors, [""; 0]);
+}
+
+/// Lets the first leader of an idle shard name a successor, while messages of some kinds are lost for five seconds.
+fn hand_over_without(kinds: &[PeerMessageKind]) -> World {
+    let mut world = start(3, |_| ());
+    world.run_for(2 * SECOND);
+    for kind in kinds.iter().copied().map(Some) {
+        let loss = MessageFault { kind, ..MessageFault::on(AffectedLinks::All, MessageHarm::Lose) };
+        inject(&mut world, Fault::Part(PartFault::Messages(loss), 5 * SECOND));
+    }
+    inject(&mut world, Fault::HandOver(ShardId(1)));
+    world.run_for(4 * SECOND);
+    world
+}
+
+fn is_served(world: &World) -> bool {
+    let nodes = world.hosts().values().flat_map(|host| &host.node);
+    nodes.filter_map(|node| node.replica(ShardId(1))).any(|own| own.is_serving())
+}
+
+/// Seed 7700103: both followers were suspect, and waited for the end of the term.
+#[test]
+fn a_leader_ends_its_term_if_no_election_follows_its_transfer() {
+    let mut world = hand_over_without(&[PeerMessageKind::Transfer, PeerMessageKind::PreVote]);
+    let groups = world.hosts()[&n(1)].node.as_ref().unwrap().raft_status();
+    assert!(groups.iter().any(|(shard, own)| *shard == ShardId(1) && own.leader.is_none()));
+    until(&mut world, "no leader serves", is_served);
+}
+
+/// Seed 7700178: the leader never replaced a lost replica.
+#[test]
+fn an_idle_leader_asks_again_for_its_first_timestamp() {
+    let mut world = hand_over_without(&[PeerMessageKind::Timestamp]);
+    assert!(!is_served(&world));
+    world.run_for(2 * SECOND);
+    assert!(is_served(&world));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use openraft::errors::{InitializeError, RaftError as OpenraftError};
 use super::convert;
 use super::error::RaftError;
 use super::group::RaftGroup;
-use super::message::{MemberInfo, StoredMembership};
+use super::message::{Ballot, MemberInfo, StoredMembership, VoteAsk};
 use super::ports::ApplyEntry;
 use super::status::{Changes, RaftStatus, Role};
 use super::types::RaftStoredMembership;
@@ -51,6 +51,29 @@ impl RaftGroup {
         self.start(async move {
             // It fails only if the group has stopped.
             let _ = raft.trigger().transfer_leader(to).await;
+        });
+        self.end_failed_transfer();
+    }
+
+    /// Ends this leader's term after a while, with a vote for no node. openraft never gives up a transfer, and sends no
+    /// heartbeats during it. Suspect followers would neither recover nor start an election.
+    fn end_failed_transfer(&self) {
+        let Some(term) = self.leads() else { return };
+        let (weak, step) = (Rc::downgrade(&self.0), self.0.step.clone());
+        // The followers that may stand have done so by then.
+        let wait = 4 * self.config().lease();
+        let ballot = Ballot { term: term + 1, node: NodeId::default(), committed: false };
+        self.start(async move {
+            loop {
+                step.sleep(wait).await;
+                let group = weak.upgrade().map(Self).filter(|own| own.leads() == Some(term));
+                let Some(group) = group else { return };
+                let last_log = group.0.log.borrow().last();
+                let ask = VoteAsk { ballot, last_log, transfer: true, longest_since: None };
+                if group.raft().vote(convert::vote_rpc(ask)).await.is_err() {
+                    return;
+                }
+            }
         });
     }
 

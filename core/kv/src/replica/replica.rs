@@ -585,5 +585,9 @@ impl Replica {
         if let Some(event) = event {
             event.set();
         }
+        // An idle shard gets no request that would try again, and its moves and scrubs need a ready leader.
+        if low_water.is_none() && self.led_term() == Some(term) {
+            self.start_term(term);
+        }
     }
 }

@@ -414,7 +414,13 @@ fn commits_after_the_next_holder(bug: Option<u16>) -> usize {
 #[test]
 fn a_commit_does_not_outlast_its_advisory_lock() {
     assert_eq!(commits_after_the_next_holder(None), 0);
-    assert_ne!(commits_after_the_next_holder(Some(109)), 0, "no pause hits the commit");
+}
+
+/// Shows that a pause of the test above makes the commit take a second timestamp.
+#[test]
+#[should_panic = "the advisory locks are not confirmed"]
+fn a_second_timestamp_without_a_confirmation_is_found() {
+    commits_after_the_next_holder(Some(109));
 }
 
 #[test]

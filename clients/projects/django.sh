@@ -7,4 +7,5 @@ if [[ ! -d $packages/tests ]]; then
 fi
 cp "$here/django_settings.py" "$packages/tests"
 
-tests() { python "$packages/tests/runtests.py" --settings django_settings --noinput --parallel 1 "$@"; }
+# A run leaves a folder `cache` in its working directory. The next one would take it for the tests of that name, and find none.
+tests() { env -C "$(mktemp -d)" python "$packages/tests/runtests.py" --settings django_settings --noinput --parallel 1 "$@"; }

@@ -7,8 +7,8 @@ use crate::harness::{Client, World, new_replies};
 fn start() -> (World, Client, Client) {
     let mut world = World::analytic(4, 64 << 20, 2);
     let (writer, changer) = (world.client(), world.client());
-    let tables = "create table u (a int primary key, n int); insert into u values (1), (2), (3);
-        create table b (a int); create table c (a int references u)";
+    let tables = "create table u (a int primary key, n int, code int unique generated always as (a) stored); insert into u values (1), (2), (3);
+        create table b (a int); create table c (a int references u references u (code))";
     world.query(&changer, tables);
     (world, writer, changer)
 }
@@ -56,4 +56,18 @@ fn a_rewrite_keeps_the_earlier_writes_and_events_of_a_referring_table() {
         assert!(!world.query(&client, &block).contains("ERROR"));
     }
     assert_eq!(world.query(&client, "select sum(a) from b natural join c"), "3\nSELECT 1\n");
+}
+
+#[test]
+fn a_new_copy_of_a_referenced_index_waits_for_a_copy() {
+    for change in ["reindex table u", "reindex table concurrently u"] {
+        let (mut world, writer, changer) = start();
+        world.query(&writer, "begin isolation level read committed");
+        writer.send(ClientRequest::Query("copy c from stdin".into()));
+        world.run();
+        changer.send(ClientRequest::Query(change.into()));
+        world.run();
+        finish_copy(&mut world, &writer);
+        assert_eq!(world.query(&writer, "commit"), "COMMIT\n");
+    }
 }

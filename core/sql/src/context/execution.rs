@@ -78,8 +78,8 @@ pub(crate) struct ExecContext {
     pub(crate) references: RefCell<PendingReferences>,
     /// The OIDs of the roles and other objects to which a schema change refers.
     pub(crate) named_objects: RefCell<Vec<u32>>,
-    /// The OIDs of the tables whose rows a schema change has moved to new storage.
-    pub(crate) rewritten_tables: RefCell<Vec<u32>>,
+    /// What a schema change has moved to new storage: the OID of a table, and that of one index or `None` for all.
+    pub(crate) moved_keys: RefCell<Vec<(u32, Option<u32>)>>,
     notices: RefCell<Vec<(NoticeSeverity, SqlError)>>,
     /// The last states of user-defined aggregates.
     pub(crate) aggregates: RefCell<Vec<super::kept_state::KeptState>>,
@@ -125,7 +125,7 @@ impl ExecContext {
             usable_path: OnceCell::new(),
             references: RefCell::default(),
             named_objects: RefCell::default(),
-            rewritten_tables: RefCell::default(),
+            moved_keys: RefCell::default(),
             notices: RefCell::default(),
             aggregates: RefCell::default(),
             settings,

@@ -251,13 +251,12 @@ impl OpenTransaction {
         {
             return Some(late);
         }
-        if self.autocommit && is_brief {
-            let is_closed =
-                |(table, what): &&(TableId, TableUse)| self.txn.is_closed(*table, *what);
-            return tables.iter().find(is_closed).map(|(table, _)| *table);
-        }
-        let closed = |(table, what): &&(TableId, TableUse)| !self.txn.use_table(*table, *what);
-        tables.iter().find(closed).map(|(table, _)| *table)
+        let is_closed = |(table, what): &&(TableId, TableUse)| match self.autocommit && is_brief {
+            true => self.txn.is_closed(*table, *what),
+            false => !self.txn.use_table(*table, *what),
+        };
+        // A closed timestamp precedes the schema change, and the wait would need a majority.
+        tables.iter().find(|own| is_closed(own) && !self.txn.is_stale()).map(|(table, _)| *table)
     }
 
     /// Waits for the end of the schema changes of `first`, which [`Self::use_tables`] has returned, and of the other tables.

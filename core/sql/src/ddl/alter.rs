@@ -149,6 +149,7 @@ pub(super) async fn replace_with(
     let has_heirs = context.open.catalog().await?.heirs(new.oid).next().is_some();
     rows::replace(&context.open.txn, old, new).await?;
     context.open.catalog_changed();
+    super::foreign_key::note_moved_keys(&old.value, new, context);
     if let std::borrow::Cow::Owned(_) = changed {
         super::row_type::check_sizes(new.oid, context).await?;
     }

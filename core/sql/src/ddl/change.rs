@@ -514,7 +514,7 @@ impl<'a> TableChange<'a> {
             self.new.indexes.iter_mut().for_each(|own| own.options.collation.renew());
             self.new.id = TableId(context.new_number().await?);
             context.open.made_table(self.new.id);
-            context.rewritten_tables.borrow_mut().push(self.new.oid);
+            context.moved_keys.borrow_mut().push((self.new.oid, None));
         }
         if self.converts {
             // All rows of the new storage have all columns.

@@ -7,7 +7,7 @@
 //!
 //! PostgreSQL 15: `ATAddForeignKeyConstraint`, including its error messages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::fill::Rows;
@@ -21,6 +21,7 @@ use crate::store::table_access::TableAccess;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
+use shardforge_base::routing::IndexRef;
 use shardforge_kv::replica::request::TableUse;
 use shardforge_parser::ast::{Name, ReferenceAction, References};
 use shardforge_planner::catalog::authorize::Operation;
@@ -28,6 +29,7 @@ use shardforge_planner::catalog::descriptor::{ColumnDescriptor, IndexDescriptor,
 use shardforge_planner::catalog::foreign_key::{
     ForeignKeyDescriptor, KeyComparison, ReferentialAction,
 };
+use shardforge_planner::catalog::index::BuildPhase;
 use shardforge_planner::catalog::snapshot::{Catalog, Reference, Relation};
 use shardforge_value::datum::Datum;
 
@@ -105,16 +107,61 @@ pub(super) async fn raise_versions(
     raise_all(vec![oid], except, Some(TableUse::Write), context).await
 }
 
-/// Does the same for the tables that refer to those which the statement has rewritten. Their earlier plans lock keys in the old storage.
-/// The rewrite has waited for the users of these plans, except at a silent node.
+/// Does the same for the tables that refer to keys which the statement has moved. Their earlier plans lock keys in the old storage.
+/// The statement has waited for the users of these plans, except at a silent node.
 pub(super) async fn fence_referring(context: &ExecContext) -> Result<(), SqlError> {
-    let mut all = std::collections::BTreeSet::new();
-    for oid in context.rewritten_tables.take() {
-        let catalog = context.open.catalog().await?;
-        let tables = catalog.table_by_oid(oid).into_iter().flat_map(|own| catalog.ancestors(own));
-        all.extend(tables.flat_map(|own| catalog.references_to(own.oid)).map(|own| own.0.oid));
+    let mut all = BTreeSet::new();
+    for (table, index) in context.moved_keys.take() {
+        all.extend(referring(&*context.open.catalog().await?, table, index));
     }
     raise_all(all.into_iter().collect(), 0, None, context).await
+}
+
+/// Records the unique indexes whose former entries a new descriptor no longer keeps, for [`fence_referring`].
+pub(super) fn note_moved_keys(old: &TableDescriptor, new: &TableDescriptor, context: &ExecContext) {
+    let is_gone = |index: &IndexDescriptor| new.indexes.iter().all(|own| own.id != index.id);
+    for index in old.indexes.iter().filter(|own| own.unique && is_gone(own)) {
+        // In this phase of REINDEX CONCURRENTLY, the copy has the former entries of its original.
+        let build = index.options.build.filter(|own| own.phase == BuildPhase::Replaced);
+        let oid = build.and_then(|own| own.replaces).unwrap_or(index.oid);
+        context.moved_keys.borrow_mut().push((new.oid, Some(oid)));
+    }
+}
+
+/// Returns the OIDs of the tables that refer to one index of a table or partition, or with `None` to any.
+fn referring(catalog: &Catalog, table: u32, index: Option<u32>) -> Vec<u32> {
+    let Some(table) = catalog.table_by_oid(table) else { return Vec::new() };
+    let copy = |oid| catalog.index_in(table, oid).map(|at| table.indexes[at].oid);
+    let all = catalog.ancestors(table).flat_map(|own| catalog.references_to(own.oid));
+    all.filter(|(own, at)| index.is_none() || copy(own.foreign_keys[*at].index) == index)
+        .map(|own| own.0.oid)
+        .collect()
+}
+
+/// Gives the tables that refer to an index new versions, and disturbs no writer. Returns the fences against the earlier versions.
+pub(super) async fn renew_referring(
+    table: u32,
+    index: u32,
+    context: &ExecContext,
+) -> Result<Vec<IndexRef>, SqlError> {
+    let (catalog, mut fences) = (context.open.catalog().await?, Vec::new());
+    let roots = referring(&catalog, table, Some(index));
+    let roots = roots.into_iter().filter_map(|oid| catalog.table_by_oid(oid));
+    for oid in
+        BTreeSet::from_iter(roots.flat_map(|own| catalog.partition_tree(own)).map(|own| own.oid))
+    {
+        let find = |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned());
+        let Some(locked) = lock::bind_against(context, None, find).await? else { continue };
+        fences.push(TableAccess::new(Rc::clone(&locked.value)).rows());
+        renew(&locked, context).await?;
+    }
+    Ok(fences)
+}
+
+/// Publishes the same descriptor under the next version.
+async fn renew(locked: &Locked<TableDescriptor>, context: &ExecContext) -> Result<(), SqlError> {
+    let new = TableDescriptor { version: locked.value.version + 1, ..(*locked.value).clone() };
+    alter::replace(context, locked, &new).await
 }
 
 async fn raise_all(
@@ -134,12 +181,7 @@ async fn raise_all(
         open.extend(locked.value.routing().iter().flat_map(|own| &own.parts).map(|part| part.oid));
         if oid != except && !context.open.is_new(locked.value.id) {
             lock::fence(context, &locked).await?;
-            alter::replace(
-                context,
-                &locked,
-                &TableDescriptor { version: locked.value.version + 1, ..(*locked.value).clone() },
-            )
-            .await?;
+            renew(&locked, context).await?;
         }
     }
     Ok(())

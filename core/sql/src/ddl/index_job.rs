@@ -15,7 +15,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::{alter, fill, lock, maintenance, names};
+use super::{alter, fill, foreign_key, lock, maintenance, names};
 use crate::context::execution::ExecContext;
 use crate::execute::write::TableWriter;
 use crate::store::table_access::TableAccess;
@@ -60,6 +60,8 @@ pub(crate) struct IndexJob {
     state: Option<(TableId, u32)>,
     next: Step,
     fills: u32,
+    /// The versions of referring tables whose writers may lock the entries of a replaced index.
+    referring: Vec<IndexRef>,
     /// Whether the job ends with the removal of the index.
     is_dropping: bool,
 }
@@ -68,6 +70,8 @@ pub(crate) struct IndexJob {
 enum Step {
     #[default]
     Begin,
+    /// Finds the open transactions.
+    List,
     /// Waits for these transactions, by process and number, since this time.
     Wait(Vec<(u32, u64)>, Mono),
     Fence,
@@ -189,40 +193,32 @@ impl IndexJob {
             _ if build.phase == BuildPhase::Failed => {
                 return Err(stopped("it has failed in another session"));
             }
-            waiting @ (Step::Begin | Step::Wait(..)) => {
+            Step::Begin
+                if let (BuildPhase::Replaced, Some(old)) = (build.phase, build.replaces) =>
+            {
+                self.referring = foreign_key::renew_referring(table.oid, old, context).await?;
+                Step::List
+            }
+            waiting @ (Step::Begin | Step::List | Step::Wait(..)) => {
                 self.pause = longer;
-                older_transactions(waiting, table.id, build.phase, context).await?
+                older_transactions(waiting, (table.id, &self.referring), build.phase, context)
+                    .await?
             }
             Step::Fence => {
-                context
-                    .open
-                    .txn
-                    .fence_table(IndexRef { version: build.since - 1, ..access.rows() })
-                    .await?;
+                self.fence(IndexRef { version: build.since - 1, ..access.rows() }, context).await?;
                 if build.phase == BuildPhase::WriteOnly { first_batch() } else { Step::Publish }
             }
-            Step::Fill(span, count) => match fill_batch(
-                &access,
-                at,
-                (span.clone(), count),
-                &context.as_owner(&catalog, table.owner),
-            )
-            .await
-            {
-                Ok((rows, rest)) => {
-                    shardforge_kv::mark!(IndexBatchFilled);
-                    self.rows += rows as i64;
-                    let last = if table.indexes[at].unique { Step::Compare } else { Step::Publish };
-                    rest.map_or(last, |rest| {
-                        Step::Fill(rest, (2 * count).min(knob::build_rows_max()))
-                    })
+            Step::Fill(span, count) => {
+                let owner = context.as_owner(&catalog, table.owner);
+                match fill_batch(&access, at, (span.clone(), count), &owner).await {
+                    Ok(batch) => self.filled(batch, count, table.indexes[at].unique),
+                    Err(error) if error.state == sqlstate::LOCK_NOT_AVAILABLE => {
+                        self.pause = longer * u32::from(count == 1);
+                        Step::Fill(span, count.div_ceil(4))
+                    }
+                    Err(error) => return Err(fill::could_not_create(error, &table)),
                 }
-                Err(error) if error.state == sqlstate::LOCK_NOT_AVAILABLE => {
-                    self.pause = longer * u32::from(count == 1);
-                    Step::Fill(span, count.div_ceil(4))
-                }
-                Err(error) => return Err(fill::could_not_create(error, &table)),
-            },
+            }
             Step::Compare => {
                 if self.is_complete(&table, &context.as_owner(&catalog, table.owner)).await? {
                     Step::Publish
@@ -233,6 +229,27 @@ impl IndexJob {
             Step::Publish => self.next_phase(context).await.map(|()| Step::Begin)?,
         };
         Ok(Some(self))
+    }
+
+    /// Refuses the writers that the wait has missed.
+    async fn fence(&mut self, own: IndexRef, context: &ExecContext) -> Result<(), SqlError> {
+        for table in std::mem::take(&mut self.referring).into_iter().chain([own]) {
+            context.open.txn.fence_table(table).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the step after a batch of at most `count` rows.
+    fn filled(
+        &mut self,
+        (rows, rest): (usize, Option<Span>),
+        count: usize,
+        is_unique: bool,
+    ) -> Step {
+        shardforge_kv::mark!(IndexBatchFilled);
+        self.rows += rows as i64;
+        let last = if is_unique { Step::Compare } else { Step::Publish };
+        rest.map_or(last, |rest| Step::Fill(rest, (2 * count).min(knob::build_rows_max())))
     }
 
     /// Whether each row has its entry in a unique index. A writer that removes one of two equal rows may remove that of the other one.
@@ -289,7 +306,7 @@ impl IndexJob {
 /// Looks once for the transactions that may use a descriptor from before a phase.
 async fn older_transactions(
     step: Step,
-    table: TableId,
+    (table, referring): (TableId, &[IndexRef]),
     phase: BuildPhase,
     context: &ExecContext,
 ) -> Result<Step, SqlError> {
@@ -306,7 +323,9 @@ async fn older_transactions(
         _ => (open().map(|(process, own)| (process, own.number)).collect(), now),
     };
     if !open().any(|(process, own)| {
-        older.binary_search(&(process, own.number)).is_ok() && own.delays_build(table, phase)
+        older.binary_search(&(process, own.number)).is_ok()
+            && (own.delays_build(table, phase)
+                || referring.iter().any(|it| own.delays_build(it.table, BuildPhase::WriteOnly)))
     }) {
         return Ok(Step::Fence);
     }

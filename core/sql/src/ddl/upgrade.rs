@@ -53,7 +53,7 @@ pub(super) async fn move_rows(
     super::partition_rules::check_table(&new)?;
     settle_table(old.oid, context).await?;
     lock::fence(context, locked).await?;
-    context.rewritten_tables.borrow_mut().push(locked.value.oid);
+    context.moved_keys.borrow_mut().push((locked.value.oid, None));
     context.open.made_table(new.id);
     alter::replace(context, locked, &new).await?;
     for part in old.inline_partitions() {

@@ -7,7 +7,8 @@ use super::link::ReferencedKeys;
 use crate::context::execution::ExecContext;
 use crate::context::references::KeyValues;
 use shardforge_base::error::SqlError;
-use shardforge_base::id::{IndexId, TableId};
+use shardforge_base::format::ClusterVersion;
+use shardforge_base::id::TableId;
 use shardforge_base::routing::IndexRef;
 use shardforge_kv::replica::request::{LockMode, TableUse};
 use shardforge_kv::txn::error::TxnError;
@@ -47,7 +48,7 @@ pub(super) async fn exist(
     let (txn, wait, mut all) = (&context.open.txn, context.facts.wait, vec![false; rows.len()]);
     for ReferencedKeys { index_ref, keys, rows } in link.parent_keys(rows, &*context.catalog()?)? {
         let exist = match lock && locks_parent(index_ref.table, context)? {
-            true => txn.lock_referenced(unfenced(index_ref), &keys, wait).await?,
+            true => txn.lock_referenced(unfenced(index_ref, context), &keys, wait).await?,
             false => txn
                 .get_routed(index_ref, &keys, LockMode::None, wait)
                 .await?
@@ -80,10 +81,11 @@ pub(super) async fn check_added(
     Ok(())
 }
 
-/// Lets the lock of a primary key pass the fences of its table. Those of a new index or foreign key are only for writers.
-/// A change that moves the rows fences the referring tables. One that replaces another index does not.
-fn unfenced(own: IndexRef) -> IndexRef {
-    if own.index == IndexId(0) { IndexRef { version: u32::MAX, ..own } } else { own }
+/// Lets the lock of a referenced key pass the fences of its table. Those of a new index or foreign key are only for writers.
+/// A change that moves the keys fences the referring tables instead. The program of an earlier cluster version does not.
+fn unfenced(own: IndexRef, context: &ExecContext) -> IndexRef {
+    let version = context.services.config.node_services.cluster_version();
+    if version < ClusterVersion::ROW_TYPES { own } else { IndexRef { version: u32::MAX, ..own } }
 }
 
 /// Whether referenced keys must be locked. No other transaction can change a table that this one has created.

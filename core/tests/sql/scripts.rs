@@ -97,6 +97,7 @@ scripts! {
     overloads_of_users_apply: "chosen_overloads.slt",
     catalogs_describe_every_kind_of_object: "every_feature.slt",
     information_schema_has_its_domains: "standard_domains.slt",
+    catalogs_list_the_members_of_extensions: "extension_catalogs.slt",
     vectors_of_catalogs_begin_at_zero: "catalog_vectors.slt",
     keys_and_whole_rows_are_printed: "printed_keys_and_rows.slt",
     built_in_objects_have_privileges_and_can_be_hidden: "built_in_objects.slt",

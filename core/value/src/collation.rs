@@ -42,6 +42,9 @@ const SYNONYMS: [(&str, &str); 12] = [
     ("traditional", "trad"), ("dictionary", "dict"),
 ];
 
+/// The rule for the order of `oidvector`: a shorter value comes first.
+pub const SHORTER_FIRST: Datum = Datum::Bool(true);
+
 const LOCALE_BYTES_MAX: usize = 255;
 /// Comparisons of two combining marks in one unit of work.
 const MARK_PAIRS_PER_UNIT: u64 = 8;
@@ -131,7 +134,7 @@ pub fn string_rule(tag: &str, is_deterministic: bool) -> String {
 /// Returns the type of the keys for values of a type.
 pub fn key_type(ty: &DataType, rule: &Datum) -> DataType {
     match (ty, rule) {
-        (_, Datum::Null) => ty.clone(),
+        (_, Datum::Null) | (DataType::OidVector, _) => ty.clone(),
         (DataType::Array(element), _) => DataType::array_of(key_type(element, rule)),
         (DataType::Row(row), Datum::Record(rules)) => DataType::Row(key_row(row, rules)),
         _ => DataType::Text,
@@ -160,6 +163,10 @@ pub fn row_of(values: Vec<Datum>) -> Datum {
 pub fn sort_key(value: &Datum, rule: &Datum, allowance: &Allowance) -> Result<Datum, SqlError> {
     match (value, rule) {
         (Datum::Null, _) | (_, Datum::Null) => Ok(value.clone()),
+        (Datum::Array(array), Datum::Bool(_)) if array.element == DataType::Oid => {
+            let length = [Datum::Oid(array.items.len() as u32)];
+            Ok(Datum::array(DataType::Oid, [&length[..], &array.items[..]].concat()))
+        }
         (Datum::Array(array), _) => {
             let mut keys = ArrayBuilder::default();
             array.items.iter().try_for_each(|item| keys.push(sort_key(item, rule, allowance)?))?;

@@ -5,12 +5,12 @@
 use super::binder::{Binder, Typed};
 use super::collation::{of_field, oid_of, outside, scalar, takes_default_collation};
 use super::operator::{is_textual, without_catalog};
-use crate::catalog::collation::Collation;
+use crate::catalog::collation::{C_COLLATION, Collation};
 use crate::plan::{Field, JoinType, LogicalPlan};
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, Cte, SelectItem, SetBody, SetOperation, SetOperator};
-use shardforge_value::collation::{key_type, row_of, string_rule, unnamed_row};
+use shardforge_value::collation::{SHORTER_FIRST, key_type, row_of, string_rule, unnamed_row};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
 use shardforge_value::functions::FunctionId;
@@ -65,6 +65,11 @@ impl KeyRule {
     }
 }
 
+/// Whether a type is `oidvector` or that of its arrays.
+fn is_shorter_first(ty: &DataType) -> bool {
+    matches!(if let DataType::Array(own) = ty { &**own } else { ty }, DataType::OidVector)
+}
+
 /// Returns the error for an operation that cannot use a nondeterministic collation.
 pub(super) fn nondeterministic(what: &str) -> SqlError {
     SqlError::new(
@@ -82,7 +87,9 @@ impl Binder<'_> {
         ty: &DataType,
         purpose: KeyUse,
     ) -> Result<KeyRule, SqlError> {
-        if !self.is_collated(collation, [ty]) {
+        if is_shorter_first(ty) && purpose == KeyUse::Order {
+            return Ok(KeyRule(Some(Box::new((SHORTER_FIRST, ty.clone())))));
+        } else if !self.is_collated(collation, [ty]) {
             return Ok(KeyRule(None));
         }
         let rule = self.rule(collation, ty, purpose)?;
@@ -139,6 +146,7 @@ impl Binder<'_> {
     #[inline]
     pub(super) fn collate_pair(&self, op: &str, both: [&mut Typed; 2]) -> Result<(), SqlError> {
         if both[0].collation.is_some()
+            || is_shorter_first(&both[0].ty)
             || self.is_collated(&both[1].collation, [&both[0].ty, &both[1].ty])
         {
             let collation = self.merged(&both[0].collation, &both[1].collation, 0)?;
@@ -195,7 +203,9 @@ impl Binder<'_> {
         for ((left, right), number) in first.iter().zip(second).zip(1..) {
             let both = [&left.collation, &self.merged(&left.collation, &right.collation, 0)?]
                 .map(|own| oid_of(&outside(own)));
-            if both[0] != both[1] && !self.resolver.is_stored() {
+            // If the default order is that of "C", the binder does not record that a `name` has this collation.
+            let may_be_name = self.default_collation.is_none() && both == [None, Some(C_COLLATION)];
+            if both[0] != both[1] && !may_be_name && !self.resolver.is_stored() {
                 let (name, [one, other]) = (&cte.name, both.map(|oid| self.collation_name(oid)));
                 let message = format!(
                     "recursive query \"{name}\" column {number} has collation \"{one}\" in non-recursive term but collation \"{other}\" overall"

@@ -111,7 +111,7 @@ impl Spelling<'_> {
         let has_schema = token.eq_ignore_ascii_case("operator");
         let built_in = members.operators.range((position, None)..=(position, Some(usize::MAX)));
         let built_in = built_in.filter_map(|((_, number), (oid, symbol))| {
-            let schema = self.hidden_extension(*oid).filter(|_| !has_schema)?;
+            let schema = self.scope.hidden_extension(*oid).filter(|_| !has_schema)?;
             Some(operator_mark(*number, &quote_ident(schema), symbol))
         });
         let all = stored.resolved.routines.range((position, String::new())..);
@@ -169,9 +169,10 @@ impl Spelling<'_> {
         let types = Vec::from_iter(own.declared_oids());
         let is_visible = is_first(own, self.scope.routines(&bare_name(own)))
             && !has_reserved_signature(&own.name, &types)
-            && functions::candidates(&own.name)
-                .iter()
-                .all(|def| def.args != types && !def.variadic);
+            && functions::candidates(&own.name).iter().all(|def| {
+                def.args != types
+                    && (!def.variadic || def.args.last() == Some(&DataType::Any.oid()))
+            });
         let name = quote_ident(&own.name);
         if is_visible { name } else { format!("{}.{name}", shown_schema(&own.schema)) }
     }

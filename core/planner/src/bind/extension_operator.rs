@@ -54,20 +54,14 @@ impl Binder<'_> {
     }
 }
 
-impl<'a> Spelling<'a> {
+impl Spelling<'_> {
     /// Returns `OPERATOR(schema.name)` if one of some functions or types belongs to an extension outside of the search path.
     pub fn extension_operator(
         self,
         name: &str,
         oids: impl IntoIterator<Item = u32>,
     ) -> Option<String> {
-        let schema = oids.into_iter().find_map(|oid| self.hidden_extension(oid))?;
+        let schema = oids.into_iter().find_map(|oid| self.scope.hidden_extension(oid))?;
         Some(format!("OPERATOR({}.{name})", quote_ident(schema)))
-    }
-
-    /// Returns the schema of the extension that has a function or type, if the search path lacks it.
-    pub(super) fn hidden_extension(self, oid: u32) -> Option<&'a str> {
-        let is_found = |schema: &&str| self.scope.path.iter().any(|own| own == schema);
-        self.scope.extension_schema(oid).filter(|own| !is_found(own))
     }
 }

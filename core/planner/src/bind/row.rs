@@ -16,6 +16,7 @@ use super::scope::ColumnOrigin;
 use super::scope::Presence;
 use super::scope::ScopeColumn;
 use crate::catalog::authorize::Operation;
+use crate::catalog::objects::TypeRules;
 use crate::plan::{Field, LogicalPlan};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -219,6 +220,9 @@ impl Binder<'_> {
         }
         self.record_column(names, depth, None);
         let named = self.names.scope().and_then(|scope| match first.row_oid {
+            0 if let Some(view) = crate::catalog::system_views::by_oid(first.table_oid) => {
+                Some(view.row_type())
+            }
             0 => scope.catalog.row_type(first.table_oid),
             oid => scope.catalog.data_type(oid, -1),
         });
@@ -258,10 +262,9 @@ impl Binder<'_> {
             .collect();
         let row = Expr::Row { ty: Arc::clone(&ty), items, is_whole: true };
         let collation = of_fields(columns.iter().map(|own| own.collation.clone()));
-        Some(
-            Typed::new(self.if_present(depth, &first, row), DataType::Row(ty), position)
-                .collated(collation),
-        )
+        let domain = Some(first.row_oid).filter(|oid| ty.oid != 0 && ![0, ty.oid].contains(oid));
+        let row = Typed::new(self.if_present(depth, &first, row), DataType::Row(ty), position);
+        Some(row.collated(collation).ruled(TypeRules::of_domain(domain)))
     }
 
     /// Binds a value of which only fields are used. In a view, the row of a table then has the columns that it had at first.

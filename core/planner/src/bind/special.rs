@@ -54,10 +54,9 @@ impl Binder<'_> {
         if let Some(otherwise) = otherwise {
             values.push(self.expr(otherwise)?);
         }
-        // As in PostgreSQL, the type of ELSE decides between `char(n)` and other strings.
-        let first = usize::from(
-            has_else && values.iter().any(|value| matches!(value.ty, DataType::Char(_))),
-        );
+        // As in PostgreSQL, ELSE decides between types that have implicit casts to each other.
+        let is_mutual = |ty: &DataType| matches!(ty, DataType::Char(_)) || ty.names_objects();
+        let first = usize::from(has_else && values.iter().any(|value| is_mutual(&value.ty)));
         values.rotate_right(first);
         let collation = self.common_collation(&values)?;
         let rules = if has_else { common_rules(&values) } else { Default::default() };

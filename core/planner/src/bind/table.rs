@@ -10,6 +10,7 @@ use super::resolution::NameResolver;
 use super::scope::{ColumnOrigin, Presence};
 use super::scope::{Scope, ScopeColumn};
 use super::target::{both, filtered};
+use crate::catalog::standard_domains::standard_collation;
 use crate::plan::{LockedTable, LogicalPlan, RowLock, ScanSource};
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -262,13 +263,12 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
             .zip(columns)
             .map(|(at, c)| ScopeColumn {
                 rules: crate::catalog::objects::TypeRules::of_domain(c.domain),
+                collation: implicit(c.domain.and(standard_collation(&c.ty))),
                 ..column(at, &c.name, &c.ty, *oid, schema)
             })
             .collect(),
-        Relation::UserView(view) => view
-            .columns
-            .iter()
-            .enumerate()
+        Relation::UserView(view) => (0..)
+            .zip(&view.columns)
             .map(|(at, c)| ScopeColumn {
                 collation: implicit(view.settings.collations.get(&at).copied()),
                 ..column(at, &c.name, &c.ty, view.oid, &view.schema)

@@ -303,9 +303,10 @@ pub(super) fn arrays_apart(call: &FunctionCall) -> Vec<FunctionCall> {
     }
 }
 
-/// Returns the OID of the composite type of the only field, or 0.
+/// Returns the OID of the composite type of the only field or of its domain, or 0.
 fn row_oid(fields: &[Field]) -> u32 {
-    if let [Field { ty: DataType::Row(row), .. }] = fields { row.oid } else { 0 }
+    let [Field { ty: DataType::Row(row), rules, .. }] = fields else { return 0 };
+    rules.domain.unwrap_or(row.oid)
 }
 
 /// Replaces columns of composite types by their fields. Returns whether there was one.

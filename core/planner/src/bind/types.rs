@@ -31,7 +31,7 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
         )
         .at(name.position)),
     };
-    if let Some(view) = catalog_view(name).filter(|_| name.modifiers.is_empty()) {
+    if let Some(view) = catalog_view(name, names).filter(|_| name.modifiers.is_empty()) {
         return Ok(if name.array { DataType::array_of(view.row_type()) } else { view.row_type() });
     } else if schema == Some("pg_catalog") {
         return existing();
@@ -43,6 +43,8 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
                 names.scope().and_then(|scope| scope.extension_schema(ty.oid())) == Some(schema)
             })
             .map(Ok),
+        // An earlier schema hides the system view with this name.
+        None if system_views::view("pg_catalog", text).is_some() => None,
         None => Some(existing()),
     };
     let built_in = match built_in {
@@ -52,11 +54,8 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
         other => other,
     };
     let found = names.user_type(schema, text).or_else(|| {
-        let scope = names.scope()?;
-        scope
-            .user_type(&name.name)
-            .map(|known| known.ty.clone())
-            .or_else(|| scope.row_type(&name.name))
+        let (scope, name) = (names.scope()?, &name.name);
+        scope.user_type(name).map(|known| known.ty.clone()).or_else(|| scope.row_type(name))
     });
     if let (Some(ty), Some(scope)) = (&found, names.scope()) {
         let own = scope.user_type(&name.name).map(|known| known.descriptor.definition.oid);
@@ -90,10 +89,17 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
     }
 }
 
-/// Returns the relation of `pg_catalog` whose row type has a name. No type of a user can hide it.
-fn catalog_view(name: &TypeName) -> Option<&'static system_views::SystemRelation> {
-    let is_built_in = name.name.schema().is_none_or(|own| own.text == "pg_catalog");
-    system_views::view("pg_catalog", &name.name.name().text).filter(|_| is_built_in)
+/// Returns the relation of `pg_catalog` whose row type has a name, unless a type in an earlier schema hides it.
+fn catalog_view(
+    name: &TypeName,
+    names: &dyn Names,
+) -> Option<&'static system_views::SystemRelation> {
+    let view = system_views::view("pg_catalog", &name.name.name().text)?;
+    let is_found = match name.name.schema() {
+        Some(own) => own.text == "pg_catalog",
+        None => names.scope().is_none_or(|scope| !scope.hides_system_type(view.name)),
+    };
+    is_found.then_some(view)
 }
 
 fn missing(name: &TypeName, schema: &str, names: &dyn Names) -> SqlError {
@@ -181,7 +187,8 @@ pub(super) fn built_in_rules(name: &TypeName) -> Option<TypeRules> {
 /// Returns the precision or the domain that the name of a type specifies.
 pub fn rules_in(name: &TypeName, names: &dyn Names) -> TypeRules {
     let known = names.scope().and_then(|scope| scope.user_type(&name.name));
-    let known = known.filter(|_| catalog_view(name).is_none()).map(|known| &known.descriptor);
+    let known =
+        known.filter(|_| catalog_view(name, names).is_none()).map(|known| &known.descriptor);
     if (known.is_none() || name.name.schema().is_none())
         && let Some(rules) = built_in_rules(name)
     {

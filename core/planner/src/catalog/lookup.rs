@@ -27,6 +27,15 @@ pub struct CatalogScope<'a> {
     pub path: &'a [String],
 }
 
+/// A schema of temporary objects that never exists. In a search path it takes the place of the session's.
+pub const NO_TEMPORARY: &str = "pg_temp_none";
+
+/// Returns how many schemas of a path precede `pg_catalog`, if the path does not name that. Only temporary objects do, unless it names `pg_temp`.
+pub fn implicit_schemas(path: &[String]) -> usize {
+    let is_named = path.last().is_some_and(|own| own == NO_TEMPORARY);
+    usize::from(!is_named && path.first().is_some_and(|own| own.starts_with("pg_temp")))
+}
+
 /// Returns the extension that a built-in function, type or operator class belongs to.
 pub fn extension_of(oid: u32) -> Option<&'static str> {
     Some(match oid {
@@ -125,16 +134,31 @@ impl<'a> CatalogScope<'a> {
             .find_map(|schema| named().find(|known| known.descriptor.definition.schema == *schema))
     }
 
+    /// Returns the schemas that are searched for relations and types before `pg_catalog`.
+    pub fn before_catalog(self) -> &'a [String] {
+        let place = self.path.iter().position(|own| own == "pg_catalog");
+        &self.path[..place.unwrap_or_else(|| implicit_schemas(self.path))]
+    }
+
+    /// Whether one of these schemas has a type with the name of a system view.
+    pub fn hides_system_type(self, name: &str) -> bool {
+        let (earlier, mut types) =
+            (self.before_catalog(), self.catalog.types_named(self.database, name));
+        let relation = self.catalog.relation(self.database, earlier, None, name);
+        relation.is_some_and(|own| self.catalog.row_type(own.oid()).is_some())
+            || types.any(|own| earlier.contains(&own.descriptor.definition.schema))
+    }
+
     /// Returns the type of the rows of the table or view with a name.
     pub fn row_type(self, name: &ObjectName) -> Option<DataType> {
         let (text, schemas) = (&name.name().text, self.schemas(name));
         let system = |schema: &str| Some(super::system_views::view(schema, text)?.type_oid());
-        let is_implied = name.schema().is_none() && !schemas.iter().any(|own| own == "pg_catalog");
         let own = |schema: &String| {
             let found = self.catalog.relation(self.database, &[], Some(schema), text);
             found.map(|own| own.oid()).or_else(|| system(schema))
         };
-        let first = system("pg_catalog").filter(|_| is_implied);
+        let first = system("pg_catalog")
+            .filter(|_| name.schema().is_none() && !self.hides_system_type(text));
         self.catalog.row_type(first.or_else(|| schemas.iter().find_map(own))?)
     }
 
@@ -151,6 +175,17 @@ impl<'a> CatalogScope<'a> {
     pub fn has_extension_type(self, schema: &str, name: &str) -> bool {
         DataType::from_sql_name(name, &[])
             .is_ok_and(|ty| self.extension_schema(ty.oid()) == Some(schema))
+    }
+
+    /// Returns the schema of the extension that has a function or type, if the search path lacks it.
+    pub fn hidden_extension(self, oid: u32) -> Option<&'a str> {
+        self.extension_schema(oid)
+            .filter(|schema| *schema != "pg_catalog" && !self.path.iter().any(|own| own == schema))
+    }
+
+    /// Whether the search path has the schema of a built-in object. Returns `None` if its extension is missing.
+    pub fn shows_built_in(self, oid: u32) -> Option<bool> {
+        self.has_built_in(oid, None).then(|| self.hidden_extension(oid).is_none())
     }
 
     /// Whether a built-in object exists, and is in the schema if one is given. Only members of extensions can be missing.

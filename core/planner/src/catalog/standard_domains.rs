@@ -41,6 +41,11 @@ pub fn is_standard_domain(oid: u32) -> bool {
     DOMAINS.iter().any(|own| own.1 == oid || own.1 - 1 == oid)
 }
 
+/// Returns the collation of the domains with a base type. A `name` has "C" by itself.
+pub fn standard_collation(base: &DataType) -> Option<u32> {
+    matches!(base, DataType::Varchar(_)).then_some(super::collation::C_COLLATION)
+}
+
 impl Catalog {
     /// Returns the domains of `information_schema`. Their descriptors have the database 0.
     pub fn standard_domains(&self) -> &[UserType] {
@@ -81,7 +86,7 @@ fn described(name: &str) -> Option<UserType> {
         base: ty.clone(),
         rules: TypeRules { precision: is_time.then_some(TimePrecision(2)), ..TypeRules::default() },
         not_null: false,
-        collation: None,
+        collation: standard_collation(&ty),
         default: is_time.then(|| stored("CURRENT_TIMESTAMP(2)")),
         checks: checks.collect(),
     };

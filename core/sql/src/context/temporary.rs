@@ -8,23 +8,16 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use shardforge_parser::ast::OnCommit;
+pub(super) use shardforge_planner::catalog::lookup::NO_TEMPORARY;
 
 /// The name that a session uses for its schema of temporary objects.
 pub(crate) const PG_TEMP: &str = "pg_temp";
-/// A schema of temporary objects that never exists. In a search path it takes the place of the session's.
-pub(super) const NO_TEMPORARY: &str = "pg_temp_none";
 /// Begins the names of the schemas of temporary objects.
 const PREFIX: &str = "pg_temp_";
 
 /// Whether a schema contains temporary objects.
 pub(crate) fn is_temporary(schema: &str) -> bool {
     schema.starts_with(PREFIX)
-}
-
-/// Returns how many schemas of a path precede `pg_catalog`, if the path does not name that. Only temporary objects do, unless it names `pg_temp`.
-pub(crate) fn implicit_schemas(path: &[String]) -> usize {
-    let is_named = path.last().is_some_and(|own| own == NO_TEMPORARY);
-    usize::from(!is_named && path.first().is_some_and(|own| is_temporary(own)))
 }
 
 /// A search path of the settings, and the same with the schema of temporary objects.

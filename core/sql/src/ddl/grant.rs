@@ -470,7 +470,10 @@ fn routine(
     catalog: &Catalog,
 ) -> Result<Option<u32>, SqlError> {
     let function = match super::routine::find(name, context, catalog) {
-        Err(error) if error.state == sqlstate::UNDEFINED_FUNCTION => {
+        Err(error)
+            if [sqlstate::UNDEFINED_FUNCTION, sqlstate::FEATURE_NOT_SUPPORTED]
+                .contains(&error.state) =>
+        {
             built_in(name, context, catalog).ok_or(error)?
         }
         found => return found.map(|own| Some(own.oid)),
@@ -490,7 +493,7 @@ fn routine(
 }
 
 /// Returns the only built-in function that has a name and its types.
-fn built_in(
+pub(super) fn built_in(
     name: &RoutineName,
     context: &ExecContext,
     catalog: &Catalog,

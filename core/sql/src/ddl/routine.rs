@@ -332,6 +332,9 @@ pub(super) fn find(
         [] if matches!(name.kind, RoutineKind::Operator | RoutineKind::Cast) => {
             Err(missing(name, &types))
         }
+        [] if member(name, context, catalog).is_some() => {
+            Err(SqlError::unsupported("a change of an extension's function"))
+        }
         [] => Err(SqlError::new(
             sqlstate::UNDEFINED_FUNCTION,
             format!("{kind} {shown} does not exist"),
@@ -342,6 +345,27 @@ pub(super) fn find(
         )
         .hint(format!("Specify the argument list to select the {kind} unambiguously."))),
     }
+}
+
+/// Returns the OID and the extension of the built-in function that a name refers to.
+fn member(
+    name: &RoutineName,
+    context: &ExecContext,
+    catalog: &Catalog,
+) -> Option<(u32, &'static str)> {
+    let oid = super::grant::built_in(name, context, catalog)?.oid;
+    let is_found =
+        name.name.schema().is_some() || pg_catalog::scope(context, catalog).shows_built_in(oid)?;
+    is_found.then_some(oid).zip(shardforge_planner::catalog::lookup::extension_of(oid))
+}
+
+/// Returns the error for DROP of a result of [`member`].
+fn required((oid, extension): (u32, &str), context: &ExecContext) -> SqlError {
+    let ty = DataType::Reg(shardforge_value::types::type_table::oid::REGPROCEDURE);
+    let name = pg_catalog::name_of(context, &ty, oid).unwrap_or_default();
+    let message = format!("cannot drop function {name} because extension {extension} requires it");
+    SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+        .hint(format!("You can drop extension {extension} instead."))
 }
 
 /// Returns the error for an operator or cast that does not exist.
@@ -437,6 +461,11 @@ pub(super) async fn drop(
                         && error.state == sqlstate::UNDEFINED_FUNCTION =>
                 {
                     missing.push(format!("operator {} does not exist, skipping", name.name))
+                }
+                Err(error) if error.state == sqlstate::FEATURE_NOT_SUPPORTED => {
+                    return Err(
+                        member(name, context, catalog).map_or(error, |own| required(own, context))
+                    );
                 }
                 Ok(routine) => roots.push(Object::Routine(routine.oid)),
                 Err(error) if options.if_exists && error.message.ends_with("does not exist") => {

@@ -1,6 +1,7 @@
 //! The rows of `pg_depend`. pg_dump sorts the objects of a database by them.
 
 use super::lineage::WithSystemViews;
+use super::operators::OPERATORS;
 use super::relations::default_oid;
 use super::routines::PLPGSQL;
 use super::rows::Source;
@@ -14,6 +15,7 @@ use shardforge_planner::catalog::objects::{TypeDescriptor, TypeRules, TypeShape,
 use shardforge_planner::catalog::operator_class::OperatorClass;
 use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_value::datum::Row;
+use shardforge_value::functions;
 use shardforge_value::search::dictionary::TextDictionary;
 use shardforge_value::types::DataType;
 use shardforge_value::types::type_table::TYPES;
@@ -22,13 +24,16 @@ use std::rc::Rc;
 
 /// The classes of objects: the OIDs of their system tables.
 const TYPE: u32 = 1247;
+const FUNCTION: u32 = 1255;
 const RELATION: u32 = 1259;
 const METHOD: u32 = 2601;
 const DEFAULT: u32 = 2604;
+const CAST: u32 = 2605;
 const CONSTRAINT: u32 = 2606;
 const LANGUAGE: u32 = 2612;
 const SCHEMA: u32 = 2615;
 const CLASS: u32 = 2616;
+const OPERATOR: u32 = 2617;
 const RULE: u32 = 2618;
 const TRIGGER: u32 = 2620;
 const FAMILY: u32 = 2753;
@@ -92,17 +97,8 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
             let class = if is_schema { SCHEMA } else { edges.class_of(oid) };
             edges.add((class, oid, 0), (EXTENSION, extension.oid, 0), "e");
         }
-        let methods = super::index_methods(catalog, database).map(|own| (METHOD, own.0));
-        let classes =
-            OperatorClass::all().flat_map(|own| [(CLASS, own.oid), (FAMILY, own.family.0)]);
-        let all = TYPES.iter().map(|ty| (TYPE, ty.oid)).chain(methods).chain(classes).chain(
-            TextDictionary::built_in()
-                .flat_map(|own| [(DICTIONARY, own.oid), (TEMPLATE, own.template)]),
-        );
-        for (class, oid) in all.filter(|own| extension_of(own.1) == Some(&extension.name)) {
-            edges.add((class, oid, 0), (EXTENSION, extension.oid, 0), "e");
-        }
     }
+    edges.of_built_in_members();
     let line = |(user, used, kind): (Address, Address, &str)| {
         let line =
             source.line().oid("classid", user.0).oid("objid", user.1).int4("objsubid", user.2);
@@ -117,6 +113,37 @@ impl Edges<'_> {
     fn add(&mut self, user: Address, used: Address, kind: &'static str) {
         if self.source.wants("objid", user.1) && self.source.wants("refobjid", used.1) {
             self.all.insert((user, used, kind));
+        }
+    }
+
+    fn of_built_in_members(&mut self) {
+        let (catalog, database) = (&self.source.catalog, self.source.database);
+        let extensions = Vec::from_iter(
+            catalog.extensions(database).filter(|own| self.source.wants("refobjid", own.oid)),
+        );
+        if extensions.is_empty() {
+            return;
+        }
+        let classes =
+            OperatorClass::all().flat_map(|own| [(CLASS, own.oid), (FAMILY, own.family.0)]);
+        let dictionaries = TextDictionary::built_in()
+            .flat_map(|own| [(DICTIONARY, own.oid), (TEMPLATE, own.template)]);
+        let casts = super::fixed::built_in_casts(super::scope(self.source.context, catalog));
+        // The third number is the OID that decides the extension.
+        let all = (TYPES.iter().map(|ty| (TYPE, ty.oid)).chain(classes).chain(dictionaries))
+            .chain(super::index_methods(catalog, database).map(|own| (METHOD, own.0)))
+            .chain(
+                functions::all().iter().filter(|own| !own.internal).map(|own| (FUNCTION, own.oid)),
+            )
+            .map(|(class, oid)| (class, oid, oid))
+            .chain(OPERATORS.iter().map(|own| (OPERATOR, own.oid, own.function.oid)))
+            .chain(casts.map(|(oid, (from, to, _))| (CAST, oid, *from.max(to))));
+        for (class, oid, member) in all {
+            if let Some(own) =
+                extension_of(member).and_then(|name| extensions.iter().find(|own| own.name == name))
+            {
+                self.add((class, oid, 0), (EXTENSION, own.oid, 0), "e");
+            }
         }
     }
 

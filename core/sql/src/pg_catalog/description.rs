@@ -12,6 +12,7 @@ use shardforge_planner::catalog::operator_class::OperatorClass;
 use shardforge_planner::catalog::security::kind_of;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::datum::Datum;
+use shardforge_value::search::dictionary::TEMPLATES;
 use shardforge_value::types::DataType;
 use shardforge_value::types::type_table::oid::{
     REGCOLLATION, REGCONFIG, REGDICTIONARY, REGOPERATOR, REGPROCEDURE,
@@ -47,10 +48,11 @@ pub(super) fn describe(context: &ExecContext, class: u32, oid: u32, column: i64)
             let own = table.columns.iter().find(|own| default_oid(table, own.id) == oid)?;
             Some(format!("default value for column {} of {}", own.name, whole(table.oid)?))
         }),
-        "pg_cast" => catalog.routine(oid).and_then(|own| {
-            let name = |ty: &DataType| names::name_of(context, &DataType::Regtype, ty.oid());
-            Some(format!("cast from {} to {}", name(own.signature().next()?)?, name(&own.returns)?))
-        }),
+        "pg_cast" => of_cast(context, &catalog, oid),
+        "pg_ts_template" => TEMPLATES
+            .iter()
+            .find(|own| own.0 == oid)
+            .map(|own| format!("text search template {}", own.1)),
         "pg_language" => fixed_rows("pg_language", context)?
             .iter()
             .find(|row| row[0] == Datum::Oid(oid))
@@ -81,6 +83,16 @@ pub(super) fn describe(context: &ExecContext, class: u32, oid: u32, column: i64)
         _ => return Err(SqlError::unsupported(format!("a description for the class {class}"))),
     };
     Ok(text.as_deref().map_or(Datum::Null, Datum::text))
+}
+
+fn of_cast(context: &ExecContext, catalog: &Catalog, oid: u32) -> Option<String> {
+    let mut built_in = super::fixed::built_in_casts(super::scope(context, catalog));
+    let types = match catalog.routine(oid) {
+        Some(own) => [own.signature().next()?.oid(), own.returns.oid()],
+        None => built_in.find(|own| own.0 == oid).map(|(_, own)| [own.0, own.1])?,
+    };
+    let [from, to] = types.map(|ty| names::name_of(context, &DataType::Regtype, ty));
+    Some(format!("cast from {} to {}", from?, to?))
 }
 
 /// Describes an access method, an operator class or a family.

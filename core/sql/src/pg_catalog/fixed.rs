@@ -204,17 +204,29 @@ pub(super) fn casts(source: &Source<'_>) -> Vec<Row> {
             .text("castmethod", "f")
             .done()
     };
-    (10_100..).zip(CASTS).map(line).collect()
+    built_in_casts(super::scope(source.context, &source.catalog)).map(line).collect()
+}
+
+/// Returns the casts between the built-in types of a database, with their OIDs.
+pub(super) fn built_in_casts(
+    scope: CatalogScope<'_>,
+) -> impl Iterator<Item = (u32, &'static (u32, u32, CastContext))> {
+    let exists = move |ty| scope.has_built_in(ty, None);
+    (10_100..).zip(CASTS).filter(move |(_, (from, to, _))| exists(*from) && exists(*to))
 }
 
 pub(super) fn functions(source: &Source<'_>) -> Vec<Row> {
+    let scope = CatalogScope { catalog: &source.catalog, database: source.database, path: &[] };
     let line = |oid: u32, name: &str, args: &[u32], returns: u32| {
         let args = args.iter().map(|oid| Datum::Oid(*oid));
         source
             .line()
             .oid("oid", oid)
             .text("proname", name)
-            .oid("pronamespace", source.namespace("pg_catalog"))
+            .oid(
+                "pronamespace",
+                source.namespace(scope.extension_schema(oid).unwrap_or("pg_catalog")),
+            )
             .oid("proowner", SUPERUSER_OID)
             .oid("prolang", INTERNAL)
             .set("procost", Datum::Float4(1.0))
@@ -225,7 +237,6 @@ pub(super) fn functions(source: &Source<'_>) -> Vec<Row> {
             .set("proargtypes", Datum::array(DataType::Oid, args.collect()))
             .text("prosrc", name)
     };
-    let scope = CatalogScope { catalog: &source.catalog, database: source.database, path: &[] };
     let listed = functions::all().iter().filter(|def| {
         !def.internal && source.wants("oid", def.oid) && scope.has_built_in(def.oid, None)
     });

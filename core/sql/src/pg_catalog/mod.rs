@@ -22,6 +22,7 @@ mod lineage;
 mod linguistic;
 mod names;
 mod operator_classes;
+mod operators;
 mod partitions;
 mod paths;
 mod privileges;

@@ -114,7 +114,10 @@ pub(crate) fn name_of(context: &ExecContext, ty: &DataType, oid: u32) -> Option<
                 return Some(name);
             }
             let ty = catalog.data_type(oid, -1)?;
-            Some(type_name(context, &catalog, &ty.without_modifier()))
+            Some(match ty.innermost() {
+                DataType::Char(_) => ty.base_name().into_owned(),
+                _ => type_name(context, &catalog, &ty.without_modifier()),
+            })
         }
         DataType::Regproc => {
             if let Some(own) = catalog.routine(oid) {

@@ -2,9 +2,10 @@
 
 use super::functions::Outcome;
 use crate::context::execution::ExecContext;
-use crate::context::temporary::{implicit_schemas, is_temporary};
+use crate::context::temporary::is_temporary;
 use shardforge_base::error::{SqlError, SqlState};
 use shardforge_parser::ast::{Setting, SettingScope};
+use shardforge_planner::catalog::lookup::implicit_schemas;
 use shardforge_planner::catalog::snapshot::PG_CATALOG;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;

@@ -123,12 +123,13 @@ fn changes(
 /// Whether a call without a schema finds a function. Returns `None` if it does not exist.
 fn routine_is_visible(context: &ExecContext, catalog: &Catalog, oid: u32) -> Option<bool> {
     let Some(routine) = catalog.routine(oid) else {
-        return (functions::by_id(FunctionId(oid)).is_some()
-            || fixed::type_function_name(oid).is_some())
-        .then_some(true);
+        let exists =
+            functions::by_id(FunctionId(oid)).is_some() || fixed::type_function_name(oid).is_some();
+        return names::scope(context, catalog).shows_built_in(oid).filter(|_| exists);
     };
     let is_hidden = functions::candidates(&routine.name)
         .iter()
+        .filter(|def| names::scope(context, catalog).shows_built_in(def.oid) == Some(true))
         .any(|def| def.args.iter().copied().eq(routine.declared_oids()));
     let name = ObjectName { parts: vec![Name::new(&routine.name, true, 0)] };
     Some(

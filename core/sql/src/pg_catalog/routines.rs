@@ -447,6 +447,9 @@ pub(super) fn routine_text(context: &ExecContext, oid: u32) -> Outcome {
             format!("\"{}\" is an aggregate function", own.name),
         ));
     }
+    if let Some(text) = super::signatures::built_in_definition(context, oid) {
+        return Ok(Datum::text(&text));
+    }
     of_routine(context, oid, |own| Some(routine_definition(context, own)))
 }
 

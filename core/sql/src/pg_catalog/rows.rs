@@ -107,8 +107,7 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "pg_cast") => [fixed::casts(source), super::defined::rows(source, "cast")].concat(),
         (_, "pg_aggregate") => super::defined::rows(source, "aggregate"),
         (_, "pg_operator") => {
-            [super::signatures::operators(source), super::defined::rows(source, "operator")]
-                .concat()
+            [super::operators::operators(source), super::defined::rows(source, "operator")].concat()
         }
         (_, "pg_proc") => [fixed::functions(source), super::routines::routines(source)].concat(),
         (_, "pg_rewrite") => super::depend::rules(source),

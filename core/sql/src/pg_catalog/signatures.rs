@@ -1,12 +1,9 @@
-//! Functions and operators by their names and types: `regproc`, `regprocedure`, `regoper`, `regoperator`, and the built-in rows of `pg_operator`.
-
-use std::sync::LazyLock;
+//! Functions and operators by their names and types: `regproc`, `regprocedure`, `regoper` and `regoperator`.
 
 use super::functions::Outcome;
-use super::rows::Source;
+use super::operators::{BuiltInOperator, OPERATORS};
 use super::{fixed, names};
 use crate::context::execution::ExecContext;
-use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_parser::ast::{Name, ObjectName};
@@ -14,81 +11,13 @@ use shardforge_planner::bind::deparse::{identifier, split_name};
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::PG_CATALOG;
-use shardforge_value::datum::{Datum, Row};
-use shardforge_value::functions::{self, FunctionDef, FunctionId};
+use shardforge_value::datum::Datum;
+use shardforge_value::functions::{self, FunctionId, Volatility};
 use shardforge_value::types::DataType;
 use shardforge_value::types::type_table::oid;
 
 /// Most types in a signature.
 const TYPES_MAX: usize = 100;
-
-/// A line of `operators.txt`, which `scripts/catalogs.py` writes.
-struct BuiltInOperator {
-    oid: u32,
-    function: &'static FunctionDef,
-    commutator: u32,
-    negator: u32,
-    merges: bool,
-    hashes: bool,
-    name: &'static str,
-}
-
-/// The operators of PostgreSQL whose functions exist.
-static OPERATORS: LazyLock<Vec<BuiltInOperator>> = LazyLock::new(|| {
-    include_str!("operators.txt").lines().filter_map(BuiltInOperator::parse).collect()
-});
-
-impl BuiltInOperator {
-    fn parse(line: &'static str) -> Option<Self> {
-        let (numbers, name) = line.rsplit_once(' ')?;
-        let numbers: Vec<u32> = numbers.split(' ').flat_map(str::parse).collect();
-        let [oid, function, commutator, negator, merges, hashes] = numbers[..] else { return None };
-        let function = functions::by_id(FunctionId(function))?;
-        Some(Self {
-            oid,
-            function,
-            commutator,
-            negator,
-            merges: merges == 1,
-            hashes: hashes == 1,
-            name,
-        })
-    }
-
-    fn by_oid(oid: u32) -> Option<&'static Self> {
-        OPERATORS.get(OPERATORS.binary_search_by_key(&oid, |own| own.oid).ok()?)
-    }
-
-    /// The left type of a prefix operator is 0.
-    fn operands(&self) -> [u32; 2] {
-        [1, 0].map(|back| self.function.args.iter().nth_back(back).copied().unwrap_or(0))
-    }
-}
-
-pub(super) fn operators(source: &Source<'_>) -> Vec<Row> {
-    let (schema, listed) =
-        (source.namespace(PG_CATALOG), |oid| BuiltInOperator::by_oid(oid).map_or(0, |own| own.oid));
-    let line = |own: &BuiltInOperator| {
-        let [left, right] = own.operands();
-        source
-            .line()
-            .oid("oid", own.oid)
-            .text("oprname", own.name)
-            .oid("oprnamespace", schema)
-            .oid("oprowner", SUPERUSER_OID)
-            .text("oprkind", if left == 0 { "l" } else { "b" })
-            .bool("oprcanmerge", own.merges)
-            .bool("oprcanhash", own.hashes)
-            .oid("oprleft", left)
-            .oid("oprright", right)
-            .oid("oprresult", own.function.returns)
-            .oid("oprcom", listed(own.commutator))
-            .oid("oprnegate", listed(own.negator))
-            .oid("oprcode", own.function.oid)
-            .done()
-    };
-    OPERATORS.iter().map(line).collect()
-}
 
 /// Returns the left and the right type of an operator of a user.
 fn operands(own: &RoutineDescriptor) -> Vec<u32> {
@@ -103,7 +32,10 @@ pub(super) fn operator_is_visible(context: &ExecContext, oid: u32) -> Outcome {
             .find(|(_, types)| *types == operands(own));
         return Ok(Datum::Bool(first.is_some_and(|(found, _)| found == oid)));
     }
-    Ok(BuiltInOperator::by_oid(oid).map_or(Datum::Null, |_| Datum::Bool(true)))
+    let (catalog, own) = (context.catalog()?, BuiltInOperator::by_oid(oid));
+    Ok(own
+        .and_then(|own| names::scope(context, &catalog).shows_built_in(own.function.oid))
+        .map_or(Datum::Null, Datum::Bool))
 }
 
 /// Returns the OID for the text of a value of one of the four types.
@@ -158,7 +90,9 @@ fn candidates(
         found.extend(oids.filter_map(|oid| Some((oid, built_in_types(oid)?.0))));
     }
     found.retain(|(oid, _)| {
-        schema.is_none_or(|own| own == PG_CATALOG || scope.extension_schema(*oid) == Some(own))
+        let operator = BuiltInOperator::by_oid(*oid).filter(|_| is_operator);
+        let home = scope.built_in_schema(operator.map_or(*oid, |own| own.function.oid));
+        home.is_some_and(|home| schema.is_none_or(|own| own == PG_CATALOG || own == home))
     });
     if is_operator {
         for searched in schema.map_or_else(|| scope.path.to_vec(), |own| vec![own.to_owned()]) {
@@ -241,7 +175,12 @@ pub(super) fn shown(context: &ExecContext, ty: u32, number: u32) -> Option<Strin
         let schema = if is_visible { String::new() } else { identifier(&own.schema) + "." };
         (format!("{schema}{}", own.name), operands(own))
     } else {
-        BuiltInOperator::by_oid(number).map(|own| (own.name.to_owned(), own.operands().to_vec()))?
+        let (own, catalog) = (BuiltInOperator::by_oid(number)?, context.catalog().ok()?);
+        let schema = names::scope(context, &catalog).hidden_extension(own.function.oid);
+        (
+            schema.map(|it| identifier(it) + ".").unwrap_or_default() + own.name,
+            own.operands().to_vec(),
+        )
     };
     Some(if ty == oid::REGOPER {
         name
@@ -268,4 +207,25 @@ pub(super) fn built_in_texts(context: &ExecContext, oid: u32) -> Option<[Datum; 
         result.insert_str(0, if def.returns_set() { "SETOF " } else { "" });
     }
     Some([Datum::text(&items.join(", ")), Datum::text(&result)])
+}
+
+/// Returns the text of `pg_get_functiondef` for a built-in function that is no aggregate.
+pub(super) fn built_in_definition(context: &ExecContext, oid: u32) -> Option<String> {
+    let def =
+        functions::by_id(FunctionId(oid)).filter(|own| !own.internal && !own.combines_rows())?;
+    let ([args, result], catalog) = (built_in_texts(context, oid)?, context.catalog().ok()?);
+    let volatility = match def.volatility {
+        Volatility::Immutable => " IMMUTABLE",
+        Volatility::Stable => " STABLE",
+        Volatility::Volatile => "",
+    };
+    Some(format!(
+        "CREATE OR REPLACE FUNCTION {}.{}({})\n RETURNS {}\n LANGUAGE internal\n{volatility} PARALLEL SAFE{}\nAS $function${}$function$\n",
+        identifier(names::scope(context, &catalog).built_in_schema(oid)?),
+        identifier(def.name),
+        args.as_str()?,
+        result.as_str()?,
+        if def.strict { " STRICT" } else { "" },
+        def.name
+    ))
 }

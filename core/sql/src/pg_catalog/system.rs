@@ -54,8 +54,13 @@ pub(super) fn attributes<'a>(source: &'a Source<'_>) -> impl Iterator<Item = Row
                 has_default: false,
                 generated: None,
             };
+            let collation = source.catalog.domain_collation(view.domains[at]);
             let (ty, modifier) = view.domains[at].map_or((ty.oid(), ty.typmod()), |oid| (oid, -1));
-            attribute(source, &column).oid("atttypid", ty).int4("atttypmod", modifier).done()
+            attribute(source, &column)
+                .oid("atttypid", ty)
+                .int4("atttypmod", modifier)
+                .collated(collation)
+                .done()
         })
     })
 }

@@ -9,6 +9,7 @@ use crate::context::execution::ExecContext;
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_parser::{TextPart, respelled};
 use shardforge_planner::bind::view_as_table;
+use shardforge_planner::catalog::collation::{C_COLLATION, DEFAULT_COLLATION};
 use shardforge_planner::catalog::descriptor::CheckDescriptor;
 use shardforge_planner::catalog::lookup::extension_of;
 use shardforge_planner::catalog::objects::ViewDescriptor;
@@ -46,7 +47,12 @@ pub(crate) fn layout(ty: &DataType) -> (&'static str, &'static str, u32) {
         ty if ty.len() < 0 => "x",
         _ => "p",
     };
-    (align, storage, if ty.innermost().category() == b'S' { 100 } else { 0 })
+    let collation = match ty.innermost() {
+        DataType::Name => C_COLLATION,
+        own if own.category() == b'S' => DEFAULT_COLLATION,
+        _ => 0,
+    };
+    (align, storage, collation)
 }
 
 /// Returns the OID and the modifier of a type with its domain or precision.

@@ -1,6 +1,5 @@
 //! Finds the system view that a name refers to.
 
-use crate::context::temporary::implicit_schemas;
 use shardforge_parser::ast::ObjectName;
 use shardforge_planner::catalog::lookup::CatalogScope;
 use shardforge_planner::catalog::snapshot::{INFORMATION_SCHEMA, PG_CATALOG};
@@ -19,7 +18,7 @@ pub(crate) fn find_view(
     }
     let place = |schema: &str| scope.path.iter().position(|own| own == schema);
     let (earlier, found) = match view(PG_CATALOG, name) {
-        Some(own) => (place(PG_CATALOG).unwrap_or_else(|| implicit_schemas(scope.path)), own),
+        Some(own) => (scope.before_catalog().len(), own),
         None => (place(INFORMATION_SCHEMA)?, view(INFORMATION_SCHEMA, name)?),
     };
     scope

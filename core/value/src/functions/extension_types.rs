@@ -1,4 +1,4 @@
-//! The functions behind the comparisons and formats of `citext`, `hstore` and `ltree`. `text` takes the place of `cstring`.
+//! The functions behind the comparisons and formats of `citext`, `hstore` and `ltree`, and the comparisons of vectors. `text` takes the place of `cstring`.
 
 use super::registry::{FunctionDef, Outcome, text};
 use super::string_format::shown;
@@ -25,6 +25,24 @@ functions!(
     #[sql(15263 ltree_le(LTREE, LTREE) -> BOOL, Immutable)]
     #[sql(15264 ltree_gt(LTREE, LTREE) -> BOOL, Immutable)]
     #[sql(15265 ltree_ge(LTREE, LTREE) -> BOOL, Immutable)]
+    #[sql(15480 vector_eq(VECTOR, VECTOR) -> BOOL, Immutable)]
+    #[sql(15481 vector_ne(VECTOR, VECTOR) -> BOOL, Immutable)]
+    #[sql(15482 vector_lt(VECTOR, VECTOR) -> BOOL, Immutable)]
+    #[sql(15483 vector_le(VECTOR, VECTOR) -> BOOL, Immutable)]
+    #[sql(15484 vector_gt(VECTOR, VECTOR) -> BOOL, Immutable)]
+    #[sql(15485 vector_ge(VECTOR, VECTOR) -> BOOL, Immutable)]
+    #[sql(15490 halfvec_eq(HALFVEC, HALFVEC) -> BOOL, Immutable)]
+    #[sql(15491 halfvec_ne(HALFVEC, HALFVEC) -> BOOL, Immutable)]
+    #[sql(15492 halfvec_lt(HALFVEC, HALFVEC) -> BOOL, Immutable)]
+    #[sql(15493 halfvec_le(HALFVEC, HALFVEC) -> BOOL, Immutable)]
+    #[sql(15494 halfvec_gt(HALFVEC, HALFVEC) -> BOOL, Immutable)]
+    #[sql(15495 halfvec_ge(HALFVEC, HALFVEC) -> BOOL, Immutable)]
+    #[sql(15500 sparsevec_eq(SPARSEVEC, SPARSEVEC) -> BOOL, Immutable)]
+    #[sql(15501 sparsevec_ne(SPARSEVEC, SPARSEVEC) -> BOOL, Immutable)]
+    #[sql(15502 sparsevec_lt(SPARSEVEC, SPARSEVEC) -> BOOL, Immutable)]
+    #[sql(15503 sparsevec_le(SPARSEVEC, SPARSEVEC) -> BOOL, Immutable)]
+    #[sql(15504 sparsevec_gt(SPARSEVEC, SPARSEVEC) -> BOOL, Immutable)]
+    #[sql(15505 sparsevec_ge(SPARSEVEC, SPARSEVEC) -> BOOL, Immutable)]
     fn holds(left: &Datum, right: &Datum, function: &FunctionDef) -> Outcome {
         use CompareOp::{Eq, Ge, Gt, Le, Lt, Ne};
         let op = [Eq, Ne, Lt, Le, Gt, Ge][function.oid as usize % 10];

@@ -60,7 +60,7 @@ impl QueryPrinter<'_, '_> {
         let (ctes, tables) = (self.binder.visible_ctes.len(), self.tables.len());
         self.binder.levels.push(Level::new());
         self.binder.with(query)?;
-        let items = self.name_items([&table].into_iter().chain(others))?;
+        let items = self.name_items(Some(&table), others)?;
         let all = std::mem::take(&mut self.binder.level().scope);
         let (target, mut out) = (items[0].part_of(&all), self.with(&query.with, indent)?);
         let word = if let Statement::Update(_) = statement { "   FROM " } else { "   USING " };

@@ -138,9 +138,17 @@ impl QueryPrinter<'_, '_> {
     /// Chooses the names of the items and their columns, and sets the scope.
     pub(super) fn name_items<'q>(
         &mut self,
-        from: impl IntoIterator<Item = &'q TableRef>,
+        target: Option<&'q TableRef>,
+        from: &'q [TableRef],
     ) -> Result<Vec<FromItem<'q>>, SqlError> {
         let (mut items, mut scope, first) = (Vec::new(), Scope::default(), self.columns.len());
+        if let Some(target) = target {
+            // No WITH query hides the table that a statement changes.
+            let queries = std::mem::take(&mut self.binder.visible_ctes);
+            let (item, own) = self.add_item(target, &scope)?;
+            (self.binder.visible_ctes, scope) = (queries, both(&scope, &own));
+            items.push(item);
+        }
         for source in from {
             let (item, own) = self.add_item(source, &scope)?;
             items.push(item);

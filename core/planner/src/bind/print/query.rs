@@ -78,7 +78,7 @@ impl<'a, 's> QueryPrinter<'a, 's> {
         let SetBody::Select(select) = &query.body else { return Err(unprintable()) };
         self.binder.levels.push(Level::new());
         self.bare_depth = Some(self.binder.levels.len());
-        let from = self.name_items(&select.from)?;
+        let from = self.name_items(None, &select.from)?;
         let condition = self.filter(select.filter.as_ref(), 0)?;
         Ok([self.list_items(&from, 0)?, condition])
     }
@@ -96,8 +96,11 @@ impl<'a, 's> QueryPrinter<'a, 's> {
         self.binder.levels.push(Level::new());
         self.binder.with(query)?;
         // The tables of the body get their names before those in WITH.
-        let from =
-            if let SetBody::Select(own) = body { self.name_items(&own.from)? } else { Vec::new() };
+        let from = if let SetBody::Select(own) = body {
+            self.name_items(None, &own.from)?
+        } else {
+            Vec::new()
+        };
         let scope = std::mem::take(&mut self.binder.level().scope);
         let mut out = self.with(&query.with, indent)?;
         let outputs = if let SetBody::Select(select) = body {

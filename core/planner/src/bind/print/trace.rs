@@ -1,13 +1,16 @@
 //! What the binder has decided for the nodes of a syntax tree.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use crate::bind::binder::{Binder, Typed};
 use crate::bind::names::Names;
 use crate::bind::registry::Candidate;
 use crate::bind::scope::Scope;
+use crate::catalog::descriptor::FIRST_USER_OID;
 use crate::catalog::objects::{TypeShape, ViewDescriptor};
+use crate::catalog::snapshot::Catalog;
+use crate::catalog::standard_domains::is_standard_domain;
 use crate::catalog::stored::call_key;
 use shardforge_base::budget;
 use shardforge_base::error::SqlError;
@@ -35,7 +38,7 @@ impl<'a> Binder<'a> {
     }
 
     /// Gives the columns of a view their domains. Only its query has them, so that is bound if a domain has the type of a column,
-    /// or if it reads a system view.
+    /// or if it may have one of `information_schema`.
     pub(in crate::bind) fn add_domains(
         &self,
         view: &Rc<ViewDescriptor>,
@@ -49,7 +52,7 @@ impl<'a> Binder<'a> {
                 && view.columns.iter().any(|column| column.ty.innermost() == own.ty.innermost())
         });
         if may_have
-            || view.tables.iter().any(|own| own.oid < crate::catalog::descriptor::FIRST_USER_OID)
+            || self.names.scope().is_some_and(|own| reaches_standard_domain(own.catalog, view))
         {
             Self::new(self.names, &[]).nested(|binder| binder.user_view(view, None, columns))?;
         }
@@ -90,4 +93,25 @@ impl<'a> Binder<'a> {
 pub(super) fn without_operands(value: &Typed) -> Typed {
     let expr = if let Expr::Const(..) = value.expr { value.expr.clone() } else { Expr::Column(0) };
     Typed::new(expr, value.ty.clone(), value.position).ruled(value.rules)
+}
+
+/// Whether a view or a relation below it has a domain of `information_schema`, or is a system view.
+fn reaches_standard_domain(catalog: &Catalog, view: &Rc<ViewDescriptor>) -> bool {
+    let (mut open, mut seen) = (vec![view], BTreeSet::new());
+    while let Some(view) = open.pop() {
+        if view.query.resolved.types.values().any(|own| is_standard_domain(own.0)) {
+            return true;
+        }
+        for oid in view.tables.iter().map(|own| own.oid).filter(|oid| seen.insert(*oid)) {
+            let columns = catalog.table_by_oid(oid).map_or(&[][..], |own| &own.columns[..]);
+            budget::search(1 + columns.len());
+            if oid < FIRST_USER_OID
+                || columns.iter().filter_map(|own| own.rules.domain).any(is_standard_domain)
+            {
+                return true;
+            }
+            open.extend(catalog.view_by_oid(oid));
+        }
+    }
+    false
 }

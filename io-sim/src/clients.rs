@@ -13,6 +13,9 @@ use crate::world::{Event, QUERY_PATIENCE, RECONNECT_AFTER, World};
 /// The share of single statements that are sent with the extended protocol; see [`World::divide_messages`].
 const EXTENDED_SHARE: f64 = 0.2;
 
+/// A client only lets the server parse and describe a query that begins with this word.
+const PARSE_ONLY: &str = "PARSE ";
+
 impl World {
     /// Lets all clients send some statements as Parse, Bind, Describe, Execute and Sync, with pauses at random places.
     /// No result may depend on these pauses.
@@ -38,6 +41,14 @@ impl World {
     }
 
     fn send_query(&mut self, id: NodeId, session: SessionId, sql: String) {
+        if let Some(sql) = sql.strip_prefix(PARSE_ONLY) {
+            let [parse, .., sync] = extended(sql.to_owned());
+            let (life, delay) = (self.hosts[&id].life, self.net.latency(&mut self.net_rng));
+            for request in [parse, ClientRequest::DescribeStatement(String::new()), sync] {
+                self.after(delay, Event::Request(id, life, session, request));
+            }
+            return;
+        }
         // COPY would need a second Sync.
         let is_single = !sql.contains(';')
             && !sql.get(..4).is_some_and(|word| word.eq_ignore_ascii_case("copy"));

@@ -41,7 +41,7 @@ pub struct Host {
     pub destroyed: Vec<(NodeId, Shadow)>,
     /// Whether a node has halted because the cluster's version is too new for it.
     pub was_outdated: bool,
-    /// How often the node has halted because it is no member.
+    /// How often the node has halted because it is no longer a member.
     pub exclusions: u32,
     /// The node, while its process runs.
     pub node: Option<Node>,
@@ -162,6 +162,8 @@ impl Host {
     /// Records why the node has halted.
     pub(crate) fn note_halt(&mut self, reason: HaltReason) {
         match &reason {
+            // A node that was refused before it had a log may still join.
+            HaltReason::Excluded(_) if self.disk.shadow().journal().is_empty() => {}
             HaltReason::Excluded(_) => self.exclusions += 1,
             HaltReason::DataDirectory(why) => self.was_outdated |= why.contains("has version"),
             HaltReason::Drained | HaltReason::Fenced(_) | HaltReason::Invariant(_) => {}

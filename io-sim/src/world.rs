@@ -518,7 +518,7 @@ impl World {
         let seed = Rng::stream(self.seed, "nodes").next_u64() ^ u64::from(id.0);
         let Some(host) = self.hosts.get_mut(&id) else { return };
         // A removed node is started once more, to see that it stops again.
-        let is_retired = 1 < host.exclusions && !host.disk.shadow().journal().is_empty();
+        let is_retired = 1 < host.exclusions;
         if host.is_up() || self.now < host.down_until || is_retired {
             return;
         }

@@ -2,7 +2,12 @@
 //!
 //! A drill that misses its state passes. The checkers of single steps keep running.
 
+mod damage;
+mod shards;
+mod transactions;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use shardforge_core::base::id::{NodeId, SYSTEM_SHARD, ShardId, Token};
@@ -12,9 +17,10 @@ use shardforge_core::storage::port::StorageEffect;
 use shardforge_io_sim::degradation::{Damage, Degradation};
 use shardforge_io_sim::disk::LogDamage;
 use shardforge_io_sim::parts::{
-    AffectedLinks, MessageFault, MessageHarm, PartFault, PeerMessageKind, one_of,
+    AffectedLinks, MessageFault, MessageHarm, PartFault, PeerMessageKind, StoreFault, StoreHarm,
+    StoreOperation, one_of,
 };
-use shardforge_io_sim::{Fault, Outcome, World};
+use shardforge_io_sim::{Fault, Outcome, Rows, World};
 
 use super::converged;
 use super::dialogue::Dialogue;
@@ -25,8 +31,23 @@ use crate::optional_workloads::Extra;
 use crate::retry::{retry, wait};
 use crate::scenario::Run;
 
-/// The chance of each drill in a run that can have drills.
-const SHARE: f64 = 0.3;
+/// Each drill with its chance in a run that can have drills. One that often misses its state has a higher chance.
+/// Those that damage a log come last.
+const DRILLS: [(Steps, f64); 13] = [
+    (quiet_commits, 0.3),
+    (unknown_setval, 0.3),
+    (transactions::unsettled_scan, 0.8),
+    (transactions::old_vector_reader, 0.2),
+    (transactions::orphaned_view, 0.2),
+    (damage::slow_scrub, 0.25),
+    (shards::untrimmed_merge, 0.4),
+    (shards::stalled_split, 0.3),
+    (transactions::silent_part, 0.25),
+    (contradicting_log, 0.3),
+    (long_detached_log, 0.3),
+    (lost_entries, 0.3),
+    (damage::lone_holder, 0.3),
+];
 /// With these workloads replicas still come and go, or a copy of a store takes long.
 const RESTLESS: [Extra; 4] = [Extra::Topology, Extra::Splits, Extra::Large, Extra::Heavy];
 const SECOND: Duration = Duration::from_secs(1);
@@ -39,6 +60,7 @@ const SCHEMA: [&str; 3] = [
 ];
 
 type Verdict = Result<(), Violation>;
+type Steps = fn(Drill<'_>) -> Verdict;
 
 /// A cluster in which all replicas are intact, and a random data shard of it.
 struct Drill<'a> {
@@ -60,10 +82,8 @@ pub fn check(run: &Run, world: &mut World) -> Result<(), Violation> {
     if world.members().len() < 3 || RESTLESS.iter().any(|own| extras.contains(own)) {
         return Ok(());
     }
-    let drills: [fn(Drill<'_>) -> Verdict; 5] =
-        [quiet_commits, unknown_setval, contradicting_log, long_detached_log, lost_entries];
-    for drill in drills {
-        if !rng.chance(SHARE) {
+    for (drill, share) in DRILLS {
+        if !rng.chance(share) {
             continue;
         }
         world.heal();
@@ -73,8 +93,9 @@ pub fn check(run: &Run, world: &mut World) -> Result<(), Violation> {
             all.all(|own| own.1.trusted) && converged::check(world).is_ok()
         });
         if is_intact && let Some((shard, leader, follower)) = draw_roles(world, &mut rng) {
-            let limits = drawn_limits(run).calm();
+            let (limits, before) = (drawn_limits(run).calm(), world.limits.clone());
             drill(Drill { world: &mut *world, rng: &mut rng, limits, shard, leader, follower })?;
+            world.limits = before;
         }
     }
     Ok(())
@@ -98,6 +119,30 @@ fn ask(world: &mut World, node: NodeId, query: &str) -> Option<Outcome> {
     let session = Dialogue::open(world, node);
     session.send(query);
     session.receive(world)
+}
+
+/// Returns the rows of a query that has succeeded.
+fn rows_of(outcome: Option<Outcome>) -> Option<Rows> {
+    let Outcome::Done { rows, .. } = outcome? else { return None };
+    Some(rows)
+}
+
+/// Returns a statement that inserts these keys.
+fn insert(Range { start, end }: Range<u32>) -> String {
+    format!("INSERT INTO drill (k) SELECT g FROM generate_series({start}, {}) g", end - 1)
+}
+
+/// Returns how many of these keys exist, unless the query fails.
+fn count(world: &mut World, node: NodeId, Range { start, end }: Range<u32>) -> Option<usize> {
+    let query = format!("SELECT k FROM drill WHERE k >= {start} AND k < {end}");
+    rows_of(ask(world, node, &query)).map(|rows| rows.len())
+}
+
+/// Holds back the replies of one store. Without a shard, it is the first store that has such an operation.
+fn stall(world: &mut World, node: NodeId, shard: Option<ShardId>, operation: StoreOperation) {
+    let (node, operation) = (Some(node), Some(operation));
+    let fault = StoreFault { node, shard, operation, harm: StoreHarm::Stall };
+    inject(world, Fault::Part(PartFault::Store(fault), UNTIL_HEALED));
 }
 
 fn harm(world: &mut World, messages: MessageFault) {
@@ -130,7 +175,7 @@ fn quiet_commits(Drill { world, rng, mut limits, leader, follower, .. }: Drill<'
     /// A busy node can miss a heartbeat.
     const LATE_MAX: usize = 2;
     limits.0.insert("quiet_after", [5; 3]);
-    let before = std::mem::replace(&mut world.limits, limits.of_machines());
+    world.limits = limits.of_machines();
     let mut late = 0;
     for key in (1..=8).cycle().take(COMMITS) {
         ask(world, leader, &format!("UPDATE drill SET n = n + 1 WHERE k = {key}"));
@@ -142,7 +187,6 @@ fn quiet_commits(Drill { world, rng, mut limits, leader, follower, .. }: Drill<'
             })
         }));
     }
-    world.limits = before;
     if LATE_MAX < late {
         let what = format!("a follower of quiet groups applies {late} of {COMMITS} commits late");
         return Err(Violation::new(Checker::Progress, what));

@@ -375,13 +375,21 @@ fn a_cluster_of_the_old_version_can_replace_a_lost_node() {
         world.run_for(2 * SECOND);
     }
     world.change(Change::Destroy(n(3), SECOND));
-    until(&mut world, "the node is not refused", |world| 0 < world.hosts()[&n(3)].exclusions);
+    for _ in 0..2 {
+        until(&mut world, "the node is not refused", |world| {
+            matches!(world.hosts()[&n(3)].halted, Some(HaltReason::Excluded(_)))
+        });
+        until(&mut world, "the node stays down", |world| world.hosts()[&n(3)].is_up());
+    }
     let finalized = call(&mut world, 1, Finalize { without: vec![2, 3] });
     assert_eq!(finalized, Ok(ClusterVersion::NEWEST));
     until(&mut world, "the node stays", |world| {
         world.topology().state(n(3)) == Some(NodeState::Removed)
     });
     settle(&mut world, 3);
+    // Seed 8000027: the simulator took the two refusals for a removal.
+    world.crash(n(3));
+    until(&mut world, "the new member stays down", |world| world.hosts()[&n(3)].serving);
 }
 
 #[test]

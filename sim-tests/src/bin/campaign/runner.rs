@@ -73,7 +73,8 @@ impl Runner {
     pub(crate) fn replay(&self, case: &Case, seconds: u64) -> Command {
         let mut command = Command::new(&self.program);
         command.args(format!("replay {} --limit {seconds}", case.arguments()).split(' '));
-        command.stderr(Stdio::null());
+        // A run is short, so memory that it returns would only be cleared again.
+        command.env("MIMALLOC_PURGE_DELAY", "-1").stderr(Stdio::null());
         command
     }
 

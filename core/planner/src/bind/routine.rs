@@ -136,7 +136,7 @@ impl Binder<'_> {
             let is_built_in =
                 |first: &Candidate| first.routine.is_none() && first.args == *declared;
             if let Some(at) = all.iter().position(is_built_in) {
-                if !self.precedes_built_ins(&own.schema) || !domains.is_empty() {
+                if !self.precedes(&own.schema, all[at].function.oid) || !domains.is_empty() {
                     continue;
                 }
                 all.remove(at);
@@ -215,6 +215,20 @@ impl Binder<'_> {
             } else {
                 &[]
             });
+        }
+    }
+
+    /// Whether the search path has a schema before that of a built-in function.
+    fn precedes(&self, schema: &str, function: u32) -> bool {
+        let home = self
+            .names
+            .scope()
+            .and_then(|scope| Some((scope.path, scope.extension_schema(function)?)));
+        match home {
+            None | Some((_, "pg_catalog")) => self.precedes_built_ins(schema),
+            Some((path, home)) => {
+                path.iter().take_while(|own| *own != home).any(|own| own == schema)
+            }
         }
     }
 

@@ -11,7 +11,7 @@ use shardforge_base::auth::privilege::{AclItem, Rights, SecuredKind};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::{
-    GrantTarget, Name, ObjectName, PrivilegeChange, RoutineKind, RoutineName,
+    GrantTarget, Name, ObjectName, PrivilegeChange, RoutineKind, RoutineName, TypeReference,
 };
 use shardforge_planner::bind::resolve_reference;
 use shardforge_planner::catalog::authorize::{Operation, Reach};
@@ -470,6 +470,11 @@ fn routine(
     catalog: &Catalog,
 ) -> Result<Option<u32>, SqlError> {
     let function = match super::routine::find(name, context, catalog) {
+        Err(_) if is_unlisted_member(name, change.is_grant, context, catalog) => {
+            let message = format!("function {} has no privileges of its own, skipping", name.name);
+            super::alter_table::notice(context, message);
+            return Ok(None);
+        }
         Err(error)
             if [sqlstate::UNDEFINED_FUNCTION, sqlstate::FEATURE_NOT_SUPPORTED]
                 .contains(&error.state) =>
@@ -490,6 +495,29 @@ fn routine(
     let is_old =
         context.services.config.node_services.cluster_version() < ClusterVersion::ROW_TYPES;
     Ok(Some(function.oid).filter(|_| !(is_old && is_public && change.is_grant && !change.option)))
+}
+
+/// Whether a function is a member of an extension only in PostgreSQL. Dumps name these after GRANT ON ALL FUNCTIONS.
+fn is_unlisted_member(
+    name: &RoutineName,
+    is_grant: bool,
+    context: &ExecContext,
+    catalog: &Catalog,
+) -> bool {
+    /// No statement can call a function with one of these types, or with a key of `btree_gist`.
+    const C_TYPES: [&str; 5] = ["cstring", "ghstore", "gtrgm", "internal", "ltree_gist"];
+    /// All roles can use these as casts or as functions of `pg_catalog`, so a REVOKE must fail.
+    const PUBLIC: [&str; 2] = ["citext", "gen_random_uuid"];
+    let has_c_type = name.parameters.iter().flatten().any(|own| {
+        let TypeReference::Named(ty) = &own.ty else { return false };
+        let ty = ty.name.name().text.as_str();
+        C_TYPES.contains(&ty) || ty.starts_with("gbtreekey")
+    });
+    let (text, schema) = (name.name.name().text.as_str(), name.name.schema().map(|own| &own.text));
+    (has_c_type || text == "hstore_version_diag" || is_grant && PUBLIC.contains(&text))
+        && catalog
+            .extensions(context.facts.database.oid)
+            .any(|own| Some(&own.schema) == schema && own.schema != PG_CATALOG)
 }
 
 /// Returns the only built-in function that has a name and its types.

@@ -389,6 +389,20 @@ pub(super) async fn alter(
     change: &ObjectChange,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
+    // Scripts give all functions of a schema to one role. PostgreSQL has a similar warning for an index.
+    if let (ObjectChange::Owner(role), catalog) = (change, context.open.catalog().await?)
+        && find(name, context, &catalog).is_err()
+        && let Some((_, extension)) = member(name, context, &catalog)
+    {
+        names::role(context, &catalog, role)?;
+        let message =
+            format!("cannot change owner of function {} of extension {extension}", name.name);
+        context.notice(
+            crate::protocol::NoticeSeverity::Warning,
+            SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message),
+        );
+        return Ok(());
+    }
     let Some(locked) =
         lock::bind(context, |catalog: &Catalog| find(name, context, catalog).map(Some)).await?
     else {

@@ -118,6 +118,11 @@ impl Edges<'_> {
 
     fn of_built_in_members(&mut self) {
         let (catalog, database) = (&self.source.catalog, self.source.database);
+        let scope = super::scope(self.source.context, catalog);
+        for own in TYPES.iter().filter(|own| scope.extension_schema(own.oid).is_some()) {
+            let array = DataType::array_of(DataType::compound(own.oid)).oid();
+            self.add((TYPE, array, 0), (TYPE, own.oid, 0), "i");
+        }
         let extensions = Vec::from_iter(
             catalog.extensions(database).filter(|own| self.source.wants("refobjid", own.oid)),
         );
@@ -128,7 +133,7 @@ impl Edges<'_> {
             OperatorClass::all().flat_map(|own| [(CLASS, own.oid), (FAMILY, own.family.0)]);
         let dictionaries = TextDictionary::built_in()
             .flat_map(|own| [(DICTIONARY, own.oid), (TEMPLATE, own.template)]);
-        let casts = super::fixed::built_in_casts(super::scope(self.source.context, catalog));
+        let casts = super::fixed::built_in_casts(scope);
         // The third number is the OID that decides the extension.
         let all = (TYPES.iter().map(|ty| (TYPE, ty.oid)).chain(classes).chain(dictionaries))
             .chain(super::index_methods(catalog, database).map(|own| (METHOD, own.0)))

@@ -189,6 +189,7 @@ pub(super) fn type_function_types(function: u32) -> Option<(Vec<u32>, u32)> {
 }
 
 pub(super) fn casts(source: &Source<'_>) -> Vec<Row> {
+    let is_text = |ty| matches!(ty, oid::TEXT | oid::VARCHAR | oid::CITEXT);
     let line = |(oid, (from, to, context)): (u32, &(u32, u32, CastContext))| {
         let context = match context {
             CastContext::Implicit => "i",
@@ -201,7 +202,14 @@ pub(super) fn casts(source: &Source<'_>) -> Vec<Row> {
             .oid("castsource", *from)
             .oid("casttarget", *to)
             .text("castcontext", context)
-            .text("castmethod", "f")
+            .text(
+                "castmethod",
+                if from != to && is_text(*from) && (is_text(*to) || *to == oid::BPCHAR) {
+                    "b"
+                } else {
+                    "f"
+                },
+            )
             .done()
     };
     built_in_casts(super::scope(source.context, &source.catalog)).map(line).collect()
@@ -213,6 +221,23 @@ pub(super) fn built_in_casts(
 ) -> impl Iterator<Item = (u32, &'static (u32, u32, CastContext))> {
     let exists = move |ty| scope.has_built_in(ty, None);
     (10_100..).zip(CASTS).filter(move |(_, (from, to, _))| exists(*from) && exists(*to))
+}
+
+/// The built-in aggregates have no functions for their steps. pg_dump needs the row of each one with privileges.
+pub(super) fn aggregates(source: &Source<'_>) -> Vec<Row> {
+    let scope = super::scope(source.context, &source.catalog);
+    let all = functions::all().iter().filter(|def| {
+        !def.internal && def.aggregate().is_some() && scope.has_built_in(def.oid, None)
+    });
+    all.map(|def| {
+        let is_ordered = def.name == "mode" || def.name.starts_with("percentile_");
+        let (kind, direct, modify) =
+            if is_ordered { ("o", def.args.len() - 1, "s") } else { ("n", 0, "r") };
+        let line = source.line().oid("aggfnoid", def.oid).oid("aggtranstype", def.returns);
+        let line = line.text("aggkind", kind).int2("aggnumdirectargs", direct);
+        line.text("aggfinalmodify", modify).text("aggmfinalmodify", modify).done()
+    })
+    .collect()
 }
 
 pub(super) fn functions(source: &Source<'_>) -> Vec<Row> {
@@ -258,6 +283,7 @@ pub(super) fn functions(source: &Source<'_>) -> Vec<Row> {
     });
     let of_types = TYPE_FUNCTION_NAMES
         .iter()
+        .filter(|(oid, _)| source.wants("oid", *oid))
         .filter(|(oid, _)| functions::by_id(functions::FunctionId(*oid)).is_none())
         .map(|(oid, name)| {
             let (args, returns) = type_function_types(*oid).unwrap_or_default();

@@ -7,6 +7,7 @@ use crate::context::temporary::{PG_TEMP, is_temporary};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_parser::parse_type_name;
+use shardforge_parser::ast::{Name, ObjectName};
 use shardforge_planner::bind::deparse::{Spelling, identifier, split_name};
 use shardforge_planner::bind::{resolve_type, rules_in, with_precision};
 use shardforge_planner::catalog::authorize::Operation;
@@ -169,8 +170,16 @@ pub(super) fn is_visible(context: &ExecContext, catalog: &Catalog, relation: &Re
 pub(super) fn type_is_visible(context: &ExecContext, oid: u32) -> Outcome {
     let catalog = context.catalog()?;
     let Some(known) = catalog.type_by_oid(oid) else {
-        let exists = catalog.data_type(oid, -1).is_some();
-        return Ok(if exists { Datum::Bool(true) } else { Datum::Null });
+        let scope = scope(context, &catalog);
+        let is_visible = catalog.data_type(oid, -1).and_then(|ty| match ty.innermost() {
+            DataType::Row(row) if row.oid != 0 => {
+                let name = ObjectName { parts: vec![Name::new(&row.name, true, 0)] };
+                let is_hidden = row.schema == "pg_catalog" && scope.hides_system_type(&row.name);
+                Some(!is_hidden && scope.row_type(&name).is_some_and(|own| own.oid() == row.oid))
+            }
+            _ => scope.shows_built_in(oid),
+        });
+        return Ok(is_visible.map_or(Datum::Null, Datum::Bool));
     };
     let (database, path) = (context.facts.database.oid, context.path(&catalog));
     let found = catalog.user_type(database, path, None, &known.descriptor.definition.name);

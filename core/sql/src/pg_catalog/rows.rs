@@ -105,7 +105,9 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "pg_locks") => activity::locks(source).await,
         (_, name) if name.starts_with("shardforge_") => super::topology::rows(source),
         (_, "pg_cast") => [fixed::casts(source), super::defined::rows(source, "cast")].concat(),
-        (_, "pg_aggregate") => super::defined::rows(source, "aggregate"),
+        (_, "pg_aggregate") => {
+            [fixed::aggregates(source), super::defined::rows(source, "aggregate")].concat()
+        }
         (_, "pg_operator") => {
             [super::operators::operators(source), super::defined::rows(source, "operator")].concat()
         }

@@ -74,6 +74,15 @@ impl Binder<'_> {
             return None;
         }
         let ty = TypeName { name: call.name.clone(), modifiers: vec![], array: false, position };
+        // Any role can create a temporary domain, so its check must not take a call.
+        let scope = self
+            .names
+            .scope()
+            .filter(|_| call.name.schema().is_none() && !self.resolver.is_stored());
+        let home = scope.and_then(|own| own.type_schema(own.path, &call.name.name().text));
+        if home.is_some_and(|own| own.starts_with("pg_temp")) {
+            return None;
+        }
         let is_domain = self.type_rules(&ty).domain.is_some();
         // A definition must not record a table that has the name of a routine.
         let to = match self.resolver.is_stored() {

@@ -66,7 +66,7 @@ impl Spelling<'_> {
                 None => {
                     let function = functions::candidates(&name.name().text).first()?;
                     let chosen = members.functions.get(&name.position());
-                    self.extension_member(*chosen.unwrap_or(&function.oid), function.name)
+                    self.scope.member_name(*chosen.unwrap_or(&function.oid), function.name)
                 }
             },
             TextPart::Type(name) => match resolved.types.get(&type_key(name)) {
@@ -74,7 +74,7 @@ impl Spelling<'_> {
                 Some((oid, true)) => Some(self.defined_type(*oid) + "[]"),
                 None => {
                     let name = &name.name().text;
-                    self.extension_member(DataType::from_sql_name(name, &[]).ok()?.oid(), name)
+                    self.scope.member_name(DataType::from_sql_name(name, &[]).ok()?.oid(), name)
                 }
             },
             TextPart::Field(name) => {
@@ -183,11 +183,6 @@ impl Spelling<'_> {
         is_first(own, self.scope.operators(&bare_name(own)))
             && !has_reserved_signature(&own.name, &types)
             && functions::operators(&own.name).iter().all(|def| def.function.args != types)
-    }
-
-    /// Returns the name of a built-in object if it belongs to an extension that was created.
-    pub(super) fn extension_member(self, oid: u32, name: &str) -> Option<String> {
-        Some(self.scope.qualified(self.scope.extension_schema(oid)?, name))
     }
 }
 

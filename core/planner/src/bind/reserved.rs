@@ -157,7 +157,7 @@ impl<'a> Binder<'a> {
             return;
         }
         routines.retain(|own| {
-            self.precedes_built_ins(&own.schema)
+            self.precedes(&own.schema, function.oid)
                 || !has_reserved_signature(name, &Vec::from_iter(own.declared_oids()))
         });
         let missing = signatures

@@ -208,9 +208,9 @@ impl<'a> Binder<'a> {
         Ok(match &self.resolver {
             NameResolver::Stored(_) => Vec::new(),
             NameResolver::New { definer: Definer { routines: Some(visible), .. }, .. } => {
-                scope.routines(name).into_iter().filter(|own| visible.contains(&own.oid)).collect()
+                scope.callable(name).into_iter().filter(|own| visible.contains(&own.oid)).collect()
             }
-            NameResolver::New { .. } | NameResolver::Session => scope.routines(name),
+            NameResolver::New { .. } | NameResolver::Session => scope.callable(name),
         })
     }
 

@@ -219,24 +219,8 @@ impl Binder<'_> {
     }
 
     /// Whether the search path has a schema before that of a built-in function.
-    fn precedes(&self, schema: &str, function: u32) -> bool {
-        let home = self
-            .names
-            .scope()
-            .and_then(|scope| Some((scope.path, scope.extension_schema(function)?)));
-        match home {
-            None | Some((_, "pg_catalog")) => self.precedes_built_ins(schema),
-            Some((path, home)) => {
-                path.iter().take_while(|own| *own != home).any(|own| own == schema)
-            }
-        }
-    }
-
-    /// Whether the search path names `pg_catalog` after a schema. Otherwise it comes first.
-    pub(super) fn precedes_built_ins(&self, schema: &str) -> bool {
-        let path = self.names.scope().map_or(&[][..], |scope| scope.path);
-        let end = path.iter().position(|own| own == "pg_catalog").unwrap_or(0);
-        path[..end].iter().any(|own| own == schema)
+    pub(super) fn precedes(&self, schema: &String, function: u32) -> bool {
+        self.names.scope().is_some_and(|scope| scope.before_built_in(function).contains(schema))
     }
 
     /// Whether built-in functions can be named with a schema.

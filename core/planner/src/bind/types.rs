@@ -22,7 +22,6 @@ use shardforge_value::types::{CastContext, DataType, can_cast};
 pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError> {
     let schema = name.name.schema().map(|schema| schema.text.as_str());
     let text = &name.name.name().text;
-
     let existing = || match built_in(name)? {
         ty if names.scope().is_none_or(|scope| scope.has_built_in(ty.oid(), schema)) => Ok(ty),
         _ => Err(SqlError::new(
@@ -45,7 +44,7 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
             .map(Ok),
         // An earlier schema hides the system view with this name.
         None if system_views::view("pg_catalog", text).is_some() => None,
-        None => Some(existing()),
+        None => Some(existing()).filter(|own| !own.iter().any(|ty| is_hidden(ty, names))),
     };
     let built_in = match built_in {
         Some(own) if own.is_ok() || super::reserved::is_reserved_type(text) => {
@@ -53,10 +52,7 @@ pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError>
         }
         other => other,
     };
-    let found = names.user_type(schema, text).or_else(|| {
-        let (scope, name) = (names.scope()?, &name.name);
-        scope.user_type(name).map(|known| known.ty.clone()).or_else(|| scope.row_type(name))
-    });
+    let found = names.user_type(schema, text).or_else(|| defined(&name.name, names));
     if let (Some(ty), Some(scope)) = (&found, names.scope()) {
         let own = scope.user_type(&name.name).map(|known| known.descriptor.definition.oid);
         if let Some(schema) = own.or(ty.user_oid()).and_then(|oid| scope.catalog.schema_of(oid)) {
@@ -102,8 +98,24 @@ fn catalog_view(
     is_found.then_some(view)
 }
 
+/// Returns the type of a user or of a relation, from the first schema that has a type with a name.
+fn defined(name: &ObjectName, names: &dyn Names) -> Option<DataType> {
+    let scope = names.scope()?;
+    let first =
+        scope.type_schema(scope.path, &name.name().text).filter(|_| name.schema().is_none());
+    let is_first = |ty: &DataType| matches!(ty, DataType::Row(row) if first.is_none_or(|own| own == row.schema));
+    scope
+        .user_type(name)
+        .map(|known| known.ty.clone())
+        .or_else(|| scope.row_type(name).filter(is_first))
+}
+
+fn is_hidden(built_in: &DataType, names: &dyn Names) -> bool {
+    names.scope().is_some_and(|scope| scope.hides_member(built_in.oid()))
+}
+
 fn missing(name: &TypeName, schema: &str, names: &dyn Names) -> SqlError {
-    if names.has_schema(schema) {
+    if schema.is_empty() || names.has_schema(schema) {
         SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("type \"{}\" does not exist", name.name))
     } else {
         SqlError::new(sqlstate::INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist"))
@@ -189,7 +201,11 @@ pub fn rules_in(name: &TypeName, names: &dyn Names) -> TypeRules {
     let known = names.scope().and_then(|scope| scope.user_type(&name.name));
     let known =
         known.filter(|_| catalog_view(name, names).is_none()).map(|known| &known.descriptor);
-    if (known.is_none() || name.name.schema().is_none())
+    // The type of an extension has its place in the search path.
+    let is_missing =
+        |ty: &DataType| names.scope().is_some_and(|own| !own.has_built_in(ty.oid(), None));
+    let gives_way = || built_in(name).is_ok_and(|ty| is_missing(&ty) || is_hidden(&ty, names));
+    if (known.is_none() || name.name.schema().is_none() && !gives_way())
         && let Some(rules) = built_in_rules(name)
     {
         return rules;

@@ -1,9 +1,10 @@
 //! Finds routines, types and the members of extensions by name.
 
 use super::routine::RoutineDescriptor;
-use super::snapshot::{Catalog, UserType};
+use super::snapshot::{Catalog, Relation, UserType};
 use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::{Name, ObjectName, RoutineKind};
+use shardforge_value::functions::{self, FunctionDef, FunctionId};
 use shardforge_value::types::DataType;
 use std::rc::Rc;
 
@@ -66,15 +67,34 @@ impl<'a> CatalogScope<'a> {
         }
     }
 
-    /// Returns the routines with a name, without those that an earlier schema hides.
+    /// Returns the routines with a name, without those that a routine or an extension in an earlier schema hides.
     pub fn routines(self, name: &ObjectName) -> Vec<&'a Rc<RoutineDescriptor>> {
-        self.visible(
-            name,
-            self.catalog.present().routines(self.database).filter(|own| own.form.is_callable()),
-        )
+        let mut found = self.callable(name);
+        found.retain(|own| {
+            let hides = |def: &&FunctionDef| {
+                self.extension_schema(def.oid).is_some()
+                    && own.declared_oids().eq(def.args.iter().copied())
+                    && !self.before_built_in(def.oid).contains(&own.schema)
+            };
+            name.schema().is_some() || !functions::candidates(&own.name).iter().any(hides)
+        });
+        found
     }
 
-    /// Does the same for operators and casts.
+    /// Also returns those that an extension hides. A call with defaults or named arguments can still mean them.
+    pub fn callable(self, name: &ObjectName) -> Vec<&'a Rc<RoutineDescriptor>> {
+        let all = self.catalog.present().routines(self.database);
+        self.visible(name, all.filter(|own| own.form.is_callable()))
+    }
+
+    /// Returns the schemas of the search path that precede that of a built-in function.
+    pub fn before_built_in(self, oid: u32) -> &'a [String] {
+        let home = self.extension_schema(oid).unwrap_or("pg_catalog");
+        let unlisted = if home == "pg_catalog" { 0 } else { self.path.len() };
+        &self.path[..self.path.iter().position(|own| own == home).unwrap_or(unlisted)]
+    }
+
+    /// Returns the operators and casts with a name, without those that an earlier schema hides.
     pub fn operators(self, name: &ObjectName) -> Vec<&'a Rc<RoutineDescriptor>> {
         self.visible(name, self.catalog.operators(self.database))
     }
@@ -129,9 +149,29 @@ impl<'a> CatalogScope<'a> {
     pub fn user_type(self, name: &ObjectName) -> Option<&'a UserType> {
         let named = || self.catalog.types_named(self.database, &name.name().text);
         named().next()?;
-        self.schemas(name)
-            .iter()
-            .find_map(|schema| named().find(|known| known.descriptor.definition.schema == *schema))
+        let schemas = self.schemas(name);
+        let schema = self.type_schema(&schemas, &name.name().text)?;
+        named().find(|known| known.descriptor.definition.schema == schema)
+    }
+
+    /// Returns the first of some schemas that has a type of any kind with a name. `_name` is the type of arrays of `name`.
+    pub fn type_schema<'s>(self, schemas: &'s [String], name: &str) -> Option<&'s str> {
+        let has = |schema: &str, name: &str| {
+            let mut named = self.catalog.types_named(self.database, name);
+            self.row_oid(schema, name).is_some()
+                || named.any(|own| own.descriptor.definition.schema == schema)
+                || self.has_extension_type(schema, name)
+        };
+        let mut all = schemas.iter().map(String::as_str);
+        all.find(|own| has(own, name) || name.strip_prefix('_').is_some_and(|it| has(own, it)))
+    }
+
+    /// Returns the OID of the row type of a table or view.
+    fn row_oid(self, schema: &str, name: &str) -> Option<u32> {
+        match self.catalog.relation(self.database, &[], Some(schema), name) {
+            Some(own @ (Relation::Table(_) | Relation::View(_))) => Some(own.oid()),
+            _ => Some(super::system_views::view(schema, name)?.type_oid()),
+        }
     }
 
     /// Returns the schemas that are searched for relations and types before `pg_catalog`.
@@ -142,22 +182,37 @@ impl<'a> CatalogScope<'a> {
 
     /// Whether one of these schemas has a type with the name of a system view.
     pub fn hides_system_type(self, name: &str) -> bool {
-        let (earlier, mut types) =
-            (self.before_catalog(), self.catalog.types_named(self.database, name));
-        let relation = self.catalog.relation(self.database, earlier, None, name);
-        relation.is_some_and(|own| self.catalog.row_type(own.oid()).is_some())
-            || types.any(|own| earlier.contains(&own.descriptor.definition.schema))
+        self.type_schema(self.before_catalog(), name).is_some()
+    }
+
+    /// Whether the search path finds another type or function than the member of an extension with an OID.
+    pub fn hides_member(self, oid: u32) -> bool {
+        if self.extension_schema(oid).is_none() {
+            return false;
+        }
+        if let Some(ty) = DataType::from_oid(oid, -1) {
+            return self
+                .type_schema(self.before_built_in(oid), &ty.innermost().typname())
+                .is_some();
+        }
+        functions::by_id(FunctionId(oid)).is_some_and(|def| {
+            let all = self.routines(&ObjectName { parts: vec![Name::new(def.name, true, 0)] });
+            all.iter().any(|own| own.declared_oids().eq(def.args.iter().copied()))
+        })
+    }
+
+    /// Returns the name of an extension's member, with its schema unless the search path finds it.
+    pub fn member_name(self, oid: u32, name: &str) -> Option<String> {
+        let path = if self.hides_member(oid) { &[] } else { self.path };
+        Some(Self { path, ..self }.qualified(self.extension_schema(oid)?, name))
     }
 
     /// Returns the type of the rows of the table or view with a name.
     pub fn row_type(self, name: &ObjectName) -> Option<DataType> {
         let (text, schemas) = (&name.name().text, self.schemas(name));
-        let system = |schema: &str| Some(super::system_views::view(schema, text)?.type_oid());
-        let own = |schema: &String| {
-            let found = self.catalog.relation(self.database, &[], Some(schema), text);
-            found.map(|own| own.oid()).or_else(|| system(schema))
-        };
-        let first = system("pg_catalog")
+        let own = |schema: &String| self.row_oid(schema, text);
+        let first = self
+            .row_oid("pg_catalog", text)
             .filter(|_| name.schema().is_none() && !self.hides_system_type(text));
         self.catalog.row_type(first.or_else(|| schemas.iter().find_map(own))?)
     }
@@ -183,9 +238,10 @@ impl<'a> CatalogScope<'a> {
             .filter(|schema| *schema != "pg_catalog" && !self.path.iter().any(|own| own == schema))
     }
 
-    /// Whether the search path has the schema of a built-in object. Returns `None` if its extension is missing.
+    /// Whether the search path finds a built-in object. Returns `None` if its extension is missing.
     pub fn shows_built_in(self, oid: u32) -> Option<bool> {
-        self.has_built_in(oid, None).then(|| self.hidden_extension(oid).is_none())
+        self.has_built_in(oid, None)
+            .then(|| self.hidden_extension(oid).is_none() && !self.hides_member(oid))
     }
 
     /// Whether a built-in object exists, and is in the schema if one is given. Only members of extensions can be missing.

@@ -394,9 +394,7 @@ impl Catalog {
             let of_array = || find(schema, name.strip_prefix('_')?).map(DataType::array_of);
             find(schema, name).or_else(of_array)
         };
-        match schema {
-            Some(schema) => either(schema),
-            None => search_path.iter().find_map(|schema| either(schema)),
-        }
+        let scope = super::lookup::CatalogScope { catalog: self, database, path: search_path };
+        either(schema.or_else(|| scope.type_schema(search_path, name))?)
     }
 }

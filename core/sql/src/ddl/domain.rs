@@ -149,9 +149,8 @@ async fn insert(
     field_rules: Vec<TypeRules>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let catalog = context.open.catalog().await?;
-    let (schema, name) =
-        (names::schema_for_new(context, &catalog, name)?, name.name().text.clone());
+    let schema = super::temporary::schema_by_name(context, name).await?;
+    let (catalog, name) = (context.open.catalog().await?, name.name().text.clone());
     enumeration::check_free(context, &catalog, &schema, &name)?;
     names::hold_schema(context, &schema).await?;
     let definition = EnumType {

@@ -18,8 +18,8 @@ use shardforge_value::types::enums::{EnumLabel, EnumType};
 const LABEL_BYTES_MAX: usize = 63;
 
 pub(super) async fn create(create: &CreateEnum, context: &ExecContext) -> Result<(), SqlError> {
+    let schema = super::temporary::schema_by_name(context, &create.name).await?;
     let catalog = context.open.catalog().await?;
-    let schema = names::schema_for_new(context, &catalog, &create.name)?;
     let name = &create.name.name().text;
     check_free(context, &catalog, &schema, name)?;
     let (oid, array_oid) = (context.new_number().await?, context.new_number().await?);

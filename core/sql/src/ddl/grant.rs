@@ -514,7 +514,10 @@ fn is_unlisted_member(
         C_TYPES.contains(&ty) || ty.starts_with("gbtreekey")
     });
     let (text, schema) = (name.name.name().text.as_str(), name.name.schema().map(|own| &own.text));
-    (has_c_type || text == "hstore_version_diag" || is_grant && PUBLIC.contains(&text))
+    // An input function exists here with `text`.
+    (has_c_type && (is_grant || candidates(text).is_empty())
+        || text == "hstore_version_diag"
+        || is_grant && PUBLIC.contains(&text))
         && catalog
             .extensions(context.facts.database.oid)
             .any(|own| Some(&own.schema) == schema && own.schema != PG_CATALOG)

@@ -91,9 +91,8 @@ pub(super) async fn create(
 
 /// Returns the names and numbers of a new type.
 async fn reserve(name: &ObjectName, context: &ExecContext) -> Result<EnumType, SqlError> {
-    let catalog = context.open.catalog().await?;
-    let (schema, name) =
-        (names::schema_for_new(context, &catalog, name)?, name.name().text.clone());
+    let schema = super::temporary::schema_by_name(context, name).await?;
+    let (catalog, name) = (context.open.catalog().await?, name.name().text.clone());
     enumeration::check_free(context, &catalog, &schema, &name)?;
     names::hold_schema(context, &schema).await?;
     let (oid, array_oid) = (context.new_number().await?, context.new_number().await?);

@@ -46,10 +46,7 @@ pub(super) async fn schema_for(
     create: &CreateRoutine,
     context: &ExecContext,
 ) -> Result<String, SqlError> {
-    let schema = match temporary::action(&create.name, None) {
-        Some(_) => temporary::schema_for(context, &create.name).await?,
-        None => names::schema_for_new(context, &*context.open.catalog().await?, &create.name)?,
-    };
+    let schema = temporary::schema_by_name(context, &create.name).await?;
     names::hold_schema(context, &schema).await?;
     Ok(schema)
 }

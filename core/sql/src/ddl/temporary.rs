@@ -15,6 +15,17 @@ pub(super) fn action(name: &ObjectName, given: Option<OnCommit>) -> Option<OnCom
     given.or(is_temporary.then_some(OnCommit::PreserveRows))
 }
 
+/// Returns the schema for a new routine or type. Only its name can make it temporary.
+pub(super) async fn schema_by_name(
+    context: &ExecContext,
+    name: &ObjectName,
+) -> Result<String, SqlError> {
+    match action(name, None) {
+        Some(_) => Box::pin(schema_for(context, name)).await,
+        None => super::names::schema_for_new(context, &*context.open.catalog().await?, name),
+    }
+}
+
 /// Returns the schema for a new temporary object. Creates it if it does not exist.
 pub(super) async fn schema_for(
     context: &ExecContext,

@@ -6,8 +6,8 @@ use crate::context::execution::ExecContext;
 use crate::context::temporary::{PG_TEMP, is_temporary};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
-use shardforge_parser::parse_type_name;
 use shardforge_parser::ast::{Name, ObjectName};
+use shardforge_parser::parse_type_name;
 use shardforge_planner::bind::deparse::{Spelling, identifier, split_name};
 use shardforge_planner::bind::{resolve_type, rules_in, with_precision};
 use shardforge_planner::catalog::authorize::Operation;
@@ -122,13 +122,20 @@ pub(crate) fn name_of(context: &ExecContext, ty: &DataType, oid: u32) -> Option<
         }
         DataType::Regproc => {
             if let Some(own) = catalog.routine(oid) {
-                return Some(scope(context, &catalog).qualified(&own.schema, &own.name));
+                let (scope, parts) =
+                    (scope(context, &catalog), vec![Name::new(&own.name, true, 0)]);
+                let is_hidden = functions::candidates(&own.name)
+                    .iter()
+                    .any(|def| extension_of(def.oid).is_some())
+                    && scope.routines(&ObjectName { parts }).iter().all(|found| found.oid != oid);
+                let path = if is_hidden { &[] } else { scope.path };
+                return Some(CatalogScope { path, ..scope }.qualified(&own.schema, &own.name));
             }
             let registered = functions::by_id(functions::FunctionId(oid)).map(|def| def.name);
-            if let Some((name, schema)) =
-                registered.zip(scope(context, &catalog).extension_schema(oid))
+            if let Some(name) =
+                registered.and_then(|own| scope(context, &catalog).member_name(oid, own))
             {
-                return Some(scope(context, &catalog).qualified(schema, name));
+                return Some(name);
             }
             let built_in = || {
                 TRIGGER_FUNCTIONS
@@ -172,10 +179,11 @@ pub(super) fn type_is_visible(context: &ExecContext, oid: u32) -> Outcome {
     let Some(known) = catalog.type_by_oid(oid) else {
         let scope = scope(context, &catalog);
         let is_visible = catalog.data_type(oid, -1).and_then(|ty| match ty.innermost() {
+            DataType::Row(row) if row.schema == "pg_catalog" => {
+                Some(!scope.hides_system_type(&row.name))
+            }
             DataType::Row(row) if row.oid != 0 => {
-                let name = ObjectName { parts: vec![Name::new(&row.name, true, 0)] };
-                let is_hidden = row.schema == "pg_catalog" && scope.hides_system_type(&row.name);
-                Some(!is_hidden && scope.row_type(&name).is_some_and(|own| own.oid() == row.oid))
+                Some(scope.type_schema(scope.path, &row.name) == Some(&row.schema))
             }
             _ => scope.shows_built_in(oid),
         });
@@ -358,10 +366,15 @@ fn defined_name(context: &ExecContext, catalog: &Catalog, oid: u32) -> Option<St
         );
     }
     if let Some(relation) = catalog.relation_by_oid(oid) {
+        if scope
+            .type_schema(scope.path, relation.name())
+            .is_some_and(|own| own != relation.schema())
+        {
+            return Some(
+                CatalogScope { path: &[], ..scope }.qualified(relation.schema(), relation.name()),
+            );
+        }
         return Some(relation_name(context, catalog, relation));
     }
-    Some(scope.qualified(
-        scope.extension_schema(oid)?,
-        &DataType::Compound(CompoundType::of(oid)?).name(),
-    ))
+    scope.member_name(oid, &DataType::Compound(CompoundType::of(oid)?).name())
 }

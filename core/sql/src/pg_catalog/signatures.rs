@@ -92,7 +92,10 @@ fn candidates(
     found.retain(|(oid, _)| {
         let operator = BuiltInOperator::by_oid(*oid).filter(|_| is_operator);
         let home = scope.built_in_schema(operator.map_or(*oid, |own| own.function.oid));
-        home.is_some_and(|home| schema.is_none_or(|own| own == PG_CATALOG || own == home))
+        home.is_some_and(|home| match schema {
+            Some(own) => own == PG_CATALOG || own == home,
+            None => is_operator || !scope.hides_member(*oid),
+        })
     });
     if is_operator {
         for searched in schema.map_or_else(|| scope.path.to_vec(), |own| vec![own.to_owned()]) {

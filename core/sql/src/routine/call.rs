@@ -452,13 +452,17 @@ async fn restrict(
         }
         None => restrict_value(value, &domain.base, domain.rules, context).await?,
     };
+    let shown = || {
+        crate::pg_catalog::name_of(context, &DataType::Regtype, named.definition.oid)
+            .unwrap_or_else(|| named.definition.shown())
+    };
     let violation = |state, message: String| {
         let (schema, name) = (named.definition.schema.clone(), named.definition.name.clone());
         SqlError::new(state, message)
             .with(|own| (own.schema, own.data_type) = (Some(schema), Some(name)))
     };
     if domain.not_null && value.is_null() {
-        let message = format!("domain {} does not allow null values", named.definition.shown());
+        let message = format!("domain {} does not allow null values", shown());
         return Err(violation(sqlstate::NOT_NULL_VIOLATION, message));
     }
     for at in check_order(&domain.checks) {
@@ -474,7 +478,7 @@ async fn restrict(
                 sqlstate::CHECK_VIOLATION,
                 format!(
                     "value for domain {} violates check constraint \"{}\"",
-                    named.definition.shown(),
+                    shown(),
                     check.name
                 ),
             );

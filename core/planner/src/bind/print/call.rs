@@ -79,7 +79,8 @@ impl QueryPrinter<'_, '_> {
                 .qualified(crate::catalog::snapshot::INFORMATION_SCHEMA, own.name),
             Some(Candidate { function: own, .. }) => self
                 .spelling
-                .extension_member(own.oid, own.name)
+                .scope
+                .member_name(own.oid, own.name)
                 .unwrap_or_else(|| quote_ident(own.name)),
             None => call.name.name().text.clone(),
         };

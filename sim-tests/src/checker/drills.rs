@@ -3,6 +3,7 @@
 //! A drill that misses its state passes. The checkers of single steps keep running.
 
 mod damage;
+mod leases;
 mod shards;
 mod transactions;
 
@@ -33,16 +34,21 @@ use crate::scenario::Run;
 
 /// Each drill with its chance in a run that can have drills. One that often misses its state has a higher chance.
 /// Those that damage a log come last.
-const DRILLS: [(Steps, f64); 13] = [
+const DRILLS: [(Steps, f64); 18] = [
     (quiet_commits, 0.3),
     (unknown_setval, 0.3),
     (transactions::unsettled_scan, 0.8),
     (transactions::old_vector_reader, 0.2),
     (transactions::orphaned_view, 0.2),
+    (transactions::wide_reader, 0.25),
+    (leases::uneven_timeouts, 0.25),
+    (leases::restarted_voters, 0.25),
     (damage::slow_scrub, 0.25),
     (shards::untrimmed_merge, 0.4),
+    (shards::uneven_merge, 0.25),
     (shards::stalled_split, 0.3),
     (transactions::silent_part, 0.25),
+    (transactions::unknown_block, 0.25),
     (contradicting_log, 0.3),
     (long_detached_log, 0.3),
     (lost_entries, 0.3),
@@ -53,6 +59,9 @@ const RESTLESS: [Extra; 4] = [Extra::Topology, Extra::Splits, Extra::Large, Extr
 const SECOND: Duration = Duration::from_secs(1);
 /// A drill ends its faults before this time.
 const UNTIL_HEALED: Duration = Duration::from_secs(60);
+/// With low limits, a commit can fail without a fault.
+const ATTEMPTS: u32 = 10;
+const PREPARE: &str = "PREPARE TRANSACTION 'drill'";
 const SCHEMA: [&str; 3] = [
     "CREATE SEQUENCE IF NOT EXISTS drill_numbers",
     "CREATE TABLE IF NOT EXISTS drill (k int PRIMARY KEY, n int, v text)",
@@ -136,6 +145,20 @@ fn insert(Range { start, end }: Range<u32>) -> String {
 fn count(world: &mut World, node: NodeId, Range { start, end }: Range<u32>) -> Option<usize> {
     let query = format!("SELECT k FROM drill WHERE k >= {start} AND k < {end}");
     rows_of(ask(world, node, &query)).map(|rows| rows.len())
+}
+
+/// Commits the transaction of [`PREPARE`] or rolls it back, if it exists.
+fn end_prepared(world: &mut World, node: NodeId, verb: &str) -> Verdict {
+    const LIST: &str = "SELECT gid FROM pg_prepared_xacts WHERE gid = 'drill'";
+    let mut outcome = None;
+    for _ in 0..ATTEMPTS {
+        outcome = ask(world, node, &format!("{verb} PREPARED 'drill'"));
+        if retry(world, &[LIST.to_owned()])?.is_empty() {
+            return Ok(());
+        }
+        world.run_for(SECOND);
+    }
+    Err(Violation::new(Checker::Progress, format!("{verb} PREPARED never succeeds: {outcome:?}")))
 }
 
 /// Holds back the replies of one store. Without a shard, it is the first store that has such an operation.

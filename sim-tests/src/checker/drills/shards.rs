@@ -9,7 +9,10 @@ use shardforge_io_sim::aimed::{AimedFault, Blow, FaultTarget};
 use shardforge_io_sim::parts::{MessageFault, PeerMessageKind, StoreOperation};
 use shardforge_io_sim::{Fault, World};
 
-use super::{Drill, SECOND, Verdict, ask, count, harm, insert, rows_of, stall};
+use super::{
+    Drill, PREPARE, SECOND, Verdict, ask, count, end_prepared, harm, insert, replicas, rows_of,
+    stall,
+};
 use crate::checker::converged;
 use crate::checker::dialogue::Dialogue;
 use crate::checker::progress::inject;
@@ -101,4 +104,37 @@ pub(super) fn untrimmed_merge(drill: Drill<'_>) -> Verdict {
         .err()
         .filter(|own| own.checker != Checker::Convergence)
         .map_or(Ok(()), Err)
+}
+
+/// A prepared transaction keeps the threshold of a lower child back during a vacuum. Then it merges with its sibling.
+/// The checker of inheritance judges the result.
+pub(super) fn uneven_merge(Drill { world, mut limits, shard, leader, .. }: Drill<'_>) -> Verdict {
+    limits.0.retain(|name, _| !name.starts_with("merge_") && *name != "vacuum_reports_wait");
+    world.limits = limits.of_machines();
+    world.operate(leader, SplitShard { shard, border: None });
+    world.run_for(SECOND);
+    let Some(split) = world.topology().split_of(shard) else { return Ok(()) };
+    if !wait(world, |world| is_replaced(world, shard)) {
+        return Ok(());
+    }
+    let [low, high] = split.ids();
+    world.run_for(SECOND);
+    let applied = |world: &World| replicas(world, world.leader_of(low)?).get(&low)?.applied;
+    let key_of_low = (6_000..6_024).find(|&key| {
+        let before = applied(world);
+        ask(world, leader, &insert(key..key + 1));
+        before < applied(world)
+    });
+    let Some(key) = key_of_low else { return Ok(()) };
+    ask(world, leader, &format!("BEGIN; UPDATE drill SET n = 1 WHERE k = {key}; {PREPARE}"));
+    world.run_for(SECOND);
+    ask(world, leader, "VACUUM");
+    end_prepared(world, leader, "ROLLBACK")?;
+    for _ in 0..3 {
+        if !is_replaced(world, low) {
+            world.operate(leader, MergeShards([low, high]));
+            world.run_for(2 * SECOND);
+        }
+    }
+    Ok(())
 }

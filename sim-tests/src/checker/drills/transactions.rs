@@ -3,10 +3,14 @@
 use shardforge_io_sim::parts::{AffectedLinks, MessageFault, MessageHarm, PeerMessageKind};
 use shardforge_io_sim::{Fault, Outcome};
 
-use super::{Drill, SECOND, Verdict, ask, count, harm, insert, recover, rows_of};
+use super::{
+    ATTEMPTS, Drill, PREPARE, SECOND, Verdict, ask, count, end_prepared, harm, insert, recover,
+    rows_of,
+};
 use crate::checker::dialogue::Dialogue;
 use crate::checker::progress::inject;
 use crate::finding::{Checker, Violation};
+use crate::retry::retry;
 use crate::workload::vectors;
 
 /// A commit in parts is acknowledged, and its shards do not get the outcome. A scan of cached rows must show the commit.
@@ -38,12 +42,9 @@ pub(super) fn unsettled_scan(drill: Drill<'_>) -> Verdict {
     Ok(())
 }
 
-/// A shard prepares its part of a commit, and its replies are lost. The rows must agree with the answer to the client.
-pub(super) fn silent_part(drill: Drill<'_>) -> Verdict {
-    let Drill { world, mut limits, shard, leader, follower, .. } = drill;
-    if world.topology().data_shards().count() < 2 {
-        return Ok(());
-    }
+/// From now on, the follower gets no outcome of its commits in the shard.
+fn lose_commit_replies(drill: &mut Drill<'_>) -> Verdict {
+    let Drill { ref mut world, ref mut limits, shard, follower, .. } = *drill;
     // The commit has to give up before its client does. A node reads this limit when it starts.
     limits.0.insert("commit_timeout", [1_000; 3]);
     world.limits = limits.of_machines();
@@ -54,6 +55,16 @@ pub(super) fn silent_part(drill: Drill<'_>) -> Verdict {
     for kind in [PeerMessageKind::Commit, PeerMessageKind::Resolve] {
         harm(world, MessageFault { kind: Some(kind), ..replies });
     }
+    Ok(())
+}
+
+/// A shard prepares its part of a commit, and its replies are lost. The rows must agree with the answer to the client.
+pub(super) fn silent_part(mut drill: Drill<'_>) -> Verdict {
+    if drill.world.topology().data_shards().count() < 2 {
+        return Ok(());
+    }
+    lose_commit_replies(&mut drill)?;
+    let Drill { world, leader, follower, .. } = drill;
     let outcome = ask(world, follower, &insert(4_000..4_008));
     world.heal();
     let Some(found) = count(world, leader, 4_000..4_008) else { return Ok(()) };
@@ -111,4 +122,57 @@ pub(super) fn orphaned_view(Drill { world, leader, follower, .. }: Drill<'_>) ->
         return Err(Violation::new(Checker::Answers, what));
     }
     Ok(())
+}
+
+/// A block commits, and all replies are lost until its node gives up. The block must not take effect twice.
+pub(super) fn unknown_block(mut drill: Drill<'_>) -> Verdict {
+    drill.limits.0.remove("replay_bytes_max");
+    ask(drill.world, drill.leader, &insert(5_000..5_008));
+    lose_commit_replies(&mut drill)?;
+    let Drill { world, leader, follower, .. } = drill;
+    // The first key of the silent shard ends the loop.
+    for key in 5_000..5_008 {
+        let session = Dialogue::open(world, follower);
+        let update = format!("UPDATE drill SET n = coalesce(n, 0) + 1 WHERE k = {key}");
+        let is_done = ["BEGIN", &update, "COMMIT"].into_iter().all(|query| {
+            session.send(query);
+            rows_of(session.receive(world)).is_some()
+        });
+        if !is_done {
+            break;
+        }
+    }
+    world.heal();
+    let repeated = "SELECT k, n FROM drill WHERE k >= 5000 AND k < 5008 AND n > 1";
+    if let Some(rows) = rows_of(ask(world, leader, repeated)).filter(|rows| !rows.is_empty()) {
+        let what = format!("an increment without a reply was applied more than once: {rows:?}");
+        return Err(Violation::new(Checker::Atomicity, what));
+    }
+    Ok(())
+}
+
+/// A transaction reads more tables than the timestamp cache holds. It must commit, in one phase and in two.
+pub(super) fn wide_reader(Drill { world, mut limits, leader, .. }: Drill<'_>) -> Verdict {
+    let mut block = "BEGIN ISOLATION LEVEL SERIALIZABLE;".to_owned();
+    for table in ["drill_a", "drill_b", "drill_c", "drill_d"] {
+        retry(world, &[format!("CREATE TABLE IF NOT EXISTS {table} (k int PRIMARY KEY)")])?;
+        block += &format!(" SELECT k FROM {table};");
+    }
+    limits.0.insert("tscache_places_max", [2; 3]);
+    world.limits = limits.of_machines();
+    // Each scan removes only one table from a cache that is too full.
+    for _ in 0..8 {
+        ask(world, leader, &format!("{block} COMMIT"));
+    }
+    let write = |key, end| format!("{block} INSERT INTO drill_a VALUES ({key}); {end}");
+    let has_committed = (1..=ATTEMPTS).any(|key| {
+        world.run_for(SECOND / 2);
+        rows_of(ask(world, leader, &write(key, "COMMIT"))).is_some()
+    });
+    if !has_committed {
+        let what = "a lone transaction that reads four tables never commits".to_owned();
+        return Err(Violation::new(Checker::Progress, what));
+    }
+    ask(world, leader, &write(0, PREPARE));
+    end_prepared(world, leader, "COMMIT")
 }

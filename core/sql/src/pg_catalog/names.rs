@@ -189,9 +189,8 @@ pub(super) fn type_is_visible(context: &ExecContext, oid: u32) -> Outcome {
         });
         return Ok(is_visible.map_or(Datum::Null, Datum::Bool));
     };
-    let (database, path) = (context.facts.database.oid, context.path(&catalog));
-    let found = catalog.user_type(database, path, None, &known.descriptor.definition.name);
-    Ok(Datum::Bool(found.as_ref() == Some(&known.ty)))
+    let (scope, own) = (scope(context, &catalog), &known.descriptor.definition);
+    Ok(Datum::Bool(scope.type_schema(scope.path, &own.name) == Some(&own.schema)))
 }
 
 /// Returns the name of a relation, with its schema if it is not visible.
@@ -326,9 +325,8 @@ pub(super) fn find_type(context: &ExecContext, name: &str) -> Result<Option<u32>
         .domain
         .or_else(|| resolve_type(&name, &scope).ok().map(|ty| ty.oid()));
     let oid = oid.or_else(|| {
-        catalog
-            .user_type(scope.database, scope.path, None, &name.name.name().text)
-            .map(|ty| ty.oid())
+        let schema = name.name.schema().map(|own| own.text.as_str());
+        Some(catalog.user_type(scope.database, scope.path, schema, &name.name.name().text)?.oid())
     });
     let oid = oid.or_else(|| {
         TYPES.iter().find(|row| row.typname == name.name.name().text).map(|row| row.oid)
@@ -358,8 +356,7 @@ fn defined_name(context: &ExecContext, catalog: &Catalog, oid: u32) -> Option<St
         catalog.type_by_oid(oid).filter(|known| known.descriptor.definition.oid == oid)
     {
         let own = &known.descriptor.definition;
-        let is_first = catalog.user_type(scope.database, scope.path, None, &own.name).as_ref()
-            == Some(&known.ty);
+        let is_first = scope.type_schema(scope.path, &own.name) == Some(&own.schema);
         return Some(
             CatalogScope { path: if is_first { scope.path } else { &[] }, ..scope }
                 .qualified(&own.schema, &own.name),

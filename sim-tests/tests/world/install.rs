@@ -12,6 +12,7 @@ use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, FaultPlan, World};
 
 use crate::filler::{add, execute, fill, keep_writing};
+use crate::remote::Remote;
 
 const SHARD: ShardId = ShardId(1);
 const FAMILIES: &[Family] = &[Family::Data, Family::Index, Family::Lock];
@@ -140,4 +141,33 @@ fn a_slow_installation_ends_under_load() {
     assert!(left.is_some_and(|left| 0 < left), "status shows no installation: {left:?}");
     world.run_for(Duration::from_secs(10));
     assert!(lag(&world, leader, behind) < 100, "the follower still waits for a snapshot");
+}
+
+/// Seed 8400056. During the installation, the leader purges entries that the snapshot contains.
+#[test]
+fn a_follower_that_lacks_nothing_gets_no_second_snapshot() {
+    let mut cluster = Cluster::of(3);
+    (cluster.config.log_keep_entries, cluster.config.log_transfer_bytes) = (0, 6_000);
+    cluster.config.tuning.flush_every = Duration::from_secs(10);
+    let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
+    world.init();
+    fill(&mut world, 1, 10);
+    let (all, leader) = (world.ids(), world.leader_of(SHARD));
+    let writer = Remote::of(&mut world);
+    let behind = if leader == Some(all[0]) { all[2] } else { all[0] };
+    let insert = |world: &mut World, keys: std::ops::Range<u32>| {
+        for key in keys {
+            writer.rows(world, &format!("INSERT INTO t0 VALUES ({key}, repeat('x', 200))"));
+        }
+    };
+    world.net.partition(&all, &[behind]);
+    insert(&mut world, 100..130);
+    world.run_for(Duration::from_secs(12));
+    insert(&mut world, 200..230);
+    world.host_mut(behind).expect("it exists").install_time = Duration::from_secs(10);
+    world.net.heal();
+    world.run_for(Duration::from_secs(60));
+    assert!(is_converged(&world));
+    // The other one is that of the system shard.
+    assert_eq!(world.marks()["SnapshotOpened"], 2);
 }

@@ -74,7 +74,7 @@ fn local_error(error: SnapshotError) -> StreamingError<TypeConfig> {
 
 impl Client {
     /// Sends a snapshot, one chunk in each round trip, and waits until it is installed. openraft then sends the
-    /// log entries after `after`.
+    /// log entries after `after`. A follower that already has that entry gets no snapshot.
     pub(super) async fn send_snapshot(
         &self,
         vote: Vote,
@@ -82,14 +82,17 @@ impl Client {
         wait: Duration,
     ) -> Sent<SnapshotResponse<TypeConfig>> {
         let peers = &self.peers;
-        self.ask_on(
-            (peers.next_id(), RaftRequest::LogEnd),
-            wait,
-            knob::transfer_first_timeout(),
-            |_| (),
-        )
-        .await?;
+        let asked = (peers.next_id(), RaftRequest::LogEnd);
+        let end = self.ask_on(asked, wait, knob::transfer_first_timeout(), |_| ()).await?;
         let sending = Sending::begin(peers, self.target, after);
+        // A snapshot has all applied entries, but openraft credits the follower only with the flushed ones.
+        // So the log may be purged past that position although the follower lacks nothing.
+        if matches!(end, RaftReply::LogEnd(end) if after <= end.last_log)
+            && self.has_entry(&vote, after, wait).await
+        {
+            sending.note(|transfer| transfer.following = Some(peers.step.now().mono));
+            return Ok(SnapshotResponse::new(vote));
+        }
         crate::mark!(SnapshotOpened, peers.group, self.target);
         let mut open = peers.machine.open_snapshot().await.map_err(local_error)?;
         let transfer = peers.next_id();
@@ -123,6 +126,17 @@ impl Client {
             }
             _ => Err(NetworkError::from_string("snapshot was not installed").into()),
         }
+    }
+
+    /// Whether the follower confirms that it has this entry. The end of its log does not prove that.
+    async fn has_entry(&self, vote: &Vote, previous: Option<LogPosition>, wait: Duration) -> bool {
+        let (peers, ballot) = (&self.peers, convert::ballot(vote));
+        let probe = RaftRequest::Append { ballot, previous, entries: Vec::new(), committed: None };
+        previous.is_some()
+            && matches!(
+                peers.ask(self.target, peers.next_id(), probe, wait).await,
+                Ok(RaftReply::Appended)
+            )
     }
 
     /// Sends a request again and again until the final reply arrives. While the follower is still working, it

@@ -139,6 +139,7 @@ scripts! {
     tables_from_queries: "table_as.slt",
     temporary_tables: "temporary.slt",
     comments_and_extensions: "comments.slt",
+    dropped_comments: "dropped_comments.slt",
     like_in_create_table: "like.slt",
     queries_of_tools: "tools.slt",
     settings: "settings.slt",

@@ -147,6 +147,7 @@ pub(super) async fn replace_with(
     let changed = Box::pin(super::row_type::change_table(&old.value, new, context)).await?;
     let new = &*changed;
     let has_heirs = context.open.catalog().await?.heirs(new.oid).next().is_some();
+    Box::pin(super::comment::remove_lost(context, &old.value, new)).await?;
     rows::replace(&context.open.txn, old, new).await?;
     context.open.catalog_changed();
     super::foreign_key::note_moved_keys(&old.value, new, context);

@@ -59,8 +59,7 @@ pub(super) async fn run(statement: &Statement, context: &ExecContext) -> Result<
         names::claim(context, &new.schema, &new.name, new.oid).await?;
         names::release(context, old.database, &old.schema, &old.name).await?;
     }
-    rows::replace(&context.open.txn, &locked, &new).await?;
-    context.open.catalog_changed();
+    replace(&locked, &new, context).await?;
     Ok(true)
 }
 
@@ -236,7 +235,20 @@ pub(super) async fn remove_part(
     let mut new = (*locked.value).clone();
     new.settings.defaults.retain(|at, _| part != Object::Default(oid, *at as u16));
     new.settings.triggers.retain(|own| part != Object::Part(oid, own.oid));
-    rows::replace(&context.open.txn, &locked, &new).await?;
+    replace(&locked, &new, context).await?;
+    Ok(())
+}
+
+/// Stores a changed view, and removes the comments on the triggers that it has lost.
+async fn replace(
+    old: &rows::Locked<ViewDescriptor>,
+    new: &ViewDescriptor,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let mut lost = Vec::from_iter(old.value.settings.triggers.iter().map(|own| own.oid));
+    lost.retain(|oid| new.settings.triggers.iter().all(|own| own.oid != *oid));
+    super::comment::remove_on_each(context, lost).await?;
+    rows::replace(&context.open.txn, old, new).await?;
     context.open.catalog_changed();
     Ok(())
 }

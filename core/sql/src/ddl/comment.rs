@@ -1,5 +1,7 @@
 //! COMMENT ON.
 
+use std::collections::BTreeSet;
+
 use super::depend::{Object, Target};
 use super::{names, permit};
 use crate::context::execution::ExecContext;
@@ -7,7 +9,7 @@ use crate::pg_catalog::EXTENSIONS;
 use crate::store::rows;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Comment, CommentTarget, Name, ObjectKind, ObjectName};
-use shardforge_planner::catalog::descriptor::CheckDescriptor;
+use shardforge_planner::catalog::descriptor::{CheckDescriptor, TableDescriptor};
 use shardforge_planner::catalog::objects::CommentDescriptor;
 use shardforge_planner::catalog::objects::TypeShape;
 use shardforge_planner::catalog::renumber::Renumbering;
@@ -277,15 +279,52 @@ pub(super) async fn remove(
         else {
             continue;
         };
-        let indexes = catalog.table_by_oid(oid).map_or(&[][..], |table| &table.indexes);
-        for oid in indexes
-            .iter()
-            .map(|index| index.oid)
-            .chain([oid])
-            .chain(checks_of(catalog, oid).iter().map(|own| own.oid))
-        {
+        let parts = catalog.table_or_view(oid).map(|table| parts_of(table)).unwrap_or_default();
+        let protection = catalog.security.protections.get(&(context.facts.database.oid, oid, None));
+        let policies = protection.iter().flat_map(|own| &own.policies).map(|own| own.oid);
+        let checks = checks_of(catalog, oid).iter().map(|own| own.oid);
+        for oid in parts.into_iter().chain([oid]).chain(policies).chain(checks) {
             remove_on(context, catalog, oid).await?;
         }
+    }
+    Ok(())
+}
+
+/// Returns the OIDs of the indexes, constraints, triggers and statistics objects of a table.
+fn parts_of(table: &TableDescriptor) -> BTreeSet<u32> {
+    let mut all = BTreeSet::from_iter(table.indexes.iter().map(|own| own.oid));
+    all.extend(table.checks.iter().map(|own| own.oid));
+    all.extend(table.foreign_keys.iter().map(|own| own.oid));
+    all.extend(table.triggers.iter().map(|own| own.oid));
+    all.extend(table.tuning.statistics.iter().map(|own| own.oid));
+    all
+}
+
+/// Removes the comments on the columns and other parts that a table loses.
+pub(super) async fn remove_lost(
+    context: &ExecContext,
+    old: &TableDescriptor,
+    new: &TableDescriptor,
+) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    remove_on_each(context, &parts_of(old) - &parts_of(new)).await?;
+    let kept = BTreeSet::from_iter(new.columns.iter().map(|own| u32::from(own.id) + 1).chain([0]));
+    for own in
+        catalog.comments_on(old.oid).filter(|own| own.class == CLASS && !kept.contains(&own.part))
+    {
+        rows::remove(&context.open.txn, CommentDescriptor::TABLE, own.key(), context.facts.wait)
+            .await?;
+    }
+    Ok(())
+}
+
+/// Removes the comments on these objects.
+pub(super) async fn remove_on_each(
+    context: &ExecContext,
+    oids: impl IntoIterator<Item = u32>,
+) -> Result<(), SqlError> {
+    for oid in oids {
+        remove_on(context, &*context.open.catalog().await?, oid).await?;
     }
     Ok(())
 }

@@ -305,6 +305,7 @@ pub(super) async fn drop_role(
     lock::see_dependents(context).await?;
     find(&*context.open.catalog().await?)?;
     super::owned::refuse_drop(&locked.value, &uses_of(locked.value.oid, context).await?)?;
+    super::comment::remove_on_each(context, [locked.value.oid]).await?;
     rows::delete(&context.open.txn, &locked).await?;
     remove_defaults(context, &*context.open.catalog().await?, |own| own.role == locked.value.oid)
         .await?;

@@ -32,6 +32,10 @@ pub(super) async fn edit(
     let old = rows::lock::<Protection>(txn, empty.key(), context.facts.wait).await?;
     let mut new = old.as_ref().map_or(&empty, |old| &old.value).clone();
     change(&mut new)?;
+    let mut lost =
+        Vec::from_iter(old.iter().flat_map(|own| &own.value.policies).map(|own| own.oid));
+    lost.retain(|oid| new.policies.iter().all(|own| own.oid != *oid));
+    Box::pin(super::comment::remove_on_each(context, lost)).await?;
     match old {
         Some(old) if new == empty => rows::delete(txn, &old).await?,
         Some(old) => rows::replace(txn, &old, &new).await?,

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Builds the simulator and runs a campaign: docs/simulation/campaigns.md.
 #
-#     scripts/campaign.sh [--probes] run | replay | bugs | mutants | scale [--help]
+#     scripts/campaign.sh [--probes | --trained] run | replay | bugs | mutants | scale [--help]
 #
 # --probes builds a copy of the sources that measures line coverage and contains the mutants.
+# --trained builds with profile-guided optimisation. It needs `rustup component add llvm-tools`.
 # PROFILE=dev builds faster and runs slower.
 
 set -euo pipefail
@@ -23,5 +24,33 @@ if [[ $profile == dev ]]; then
     # With a test among the targets, cargo chooses the features of scripts/test.sh, and reuses its crates.
     targets=(--workspace --exclude shardforge-io-real --test purity)
 fi
-cargo build --locked --manifest-path "$sources/Cargo.toml" --profile "$profile" "${targets[@]}" --bin campaign
-exec "$CARGO_TARGET_DIR/${profile/#dev/debug}/campaign" "$@"
+build() {
+    cargo build --locked --manifest-path "$sources/Cargo.toml" --profile "$profile" "${targets[@]}" --bin campaign "$@"
+}
+program=${profile/#dev/debug}/campaign
+# Unlike RUSTFLAGS, this key adds to the flags of .cargo/config.toml.
+flags="target.'cfg(all())'.rustflags"
+
+# Counts the branches of some seeds with an instrumented build, and writes the counts to $1.
+train() {
+    local folder=$CARGO_TARGET_DIR/training merge
+    merge=$(rustc --print target-libdir)/../bin/llvm-profdata
+    [[ -x $merge ]] || { echo "campaign.sh: --trained needs: rustup component add llvm-tools" >&2; exit 2; }
+    build --target-dir "$folder" --config "$flags=['-Cprofile-generate=$folder/tools','-Clto=off']"
+    LLVM_PROFILE_FILE=$folder/counts/%m.profraw "$folder/$program" run --seeds 24 --no-shrink --folder "$folder/runs" >&2 || (($? == 1))
+    mkdir -p -- "${1%/*}"
+    "$merge" merge --output="$1" "$folder/counts"
+    rm -r -- "$folder"
+}
+
+if [[ ${1:-} == --trained ]]; then
+    shift
+    # The counts stay useful after a change: only the changed functions lose theirs.
+    counts=$CARGO_TARGET_DIR/trained/counts.profdata
+    [[ -f $counts ]] || train "$counts"
+    CARGO_TARGET_DIR+=/trained
+    build --config "$flags=['-Cprofile-use=$counts','-Cllvm-args=-no-pgo-warn-mismatch']"
+else
+    build
+fi
+exec "$CARGO_TARGET_DIR/$program" "$@"

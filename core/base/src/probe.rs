@@ -1,7 +1,7 @@
 //! Records which code a simulated run reaches, and switches mutants on.
 //!
 //! Planted bugs and an instrumented copy of the sources call these functions: see `docs/simulation/campaigns.md`. The state belongs to
-//! the process, so a process makes one run.
+//! the process, so a process makes one run at a time.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,6 +14,11 @@ static MUTATED: [AtomicBool; PROBES] = [const { AtomicBool::new(false) }; PROBES
 /// Returns the probe whose mutant is a planted bug. The numbers of bugs are below 1,000.
 pub const fn of_bug(number: u16) -> u16 {
     u16::MAX - number
+}
+
+/// Forgets the reached probes, and switches all mutants off.
+pub fn reset() {
+    REACHED.iter().chain(&MUTATED).for_each(|flag| flag.store(false, Relaxed));
 }
 
 /// Switches on the mutant of this probe.

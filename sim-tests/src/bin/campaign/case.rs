@@ -117,7 +117,7 @@ pub(crate) struct Outcome {
     pub(crate) probes: ProbeSet,
 }
 
-#[derive(clap::Args)]
+#[derive(clap::Parser)]
 pub(crate) struct Replay {
     #[command(flatten)]
     case: Case,
@@ -138,14 +138,21 @@ pub(crate) struct Replay {
     json: bool,
 }
 
-fn limit_process(seconds: u64) -> Fallible<()> {
+/// Returns the processor time that this process has used.
+fn used_seconds() -> f64 {
+    let time = clock_gettime(ClockId::ProcessCPUTime);
+    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
+}
+
+fn limit_process(more_seconds: u64) -> Fallible<()> {
+    let seconds = more_seconds.saturating_add(used_seconds().ceil() as u64);
     for (resource, most) in
         [(Resource::Cpu, seconds), (Resource::Data, MEMORY_BYTES_MAX), (Resource::Core, 0)]
     {
         let old = getrlimit(resource);
         setrlimit(
             resource,
-            Rlimit { current: Some(old.current.unwrap_or(most).min(most)), ..old },
+            Rlimit { current: Some(old.maximum.unwrap_or(most).min(most)), ..old },
         )?;
     }
     Ok(())
@@ -153,6 +160,7 @@ fn limit_process(seconds: u64) -> Fallible<()> {
 
 impl Replay {
     fn outcome(&self) -> Outcome {
+        let began = used_seconds();
         let mut outcome = match scenario::run(&self.case.to_run()) {
             Ok(report) => Outcome {
                 simulated_s: report.simulated_s,
@@ -171,8 +179,7 @@ impl Replay {
         if self.case.mutant.is_empty() && self.case.bug.is_empty() {
             outcome.probes = probe::reached().collect();
         }
-        let time = clock_gettime(ClockId::ProcessCPUTime);
-        Outcome { processor_s: time.tv_sec as f64 + time.tv_nsec as f64 / 1e9, ..outcome }
+        Outcome { processor_s: used_seconds() - began, ..outcome }
     }
 
     pub(crate) fn run(self) -> Fallible<bool> {

@@ -8,6 +8,7 @@ mod probes;
 mod reach;
 mod runner;
 mod search;
+mod worker;
 
 use std::num::NonZero;
 use std::ops::Range;
@@ -37,6 +38,9 @@ enum Command {
     Bugs(hunt::Hunt),
     /// Searches for mutants that are drawn at random. It needs a build with probes.
     Mutants(mutants::Mutants),
+    /// Makes the runs of another command.
+    #[command(hide = true)]
+    Worker,
     /// Lets a cluster grow, and prints its replicas and its traffic.
     Scale {
         #[arg(value_parser = clap::value_parser!(u32).range(3..=64))]
@@ -87,6 +91,7 @@ fn execute() -> Fallible<bool> {
         Command::Replay(replay) => replay.run(),
         Command::Bugs(hunt) => hunt.run(),
         Command::Mutants(mutants) => mutants.run(),
+        Command::Worker => worker::serve(),
         Command::Scale { nodes, shards } => {
             let result = sim_tests::scale::run(nodes, shards, |line| println!("{line}"));
             Ok(result.inspect_err(|why| eprintln!("{why}")).is_ok())
@@ -94,12 +99,13 @@ fn execute() -> Fallible<bool> {
     }
 }
 
-fn main() -> ExitCode {
+/// Runs `work` with the stack of a node's thread.
+fn on_new_thread(work: impl FnOnce() -> Fallible<bool> + Send + 'static) -> Fallible<bool> {
     let thread = std::thread::Builder::new().stack_size(shardforge_core::base::stack::THREAD_BYTES);
-    match thread.spawn(execute).map(std::thread::JoinHandle::join) {
-        Ok(Ok(Ok(has_passed))) => return ExitCode::from(u8::from(!has_passed)),
-        Ok(Ok(Err(error))) => eprintln!("campaign: {error}"),
-        Ok(Err(_)) | Err(_) => eprintln!("campaign: the simulator has stopped"),
-    }
-    ExitCode::from(2)
+    thread.spawn(work)?.join().map_err(|_| "the simulator has stopped")?
+}
+
+fn main() -> ExitCode {
+    let result = on_new_thread(execute).inspect_err(|error| eprintln!("campaign: {error}"));
+    ExitCode::from(result.map_or(2, |has_passed| u8::from(!has_passed)))
 }

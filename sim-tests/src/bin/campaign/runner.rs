@@ -1,4 +1,4 @@
-//! Makes each run in a process of its own, and keeps the outcomes in a journal.
+//! Makes the runs in other processes, and keeps the outcomes in a journal.
 //!
 //! A run that loops or overflows its stack ends only its process. A command that is started again reads the outcomes from the
 //! journal, so it reaches the place of its interruption at once.
@@ -8,17 +8,16 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Seek, Write};
 use std::num::NonZero;
 use std::os::unix::fs::FileExt;
-use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use rustix::process::Signal;
 use shardforge_core::base::map::stable_hash;
 
 use crate::Fallible;
 use crate::case::{Case, Outcome};
+use crate::worker::{CRASH, Worker};
 
 /// The processor seconds after which a run counts as endless.
 const RUN_SECONDS_MAX: u64 = 300;
@@ -31,6 +30,8 @@ pub(crate) struct Runner {
     journal: File,
     /// The offsets and lengths of the outcomes in the journal.
     known: Mutex<BTreeMap<String, (u64, usize)>>,
+    /// At most one for each job.
+    idle: Mutex<Vec<Worker>>,
 }
 
 impl Runner {
@@ -59,7 +60,7 @@ impl Runner {
             }
             offset += line.len() as u64 + 1;
         }
-        Ok(Self { program, jobs, journal, known: Mutex::new(known) })
+        Ok(Self { program, jobs, journal, known: Mutex::new(known), idle: Mutex::default() })
     }
 
     fn recorded(&self, arguments: &str) -> Option<Outcome> {
@@ -73,8 +74,7 @@ impl Runner {
     pub(crate) fn replay(&self, case: &Case, seconds: u64) -> Command {
         let mut command = Command::new(&self.program);
         command.args(format!("replay {} --limit {seconds}", case.arguments()).split(' '));
-        // A run is short, so memory that it returns would only be cleared again.
-        command.env("MIMALLOC_PURGE_DELAY", "-1").stderr(Stdio::null());
+        command.stderr(Stdio::null());
         command
     }
 
@@ -87,19 +87,17 @@ impl Runner {
         if let Some(outcome) = self.recorded(&arguments) {
             return Ok(outcome);
         }
-        let output = self.replay(case, seconds).arg("--json").output()?;
-        let failed = |what: String| Outcome { failure: Some(what), ..Outcome::default() };
-        let outcome = match output.status.signal().and_then(Signal::from_named_raw) {
-            Some(Signal::XCPU) => Outcome {
-                processor_s: seconds as f64,
-                ..failed(format!("Process: no end within {seconds} processor seconds"))
-            },
-            Some(Signal::INT | Signal::TERM | Signal::KILL | Signal::HUP) => {
-                return Err(format!("the run {arguments} was stopped from outside").into());
-            }
-            _ => serde_json::from_slice(&output.stdout)
-                .unwrap_or_else(|_| failed(format!("Process: ended with {}", output.status))),
+        let idle = || self.idle.lock().map_err(|_| "a thread has panicked");
+        let used = idle()?.pop();
+        let first = used.map(|own| own.run(&arguments, seconds)).transpose()?;
+        // Earlier runs may have leaked the memory that this one lacks. So only the crash of a new worker counts.
+        let is_crash =
+            |own: &Outcome| own.failure.as_ref().is_some_and(|what| what.starts_with(CRASH));
+        let (outcome, worker) = match first.filter(|own| !is_crash(&own.0)) {
+            Some(done) => done,
+            None => Worker::start(&self.program)?.run(&arguments, seconds)?,
         };
+        idle()?.extend(worker);
         // The line break comes first, so that a torn line does not damage the next one.
         let (json, mut journal) = (serde_json::to_string(&outcome)?, &self.journal);
         let mut known = self.known.lock().map_err(|_| "a thread has panicked")?;

@@ -50,8 +50,10 @@ impl ClusterVersion {
     pub const COLLATIONS: Self = Self(11);
     /// Further properties, such as row types of tables in columns and the fields of intervals.
     pub const ROW_TYPES: Self = Self(12);
+    /// The fences of dropped tables are removed. Adds version 9 of [`COMMAND`].
+    pub const FENCE_REMOVAL: Self = Self(13);
     /// The newest version that this program supports.
-    pub const NEWEST: Self = Self::ROW_TYPES;
+    pub const NEWEST: Self = Self::FENCE_REMOVAL;
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -116,7 +118,7 @@ formats! {
     /// The members of a group in a log entry: `raft::Membership`.
     MEMBERSHIP: "membership", version 1, oldest 1;
     /// A shard's command in a log entry: `replica::command`.
-    COMMAND: "command", version 8, oldest 2;
+    COMMAND: "command", version 9, oldest 2;
 
     /// The position of the last applied log entry, in a shard's store.
     APPLIED_POSITION: "applied-position", version 1, oldest 1;

@@ -224,9 +224,20 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
     }
     shared.step.spawn_detached(instance.background_task());
     shared.step.spawn_detached(Rc::clone(&instance).resume_index_jobs());
+    shared.step.spawn_detached(drop_abandoned_schemas(Rc::clone(shared), Rc::clone(&instance)));
     instance.accept();
     shared.serving.set(true);
     shared.outbox.push(Effect::ServiceChanged(true));
+}
+
+/// Runs until the node halts.
+async fn drop_abandoned_schemas(shared: Rc<Shared>, instance: Rc<Instance>) {
+    loop {
+        let mut others = Vec::from_iter(shared.topology().members().map(|own| own.0));
+        others.retain(|node| *node != shared.me());
+        instance.drop_abandoned_schemas(&others).await;
+        shared.step.sleep(shardforge_kv::knob::dropped_every_max()).await;
+    }
 }
 
 #[cfg(test)]

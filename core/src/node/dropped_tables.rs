@@ -1,10 +1,12 @@
-//! Removes the rows of dropped and truncated tables, of dropped indexes, and of tables and indexes whose creation has
+//! Removes the rows and fences of dropped and truncated tables, of dropped indexes, and of tables and indexes whose creation has
 //! failed.
 //!
-//! The leader of a shard compares the tables and indexes that have rows in its store with the catalog. A missing one may
-//! still be read by transactions that began before it was dropped. Or it may be new, and its transaction not committed
-//! yet. Both kinds of transactions have ended, or cannot commit any more, once the thresholds of the shard and of the
-//! system shard have passed the time of the comparison. If the place is missing then, too, its rows are removed.
+//! The leader of a shard compares the tables and indexes in its store with the catalog. A missing one may be new, and its transaction
+//! not committed yet. Or it may still be read by transactions that began before it was dropped. Each kind of transaction has ended, or
+//! cannot commit any more, once the thresholds of the shard and of the system shard have passed the time of the comparison.
+//!
+//! A new table can be committed and dropped between two comparisons. So a place that no comparison has found in the catalog waits
+//! twice: for its creator, and then for its readers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +16,7 @@ use bytes::Bytes;
 
 use super::host::ShardHost;
 use super::shared::Shared;
+use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{IndexId, SYSTEM_SHARD, ShardId, TableId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::time::Mono;
@@ -26,15 +29,25 @@ use shardforge_kv::txn::error::TxnError;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::store::large_object::LARGE_OBJECT_TABLES;
 
-/// A table or index in a shard.
-type Place = (ShardId, TableId, IndexId);
+/// The rows of a table or index in a shard. Without an index it is the fence of the table.
+type Place = (ShardId, TableId, Option<IndexId>);
 type Places = BTreeMap<Place, Rc<ShardHost>>;
 
-/// Tables and indexes of the shards led by this node that the catalog does not contain, and since when.
+/// What the comparisons have shown about a place.
+#[derive(Clone, Copy)]
+enum Standing {
+    Present,
+    /// A transaction that began before this time may still commit it.
+    Unseen(Timestamp),
+    /// Only transactions that began before this time can read it.
+    Dropped(Timestamp),
+}
+
+/// The places of the shards that this node leads.
 #[derive(Default)]
 pub(super) struct MissingPlaces {
     last: Cell<Mono>,
-    since: RefCell<BTreeMap<Place, Timestamp>>,
+    standings: RefCell<BTreeMap<Place, Standing>>,
 }
 
 impl MissingPlaces {
@@ -59,13 +72,19 @@ impl MissingPlaces {
         for host in shared.all_hosts() {
             if host.shard != SYSTEM_SHARD && host.replica.is_serving() {
                 // If the store does not answer, the next comparison includes the shard.
-                let found = places_of(&host).await.unwrap_or_default();
+                let mut found = places_of(&host).await.unwrap_or_default();
+                if ClusterVersion::FENCE_REMOVAL <= shared.topology().version {
+                    let fences = host.replica.machine().fences(|_, _| true);
+                    found.extend(fences.iter().map(|own| (host.shard, own.0, None)));
+                }
                 places.extend(found.into_iter().map(|place| (place, Rc::clone(&host))));
             }
         }
-        self.since.borrow_mut().retain(|place, _| places.contains_key(place));
-        self.compare(shared, &places).await?;
-        places.retain(|place, _| self.since.borrow().get(place).is_some_and(|at| *at <= expired));
+        self.standings.borrow_mut().retain(|place, _| places.contains_key(place));
+        self.compare(shared, &places, false).await?;
+        places.retain(|place, _| {
+            matches!(self.standings.borrow().get(place), Some(Standing::Unseen(at) | Standing::Dropped(at)) if *at <= expired)
+        });
         if !places.is_empty() {
             self.remove(shared, &places, expired).await?;
         }
@@ -85,41 +104,59 @@ impl MissingPlaces {
             source.raise_threshold(shard, expired, false).await?;
         }
         // The transaction that has created a place may have committed since the first comparison. From now on it cannot.
-        self.compare(shared, places).await?;
-        for (place, host) in places {
-            let is_missing = self.since.borrow().contains_key(place);
-            // If this node does not lead the shard any more, the new leader removes them.
-            if is_missing && host.replica.remove_place(place.1, place.2).await.is_ok() {
-                self.since.borrow_mut().remove(place);
+        self.compare(shared, places, true).await?;
+        let mut fences = BTreeMap::new();
+        for (place @ &(shard, table, index), host) in places {
+            if !matches!(self.standings.borrow().get(place), Some(Standing::Dropped(at)) if *at <= expired)
+            {
+                continue;
             }
+            let Some(index) = index else {
+                fences.entry(shard).or_insert((host, Vec::new())).1.push(table);
+                continue;
+            };
+            // If this node does not lead the shard any more, the new leader removes them.
+            if host.replica.remove_place(table, index).await.is_ok() {
+                self.standings.borrow_mut().remove(place);
+            }
+        }
+        for (host, tables) in fences.values() {
+            // The next comparison finds those that remain.
+            let _ = host.replica.remove_fences(tables).await;
         }
         Ok(())
     }
 
-    /// Adds the places that the catalog does not contain, with the time of this comparison, and drops those that it
-    /// contains.
-    async fn compare(&self, shared: &Shared, places: &Places) -> Result<(), TxnError> {
+    /// Updates the standings of these places. With `is_final`, the transactions that have created them cannot commit any more.
+    async fn compare(
+        &self,
+        shared: &Shared,
+        places: &Places,
+        is_final: bool,
+    ) -> Result<(), TxnError> {
         let Some(instance) = shared.instance.borrow().clone() else { return Ok(()) };
         let services = &instance.services;
         let catalog = services.catalog.refresh(&services.source).await?;
         // At or above the timestamp at which the catalog was read.
         let now = services.source.report_horizon().await?.granted;
-        let mut since = self.since.borrow_mut();
+        let mut standings = self.standings.borrow_mut();
         for place in places.keys() {
-            if exists(&catalog, *place) {
-                since.remove(place);
-            } else {
-                since.entry(*place).or_insert(now);
-            }
+            let standing = standings.entry(*place).or_insert(Standing::Unseen(now));
+            *standing = match *standing {
+                _ if exists(&catalog, *place) => Standing::Present,
+                Standing::Present => Standing::Dropped(now),
+                Standing::Unseen(_) if is_final => Standing::Dropped(now),
+                unchanged => unchanged,
+            };
         }
         Ok(())
     }
 }
 
 fn exists(catalog: &Catalog, (_, table, index): Place) -> bool {
-    catalog
-        .table_of_rows(table)
-        .is_some_and(|table| table.stored_indexes().any(|known| known == index))
+    catalog.table_of_rows(table).is_some_and(|table| {
+        index.is_none_or(|index| table.stored_indexes().any(|own| own == index))
+    })
 }
 
 /// Returns the tables and indexes that have rows in a store, with one short read for each.
@@ -136,7 +173,7 @@ async fn places_of(host: &ShardHost) -> Result<Vec<Place>, StorageError> {
             let Some(index) = rest.first_chunk::<4>() else { break };
             let (table, index) = (u32::from_be_bytes(*table), u32::from_be_bytes(*index));
             if LARGE_OBJECT_TABLES.iter().chain([&MARKERS]).all(|own| own.table.0 != table) {
-                places.push((host.shard, TableId(table), IndexId(index)));
+                places.push((host.shard, TableId(table), Some(IndexId(index))));
             }
             let Some(next) = Key(key.slice(..8)).prefix_end() else { break };
             start = next;

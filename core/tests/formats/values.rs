@@ -233,6 +233,7 @@ fn command_case() -> Case {
                     .filter(|_| 8 <= version)
                     .map(|part| part(cluster::merge())),
             );
+            command.parts.extend((9 <= version).then(|| Part::RemoveFences(vec![table])));
         }
         command
     };

@@ -164,6 +164,8 @@ impl Model {
                 let fence = shard.fences.entry(table).or_default();
                 *fence = version.max(*fence);
             }
+            // The model keeps these fences, because no write may pass them afterwards either.
+            Part::RemoveFences(tables) => shard.removed_fences.extend(tables),
             Part::RemovePlace { table, index } => {
                 let place = u64::from(table.0) << 32 | u64::from(index.0);
                 let Span { start, end } = Span::prefix(place.to_be_bytes().to_vec().into());

@@ -105,6 +105,7 @@ pub(super) struct Shard {
     /// The index of the last entry that has changed the versions of each transaction.
     pub(super) writers: BTreeMap<TxnId, u64>,
     pub(super) fences: BTreeMap<TableId, u32>,
+    pub(super) removed_fences: BTreeSet<TableId>,
     /// The highest threshold of any replica.
     pub(super) threshold: Timestamp,
     /// The highest timestamp that any replica has taken for closed.

@@ -110,7 +110,7 @@ impl Shard {
             self.fences.iter().filter(|_| applied_index(machine) == self.applied)
         {
             ensure!(
-                machine.fence(*table) == *version,
+                machine.fence(*table) == *version || self.removed_fences.contains(table),
                 StoredState,
                 "the fence of {table} is not {version}"
             );

@@ -69,6 +69,7 @@ impl Model {
             for (at, keys) in &parent.intents {
                 child.intents.entry(*at).or_default().extend_from_slice(keys);
             }
+            child.removed_fences.extend(&parent.removed_fences);
             for (table, version) in &parent.fences {
                 let fence = child.fences.entry(*table).or_default();
                 *fence = (*version).max(*fence);

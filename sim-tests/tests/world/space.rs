@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::id::ShardId;
 use shardforge_core::storage::memory::MemoryStore;
 use shardforge_core::storage::port::Family;
@@ -10,6 +11,7 @@ use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan, World};
 
 use crate::filler::{execute, fill, inject};
+use crate::remote::Remote;
 
 fn use_disks(world: &mut World, percent: u8) {
     for id in world.ids() {
@@ -59,4 +61,64 @@ fn an_idle_log_shrinks_when_disk_space_is_low() {
     execute(&mut world, &["INSERT INTO t0 VALUES (0, '')"]);
     old.retain(|segment| segments(&world).contains(segment));
     assert!(old.len() <= 2, "the segments {old:?} remain");
+}
+
+fn with_ttl(versions_ttl: Duration, version_max: ClusterVersion) -> World {
+    let mut cluster = Cluster::of(3);
+    (cluster.config.versions_ttl, cluster.config.version_max) = (versions_ttl, version_max);
+    let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
+    world.init();
+    world
+}
+
+#[test]
+fn only_the_fences_of_present_tables_stay() {
+    for (version, count) in [(ClusterVersion::ROW_TYPES, 3), (ClusterVersion::FENCE_REMOVAL, 1)] {
+        let mut world = with_ttl(Duration::from_secs(1), version);
+        fill(&mut world, 3, 1);
+        execute(&mut world, &["TRUNCATE t0", "DROP TABLE t1", "CREATE INDEX ON t2 (v)"]);
+        world.run_for(Duration::from_secs(15));
+        for node in world.hosts().values().flat_map(|host| &host.node) {
+            assert_eq!(
+                node.replica(ShardId(1)).unwrap().machine().fences(|_, _| true).len(),
+                count
+            );
+        }
+    }
+}
+
+/// Each comparison with the catalog misses the table: first it is not committed, and then it is truncated.
+#[test]
+fn a_reader_keeps_the_rows_of_a_table_with_a_short_life() {
+    let mut world = with_ttl(Duration::from_secs(10), ClusterVersion::NEWEST);
+    let (writer, reader) = (Remote::of(&mut world), Remote::of(&mut world));
+    writer.rows(
+        &mut world,
+        "BEGIN; CREATE TABLE t AS SELECT g, md5(g::text) FROM generate_series(1, 30000) g",
+    );
+    world.run_for(Duration::from_secs(12));
+    writer.rows(&mut world, "COMMIT");
+    let now = reader
+        .rows(&mut world, "SELECT pg_sleep(1), clock_timestamp(), pg_sleep(1)")
+        .remove(0)
+        .remove(1)
+        .unwrap();
+    reader.rows(&mut world, &format!("BEGIN AS OF SYSTEM TIME '{now}'; SELECT 1"));
+    writer.rows(&mut world, "TRUNCATE t");
+    world.run_for(Duration::from_secs(50));
+    assert_eq!(reader.rows(&mut world, "SELECT count(*) FROM t"), [[Some("30000".to_owned())]]);
+}
+
+#[test]
+fn temporary_objects_stay_as_long_as_their_session() {
+    let mut world = with_ttl(Duration::from_secs(1), ClusterVersion::NEWEST);
+    let sessions = [(); 2].map(|()| Remote::of(&mut world));
+    for session in &sessions {
+        session.rows(&mut world, "CREATE TEMP TABLE own AS SELECT 1");
+    }
+    world.crash(world.ids()[0]);
+    world.heal();
+    world.run_for(Duration::from_secs(70));
+    let left = "SELECT count(*) FROM own, pg_class WHERE relname = 'own'";
+    assert_eq!(sessions[1].rows(&mut world, left), [[Some("1".to_owned())]]);
 }

@@ -291,7 +291,7 @@ knobs! {
     numbers_lock_wait: Duration = 10_000, 20..=3_000;
     /// How long a node waits for the lock of a descriptor that it publishes again.
     publish_lock_wait: Duration = 1_000, 1..=1_000;
-    /// Number of fences that are requested together. They share the writes of the log.
+    /// Number of fences that are requested or removed together. They share the writes of the log.
     fences_at_once: usize = 64, 1..=4;
     /// Number of tables that are locked or fenced before other sessions can run.
     tables_at_once: usize = 128, 1..=2;

@@ -140,6 +140,8 @@ pub enum Part {
     Freeze(Merge),
     /// Ends the freeze for a merge that was cancelled.
     Thaw(Merge),
+    /// Removes the fences of tables that do not exist any more.
+    RemoveFences(Vec<TableId>),
 }
 
 /// One version to write.
@@ -168,6 +170,7 @@ impl Part {
             Self::Ingest { rows, .. } => 64 + rows.len(),
             Self::Topology(record) => 64 + record.len(),
             Self::RemoveCommitted { transactions } => 64 + 10 * transactions.len(),
+            Self::RemoveFences(tables) => 64 + 5 * tables.len(),
             Self::OracleLimit(_)
             | Self::PlaceFence { .. }
             | Self::LiftFence { .. }
@@ -188,6 +191,7 @@ impl Command {
     pub fn encode(&self) -> Bytes {
         // Only a cluster that has finalized its version proposes the newer parts.
         let needed = |part: &Part| match part {
+            Part::RemoveFences(_) => 9,
             Part::Freeze(_) | Part::Thaw(_) => 8,
             Part::Retire(_) => 7,
             Part::Topology(_) => 6,

@@ -1,7 +1,7 @@
 //! Fences: the lowest version of a table's descriptor that a shard accepts from writers.
 //!
 //! A schema change places a fence above the present descriptor version before it reads the table. It then commits a
-//! descriptor with at least the fence's version. A fence is never removed. If the change fails, the old descriptor is
+//! descriptor with at least the fence's version. A fence stays as long as its table. If the change fails, the old descriptor is
 //! published again under the fence's version. The schema change does this itself. If its node is dead, the node that
 //! leads the shard does it ([`Replica::abandoned_fences`]).
 //!
@@ -78,6 +78,25 @@ impl Replica {
         }
         drop(leader);
         placed.map(|()| ShardResponse::Done)
+    }
+
+    /// Removes the fences of tables that do not exist any more. The threshold must be above the end of every transaction
+    /// that has used them.
+    ///
+    /// # Errors
+    ///
+    /// [`ReplicaError`] if this replica does not lead the shard.
+    pub async fn remove_fences(&self, tables: &[TableId]) -> Result<(), ReplicaError> {
+        for some in tables.chunks(knob::fences_at_once()) {
+            let term = self.enter().await?;
+            self.propose(term, Part::RemoveFences(some.to_vec()), Tail::default()).await?;
+            let fences = &mut self.leader.borrow_mut().fences;
+            for table in some {
+                fences.published.remove(table);
+                fences.owners.remove(table);
+            }
+        }
+        Ok(())
     }
 
     /// Checks that a request's descriptor version is not below the table's fence, applied or only proposed.

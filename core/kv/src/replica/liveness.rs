@@ -6,11 +6,9 @@
 use std::collections::BTreeMap;
 
 use crate::knob;
+use crate::shard::topology::RECORDS_MAX;
 use shardforge_base::id::{Incarnation, NodeId};
 use shardforge_base::time::Mono;
-
-/// Nodes that are watched.
-const NODES_MAX: usize = 1_024;
 
 #[derive(Clone, Copy, Debug)]
 struct Heartbeat {
@@ -28,7 +26,7 @@ pub struct Liveness {
 impl Liveness {
     /// Records a heartbeat.
     pub fn hear(&mut self, node: NodeId, incarnation: Incarnation, now: Mono) {
-        if NODES_MAX <= self.heartbeats.len() && !self.heartbeats.contains_key(&node) {
+        if RECORDS_MAX <= self.heartbeats.len() && !self.heartbeats.contains_key(&node) {
             return;
         }
         let heartbeat = self.heartbeats.entry(node).or_insert(Heartbeat {
@@ -54,7 +52,7 @@ impl Liveness {
     ) {
         let grace_ns = u64::try_from(knob::node_silence_max().as_nanos() / 2).unwrap_or(u64::MAX);
         let at = last_heartbeat.max(Mono(now.0.saturating_sub(grace_ns)));
-        if self.heartbeats.len() < NODES_MAX {
+        if self.heartbeats.len() < RECORDS_MAX {
             self.heartbeats.entry(node).or_insert(Heartbeat { incarnation, at, reported: false });
         }
     }

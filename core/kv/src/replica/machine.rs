@@ -40,6 +40,7 @@ use shardforge_base::timestamp::Timestamp;
 
 mod cluster;
 mod comparison;
+mod fences;
 mod merge;
 mod split;
 
@@ -180,21 +181,6 @@ impl Machine {
         self.state.borrow().limit
     }
 
-    /// Returns the lowest accepted descriptor version of a table. It is 0 without a fence.
-    pub fn fence(&self, table: TableId) -> u32 {
-        self.state.borrow().fences.get(&table).map_or(0, |fence| fence.version)
-    }
-
-    /// Returns the fences that `wanted` selects by table and version, each with the transaction that placed it.
-    pub fn fences(
-        &self,
-        wanted: impl Fn(TableId, u32) -> bool,
-    ) -> Vec<(TableId, u32, Option<TxnId>)> {
-        let state = self.state.borrow();
-        let wanted = state.fences.iter().filter(|(table, fence)| wanted(**table, fence.version));
-        wanted.map(|(table, fence)| (*table, fence.version, fence.owner)).collect()
-    }
-
     /// Returns the timestamp up to which old versions may be removed. Reads at or below it are refused.
     pub fn threshold(&self) -> Timestamp {
         self.state.borrow().threshold
@@ -328,6 +314,7 @@ impl Machine {
                 self.place_fence(table, version, txn, batch)
             }
             Part::LiftFence { table, txn } => self.lift_fence(table, txn, batch),
+            Part::RemoveFences(tables) => self.remove_fences(&tables, batch),
             Part::NodeDead { node, incarnation } => self.declare_dead(node, incarnation, batch),
             Part::RaiseThreshold { up_to, all } => self.raise_threshold(up_to, all, batch),
             Part::Scrub(_) => {} // the node reads the store
@@ -360,26 +347,6 @@ impl Machine {
     fn apply_marker(&self, first: Option<&Key>, at: Timestamp, batch: &mut WriteBatch) {
         if let Some(key) = first {
             self.state.borrow_mut().spills.committed(key, at, &self.dead_versions, batch);
-        }
-    }
-
-    fn place_fence(&self, table: TableId, version: u32, txn: TxnId, batch: &mut WriteBatch) {
-        let state = &mut *self.state.borrow_mut();
-        let fence = state.fences.entry(table).or_default();
-        state.spills.fenced(txn, table, (fence.version, version), batch);
-        // If two transactions proposed the same version, the first one has failed.
-        if fence.version <= version {
-            *fence = Fence { version, owner: Some(txn), before: fence.version };
-        }
-        batch.put(Family::Meta, keyed(FENCE, table.0), to_versioned(format::FENCE, fence));
-    }
-
-    fn lift_fence(&self, table: TableId, txn: TxnId, batch: &mut WriteBatch) {
-        let mut state = self.state.borrow_mut();
-        let Some(fence) = state.fences.get_mut(&table) else { return };
-        if fence.owner == Some(txn) {
-            *fence = Fence { version: fence.before, owner: None, before: fence.before };
-            batch.put(Family::Meta, keyed(FENCE, table.0), to_versioned(format::FENCE, fence));
         }
     }
 

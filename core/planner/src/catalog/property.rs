@@ -17,7 +17,7 @@ const MARKER: u8 = 0xff;
 
 /// The names that each released cluster version has added. All others need the newest version.
 #[rustfmt::skip]
-const RELEASED_NAMES: [(ClusterVersion, &[&str]); 2] = [
+const RELEASED_NAMES: [(ClusterVersion, &[&str]); 3] = [
     (ClusterVersion::PROPERTIES, &[
         "built-in trigger", "clauses", "closed", "column tuning", "connection limit", "defaults", "deferrable primary key", "form",
         "index tuning", "inheritance", "locales", "of type", "options", "polymorphic", "reordered", "repeats default", "resolved",
@@ -27,6 +27,12 @@ const RELEASED_NAMES: [(ClusterVersion, &[&str]); 2] = [
         "collation", "collations", "compound partition key", "declared key", "field rules", "index collation", "linguistic",
         "newest types", "omits weights", "range type", "referenced table", "revised again", "statistics expressions", "vector index",
         "SQL/JSON or SQL/XML",
+    ]),
+    (ClusterVersion::ROW_TYPES, &[
+        "aggregate clauses", "built-in function", "class parameters", "default collation", "dependents", "domain of bounds",
+        "dropped fields", "exclusion of overlaps", "field collation", "implied operator", "interval fields", "members",
+        "nested array type", "nested arrays", "nested arrays in the body", "operator ==", "revised case", "statistics owner",
+        "statistics schema", "template", "trigger condition",
     ]),
 ];
 

@@ -20,6 +20,16 @@ pub(crate) fn is_temporary(schema: &str) -> bool {
     schema.starts_with(PREFIX)
 }
 
+/// Returns the name of the schema for the temporary objects of a process.
+pub(crate) fn schema_of(process: u32) -> String {
+    format!("{PREFIX}{process}")
+}
+
+/// Returns the number of the process that a schema of temporary objects belongs to.
+pub(crate) fn process_of(schema: &str) -> Option<u32> {
+    schema.strip_prefix(PREFIX)?.parse().ok()
+}
+
 /// A search path of the settings, and the same with the schema of temporary objects.
 type Extended = (Rc<[String]>, Rc<[String]>);
 
@@ -42,7 +52,7 @@ impl TemporaryObjects {
 
     /// Returns the name of the schema.
     pub(crate) fn schema(&self) -> String {
-        format!("{PREFIX}{}", self.process.get())
+        schema_of(self.process.get())
     }
 
     /// Whether the session has created a temporary object.

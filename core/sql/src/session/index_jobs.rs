@@ -316,7 +316,7 @@ impl Instance {
     }
 
     /// Runs a statement with `role` as the user of the session. Routines and policies may trust that name.
-    async fn run_maintenance(
+    pub(super) async fn run_maintenance(
         self: &Rc<Self>,
         role: u32,
         database: String,

@@ -13,10 +13,12 @@ use super::session::Session;
 use crate::context::activity::Activity;
 use crate::context::activity::{InterruptOrder, InterruptionProof, SessionView};
 use crate::context::services::{ClientInfo, InstanceConfig, Services};
+use crate::context::temporary::{process_of, schema_of};
 use crate::ddl::analyze::keep_statistics;
 use crate::protocol::ClientRequest;
 use crate::routine::Interpreter;
 use shardforge_base::auth::origin::ClientOrigin;
+use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::NodeId;
 use shardforge_base::limit;
@@ -41,6 +43,8 @@ pub struct Instance {
     refusal: watch::Sender<Option<SqlError>>,
     connected: RefCell<BTreeMap<u32, Connected>>,
     next_process: Cell<u32>,
+    /// The ended process whose temporary objects are being dropped.
+    swept: Cell<Option<u32>>,
 }
 
 /// How a client reaches its session.
@@ -80,6 +84,7 @@ impl Instance {
             refusal: watch::channel(Some(starting)).0,
             connected: RefCell::default(),
             next_process: Cell::new(1),
+            swept: Cell::new(None),
         })
     }
 
@@ -197,6 +202,41 @@ impl Instance {
         Ok((process, secret))
     }
 
+    /// Drops the temporary objects that ended sessions of this machine have left, after a crash for example. `others` are the other
+    /// members of the cluster, which may share its process numbers.
+    pub async fn drop_abandoned_schemas(self: &Rc<Self>, others: &[NodeId]) {
+        let Ok(catalog) = self.services.catalog.refresh(&self.services.source).await else {
+            return;
+        };
+        let has_ended = |process: &u32| {
+            is_process_of(*process, self.services.config.node)
+                && !others.iter().any(|node| is_process_of(*process, *node))
+                && !self.connected.borrow().contains_key(process)
+        };
+        for database in catalog.databases() {
+            for schema in catalog.schemas(database.oid) {
+                let Some(process) = process_of(&schema.name).filter(has_ended) else { continue };
+                self.swept.set(Some(process));
+                let sql = format!(
+                    "SET lock_timeout = '1s'; DROP SCHEMA IF EXISTS {} CASCADE",
+                    schema_of(process)
+                );
+                // After a failure, the next call finds the schema again.
+                let _ = self.run_maintenance(SUPERUSER_OID, database.name.clone(), sql).await;
+                self.swept.set(None);
+            }
+        }
+    }
+
+    /// Whether an ended process still has temporary objects. A new session with its number would keep them from being dropped.
+    fn has_remains(&self, process: u32) -> bool {
+        let name = schema_of(process);
+        self.swept.get() == Some(process)
+            || self.services.catalog.newest().is_some_and(|catalog| {
+                catalog.databases().any(|own| catalog.has_schema(own.oid, &name))
+            })
+    }
+
     /// Returns a process number that no session of this node has. Its upper bits are the machine number, so that
     /// sessions of different nodes have different numbers. Clients compare them with the numbers in notifications.
     /// Machines whose numbers differ by a multiple of 2,048 share their process numbers.
@@ -207,7 +247,7 @@ impl Instance {
             let count = self.next_process.get() % (1 << COUNTER_BITS);
             self.next_process.set(count + 1);
             let process = machine << COUNTER_BITS | count;
-            if count != 0 && !connected.contains_key(&process) {
+            if count != 0 && !connected.contains_key(&process) && !self.has_remains(process) {
                 return process;
             }
         }

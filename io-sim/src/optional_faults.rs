@@ -174,7 +174,9 @@ impl World {
             LoneHolder::CutOff { third, .. } => self.net.partition(&all, &[third]),
             LoneHolder::Damage { damaged, third } => {
                 self.crash(damaged);
-                if let Some(host) = self.hosts.get_mut(&damaged) {
+                if self.admit_log_damage(damaged)
+                    && let Some(host) = self.hosts.get_mut(&damaged)
+                {
                     host.disk.flip_newest(&mut self.disk_rng);
                 }
                 self.net.heal();

@@ -6,6 +6,7 @@
 //! # Invariants
 //!
 //! * In a run, the stores of at most one machine fail, and the log of at most one machine is damaged.
+//! * A log and a store of different machines are not damaged at once. They may hold the only two copies of an entry.
 
 mod draw;
 mod kinds;
@@ -78,12 +79,22 @@ pub(crate) struct Parts {
     pub(crate) traffic: messages::Traffic,
     pub(crate) stores: stores::Failures,
     active: Vec<Active>,
+    /// The machine whose log was damaged last.
+    damaged_log: Option<NodeId>,
 }
 
 impl Parts {
     pub(crate) fn new(seed: u64) -> Self {
         let (aimed, hits, traffic, stores, active) = Default::default();
-        Self { rng: Rng::stream(seed, "parts"), aimed, hits, traffic, stores, active }
+        Self {
+            rng: Rng::stream(seed, "parts"),
+            aimed,
+            hits,
+            traffic,
+            stores,
+            active,
+            damaged_log: None,
+        }
     }
 
     /// Whether no sync of this node may end now.
@@ -105,6 +116,29 @@ impl FaultPlan {
 }
 
 impl World {
+    /// Records that a log is about to be damaged. Returns false instead if another machine has a damaged store.
+    pub(crate) fn admit_log_damage(&mut self, id: NodeId) -> bool {
+        let is_refused = self.hosts.values().filter(|host| host.id != id).any(|host| {
+            !host.degradations.damage.is_empty()
+                || host.node.as_ref().is_some_and(|node| {
+                    node.raft_status().into_iter().any(|(shard, _)| node.is_damaged(shard))
+                })
+        });
+        if !is_refused {
+            self.parts.damaged_log = Some(id);
+        }
+        !is_refused
+    }
+
+    /// Whether a store may be damaged: no other machine may still lack entries after damage to its log.
+    pub(crate) fn may_damage_store(&self, id: NodeId) -> bool {
+        let other = self.parts.damaged_log.filter(|other| *other != id);
+        other.and_then(|other| self.hosts.get(&other)).is_none_or(|host| {
+            let node = host.node.as_ref().filter(|_| host.serving);
+            node.is_some_and(|node| node.raft_status().iter().all(|(_, status)| status.trusted))
+        })
+    }
+
     /// Limits further damage, so that an intact copy of everything survives the faults of this plan.
     pub(crate) fn limit_damage(&mut self, plan: &FaultPlan) {
         self.parts.stores.victim = plan.events.iter().find_map(|(_, fault)| match fault {

@@ -8,6 +8,7 @@ use shardforge_core::node::admin::{Compact, HandOver};
 use shardforge_core::sql::protocol::ClientReply;
 use shardforge_core::storage::log::LogPosition;
 
+use crate::degradation::Degradation;
 use crate::disk::LogDamage;
 use crate::fault::Fault;
 use crate::world::{Event, World};
@@ -136,7 +137,9 @@ impl World {
             Fault::CrashAtAck { all, down } => self.ack_crash = Some(AckCrash { all, down }),
             Fault::Flip(id, down) => {
                 self.crash(id);
-                if let Some(host) = self.hosts.get_mut(&id) {
+                if self.admit_log_damage(id)
+                    && let Some(host) = self.hosts.get_mut(&id)
+                {
                     host.disk.flip(&mut self.disk_rng);
                 }
                 self.restart_after(id, down);
@@ -154,6 +157,7 @@ impl World {
                 }
             }
             Fault::LateReplies(shard, delay) => self.late_replies(shard, delay),
+            Fault::Degrade(id, Degradation::Store(..)) if !self.may_damage_store(id) => {}
             Fault::Degrade(id, degradation) => self.degrade(id, degradation),
             Fault::Topology(change) => self.change(change),
             Fault::LoneHolder(stage) => self.lone_holder(stage),
@@ -170,7 +174,7 @@ impl World {
     }
 
     fn damage_log(&mut self, id: NodeId, damage: LogDamage) {
-        if self.hosts.get(&id).is_some_and(|host| host.serving) {
+        if self.hosts.get(&id).is_some_and(|host| host.serving) && self.admit_log_damage(id) {
             self.kill(id, STAGGER);
             if let Some(host) = self.hosts.get_mut(&id) {
                 host.disk.damage(damage, &mut self.parts.rng);

@@ -16,7 +16,7 @@ pub const fn of_bug(number: u16) -> u16 {
     u16::MAX - number
 }
 
-/// Forgets the reached probes, and switches all mutants off.
+/// Removes the reached probes, and switches all mutants off.
 pub fn reset() {
     REACHED.iter().chain(&MUTATED).for_each(|flag| flag.store(false, Relaxed));
 }

@@ -199,6 +199,7 @@ impl World {
                 && match fault.harm {
                     StoreHarm::Stall => true,
                     StoreHarm::StallOne => active.until.is_none(),
+                    StoreHarm::Damage if !self.may_damage_store(id) => false,
                     StoreHarm::Refuse | StoreHarm::Io | StoreHarm::Damage => {
                         self.may_fail(id, store, operation)
                     }

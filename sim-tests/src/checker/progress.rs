@@ -58,7 +58,7 @@ fn scripts(limits: &DrawnLimits, world: &World) -> Vec<&'static str> {
 ///
 /// # Errors
 ///
-/// [`Checker::Progress`] if all attempts of a script deviate.
+/// [`Checker::Progress`] if all attempts of a script deviate, or one has an anomaly.
 pub fn check(seed: u64, limits: &DrawnLimits, world: &mut World) -> Result<(), Violation> {
     let (mut rng, mut all) = (Rng::stream(seed, "progress"), scripts(limits, world));
     rng.shuffle(&mut all);
@@ -79,7 +79,12 @@ fn follow(script: &str, rng: &mut Rng, world: &mut World) -> Result<(), Violatio
         let mut lines = script.lines().skip(1).filter(|line| !line.is_empty());
         match lines.try_for_each(|line| step(line, &sessions, world).map_err(|got| (line, got))) {
             Ok(()) => return Ok(()),
-            Err((line, got)) => deviations.push(format!("`{line}` gives {got}")),
+            Err((line, got)) => {
+                deviations.push(format!("`{line}` gives {got}"));
+                if is_anomaly(line, &got) {
+                    break;
+                }
+            }
         }
         drop(sessions);
         inject(world, Fault::Heal);
@@ -87,6 +92,14 @@ fn follow(script: &str, rng: &mut Rng, world: &mut World) -> Result<(), Violatio
     }
     let name = script.lines().next().unwrap_or_default();
     Err(Violation::new(Checker::Progress, format!("{name}: {}", deviations.join("; "))))
+}
+
+/// Whether a write has succeeded that a conflict or a constraint forbids. No move of a leader explains that.
+fn is_anomaly(line: &str, got: &str) -> bool {
+    let (query, wanted) = line.split_once("=> ").unwrap_or_default();
+    got.starts_with('[')
+        && !query.contains(": SELECT")
+        && (wanted == "40001" || wanted.starts_with("23"))
 }
 
 /// Opens the sessions. With `are_apart`, the first one has a node of its own, and none is at the leader of the system shard.
@@ -214,6 +227,12 @@ mod tests {
     #[test]
     fn a_cluster_follows_all_scripts() {
         assert_eq!(deviations(&Vec::from_iter(SCRIPTS.split("\n== ").skip(1))), [""; 0]);
+    }
+
+    #[test]
+    fn a_forbidden_write_gets_no_second_attempt() {
+        let script = "\na: CREATE TABLE IF NOT EXISTS once (k int PRIMARY KEY)\na: INSERT INTO once VALUES (1) => 23505";
+        assert_eq!(deviations(&[script]).len(), 1);
     }
 
     #[test]

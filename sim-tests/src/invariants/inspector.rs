@@ -284,7 +284,7 @@ impl Inspector for Process {
             let used = replica.closed_timestamp().unwrap_or_default();
             let needed = shard.closings.get(&used).copied().unwrap_or(0);
             ensure!(
-                needed <= applied,
+                needed <= applied || model.inherits_closed(replica.shard(), used),
                 ClosedTimestamps,
                 "{used} is closed from entry {needed}, and used at entry {applied}"
             );

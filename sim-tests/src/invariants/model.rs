@@ -112,6 +112,8 @@ pub(super) struct Shard {
     pub(super) closed: Timestamp,
     /// The lowest index with which a leader has closed each timestamp.
     pub(super) closings: BTreeMap<Timestamp, u64>,
+    /// The shards from which a split or a merge has created it.
+    pub(super) parents: Vec<ShardId>,
     /// The merge for which it has last applied a freeze and no thaw, and the index of that entry.
     pub(super) frozen: Option<(Merge, u64)>,
     pub(super) is_retired: bool,
@@ -192,6 +194,16 @@ pub(super) struct Model {
 }
 
 impl Model {
+    /// Whether all parents of a shard have closed a timestamp. It then needs no entry of the shard, even if a leader closes it again.
+    pub(super) fn inherits_closed(&self, id: ShardId, at: Timestamp) -> bool {
+        let has_closed = |parent: &ShardId| {
+            self.shards[parent].closings.range(at..).next().is_some()
+                || self.inherits_closed(*parent, at)
+        };
+        let parents = &self.shards[&id].parents;
+        !parents.is_empty() && parents.iter().all(has_closed)
+    }
+
     pub(super) fn shard(&mut self, id: ShardId) -> &mut Shard {
         self.shards.entry(id).or_default()
     }

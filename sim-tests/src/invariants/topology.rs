@@ -44,6 +44,7 @@ impl Model {
         ensure!(self.topology.splits.contains(&split), Topology, "the topology lacks {split:?}");
         for (id, hashes) in split.children {
             let mut child = Shard { hashes: Some(hashes), ..self.shard(split.parent).clone() };
+            child.parents = vec![split.parent];
             child.rows.retain(|_, versions| hashes.contains(header_of(&versions[0].value).hash));
             ensure!(self.shards.insert(id, child).is_none(), Topology, "{id} is created twice");
         }
@@ -52,7 +53,11 @@ impl Model {
     }
 
     fn merge(&mut self, merge: Merge) -> Verdict {
-        let mut child = Shard { hashes: Some(merge.hashes()), ..Shard::default() };
+        let mut child = Shard {
+            hashes: Some(merge.hashes()),
+            parents: merge.ids().to_vec(),
+            ..Shard::default()
+        };
         let threshold = merge.ids().map(|id| self.shard(id).threshold).into_iter().max();
         for id in merge.ids() {
             let parent = self.shard(id);

@@ -403,8 +403,7 @@ impl Transaction {
         let left = || until.since(router.clock().now().mono);
         let (txn, mut named) = (self.id, false);
         let close = || {
-            let slice_ms = knob::lock_slice().min(left()).as_micros().div_ceil(1_000);
-            let slice_ms = u32::try_from(slice_ms).unwrap_or(u32::MAX);
+            let slice_ms = Wait::slice_ms(knob::lock_slice().min(left()));
             RequestBody::CloseTable(CloseBody { table, from, txn, slice_ms })
         };
         let judge = async |response: ShardResponse| {

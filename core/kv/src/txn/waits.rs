@@ -51,9 +51,7 @@ impl Slices {
     pub(super) fn next(&self, now: Mono, is_reported: bool) -> Wait {
         let slice_max =
             if is_reported { knob::deadlock_report_every() } else { knob::lock_slice() };
-        let slice = slice_max.min(self.deadline.since(now));
-        // Rounded up, so that the wait is never shorter than requested.
-        let slice_ms = u32::try_from(slice.as_micros().div_ceil(1_000)).unwrap_or(u32::MAX);
+        let slice_ms = Wait::slice_ms(slice_max.min(self.deadline.since(now)));
         match self.wait {
             LockWait::No => Wait::No,
             _ if self.deadline <= now + slice_max => Wait::Last { slice_ms },

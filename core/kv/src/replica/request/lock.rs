@@ -75,6 +75,12 @@ pub enum Wait {
 }
 
 impl Wait {
+    /// Returns the `slice_ms` for a duration, rounded up. The clock stands still until a task waits, so a loop with a slice
+    /// of 0 would never reach its deadline.
+    pub fn slice_ms(duration: Duration) -> u32 {
+        u32::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX)
+    }
+
     /// Returns how long one request waits.
     pub fn duration(self) -> Duration {
         match self {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::world::{TABLE, World, get, hash_of, index_ref, key};
 use crate::replica::request::{
-    FenceBody, LockMode, RequestBody, ShardRequest, ShardResponse, TableUse,
+    FenceBody, LockMode, RequestBody, ShardRequest, ShardResponse, TableUse, Wait,
 };
 use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
@@ -211,4 +211,12 @@ fn two_schema_changes_that_wait_for_each_other_do_not_wait_for_ever() {
         assert!(victims[0] != victims[1], "{one:?} {two:?}");
         assert!(one.is_ok() || two.is_ok(), "{one:?} {two:?}");
     });
+}
+
+/// Seed 9200038: with 40 ns left, a schema change asked its own node for ever to wait for 0 ms.
+#[test]
+fn a_slice_is_never_shorter_than_the_time_that_is_left() {
+    for (nanos, ms) in [(0, 0), (40, 1), (1_000_000, 1), (1_000_001, 2)] {
+        assert_eq!(Wait::slice_ms(Duration::from_nanos(nanos)), ms, "{nanos} ns");
+    }
 }

@@ -259,7 +259,8 @@ mod tests {
         let bytes = command.encode();
         assert!(bytes.len() <= 32 + command.parts.iter().map(Part::size).sum::<usize>());
         assert_eq!(Command::decode(&bytes), Ok(command));
-        assert_eq!(Command::decode(&[9]), Err(CodecError::Version(9)));
+        let unknown = format::COMMAND.version + 1;
+        assert_eq!(Command::decode(&[unknown]), Err(CodecError::Version(unknown)));
         assert!(Command::decode(&bytes[..bytes.len() - 1]).is_err());
     }
 }

@@ -4,11 +4,14 @@ use std::time::Duration;
 
 use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::id::{NodeId, ShardId};
+use shardforge_core::mark::Mark;
+use shardforge_io_sim::aimed::{AimedFault, Blow, FaultTarget};
 use shardforge_io_sim::degradation::Degradation;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan, Outcome, World};
 
 use crate::filler::inject;
+use crate::puppet::Puppet;
 use crate::remote::Remote;
 
 const FIRST: NodeId = NodeId::machine(1);
@@ -129,4 +132,31 @@ fn congested_stores_delay_writes_but_no_reads_and_cause_no_election() {
     congest(&mut world, false);
     assert!(matches!(writer.outcome(&mut world), Outcome::Done { .. }));
     assert_eq!(reader.rows(&mut world, "SELECT id FROM t").len(), 2);
+}
+
+/// In seed 9400245 each check began another recovery, and their messages overloaded the nodes.
+#[test]
+fn a_transaction_has_one_recovery_while_another_shard_is_silent() {
+    let mut cluster = Cluster::of(3);
+    cluster.config.initial_shard_count = 2;
+    let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
+    world.init();
+    let client = Puppet::at(&mut world, 3);
+    client.run(&mut world, "CREATE TABLE t (id int PRIMARY KEY)");
+    world.run_for(Duration::from_secs(3));
+    let mut plan = FaultPlan::none();
+    for (mark, blow, down_ms) in [
+        (Mark::PartsCommitted, Blow::CrashBefore, 50),
+        (Mark::RecoveryBegun, Blow::StopShard, 4_000),
+    ] {
+        let (delay, down) = (Duration::ZERO, Duration::from_millis(down_ms));
+        let aimed = AimedFault { mark, skipped: 0, target: FaultTarget::Here, blow, delay, down };
+        plan.events.push((Duration::ZERO, Fault::Aimed(aimed)));
+    }
+    world.schedule(&plan);
+    client.send(&mut world, "INSERT INTO t SELECT generate_series(1, 20)");
+    world.run_for(Duration::from_secs(10));
+    let recoveries = world.marks()[Mark::RecoveryBegun.name()];
+    assert!((2..=4).contains(&recoveries), "{recoveries} recoveries in two shards");
+    assert_eq!(Puppet::at(&mut world, 1).ask(&mut world, "SELECT count(*) FROM t"), "20");
 }

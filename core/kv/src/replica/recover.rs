@@ -10,6 +10,7 @@
 //! The first version of each part is the answer. So each shard keeps a record of a committed transaction, and its versions,
 //! until the leaders of all its shards have reported that it is settled there.
 
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -70,7 +71,11 @@ impl Replica {
 
     /// Finds out the outcome of transactions whose coordinator does not report it. Ends when there are none, or with
     /// the term.
+    ///
+    /// A silent shard delays each answer for many checks. So a transaction has one recovery at a time, and a shard one cleanup.
     async fn recover_prepared(self: Rc<Self>, term: u64) {
+        let recovering = Rc::new(RefCell::new(BTreeSet::new()));
+        let is_cleaning = Rc::new(Cell::new(false));
         loop {
             let until = self.ports.clock.now().mono + knob::outcome_check_every();
             self.ports.clock.sleep_until(until).await;
@@ -94,25 +99,33 @@ impl Replica {
                         .reports_due
                         .entry(txn)
                         .or_insert(now + knob::outcome_report_timeout());
-                    if *due <= now || self.is_over(txn) {
+                    if (*due <= now || self.is_over(txn)) && recovering.borrow_mut().insert(at) {
                         *due = now + knob::outcome_retry_after();
                         late.push(at);
                     }
                 }
             }
             for at in late {
-                self.ports.clock.spawn_detached(Rc::clone(&self).recover(term, at));
+                let (me, recovering) = (Rc::clone(&self), Rc::clone(&recovering));
+                self.ports.clock.spawn_detached(async move {
+                    me.recover(term, at).await;
+                    recovering.borrow_mut().remove(&at);
+                });
             }
             let clean_at = self.leader.borrow().clean_at;
-            if clean_at <= now {
+            if clean_at <= now && !is_cleaning.replace(true) {
                 self.leader.borrow_mut().clean_at = now + knob::outcome_clean_every();
-                self.ports.clock.spawn_detached(Rc::clone(&self).clean_committed(term));
+                let (me, is_cleaning) = (Rc::clone(&self), Rc::clone(&is_cleaning));
+                self.ports.clock.spawn_detached(async move {
+                    me.clean_committed(term).await;
+                    is_cleaning.set(false);
+                });
             }
         }
     }
 
     /// Removes the records of committed transactions that are settled in all their shards.
-    async fn clean_committed(self: Rc<Self>, term: u64) {
+    async fn clean_committed(&self, term: u64) {
         let mut committed =
             self.ports.machine.with_intents(|intents| intents.committed(knob::outcome_clean_max()));
         let shards: BTreeSet<ShardId> =
@@ -168,7 +181,7 @@ impl Replica {
     }
 
     /// Finds out the outcome of a transaction and ends its intents here.
-    async fn recover(self: Rc<Self>, term: u64, at: Timestamp) {
+    async fn recover(&self, term: u64, at: Timestamp) {
         let parts = self.ports.machine.with_intents(|intents| intents.parts(at));
         let Some(first) = parts.first() else { return };
         crate::mark!(RecoveryBegun, self.shard(), first.txn.node);

@@ -152,3 +152,25 @@ fn a_lock_shows_what_its_last_holder_has_committed() {
     let next = "select a from t; update t set a = 3; commit";
     assert_eq!(world.query(&two, next), "2\nSELECT 1\nUPDATE 1\nCOMMIT\n");
 }
+
+#[test]
+fn a_partial_rollback_releases_only_the_later_locks_of_the_transaction() {
+    let mut world = World::new();
+    let (holder, other) = (world.client(), world.client());
+    for (sql, is_released) in [
+        ("savepoint s; select LOCK; rollback to s", true),
+        ("savepoint s; select LOCK; select 1 / 0", true),
+        ("savepoint s; savepoint t; select LOCK; release t; rollback to s", true),
+        ("do $$ begin perform LOCK; raise 'x'; exception when others then null; end $$", true),
+        ("do $$ begin perform LOCK; exception when others then null; end $$", false),
+        ("select LOCK; savepoint s; select LOCK; rollback to s", false),
+        ("savepoint s; select LOCK; release s; savepoint t; rollback to t", false),
+        ("select pg_advisory_xact_lock_shared(7); savepoint s; select LOCK; rollback to s", false),
+        ("savepoint s; select pg_advisory_lock(7); rollback to s", false),
+    ] {
+        world
+            .query(&holder, &format!("begin; {}", sql.replace("LOCK", "pg_advisory_xact_lock(7)")));
+        assert_eq!(is_free(&mut world, &other), is_released, "{sql}");
+        world.query(&holder, "rollback");
+    }
+}

@@ -51,27 +51,30 @@ pub struct AdvisoryKind {
 struct Counts {
     exclusive: u32,
     shared: u32,
-    exclusive_in_transaction: bool,
-    shared_in_transaction: bool,
+    /// The number of the first call that has taken the lock for the transaction.
+    exclusive_in_transaction: Option<u64>,
+    shared_in_transaction: Option<u64>,
 }
 
 impl Counts {
     fn mode(&self) -> LockMode {
-        if 0 < self.exclusive || self.exclusive_in_transaction {
+        if 0 < self.exclusive || self.exclusive_in_transaction.is_some() {
             LockMode::Exclusive
-        } else if 0 < self.shared || self.shared_in_transaction {
+        } else if 0 < self.shared || self.shared_in_transaction.is_some() {
             LockMode::Shared
         } else {
             LockMode::None
         }
     }
 
-    fn add(&mut self, kind: AdvisoryKind) {
+    fn add(&mut self, kind: AdvisoryKind, call: u64) {
         match kind {
             AdvisoryKind { shared: false, in_transaction: false } => self.exclusive += 1,
             AdvisoryKind { shared: true, in_transaction: false } => self.shared += 1,
-            AdvisoryKind { shared: false, .. } => self.exclusive_in_transaction = true,
-            AdvisoryKind { shared: true, .. } => self.shared_in_transaction = true,
+            AdvisoryKind { shared: false, .. } => {
+                _ = self.exclusive_in_transaction.get_or_insert(call)
+            }
+            AdvisoryKind { shared: true, .. } => _ = self.shared_in_transaction.get_or_insert(call),
         }
     }
 }
@@ -240,7 +243,7 @@ impl AdvisoryLocks {
             }
             acquired?;
         }
-        self.held.borrow_mut().entry(key).or_default().add(kind);
+        self.held.borrow_mut().entry(key).or_default().add(kind, self.calls.get());
         Ok(())
     }
 
@@ -303,16 +306,24 @@ impl AdvisoryLocks {
 
     /// Whether the session has locks that end with its transaction.
     pub fn has_transaction_locks(&self) -> bool {
-        self.held
-            .borrow()
-            .values()
-            .any(|counts| counts.exclusive_in_transaction || counts.shared_in_transaction)
+        self.held.borrow().values().any(|counts| {
+            counts.exclusive_in_transaction.or(counts.shared_in_transaction).is_some()
+        })
     }
 
     /// Releases the locks of the transaction that has ended.
     pub async fn end_transaction(self: &Rc<Self>) {
+        self.roll_back_to(0).await;
+    }
+
+    /// Releases the locks that the transaction has taken since [`Self::calls`] returned `calls`.
+    pub async fn roll_back_to(self: &Rc<Self>, calls: u64) {
+        if calls == self.calls.get() {
+            return;
+        }
         self.reduce(|counts| {
-            (counts.exclusive_in_transaction, counts.shared_in_transaction) = (false, false);
+            counts.exclusive_in_transaction.take_if(|call| calls < *call);
+            counts.shared_in_transaction.take_if(|call| calls < *call);
         })
         .await;
     }

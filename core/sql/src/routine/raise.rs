@@ -44,6 +44,7 @@ impl CallFrame {
         let open = Rc::clone(&self.context.open);
         let savepoint = (!self.context.nesting.is_read_only).then(|| open.set_inner_savepoint());
         let settings = self.context.mark_settings();
+        let advisory_calls = self.context.facts.advisory.calls();
         self.guards += 1;
         let result = self.steps(&block.steps).await.map_err(|error| self.place.traced(error));
         self.guards -= 1;
@@ -69,6 +70,7 @@ impl CallFrame {
             (Err(error), Some((_, steps))) => (error, steps),
             (result, _) => return result,
         };
+        self.context.facts.advisory.roll_back_to(advisory_calls).await;
         for (at, text) in [(block.state, error.state.as_str()), (block.state + 1, &error.message)] {
             self.store(at, VariableSlot::new((Datum::text(text), DataType::Text))).await?;
         }

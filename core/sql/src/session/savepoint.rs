@@ -24,6 +24,7 @@ pub(super) struct Savepoint {
     name: String,
     settings: SettingsMark,
     modes: Option<Modes>,
+    advisory_calls: u64,
     _memory: KeptMemory,
 }
 
@@ -41,7 +42,13 @@ impl Session {
         self.transactions.open(&services, default, false).set_savepoint();
         let (settings, modes) = (self.settings.mark(), self.transactions.modes());
         let name = name.text.clone();
-        self.transactions.savepoints.push(Savepoint { name, settings, modes, _memory });
+        self.transactions.savepoints.push(Savepoint {
+            name,
+            settings,
+            modes,
+            advisory_calls: self.advisory.calls(),
+            _memory,
+        });
         Ok("SAVEPOINT".to_owned())
     }
 
@@ -86,11 +93,13 @@ impl Session {
         let Some(savepoint) = self.transactions.savepoints.get(at) else { return Ok(()) };
         self.settings.restore(&savepoint.settings);
         let (modes, block) = (savepoint.modes, self.transactions.block);
+        let advisory_calls = savepoint.advisory_calls;
         self.transactions.enter(block, modes);
-        match self.transactions.open.clone() {
-            Some(open) => open.roll_back_to(at, &self.services).await,
-            None => Ok(()),
+        if let Some(open) = self.transactions.open.clone() {
+            open.roll_back_to(at, &self.services).await?;
         }
+        self.advisory.roll_back_to(advisory_calls).await;
+        Ok(())
     }
 
     fn check_block(&self, what: &str) -> Result<(), SqlError> {

@@ -26,6 +26,10 @@ pub(super) async fn create(
     let catalog = context.open.catalog().await?;
     let schema = names::schema_for_new(context, &catalog, &create.name)?;
     let mut query = view::query(create, false, context).await?;
+    if view::uses_temporary(&query.uses, &catalog) {
+        let message = "materialized views must not use temporary tables or views";
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+    }
     let rules = Vec::from_iter(query.fields.iter().map(|own| own.rules));
     query
         .uses

@@ -14,17 +14,22 @@ use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{CreateView, StorageOption};
 use shardforge_planner::bind::{self, Definer, ViewQuery};
 use shardforge_planner::catalog::authorize::Operation;
-use shardforge_planner::catalog::objects::{ViewDescriptor, ViewField};
+use shardforge_planner::catalog::objects::{ViewDescriptor, ViewField, ViewUse};
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::catalog::view_settings::ViewSettings;
 use shardforge_value::types::DataType;
+
+pub(super) fn uses_temporary(uses: &[ViewUse], catalog: &Catalog) -> bool {
+    uses.iter()
+        .filter_map(|used| catalog.relation_by_oid(used.oid))
+        .any(|relation| is_temporary(relation.schema()))
+}
 
 pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result<(), SqlError> {
     let name = &create.name.name().text;
     let query = query(create, false, context).await?;
     let catalog = context.open.catalog().await?;
-    let used = query.uses.iter().filter_map(|used| catalog.relation_by_oid(used.oid));
-    let uses_temporary = used.into_iter().any(|relation| is_temporary(relation.schema()));
+    let uses_temporary = uses_temporary(&query.uses, &catalog);
     if uses_temporary && !create.temporary {
         let message = format!("view \"{name}\" will be a temporary view");
         context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));

@@ -122,3 +122,26 @@ fn temporary_objects_stay_as_long_as_their_session() {
     let left = "SELECT count(*) FROM own, pg_class WHERE relname = 'own'";
     assert_eq!(sessions[1].rows(&mut world, left), [[Some("1".to_owned())]]);
 }
+
+#[test]
+fn the_removal_of_abandoned_objects_calls_no_function_of_a_user() {
+    let mut world = with_ttl(Duration::from_secs(1), ClusterVersion::NEWEST);
+    let [lost, other] = [(); 2].map(|()| Remote::of(&mut world));
+    for sql in [
+        "CREATE FUNCTION f(a int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN a; END'",
+        "CREATE DOMAIN pg_temp.own AS int",
+        "CREATE TABLE t (a int, k pg_temp.own PRIMARY KEY)",
+        "CREATE INDEX calls ON t (f(a))",
+        "INSERT INTO t VALUES (1, 1)",
+    ] {
+        lost.rows(&mut world, sql);
+    }
+    world.crash(world.ids()[0]);
+    world.heal();
+    let left = "SELECT 1 FROM pg_type WHERE typname = 'own'";
+    world.run_for(Duration::from_secs(70));
+    assert_eq!(other.rows(&mut world, left).len(), 1, "the node has rebuilt the index");
+    other.rows(&mut world, "DROP INDEX calls");
+    world.run_for(Duration::from_secs(70));
+    assert!(other.rows(&mut world, left).is_empty());
+}

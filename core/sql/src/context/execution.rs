@@ -62,6 +62,8 @@ pub(crate) struct SessionState {
     pub(crate) disabled: DisabledMethods,
     /// `work_mem` in bytes, if it is not the default.
     pub(crate) work_bytes: Option<usize>,
+    /// Whether the node acts for no role, with the rights of a superuser. It must not run code that a role has written.
+    pub(crate) refuses_routines: bool,
 }
 
 /// The execution context of one statement.

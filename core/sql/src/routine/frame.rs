@@ -213,6 +213,11 @@ impl CallFrame {
         routine: &RoutineDescriptor,
         catalog: &Catalog,
     ) -> Result<Self, SqlError> {
+        if self.context.facts.refuses_routines {
+            let message =
+                format!("the maintenance of a node cannot call function {}", routine.name);
+            return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
+        }
         let options = &routine.options;
         if options.security_definer {
             self.context.become_owner(catalog, routine.owner);

@@ -256,7 +256,7 @@ impl Instance {
         {
             return Ok(());
         }
-        self.run_maintenance(build.owner, build.database, build.sql).await
+        self.run_maintenance(Some(build.owner), build.database, build.sql).await
     }
 
     /// Upgrades the tables with inline partitions. A table whose upgrade fails is not tried again before a restart.
@@ -268,7 +268,7 @@ impl Instance {
                 // Ignore a failure. The same statement shows its reason to the owner.
                 let _ = self
                     .run_maintenance(
-                        SUPERUSER_OID,
+                        Some(table.owner),
                         database.name.clone(),
                         format!(
                             "REINDEX TABLE {}.{}",
@@ -310,21 +310,24 @@ impl Instance {
         self.services.clock.spawn_detached(async move {
             for (owner, database, sql) in all {
                 // Ignore a failure. The same statement shows its reason to the owner.
-                let _ = instance.run_maintenance(owner, database, sql).await;
+                let _ = instance.run_maintenance(Some(owner), database, sql).await;
             }
         });
     }
 
     /// Runs a statement with `role` as the user of the session. Routines and policies may trust that name.
+    /// So without a role the statement has the rights of a superuser, but fails if it calls a routine.
     pub(super) async fn run_maintenance(
         self: &Rc<Self>,
-        role: u32,
+        role: Option<u32>,
         database: String,
         sql: String,
     ) -> Result<(), SqlError> {
         let mut caller = self.identify_node()?;
         caller.is_node = false; // so that operators see the session, and can cancel it
         caller.is_job = true;
+        caller.refuses_routines = role.is_none();
+        let role = role.unwrap_or(SUPERUSER_OID);
         let Some(principal) =
             caller.state.catalog.principals().find(|own| own.oid == role).cloned()
         else {

@@ -18,7 +18,6 @@ use crate::ddl::analyze::keep_statistics;
 use crate::protocol::ClientRequest;
 use crate::routine::Interpreter;
 use shardforge_base::auth::origin::ClientOrigin;
-use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::NodeId;
 use shardforge_base::limit;
@@ -218,11 +217,11 @@ impl Instance {
                 let Some(process) = process_of(&schema.name).filter(has_ended) else { continue };
                 self.swept.set(Some(process));
                 let sql = format!(
-                    "SET lock_timeout = '1s'; DROP SCHEMA IF EXISTS {} CASCADE",
+                    "SET lock_timeout = '1s'; SET statement_timeout = '1min'; DROP SCHEMA IF EXISTS {} CASCADE",
                     schema_of(process)
                 );
                 // After a failure, the next call finds the schema again.
-                let _ = self.run_maintenance(SUPERUSER_OID, database.name.clone(), sql).await;
+                let _ = self.run_maintenance(None, database.name.clone(), sql).await;
                 self.swept.set(None);
             }
         }

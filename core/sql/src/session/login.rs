@@ -70,6 +70,8 @@ pub struct Identified {
     pub(super) is_node: bool,
     /// Whether the node continues a job for the role. The role then needs no right to connect.
     pub(super) is_job: bool,
+    /// See `SessionState::refuses_routines`.
+    pub(super) refuses_routines: bool,
     /// Set after a password.
     key: Option<ClientKey>,
 }
@@ -311,6 +313,7 @@ impl Instance {
             address: origin.address.clone(),
             is_node: false,
             is_job: false,
+            refuses_routines: false,
             state,
             key,
         })
@@ -326,6 +329,7 @@ impl Instance {
             address: String::new(),
             is_node: true,
             is_job: false,
+            refuses_routines: false,
             state: LoginCatalog { catalog, is_stale: false },
             key: None,
         })

@@ -207,6 +207,7 @@ impl Session {
                 disabled: self.settings.hot().disabled,
                 work_bytes: self.settings.hot().work_bytes,
                 settings: self.settings_view(),
+                refuses_routines: self.refuses_routines,
                 wait,
             },
         ))

@@ -74,6 +74,8 @@ pub(crate) struct Session {
     pub(super) is_of_call: bool,
     /// Whether it continues a schema change without a client.
     pub(super) is_job: bool,
+    /// See `SessionState::refuses_routines`.
+    pub(super) refuses_routines: bool,
     pub(super) just_parsed: Option<super::describe::JustParsed>,
     pub(super) handle: SessionHandle,
     pub(super) inbox: Rc<Inbox>,
@@ -121,6 +123,7 @@ impl Session {
             instance,
             is_of_call: false,
             is_job: false,
+            refuses_routines: false,
             just_parsed: None,
             handle,
             inbox,

@@ -368,6 +368,12 @@ impl World {
         }
     }
 
+    /// Returns the delay that slow stores add to one snapshot: a flush at the sender and an installation at the receiver.
+    pub fn snapshot_delay(&self) -> Duration {
+        self.flush_time
+            + self.hosts.values().map(|host| host.install_time).max().unwrap_or_default()
+    }
+
     /// Reconfigures the bytes per second at which all nodes send snapshots.
     pub fn set_snapshot_rate(&mut self, bytes_per_s: u64) {
         for id in self.ids() {

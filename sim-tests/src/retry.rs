@@ -11,7 +11,7 @@ use crate::finding::{Checker, Violation};
 use crate::simulator::Simulator;
 
 /// After the faults have ended, clients must be answered and replicas must converge within this time.
-const LIVENESS_BOUND: Duration = Duration::from_secs(20);
+pub(crate) const LIVENESS_BOUND: Duration = Duration::from_secs(20);
 /// Placeholder for the number of the attempt. An insert whose answer was lost needs another key when it is
 /// repeated.
 pub(crate) const ATTEMPT: &str = "{attempt}";

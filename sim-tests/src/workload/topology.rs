@@ -15,7 +15,7 @@ use shardforge_io_sim::{Cluster, Fault, FaultPlan, World};
 
 use crate::checker::placed;
 use crate::finding::Violation;
-use crate::retry::wait;
+use crate::retry::{LIVENESS_BOUND, wait};
 
 /// Machines that may join. The faults of a plan hit them too.
 pub const SPARE_MACHINES: u32 = 3;
@@ -136,8 +136,11 @@ pub fn finish(seed: u64, world: &mut World, stop: Option<&RefCell<bool>>) -> Res
 
 /// Waits until the topology is complete and stays as it is.
 fn settle(world: &mut World, stop: Option<&RefCell<bool>>) -> Result<(), Violation> {
+    // The stores stay slow after the faults, and the shards may move one after another.
+    let delay = world.snapshot_delay() * world.topology().shards.len() as u32;
+    let waits = WAITS_MAX + delay.div_duration_f64(LIVENESS_BOUND).round() as usize;
     for _ in 0..WAITS_MAX * 4 {
-        let is_placed = (0..WAITS_MAX).any(|_| {
+        let is_placed = (0..waits).any(|_| {
             let is_placed = wait(world, |world| placed::check(world).is_ok());
             if !is_placed {
                 world.set_snapshot_rate(SNAPSHOT_RATES[1]);

@@ -145,6 +145,11 @@ fn draw_value(rng: &mut Rng, range: &RangeInclusive<u32>) -> u32 {
     }
 }
 
+/// Whether a seed can draw a limit with this name.
+pub fn is_limit(name: &str) -> bool {
+    KNOBS.iter().chain(SETTINGS.iter().map(|(knob, _)| knob)).any(|knob| knob.name == name)
+}
+
 /// Returns the limits that a run changes. One of [`Run::default_limits`] is among them only if a bound lowers it.
 pub fn drawn_limits(run: &Run) -> DrawnLimits {
     let (extras, mut drawn) = (run.extras.of(run.seed), DrawnLimits::default());

@@ -79,6 +79,7 @@ impl Shown {
         let (at, dropped) = (finding.at.0 as f64 / 1e9, run.skipped.len());
         let summary = vec![match make(run).1.events.len() {
             0 => format!("Found after {at:.3} s. It needs no scheduled fault."),
+            _ if dropped == 0 => format!("Found after {at:.3} s."),
             _ => format!("Found after {at:.3} s. {dropped} other faults were not needed for it."),
         }];
         let what = &finding.violation.what;

@@ -81,6 +81,11 @@ pub struct Run {
 }
 
 impl Run {
+    /// Returns the number of planned faults, including the skipped ones.
+    pub fn fault_count(&self) -> usize {
+        make(&Self { skipped: BTreeSet::new(), ..self.clone() }).1.events.len()
+    }
+
     /// Returns a run without a planted bug.
     pub fn of(seed: u64, depth: Depth) -> Self {
         let (muted, extras) = (BTreeSet::new(), Extras::Drawn);

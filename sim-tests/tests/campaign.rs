@@ -47,3 +47,10 @@ fn failures_are_grouped_shrunk_replayed_and_not_run_twice() {
     assert_eq!(String::from_iter(journals).trim().lines().count(), 3);
     std::fs::remove_dir_all(folder).unwrap();
 }
+
+#[test]
+fn a_replay_refuses_what_its_run_lacks() {
+    for wrong in ["--reset typo", "--skip 99999", "--html missing/page.html"] {
+        assert_eq!(campaign(&format!("replay 1 {wrong}")), (Some(2), String::new()), "{wrong}");
+    }
+}

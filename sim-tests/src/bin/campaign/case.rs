@@ -22,6 +22,7 @@ const MEMORY_BYTES_MAX: u64 = 8 << 30;
 /// All that decides a run.
 #[derive(Clone, Debug, Default, PartialEq, clap::Parser)]
 pub(crate) struct Case {
+    /// It decides the cluster, the workloads, the limits and the faults.
     pub(crate) seed: u64,
     /// The workloads, such as `light,splits`. Without it the seed draws them.
     #[arg(long, value_parser = workload_names)]
@@ -33,7 +34,7 @@ pub(crate) struct Case {
     #[arg(long, value_delimiter = ',')]
     pub(crate) skip: Vec<usize>,
     /// Drawn limits that keep the values of production.
-    #[arg(long, value_delimiter = ',')]
+    #[arg(long, value_delimiter = ',', value_parser = limit_name)]
     pub(crate) reset: Vec<String>,
     /// Checkers that do not end the run.
     #[arg(long, value_delimiter = ',', value_parser = checker)]
@@ -48,6 +49,10 @@ pub(crate) struct Case {
 
 pub(crate) fn workload_names(text: &str) -> Result<String, &'static str> {
     Extras::parse(text).map(|_| text.to_owned()).ok_or("docs/SIMULATION.md lists the workloads")
+}
+
+fn limit_name(name: &str) -> Result<String, &'static str> {
+    sim_tests::limits::is_limit(name).then(|| name.to_owned()).ok_or("no limit has this name")
 }
 
 fn checker(name: &str) -> Result<Checker, &'static str> {
@@ -195,6 +200,13 @@ impl Replay {
             return Ok(outcome.failure.is_none());
         }
         let mut run = self.case.to_run();
+        let faults = run.fault_count();
+        if let Some(at) = run.skipped.last().filter(|at| faults <= **at) {
+            return Err(format!("--skip {at}: the run has {faults} faults, numbered from 0").into());
+        }
+        for path in self.trace.iter().chain(&self.html) {
+            std::fs::write(path, "").map_err(|error| format!("{}: {error}", path.display()))?;
+        }
         if self.shrink
             && let Err(finding) = scenario::run(&run)
         {

@@ -43,8 +43,10 @@ enum Command {
     Worker,
     /// Lets a cluster grow, and prints its replicas and its traffic.
     Scale {
+        /// The number of nodes at the end.
         #[arg(value_parser = clap::value_parser!(u32).range(3..=64))]
         nodes: u32,
+        /// The number of shards.
         #[arg(value_parser = clap::value_parser!(u32).range(1..=1_024))]
         shards: u32,
     },

@@ -25,8 +25,8 @@ impl Reach {
     pub(crate) fn report_marks(&self) -> bool {
         let all = sim_tests::scenario::all_marks();
         let missed = Vec::from_iter(all.iter().filter(|mark| !self.marks.contains(**mark)));
-        println!("{} of {} marks were hit", all.len() - missed.len(), all.len());
-        if !missed.is_empty() {
+        println!("{} of {} marks were hit by passing runs", all.len() - missed.len(), all.len());
+        if !missed.is_empty() && !self.marks.is_empty() {
             println!("  not hit: {}", list(&missed).replace(',', ", "));
         }
         missed.is_empty()

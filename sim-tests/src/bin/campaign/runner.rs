@@ -60,6 +60,9 @@ impl Runner {
             }
             offset += line.len() as u64 + 1;
         }
+        if !known.is_empty() {
+            eprintln!("the journal in {} has {} runs", build.display(), known.len());
+        }
         Ok(Self { program, jobs, journal, known: Mutex::new(known), idle: Mutex::default() })
     }
 

@@ -30,6 +30,9 @@ pub(crate) struct Search {
     /// Fails if no run has hit some mark.
     #[arg(long)]
     all_marks: bool,
+    /// Runs only the seeds themselves.
+    #[arg(long)]
+    no_variants: bool,
     /// Only lists the failures.
     #[arg(long)]
     no_shrink: bool,
@@ -84,9 +87,8 @@ impl Search {
             let mut cases = Vec::from_iter(
                 seeds.map(|seed| Case { bug: Vec::from_iter(self.bug), ..self.seeds.case(seed) }),
             );
-            cases.extend(
-                (0..cases.len() / SEEDS_PER_VARIANT).filter_map(|_| tally.variant(&mut rng)),
-            );
+            let variants = if self.no_variants { 0 } else { cases.len() / SEEDS_PER_VARIANT };
+            cases.extend((0..variants).filter_map(|_| tally.variant(&mut rng)));
             let outcomes = runner.each(&cases, |case| {
                 let outcome = runner.run(case)?;
                 outcome.failure.iter().for_each(|what| eprintln!("{}: {what}", case.arguments()));
@@ -104,8 +106,9 @@ impl Search {
     /// Describes the failures of one cause. Shrinks the one that takes the least time.
     fn describe(&self, runner: &Runner, cause: &str, all: &[(Case, Outcome)]) -> Fallible<String> {
         let cheapest = all.iter().min_by(|a, b| a.1.processor_s.total_cmp(&b.1.processor_s));
-        let (case, _) = cheapest.ok_or("a cause has no failure")?;
-        let head = format!("\n{} times {cause}\n{}\n", all.len(), case.command());
+        let (case, outcome) = cheapest.ok_or("a cause has no failure")?;
+        let example = outcome.failure.as_deref().unwrap_or(cause);
+        let head = format!("\n{} times {example}\nThe whole run: {}\n", all.len(), case.command());
         if self.no_shrink || cause.starts_with("Process:") {
             return Ok(head);
         }

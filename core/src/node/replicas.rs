@@ -161,6 +161,7 @@ pub(super) fn create(shared: &Rc<Shared>, leader: NodeId, order: ReplicaOrder) {
 
 /// Reports an empty log if this node has never had the replica. A voter that has missed a split gets the children only
 /// from their leaders. After a torn log these cannot be elected before all voters have replied (see `raft::survey`).
+/// The child of a merge needs the reply before it is among the shards, because its leader completes the merge.
 pub(super) fn answer_without_replica(
     shared: &Shared,
     to: NodeId,
@@ -174,8 +175,7 @@ pub(super) fn answer_without_replica(
         && !shared.replicas.is_removed(shard)
         && shared
             .topology()
-            .shards
-            .get(&shard)
+            .own_or_inherited_record(shard)
             .is_some_and(|record| record.settled.voters.contains(&shared.me()))
     {
         let end = LogEnd {

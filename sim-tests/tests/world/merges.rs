@@ -5,6 +5,9 @@ use std::time::Duration;
 use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::id::ShardId;
 use shardforge_core::node::admin::MergeShards;
+use shardforge_io_sim::parts::{
+    AffectedLinks, MessageFault, MessageHarm, PartFault, PeerMessageKind,
+};
 use shardforge_io_sim::{Cluster, Fault, World};
 use sim_tests::checker::converged;
 
@@ -241,4 +244,42 @@ fn an_impossible_merge_is_refused_with_the_reason() {
     let old = &mut one_shard(1, |cluster| cluster.config.version_max = ClusterVersion::SPLITS);
     split_all(old, 1);
     assert!(merge(old, [2, 3]).unwrap_err().contains("cluster finalize"));
+}
+
+/// Seed 10000700. The election needs a reply of the voter that has no replica, before the merge is complete.
+#[test]
+fn the_child_elects_a_leader_if_one_voter_lacks_the_parents_and_one_has_a_damaged_log() {
+    let (world, child) = (&mut one_shard(3, |_| ()), ShardId(4));
+    let is_trusted = |world: &World, machine| {
+        let groups = world.hosts()[&n(machine)].node.as_ref()?.raft_status();
+        groups.into_iter().find(|(shard, _)| *shard == child).map(|(_, status)| status.trusted)
+    };
+    let loss = MessageFault::on(AffectedLinks::To(n(3)), MessageHarm::Lose);
+    for fault in [
+        MessageFault { shard: Some(ShardId(1)), ..loss },
+        MessageFault { kind: Some(PeerMessageKind::Order), ..loss },
+    ] {
+        inject(world, Fault::Part(PartFault::Messages(fault), HOUR));
+    }
+    world.run_for(2 * SECOND);
+    split_all(world, 1);
+    Puppet::at(world, 1).run(world, TABLE);
+    world.run_for(3 * SECOND);
+    for kind in [PeerMessageKind::Vote, PeerMessageKind::LogEnd] {
+        let fault = MessageFault { kind: Some(kind), links: AffectedLinks::All, ..loss };
+        inject(world, Fault::Part(PartFault::Messages(fault), HOUR));
+    }
+    world.operate(n(1), MergeShards([2, 3].map(ShardId)));
+    until(world, "no child", |world| (1..=2).all(|machine| is_trusted(world, machine).is_some()));
+    let is_damaged = (0..50).any(|_| {
+        inject(world, Fault::Flip(n(2), SECOND / 10));
+        world.run_for(SECOND);
+        is_trusted(world, 2) == Some(false)
+    });
+    assert!(is_damaged && world.topology().running_merge().is_some());
+    world.heal();
+    until(world, "the child has no leader", |world| {
+        data_shards(world) == [child] && converged::check(world).is_ok()
+    });
+    assert_eq!(Puppet::at(world, 3).ask(world, SUMS), "200|20100");
 }

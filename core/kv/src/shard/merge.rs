@@ -10,7 +10,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::topology::Topology;
+use super::topology::{ShardRecord, Topology};
 use shardforge_base::id::ShardId;
 use shardforge_base::key::HashRange;
 
@@ -82,6 +82,12 @@ impl Topology {
         self.merges.proposed.or(last.filter(|merge| self.shards.contains_key(&merge.parents[0].0)))
     }
 
+    /// Returns the record of a shard. For the child of the running merge, it is the one that the child will inherit.
+    pub fn own_or_inherited_record(&self, shard: ShardId) -> Option<&ShardRecord> {
+        let merge = self.merges.decided.last().filter(|merge| merge.child == shard);
+        self.shards.get(&shard).or_else(|| self.shards.get(&merge?.ids()[0]))
+    }
+
     /// Whether a shard is a parent of the running merge.
     pub fn is_merging(&self, shard: ShardId) -> bool {
         self.running_merge().is_some_and(|merge| merge.ids().contains(&shard))
@@ -110,7 +116,6 @@ impl Topology {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard::topology::ShardRecord;
 
     #[test]
     fn a_merge_is_decided_or_cancelled_and_its_id_is_not_used_again() {

@@ -164,3 +164,29 @@ fn many_large_rows_come_from_another_node() {
     execute(&mut world, &statements.iter().map(String::as_str).collect::<Vec<_>>());
     assert_eq!(world.net.refused, 0, "a frame exceeded the size limit");
 }
+
+/// Seed 10003234: each batch of a few rows waited as long as a full one.
+#[test]
+fn a_backlog_delays_small_batches_only_briefly() {
+    let mut cluster = Cluster::of(3);
+    cluster.config.log_flush_bytes = 1_000;
+    cluster.config.log_memory_bytes = 4_000;
+    cluster.config.spill_bytes = 200;
+    let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
+    world.init();
+    fill(&mut world, 1, 1);
+    let mut plan = FaultPlan::none();
+    plan.store_times.flush = Duration::from_secs(30);
+    world.schedule(&plan);
+    execute(
+        &mut world,
+        &["INSERT INTO t0 SELECT g, repeat('x', 300) FROM generate_series(100, 150) g"],
+    );
+    world.run_for(Duration::from_secs(2)); // the flush begins
+    let inserts: String =
+        (10..30).map(|id| format!("INSERT INTO t0 VALUES ({id}, repeat('x', 300));")).collect();
+    let start = world.now();
+    execute(&mut world, &[inserts.as_str()]);
+    let taken = world.now().since(start);
+    assert!(taken < Duration::from_secs(2), "20 rows took {taken:?}");
+}

@@ -156,6 +156,8 @@ knobs! {
     leader_ready_wait: Duration = 500, 1..=500;
     /// The longest delay of a batch. It is shorter than the time limit of a request.
     throttle_max: Duration = 500, 1..=500;
+    /// A batch of this size gets the longest delay, and a smaller one its share. With many savepoints, a batch has single rows.
+    throttle_full_bytes: usize = 32 << 10, 16_000..=64_000;
     /// Pause after a failed attempt to become ready, and between two checks of the backlog.
     leader_retry_pause: Duration = 20, 5..=300;
     /// How long a position stays reserved without a renewal. After this time, the notifications of the transaction count

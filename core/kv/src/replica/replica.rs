@@ -185,12 +185,11 @@ impl Replica {
     }
 
     /// Delays a batch of a large write while the store has a backlog. Otherwise the store would stop all writes.
-    pub(super) async fn throttle(&self) {
-        let until = self.ports.clock.now().mono + knob::throttle_max();
-        while self.ports.clock.now().mono < until
-            && self.is_backlogged.get().is_some_and(|is_so| is_so())
-        {
-            self.ports.clock.sleep(knob::leader_retry_pause()).await;
+    pub(super) async fn throttle(&self, bytes: usize) {
+        let (clock, full) = (&self.ports.clock, knob::throttle_full_bytes());
+        let until = clock.now().mono + knob::throttle_max() * bytes.min(full) as u32 / full as u32;
+        while clock.now().mono < until && self.is_backlogged.get().is_some_and(|is_so| is_so()) {
+            clock.sleep_until(until.min(clock.now().mono + knob::leader_retry_pause())).await;
         }
     }
 

@@ -525,7 +525,7 @@ impl Replica {
         if let Err(error) = load::check(&body.rows, body.at) {
             return Err(ReplicaError::Refused(format!("invalid rows in a bulk load: {error}")));
         }
-        self.throttle().await;
+        self.throttle(body.rows.len()).await;
         let term = self.enter().await?;
         // Versions at or below the threshold could make a deleted row visible, because its tombstone may be removed.
         if body.at <= self.leader.borrow().closed {

@@ -38,6 +38,13 @@ pub struct ShardWrite {
     pub expect: Expect,
 }
 
+impl ShardWrite {
+    /// Returns the size of the key and the row.
+    pub(crate) fn bytes(&self) -> usize {
+        self.key.0.len() + self.row.as_ref().map_or(0, Bytes::len)
+    }
+}
+
 /// A key that the transaction has locked and not written.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct LockedKey {

@@ -10,7 +10,7 @@ use crate::replica::latch::LatchGuard;
 use crate::replica::proposer::Tail;
 use crate::replica::replica::Replica;
 use crate::replica::request::{
-    CommitBody, CommitOutcome, LockMode, LockToken, ShardResponse, SpillBody, TxnRef,
+    CommitBody, CommitOutcome, LockMode, LockToken, ShardResponse, ShardWrite, SpillBody, TxnRef,
 };
 use crate::replica::write::{check_sizes, written};
 use crate::storage::packed::PackedPairs;
@@ -70,7 +70,7 @@ impl Replica {
         kept: LockToken,
     ) -> Result<CommitOutcome, ReplicaError> {
         check_sizes(body)?;
-        self.throttle().await;
+        self.throttle(body.writes.iter().map(ShardWrite::bytes).sum()).await;
         let (txn, at) = (body.txn.id, body.at);
         let keys: Vec<Key> = body.writes.iter().map(|write| write.key.clone()).collect();
         let (latch, newest) = loop {
@@ -273,7 +273,7 @@ impl Replica {
         };
         let span =
             Span { start: first.to_vec().into(), end: Span::prefix(last.to_vec().into()).end };
-        self.throttle().await;
+        self.throttle(rows.len()).await;
         let latch = self.latch_spill(term, txn.id, &[]).await?;
         if let Some(outcome) = self.earlier_outcome(txn.id, at)? {
             return Ok(outcome);

@@ -7,6 +7,9 @@ use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::mark::Mark;
 use shardforge_io_sim::aimed::{AimedFault, Blow, FaultTarget};
 use shardforge_io_sim::degradation::Degradation;
+use shardforge_io_sim::parts::{
+    AffectedLinks, MessageFault, MessageHarm, PartFault, PeerMessageKind,
+};
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan, Outcome, World};
 
@@ -159,4 +162,28 @@ fn a_transaction_has_one_recovery_while_another_shard_is_silent() {
     let recoveries = world.marks()[Mark::RecoveryBegun.name()];
     assert!((2..=4).contains(&recoveries), "{recoveries} recoveries in two shards");
     assert_eq!(Puppet::at(&mut world, 1).ask(&mut world, "SELECT count(*) FROM t"), "20");
+}
+
+/// In seed 10001279 each attempt waited for the intents of the first one, whose abort was lost.
+#[test]
+fn a_commit_succeeds_after_the_abort_of_its_first_attempt_is_lost() {
+    let mut cluster = Cluster::of(3);
+    cluster.config.initial_shard_count = 6;
+    let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
+    world.init();
+    let (writer, reader) = (Puppet::at(&mut world, 3), Puppet::at(&mut world, 1));
+    writer.run(&mut world, "CREATE TABLE t (id int PRIMARY KEY)");
+    world.run_for(Duration::from_secs(3));
+    let kind = Some(PeerMessageKind::Settle);
+    let loss = MessageFault { kind, ..MessageFault::on(AffectedLinks::All, MessageHarm::Lose) };
+    // Longer than `request_timeout`.
+    inject(&mut world, Fault::Part(PartFault::Messages(loss), Duration::from_secs(12)));
+    writer.run(&mut world, "BEGIN ISOLATION LEVEL REPEATABLE READ");
+    writer.run(&mut world, "INSERT INTO t SELECT generate_series(1, 60)");
+    // The read pushes one part. The others are prepared.
+    reader.run(&mut world, "SELECT id FROM t WHERE id = 1");
+    writer.send(&mut world, "COMMIT");
+    assert!(writer.waits(&mut world), "no attempt has met an intent");
+    assert_eq!(writer.answer(&mut world), "");
+    assert_eq!(reader.ask(&mut world, "SELECT count(*) FROM t"), "60");
 }

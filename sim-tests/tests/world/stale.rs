@@ -135,3 +135,23 @@ fn a_new_table_does_not_exist_in_a_stale_state() {
     world.run_for(7 * SECOND);
     assert_eq!(reader.ask(world, count), "1");
 }
+
+/// Seeds 10000281 and 10001183.
+#[test]
+fn no_shard_closes_the_timestamp_of_a_commit_between_its_parts() {
+    let knobs = shardforge_core::knob::Knobs::from_fn(|knob| match knob.name {
+        "commit_piece_bytes" | "close_every" => 100,
+        "commit_parts_at_once" | "close_after" => 1,
+        "commit_tries_max" => 8,
+        _ => knob.production,
+    });
+    let limits = shardforge_io_sim::limits::MachineLimits { knobs, settings: Vec::new() };
+    let world = &mut start(3, |cluster| {
+        cluster.limits = vec![limits; 3];
+        cluster.config.initial_shard_count = 2;
+    });
+    let session = Puppet::at(world, 1);
+    session.run(world, "CREATE TABLE t (id int PRIMARY KEY, n int)");
+    session.run(world, "INSERT INTO t SELECT id, 1 FROM generate_series(1, 500) id");
+    assert_eq!(session.ask(world, SUM), "500");
+}

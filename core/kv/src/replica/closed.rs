@@ -49,6 +49,10 @@ impl Replica {
         if self.leader.borrow().spills.awaits_commit(self.ports.clock.now().mono) {
             return None;
         }
+        // So may a commit of many parts. Stale reads stay below its intents anyway.
+        if self.ports.machine.with_intents(|intents| intents.awaits_parts(self.shard(), at)) {
+            return None;
+        }
         let promised = self.leader.borrow().promised.max(at);
         // B101: a transaction commits below a closed timestamp.
         self.leader.borrow_mut().promised =

@@ -75,6 +75,14 @@ impl Intents {
         self.transactions.entry(at).or_default().parts.push(part);
     }
 
+    /// Whether a transaction at or below `at` has prepared only some of its parts in this shard.
+    pub fn awaits_parts(&self, shard: ShardId, at: Timestamp) -> bool {
+        self.transactions.range(..=at).any(|(_, Unsettled { parts, .. })| {
+            let all = parts.iter().take(1).flat_map(|first| &first.participants);
+            parts.len() < all.filter(|part| part.shard == shard).count()
+        })
+    }
+
     /// Returns the lowest timestamp of a transaction whose outcome is not replicated here yet.
     pub fn oldest_prepared(&self) -> Option<Timestamp> {
         self.transactions.keys().next().copied()

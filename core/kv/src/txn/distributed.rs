@@ -108,7 +108,13 @@ impl Transaction {
         Err(pushed_too_often())
     }
 
-    fn begin_attempt(&self, shares: Vec<Share>) -> Attempt {
+    fn begin_attempt(&self, mut shares: Vec<Share>) -> Attempt {
+        if knob::commit_parts_at_once() < shares.len() {
+            // Each shard gets a part early, so that it does not close the timestamp before the others arrive.
+            let mut seen = BTreeSet::new();
+            let later = Vec::from_iter(shares.extract_if(.., |share| !seen.insert(share.shard)));
+            shares.extend(later);
+        }
         let participants = shares.iter().map(|share| {
             let first = &share.writes[0];
             Participant { shard: share.shard, index_ref: first.index_ref, key: first.key.clone() }
@@ -132,7 +138,7 @@ impl Transaction {
         for first in (0..count).step_by(knob::commit_parts_at_once()) {
             let end = count.min(first + knob::commit_parts_at_once());
             let writes = attempt.shares[first..end].iter().flat_map(|share| &share.writes);
-            let bytes = writes.map(write_bytes).sum::<usize>();
+            let bytes = writes.map(ShardWrite::bytes).sum::<usize>();
             attempt.deadline =
                 self.commit_deadline() + Duration::from_millis((bytes / BYTES_PER_MS) as u64);
             match self.prepare_some(attempt, first..end).await {
@@ -268,18 +274,17 @@ impl Transaction {
     }
 
     /// Reports the outcome of an attempt to its shards, in a task of its own. If a report is lost, the shard finds out the
-    /// outcome itself.
+    /// outcome itself, but only after the transaction has ended.
     fn report(&self, attempt: &Attempt, committed: bool) {
         let shards: BTreeSet<ShardId> = attempt.shares.iter().map(|share| share.shard).collect();
         for shard in shards {
+            if !committed {
+                self.source.repeat_abort(self.id, shard, attempt.at);
+            }
             let report = report_to(Rc::clone(&self.source), shard, self.id, attempt.at, committed);
             self.source.router.clock().spawn_detached(report);
         }
     }
-}
-
-fn write_bytes(write: &ShardWrite) -> usize {
-    write.key.0.len() + write.row.as_ref().map_or(0, bytes::Bytes::len)
 }
 
 async fn report_to(

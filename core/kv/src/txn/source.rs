@@ -19,11 +19,12 @@ use super::transaction::{Transaction, clean_up};
 use super::types::TxnOptions;
 use super::uses::TableUses;
 use crate::knob;
-use crate::replica::request::{CloseBody, RequestBody, ShardResponse};
+use crate::replica::request::{CloseBody, RequestBody, SettleBody, ShardResponse};
 use shardforge_base::buggify::Faults;
 use shardforge_base::id::{Incarnation, NodeId, SYSTEM_SHARD, ShardId, TxnId};
 use shardforge_base::limit;
 use shardforge_base::time::Mono;
+use shardforge_base::timestamp::Timestamp;
 
 /// Settings of transactions.
 #[derive(Clone, Debug)]
@@ -49,13 +50,22 @@ impl Default for TxnConfig {
     }
 }
 
+/// What a node reports to the shards about a running transaction.
+#[derive(Default)]
+struct Renewal {
+    /// The shards in which it may hold locks.
+    shards: BTreeSet<ShardId>,
+    /// The shards and timestamps of its aborted attempts, each with the time from which its report is repeated.
+    aborts: Vec<(ShardId, Timestamp, Mono)>,
+}
+
 /// Begins the transactions of one node.
 pub struct TxnSource {
     pub(super) node: NodeId,
     incarnation: Cell<Incarnation>,
     next: Cell<u64>,
     me: Weak<Self>,
-    live: RefCell<BTreeMap<TxnId, BTreeSet<ShardId>>>,
+    live: RefCell<BTreeMap<TxnId, Renewal>>,
     keeping: Cell<bool>,
     pub(super) uses: TableUses,
     pub(super) advisory: AdvisorySessions,
@@ -184,11 +194,20 @@ impl TxnSource {
 
     /// Records that a transaction may hold locks in a shard. These locks are renewed until it ends.
     pub(super) fn keep(&self, txn: TxnId, shard: ShardId) {
-        self.live.borrow_mut().entry(txn).or_default().insert(shard);
+        self.live.borrow_mut().entry(txn).or_default().shards.insert(shard);
         if !self.keeping.replace(true)
             && let Some(me) = self.me.upgrade()
         {
             self.router.clock().spawn_detached(me.keep_locks());
+        }
+    }
+
+    /// Repeats the report of an aborted attempt until its transaction ends, because no shard recovers a running one.
+    /// An answer is not enough: a delayed part can be prepared after it.
+    pub(super) fn repeat_abort(&self, txn: TxnId, shard: ShardId, at: Timestamp) {
+        let from = self.router.clock().now().mono + knob::outcome_report_timeout();
+        if let Some(renewal) = self.live.borrow_mut().get_mut(&txn) {
+            renewal.aborts.push((shard, at, from));
         }
     }
 
@@ -203,9 +222,16 @@ impl TxnSource {
             let until = self.router.clock().now().mono + knob::lock_renew_every();
             self.router.clock().sleep_until(until).await;
             let mut shards: BTreeMap<ShardId, Vec<TxnId>> = BTreeMap::new();
-            for (txn, locked) in &*self.live.borrow() {
-                for shard in locked {
-                    shards.entry(*shard).or_default().push(*txn);
+            let mut aborts = Vec::new();
+            for (&txn, renewal) in &*self.live.borrow() {
+                for shard in &renewal.shards {
+                    shards.entry(*shard).or_default().push(txn);
+                }
+                for &(shard, at, _) in renewal.aborts.iter().filter(|(.., from)| *from <= until) {
+                    aborts.push((
+                        shard,
+                        RequestBody::Settle(SettleBody { txn, at, committed: false }),
+                    ));
                 }
             }
             // The id of the next transaction shows the leader that each earlier holder has ended unless it is listed.
@@ -223,10 +249,10 @@ impl TxnSource {
             }
             // A shard without a leader must not delay the others. After a failure, the next round repeats the report.
             let deadline = self.router.clock().now().mono + knob::lock_renew_every();
-            let report = |(shard, txns)| {
-                self.router.send(shard, RequestBody::Keep { txns }, Repeat::Freely, deadline)
-            };
-            join_all(shards.into_iter().map(report)).await;
+            let running =
+                shards.into_iter().map(|(shard, txns)| (shard, RequestBody::Keep { txns }));
+            let report = |(shard, body)| self.router.send(shard, body, Repeat::Freely, deadline);
+            join_all(running.chain(aborts).map(report)).await;
         }
     }
 

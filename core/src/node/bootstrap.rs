@@ -20,6 +20,7 @@ use shardforge_base::id::{ClusterId, NodeId};
 use shardforge_sql::store::bootstrap::bootstrap;
 use shardforge_sql::upgrade_definitions;
 
+use shardforge_kv::knob;
 use shardforge_kv::storage::log::NODE;
 use shardforge_sql::context::services::InstanceConfig;
 use shardforge_sql::session::instance::Instance;
@@ -230,13 +231,19 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
     shared.outbox.push(Effect::ServiceChanged(true));
 }
 
-/// Runs until the node halts.
+/// Runs until the node halts. The first attempt may meet shards without a leader, so the next one follows soon.
 async fn drop_abandoned_schemas(shared: Rc<Shared>, instance: Rc<Instance>) {
+    let mut backoff = knob::dropped_every_min();
     loop {
         let mut others = Vec::from_iter(shared.topology().members().map(|own| own.0));
         others.retain(|node| *node != shared.me());
-        instance.drop_abandoned_schemas(&others).await;
-        shared.step.sleep(shardforge_kv::knob::dropped_every_max()).await;
+        if instance.drop_abandoned_schemas(&others).await {
+            shared.step.sleep(backoff).await;
+            backoff = (backoff * 2).min(knob::dropped_every_max());
+        } else {
+            shared.step.sleep(knob::dropped_every_max()).await;
+            backoff = knob::dropped_every_min();
+        }
     }
 }
 

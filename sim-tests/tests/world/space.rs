@@ -145,3 +145,21 @@ fn the_removal_of_abandoned_objects_calls_no_function_of_a_user() {
     world.run_for(Duration::from_secs(70));
     assert!(other.rows(&mut world, left).is_empty());
 }
+
+/// Seed 10001529.
+#[test]
+fn a_failed_removal_of_abandoned_objects_is_repeated_soon() {
+    let mut world = with_ttl(Duration::from_secs(60), ClusterVersion::NEWEST);
+    let [lost, other] = [(); 2].map(|()| Remote::of(&mut world));
+    lost.rows(&mut world, "CREATE DOMAIN pg_temp.own AS int");
+    lost.rows(&mut world, "CREATE TABLE t (a int, k pg_temp.own)");
+    world.crash(world.ids()[0]);
+    other.rows(&mut world, "BEGIN; LOCK TABLE t");
+    world.heal();
+    world.run_for(Duration::from_secs(4));
+    let left = "SELECT 1 FROM pg_type WHERE typname = 'own'";
+    assert_eq!(other.rows(&mut world, left).len(), 1);
+    other.rows(&mut world, "ROLLBACK");
+    world.run_for(Duration::from_secs(10));
+    assert!(other.rows(&mut world, left).is_empty());
+}

@@ -203,10 +203,13 @@ impl Instance {
 
     /// Drops the temporary objects that ended sessions of this machine have left, after a crash for example. `others` are the other
     /// members of the cluster, which may share its process numbers.
-    pub async fn drop_abandoned_schemas(self: &Rc<Self>, others: &[NodeId]) {
+    ///
+    /// Returns whether some may remain. Only the next call shows whether a drop has succeeded.
+    pub async fn drop_abandoned_schemas(self: &Rc<Self>, others: &[NodeId]) -> bool {
         let Ok(catalog) = self.services.catalog.refresh(&self.services.source).await else {
-            return;
+            return true;
         };
+        let mut has_found = false;
         let has_ended = |process: &u32| {
             is_process_of(*process, self.services.config.node)
                 && !others.iter().any(|node| is_process_of(*process, *node))
@@ -223,8 +226,10 @@ impl Instance {
                 // After a failure, the next call finds the schema again.
                 let _ = self.run_maintenance(None, database.name.clone(), sql).await;
                 self.swept.set(None);
+                has_found = true;
             }
         }
+        has_found
     }
 
     /// Whether an ended process still has temporary objects. A new session with its number would keep them from being dropped.

@@ -3,7 +3,7 @@
 //! Checkers use it to decide whether an entry would survive a power failure. It depends neither on the node's
 //! own view of what is durable nor on the node's recovery code.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shardforge_core::base::id::ShardId;
 use shardforge_core::base::map::stable_hash;
@@ -31,6 +31,10 @@ struct Group {
     vote: Option<Ballot>,
     /// `Some` if the running process has recorded damage: whether it has removed durable entries since.
     has_lost: Option<bool>,
+    /// Whether the last record was `Suspect`. Recovery writes its truncation directly after that.
+    follows_suspect: bool,
+    /// Index and term of the durable entries that recovery has removed, until the replica votes again.
+    lost: BTreeSet<(u64, u64)>,
 }
 
 /// The durable log of all groups of one machine.
@@ -47,6 +51,10 @@ impl Group {
     fn holds(&self, index: u64, term: u64) -> bool {
         Some(index) <= self.purged || self.entries.get(&index) == Some(&term)
     }
+
+    fn has_held(&self, index: u64, term: u64) -> bool {
+        self.holds(index, term) || self.lost.contains(&(index, term))
+    }
 }
 
 impl Shadow {
@@ -61,6 +69,8 @@ impl Shadow {
 
     fn record(&mut self, shard: ShardId, record: LogRecord) {
         let group = self.groups.entry(shard).or_default();
+        let is_suspect = matches!(record, LogRecord::Suspect { .. });
+        let follows_suspect = std::mem::replace(&mut group.follows_suspect, is_suspect);
         match record {
             LogRecord::Entry(LogEntry { position: LogPosition { term, index }, kind, payload }) => {
                 group.entries.insert(index, term);
@@ -68,8 +78,11 @@ impl Shadow {
                 self.journal.push(Durable { shard, index, term, hash });
             }
             LogRecord::Truncate { from } => {
-                let removes = !group.entries.split_off(&from).is_empty();
-                group.has_lost = group.has_lost.map(|has_lost| has_lost || removes);
+                let cut = group.entries.split_off(&from);
+                group.has_lost = group.has_lost.map(|has_lost| has_lost || !cut.is_empty());
+                if follows_suspect {
+                    group.lost.extend(cut);
+                }
             }
             LogRecord::Purge { up_to: LogPosition { index, .. } } => {
                 // The log may repeat a purge record. Count only new purges.
@@ -86,7 +99,10 @@ impl Shadow {
             }
             LogRecord::GroupRemoved => self.removed.push((shard, std::mem::take(group))),
             LogRecord::Suspect { .. } => group.has_lost = group.has_lost.or(Some(false)),
-            LogRecord::Trusted { .. } => group.has_lost = None,
+            LogRecord::Trusted { .. } => {
+                group.has_lost = None;
+                group.lost.clear();
+            }
             LogRecord::NodeMeta { .. } => {}
         }
     }
@@ -97,10 +113,11 @@ impl Shadow {
         self.groups.get(&shard).is_some_and(|group| group.holds(index, term))
     }
 
-    /// As [`Self::holds`], but replicas that the node has removed count too. Their last acknowledgement may still be on its way.
+    /// As [`Self::holds`], but removed replicas count too, and so do entries lost to damage while the replica does
+    /// not vote. Their last acknowledgement may still be on its way.
     pub fn has_held(&self, shard: ShardId, index: u64, term: u64) -> bool {
-        self.holds(shard, index, term)
-            || self.removed.iter().any(|(of, group)| *of == shard && group.holds(index, term))
+        self.groups.get(&shard).is_some_and(|group| group.has_held(index, term))
+            || self.removed.iter().any(|(of, group)| *of == shard && group.has_held(index, term))
     }
 
     /// Whether the recovery of the running process has removed entries that were durable. [`Self::holds`] lacks them.
@@ -179,5 +196,22 @@ mod tests {
         shadow.record(S, LogRecord::Vote(vote(2).to_bytes()));
         assert_eq!(shadow.vote(S), Some(vote(3)));
         assert_eq!(shadow.vote(ShardId(2)), None);
+    }
+
+    /// Seed 10002378: a paused leader reads an acknowledgement after the follower's log was damaged.
+    #[test]
+    fn an_entry_lost_to_damage_counts_until_the_replica_votes_again() {
+        let mut shadow = Shadow::default();
+        let suspect = LogRecord::Suspect { damaged: true, vote_lost: false, lost_to: None };
+        let cut = |from| LogRecord::Truncate { from };
+        for record in [entry(1, 1), entry(1, 2), suspect, cut(2), cut(1)] {
+            shadow.record(S, record);
+        }
+        shadow.begin_process();
+        assert!(shadow.has_held(S, 2, 1) && !shadow.holds(S, 2, 1));
+        assert!(!shadow.has_held(S, 1, 1), "a leader has removed it");
+        assert!(!shadow.has_held(S, 3, 1), "it was never durable");
+        shadow.record(S, LogRecord::Trusted { last: None });
+        assert!(!shadow.has_held(S, 2, 1));
     }
 }

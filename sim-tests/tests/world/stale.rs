@@ -155,3 +155,18 @@ fn no_shard_closes_the_timestamp_of_a_commit_between_its_parts() {
     session.run(world, "INSERT INTO t SELECT id, 1 FROM generate_series(1, 500) id");
     assert_eq!(session.ask(world, SUM), "500");
 }
+
+/// Seed 10004085.
+#[test]
+fn a_session_without_read_only_keeps_the_versions_for_a_partition() {
+    let world = &mut filled(3);
+    let (other, reader) = (Puppet::at(world, 1), Puppet::at(world, 3));
+    reader.run(world, "SET consistency_level = bounded_staleness");
+    assert_eq!(reader.ask(world, SUM), "100");
+    world.run_for(5 * SECOND);
+    other.run(world, "VACUUM");
+    world.run_for(SECOND / 10);
+    inject(world, Fault::Partition(vec![n(3)]));
+    world.run_for(5 * SECOND);
+    assert_eq!(reader.ask(world, SUM), "100");
+}

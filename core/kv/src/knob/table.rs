@@ -279,7 +279,7 @@ knobs! {
     stale_report_ttl: Duration = 2_500, 200..=10_000;
     /// A replica of this node is preferred unless it lags behind another one by more milliseconds.
     stale_own_lag_max_ms: u64 = 2_500, 0..=2_500;
-    /// For this time after a stale transaction, the versions for the next one are kept, also by VACUUM.
+    /// For this time after a transaction with `bounded_staleness`, the versions for a stale one are kept, also by VACUUM.
     stale_keep_for: Duration = 600_000, 10..=5_000;
     /// While no closed timestamp is new enough, the leaders serve a timestamp of this node up to this age.
     stale_unclosed_age_max: Duration = 8_000, 10..=8_000;

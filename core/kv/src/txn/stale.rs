@@ -139,6 +139,11 @@ impl TxnSource {
         taken.map(|(grant, _)| grant)
     }
 
+    /// Keeps the versions that a stale transaction would read, from now on for `knob::stale_keep_for`.
+    pub fn keep_stale_versions(&self) {
+        self.stale.kept_until.set(self.router.clock().now().mono + knob::stale_keep_for());
+    }
+
     /// Returns the timestamp whose versions must be kept for the next stale transaction.
     pub(super) fn kept_snapshot(&self) -> Option<Timestamp> {
         let is_kept = self.router.clock().now().mono < self.stale.kept_until.get();
@@ -148,7 +153,7 @@ impl TxnSource {
 
     /// Begins a read-only transaction at an earlier timestamp. Returns `None` if each one is older than `age_max`.
     pub fn begin_stale(self: &Rc<Self>, age_max: Duration) -> Option<Transaction> {
-        self.stale.kept_until.set(self.router.clock().now().mono + knob::stale_keep_for());
+        self.keep_stale_versions();
         let grant = self.take_snapshot(age_max)?;
         let options = TxnOptions {
             isolation: Isolation::RepeatableRead,

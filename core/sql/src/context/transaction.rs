@@ -104,6 +104,10 @@ impl OpenTransaction {
         (refused, replays): (Vec<TableId>, u8),
     ) -> Self {
         let source = &services.source;
+        if modes.allows_stale {
+            // The session's next transaction is stale if the majority is lost.
+            source.keep_stale_versions();
+        }
         let is_stale = modes.allows_stale && (modes.read_only || source.lacks_majority());
         let stale =
             is_stale.then(|| source.begin_stale(services.server.borrow().staleness_max)).flatten();

@@ -9,6 +9,8 @@
 
 #[path = "formats/cluster.rs"]
 mod cluster;
+#[path = "formats/fragments.rs"]
+mod fragments;
 #[path = "formats/objects.rs"]
 mod objects;
 #[path = "formats/spills.rs"]
@@ -63,7 +65,8 @@ fn check(case: &Case) -> Result<(), String> {
 
 #[test]
 fn every_version_is_decoded_and_the_newest_is_written() {
-    let cases: Vec<Case> = values::cases().into_iter().chain(spills::cases()).collect();
+    let cases: Vec<Case> =
+        values::cases().into_iter().chain(spills::cases()).chain([fragments::case()]).collect();
     let errors: Vec<String> = cases.iter().filter_map(|case| check(case).err()).collect();
     assert!(errors.is_empty(), "{}", errors.join("\n"));
     let checked: BTreeSet<&str> = cases.iter().map(|case| case.format.name).collect();

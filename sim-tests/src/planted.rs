@@ -179,6 +179,10 @@ pub const BUGS: &[Bug] = &[
     bug(227, "other nodes keep their blocks after a setval"),
     bug(228, "an UPDATE does not queue the check of its new index entry"),
     bug(229, "deferred checks of removed keys replace those of earlier statements"),
+    bug(230, "a fragment reads at a new timestamp"),
+    bug(231, "the commit does not check the reads of fragments"),
+    bug(232, "a fragment misses the writes of its own transaction"),
+    bug(233, "after the failure of a fragment, the rows of its last pages are read again"),
 ];
 
 #[cfg(test)]

@@ -52,8 +52,10 @@ impl ClusterVersion {
     pub const ROW_TYPES: Self = Self(12);
     /// The fences of dropped tables are removed. Adds version 9 of [`COMMAND`].
     pub const FENCE_REMOVAL: Self = Self(13);
+    /// Parts of queries run on the nodes that lead the shards. Adds [`FRAGMENT`].
+    pub const FRAGMENTS: Self = Self(14);
     /// The newest version that this program supports.
-    pub const NEWEST: Self = Self::FENCE_REMOVAL;
+    pub const NEWEST: Self = Self::FRAGMENTS;
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -198,6 +200,8 @@ formats! {
     SNAPSHOT_CHUNK: "snapshot-chunk", version 2, oldest 2;
     /// Rows of a backup.
     BACKUP_BLOCK: "backup-block", version 1, oldest 1;
+    /// A part of a query for another node, or its output: `value::vector::wire`.
+    FRAGMENT: "fragment", version 1, oldest 1;
     /// A message between nodes: `node::message`. Nodes whose versions differ by more than this do not communicate.
     PEER_MESSAGE: "peer-message", version 8, oldest 8;
 }

@@ -189,6 +189,11 @@ marks! {
     GuardsProposed, Occasional: "locks are made durable";
     TransactionDetached, Occasional: "PREPARE TRANSACTION commits";
     DetachedFinished, Occasional: "a prepared transaction is finished";
+    // Fragments of queries
+    FragmentSent, Occasional: "a page of a fragment is requested";
+    FragmentServed, Occasional: "a page of a fragment is computed";
+    FragmentResumed, Occasional: "a fragment needs a further page";
+    FragmentTakenOver, Occasional: "a node reads the rows of a failed fragment";
     // Old versions
     ThresholdRaised, Occasional: "a threshold is proposed";
     VersionsCollected, Occasional: "old versions are removed";

@@ -134,13 +134,15 @@ impl AggregateKind {
 }
 
 /// The aggregate for a call: its kind, the types to which its arguments are cast, and its result type.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct AggregateCall {
     /// The aggregate function.
     pub kind: AggregateKind,
     /// The types to which the arguments are cast.
+    #[serde(with = "crate::vector::wire")]
     pub args: Vec<DataType>,
     /// The type of the result.
+    #[serde(with = "crate::vector::wire")]
     pub returns: DataType,
 }
 

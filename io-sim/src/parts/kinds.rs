@@ -105,6 +105,7 @@ impl PeerMessageKind {
             | RequestBody::Scan(..)
             | RequestBody::BeginAndGet { .. }
             | RequestBody::Block(..)
+            | RequestBody::Fragment(..)
             | RequestBody::Stale(..) => Self::Read,
             RequestBody::Refresh(..)
             | RequestBody::WriteTimes(..)

@@ -26,12 +26,15 @@ pub fn schema() -> Vec<String> {
          CREATE INDEX IF NOT EXISTS loads_batch ON loads (batch)"
             .to_owned(),
         // Each pair of keys has one row.
-super::scripted::once("tokens", &format!("CREATE TABLE tokens (id int PRIMARY KEY); INSERT INTO tokens SELECT 2 * generate_series(1, {ROWS});")).concat(),
-"ANALYZE facts, accounts, lists, tokens".to_owned(), ]
+        super::scripted::once("tokens", &format!("CREATE TABLE tokens (id int PRIMARY KEY); INSERT INTO tokens SELECT 2 * generate_series(1, {ROWS});")).concat(),
+        "CREATE TABLE IF NOT EXISTS turns (id int PRIMARY KEY, n int)".to_owned(),
+        format!("INSERT INTO turns {fill}"),
+        "ANALYZE facts, accounts, lists, tokens, turns".to_owned(),
+    ]
 }
 
 /// Returns queries that must return no rows.
-pub fn audits() -> [String; 11] {
+pub fn audits() -> [String; 15] {
     [
         format!(
             "SELECT count(*), sum(amount) FROM facts HAVING count(*) <> {ROWS} OR sum(amount) <> 0"
@@ -69,6 +72,19 @@ pub fn audits() -> [String; 11] {
              WHERE a.id = 7 AND a.amount IS DISTINCT FROM b.amount"
         ),
         format!("SELECT count(*) FROM tokens HAVING count(*) <> {ROWS}"),
+        "SELECT n FROM turns WHERE 0 < n GROUP BY n HAVING 1 < count(*)".to_owned(),
+        "SELECT * FROM (SELECT amount FROM facts ORDER BY amount LIMIT 1) s \
+         WHERE amount <> (SELECT min(amount) FROM facts)"
+            .to_owned(),
+        format!(
+            "SELECT count(*) FROM facts JOIN (VALUES (0), (1)) v (odd) ON id % 2 = odd \
+             HAVING count(*) <> {ROWS} OR sum(amount) <> 0"
+        ),
+        // Only the last blocks have many groups, so a leader declines a later page of the fragment.
+        format!(
+            "SELECT sum(n) FROM (SELECT count(*) AS n FROM facts, (VALUES (1), (2), (3), (4)) v (k) \
+             GROUP BY greatest(id, {ROWS} - 10), k) s HAVING sum(n) <> 4 * {ROWS}"
+        ),
         "SELECT p FROM unnest(shardforge_check_table('loads'::regclass)) p".to_owned(),
     ]
 }
@@ -83,8 +99,8 @@ pub struct AnalyticsClient {
 
 impl Work for AnalyticsClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
-        let audit = audits()
-            [[0, 0, 0, 0, 1, 1, 2, 3, 4, 5, 6, 7, 8, 9, 9, 9][rng.below(16) as usize]]
+        let audit = audits()[[0, 0, 0, 0, 1, 1, 2, 3, 4, 5, 6, 7, 8, 9, 9, 9, 10, 11, 12, 13]
+            [rng.below(20) as usize]]
             .clone();
         let [from, to] = [-1, 1].map(|amount| {
             format!(
@@ -98,7 +114,7 @@ impl Work for AnalyticsClient {
                 "INSERT INTO loads SELECT {first} + g, {sign}{batch}, repeat('x', 100) FROM generate_series(1, {LOADED}) g"
             )
         };
-        self.statements = match rng.below(20) {
+        self.statements = match rng.below(25) {
             0..=2 => {
                 self.loads += 1;
                 vec![load('+')]
@@ -110,6 +126,15 @@ impl Work for AnalyticsClient {
                 "UPDATE tokens SET id = id # 1 WHERE id IN ({0}, {0} + 1)",
                 2 * rng.between(1, ROWS)
             )],
+            11 => vec![from, "SELECT 1 FROM facts HAVING sum(amount) <> -1".to_owned(), to],
+            12..=15 => vec![
+                "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE".to_owned(),
+                format!(
+                    "UPDATE turns SET n = (SELECT max(n) + 1 FROM turns) WHERE id = {}",
+                    rng.between(1, ROWS)
+                ),
+                "DO 'BEGIN PERFORM pg_sleep(0.1); END'".to_owned(),
+            ],
             _ => vec![audit],
         };
         self.statements.len() == 1 && rng.chance(0.7)

@@ -5,6 +5,7 @@ mod aimed;
 mod commits;
 mod elastic;
 mod filler;
+mod fragments;
 mod gateways;
 mod idle;
 mod install;

@@ -480,4 +480,20 @@ knobs! {
     snapshot_burst: Duration = 250, 1..=250;
     /// Polls of tasks in one call of `Node::handle`.
     step_polls_max: usize = limit::STEP_POLLS_MAX, 2..=50;
+    /// The size of a fragment with its constants and the tables of its joins. Later stages stay with the statement.
+    fragment_plan_bytes: usize = 1 << 20, 100..=5_000;
+    /// The size of a fragment's output after which its page ends.
+    fragment_page_bytes: usize = 256 << 10, 1..=500;
+    /// The time after which a page ends.
+    fragment_page_time: Duration = 200, 0..=5;
+    /// The pages of one shard that are fetched before the statement uses them.
+    fragment_pages_max: usize = 1_024, 1..=4;
+    /// A fragment must read so many rows for each one that travels.
+    fragment_reduction: usize = 8, 1..=8;
+    /// After so many scans of a table that fits into its column cache, a node sends only aggregates and top rows as fragments.
+    fragment_scans_max: u64 = 2, 10..=1_000;
+    /// The shards whose pages one scan requests at the same time.
+    fragments_sent_max: usize = 32, 1..=3;
+    /// The pages that a node computes at the same time. It declines further ones.
+    fragments_served_max: usize = 64, 1..=4;
 }

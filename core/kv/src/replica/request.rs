@@ -18,12 +18,14 @@ use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
 
 mod commit;
+mod fragment;
 mod lock;
 
 pub use commit::{
     ClientSequence, CommitBody, CommitOutcome, Expect, LockedKey, Participant, ResolveBody,
     SettleBody, ShardWrite, SpillBody,
 };
+pub use fragment::{FragmentBody, FragmentPage};
 pub use lock::{LockMode, LockToken, TableUse, Wait};
 
 /// A request to a shard.
@@ -212,6 +214,8 @@ pub enum RequestBody {
     WrittenKeys(ScanBody),
     /// The same without the writes before a timestamp. Needs cluster version 11.
     WrittenSince(Box<(ScanBody, Timestamp)>),
+    /// Runs a part of a query. The node serves this request, not a shard. Needs cluster version 14.
+    Fragment(Box<FragmentBody>),
 }
 
 /// The reads that a follower serves.
@@ -459,6 +463,8 @@ pub enum ShardResponse {
     Topology(Option<Box<Topology>>),
     /// A timestamp, and at least the keys that were written above it, each with its newest write.
     WrittenKeys(Timestamp, Vec<(Key, Timestamp)>),
+    /// To `Fragment`. `None` if the node declines it.
+    Fragment(Option<Box<FragmentPage>>),
 }
 
 impl ShardResponse {

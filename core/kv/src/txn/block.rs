@@ -169,11 +169,11 @@ impl Transaction {
         try_join_all(shards.into_iter().map(&ask)).await
     }
 
-    /// Returns when the parts of a span were written. The whole span counts as read.
+    /// Returns when the parts of a span were written, in the shards with some hashes. The whole span counts as read there.
     pub async fn write_times(
         &self,
         index_ref: IndexRef,
-        span: &Span,
+        (span, hashes): (&Span, HashRange),
         command: CommandNumber,
     ) -> Result<WriteTimes, TxnError> {
         let mut times = WriteTimes { at: self.read_point(command).await?.at, shards: Vec::new() };
@@ -185,8 +185,7 @@ impl Transaction {
             });
         }
         for ((shard, hashes), response) in rerouted(async || {
-            self.ask_shards(index_ref, (span, HashRange::ALL), 0, command, &RequestBody::WriteTimes)
-                .await
+            self.ask_shards(index_ref, (span, hashes), 0, command, &RequestBody::WriteTimes).await
         })
         .await?
         {

@@ -48,6 +48,7 @@ mod distributed;
 pub mod edits;
 pub mod error;
 pub mod export;
+pub mod fragment;
 mod horizon;
 pub mod inspector;
 pub mod keys;

@@ -26,6 +26,8 @@ pub struct DisabledMethods {
     pub incremental_sort: bool,
     /// Keeping the results of subqueries for their parameters.
     pub memoize: bool,
+    /// Stages on other nodes.
+    pub fragments: bool,
     /// Plans for the values of parameters, by `plan_cache_mode`.
     pub custom_plan: bool,
     /// Plans for all values of parameters.

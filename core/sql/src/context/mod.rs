@@ -22,6 +22,7 @@ pub(crate) mod modes;
 pub(crate) mod nesting;
 pub(crate) mod notify;
 pub(crate) mod objects;
+pub(crate) mod reader;
 pub(crate) mod references;
 pub(crate) mod replacements;
 pub(crate) mod routine_state;

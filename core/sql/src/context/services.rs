@@ -101,6 +101,8 @@ pub struct Services {
     pub(crate) vectors: VectorCache,
     /// Memory that operators which can spill have reserved, in bytes.
     pub(crate) reserved_bytes: Cell<usize>,
+    /// The pages of fragments that it is computing for other nodes.
+    pub(crate) served_pages: Cell<usize>,
     pub(crate) temporary: FileSpace,
     /// The number of panics in statements, and the time of the last one.
     pub panics: Cell<(u64, Mono)>,
@@ -108,10 +110,11 @@ pub struct Services {
 
 impl Services {
     /// Returns the kinds of state that a node without clients does not have, and whether this one has each.
-    pub fn leftovers(&self) -> [(&'static str, bool); 2] {
+    pub fn leftovers(&self) -> [(&'static str, bool); 3] {
         [
             ("sessions", !self.clients.borrow().is_empty()),
             ("reserved memory", 0 < self.reserved_bytes.get()),
+            ("pages of fragments", 0 < self.served_pages.get()),
         ]
     }
 
@@ -143,6 +146,7 @@ impl Services {
             columns: RefCell::default(),
             vectors: VectorCache::default(),
             reserved_bytes: Cell::new(0),
+            served_pages: Cell::new(0),
             temporary: FileSpace::default(),
             panics: Cell::default(),
             rng: RefCell::new(rng),

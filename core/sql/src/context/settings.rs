@@ -539,6 +539,7 @@ impl Hot {
                 bitmap_scan: text("enable_bitmapscan") == "off",
                 incremental_sort: text("enable_incremental_sort") == "off",
                 memoize: text("enable_memoize") == "off",
+                fragments: text("max_parallel_workers_per_gather") == "0",
                 custom_plan: text("plan_cache_mode") == "force_generic_plan",
                 generic_plan: text("plan_cache_mode") == "force_custom_plan",
             },

@@ -15,6 +15,7 @@ use crate::execute::write::encode::BatchEncoder;
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::IndexId;
+use shardforge_base::key::HashRange;
 use shardforge_base::key::Span;
 use shardforge_base::limit;
 use shardforge_base::routing::Route;
@@ -223,8 +224,8 @@ impl<'a> Rows<'a> {
                 crate::execute::large::restore(
                     self.access,
                     &mut self.waiting,
-                    (&[], CommandNumber::NEWEST),
-                    context,
+                    &[],
+                    context.reader(CommandNumber::NEWEST),
                 )
                 .await?
             }
@@ -264,7 +265,7 @@ async fn fill_by_workers(
     let Some(mut span) = rows.left.take_if(|_| !(rewrites && new.hidden_rowid)) else {
         return Ok(());
     };
-    txn.write_times(index_ref, &span, CommandNumber::NEWEST).await?;
+    txn.write_times(index_ref, (&span, HashRange::ALL), CommandNumber::NEWEST).await?;
     let (table, not_null, wanted) = (new.clone(), filling.not_null.clone(), wanted.to_vec());
     let indexes = if rewrites { (0..new.indexes.len()).collect() } else { filling.indexes.clone() };
     let encode = Arc::new(move |block: StoredBlock| {

@@ -3,10 +3,10 @@
 use std::rc::Rc;
 
 use super::columnar::distinct::distinct_rows;
+use super::columnar::distribute::block_scan;
 use super::columnar::group::{Grouping, group_rows};
 use super::columnar::hash_join::hash_join;
 use super::columnar::pipeline::{Pipeline, column_exprs};
-use super::columnar::scan::block_scan;
 use super::columnar::set::set_operation;
 use super::columnar::sort::sort_rows;
 use super::counted::counted;

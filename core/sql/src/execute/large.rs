@@ -6,6 +6,7 @@
 //! * A value is used only if it matches the reference in the row.
 
 use crate::context::execution::ExecContext;
+use crate::context::reader::ReadContext;
 use crate::store::table_access::TableAccess;
 use crate::store::table_access::corrupted;
 use bytes::Bytes;
@@ -26,8 +27,8 @@ use std::collections::BTreeMap;
 pub(crate) async fn restore(
     access: &TableAccess,
     rows: &mut [Found],
-    (needed, command): (&[bool], CommandNumber),
-    context: &ExecContext,
+    needed: &[bool],
+    context: ReadContext<'_>,
 ) -> Result<usize, SqlError> {
     let (mut wanted, mut bytes, mut count) = (BTreeMap::<usize, Vec<_>>::new(), 0, 0);
     while count < rows.len() && bytes < limit::SCAN_BYTES_MAX {
@@ -44,8 +45,7 @@ pub(crate) async fn restore(
         for some in all.chunks(limit::KEYS_READ_MAX) {
             let keys =
                 access.routed(some.iter().map(|(row, _)| rows[*row].key.clone()).collect())?;
-            let values =
-                read(access, (at, keys), some.iter().map(|own| own.1), command, context).await?;
+            let values = read(access, (at, keys), some.iter().map(|own| own.1), context).await?;
             some.iter().zip(values).for_each(|((row, _), value)| {
                 loaded.entry(*row).or_default().extend([(at, value)])
             });
@@ -73,7 +73,7 @@ pub(super) async fn restore_one(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     if has_references(&row.row) {
-        Box::pin(restore(access, std::slice::from_mut(row), how, context)).await?;
+        Box::pin(restore(access, std::slice::from_mut(row), how.0, context.reader(how.1))).await?;
     }
     Ok(())
 }
@@ -83,14 +83,10 @@ async fn read(
     access: &TableAccess,
     (at, mut keys): (usize, Vec<RoutedKey>),
     references: impl Iterator<Item = LargeReference>,
-    command: CommandNumber,
-    context: &ExecContext,
+    context: ReadContext<'_>,
 ) -> Result<Vec<Bytes>, SqlError> {
-    let (txn, wait, index_ref) = (
-        &context.open.txn,
-        context.facts.wait,
-        access.index_ref(access.descriptor.columns[at].large_index()),
-    );
+    let ReadContext { txn, wait, command, .. } = context;
+    let index_ref = access.index_ref(access.descriptor.columns[at].large_index());
     keys.iter_mut().for_each(|(key, _)| *key = access.large_key(at, key).1);
     let (found, mut values) =
         (txn.read_routed(index_ref, &keys, (LockMode::None, wait), command).await?, Vec::new());

@@ -306,7 +306,7 @@ impl Scanner {
             (0..self.access.decoder.width())
                 .map(|at| self.needed.as_ref().is_none_or(|all| all.binary_search(&at).is_ok())),
         );
-        super::large::restore(&self.access, rows, (&needed, run.command), &run.context).await
+        super::large::restore(&self.access, rows, &needed, run.context.reader(run.command)).await
     }
 
     async fn step(&mut self, step: Step, run: &PlanState) -> Result<Vec<Found>, SqlError> {

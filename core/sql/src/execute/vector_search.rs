@@ -180,7 +180,8 @@ impl<'a> VectorSearch<'a> {
         let (mut needed, mut all) = (vec![false; table.decoder.width()], Vec::new());
         self.index.ordinals(&table.descriptor).for_each(|at| needed[at] = true);
         while !rows.is_empty() {
-            let count = large::restore(table, &mut rows, (&needed, self.command), context).await?;
+            let count =
+                large::restore(table, &mut rows, &needed, context.reader(self.command)).await?;
             for Found { key, row, .. } in rows.drain(..count) {
                 let row = table.decode_needed(&row, &needed)?;
                 let values = constraints::keys(table, context, self.index, &row).await?;

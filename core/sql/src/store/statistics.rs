@@ -25,11 +25,10 @@ pub(crate) async fn load_statistics(
     let (table, since) = (SystemTable::Statistics, cache.loaded_at.get());
     let span = table.span();
     if since == Timestamp::ZERO
-        || !txn.write_times(table.index_ref(), &span, CommandNumber::NEWEST).await?.is_unchanged(
-            &span,
-            HashRange::ALL,
-            since,
-        )
+        || !txn
+            .write_times(table.index_ref(), (&span, HashRange::ALL), CommandNumber::NEWEST)
+            .await?
+            .is_unchanged(&span, HashRange::ALL, since)
     {
         for found in
             rows::rows_of(txn, table).await?.iter().filter(|found| Some(since) < found.version)

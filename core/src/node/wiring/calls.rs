@@ -169,7 +169,7 @@ impl PendingCalls {
     }
 }
 
-/// Starts to serve a request with a replica or with the transactions of this node.
+/// Starts to serve a request with a replica, the transactions or the SQL server of this node.
 ///
 /// # Errors
 ///
@@ -178,6 +178,13 @@ fn begin(
     shared: &Shared,
     request: Rc<ShardRequest>,
 ) -> Result<LocalBoxFuture<'static, Answer>, ReplicaError> {
+    if let RequestBody::Fragment(body) = &request.body {
+        let (instance, body) = (shared.instance.borrow().clone(), body.clone());
+        let services = Rc::clone(&instance.ok_or(ReplicaError::NotReady)?.services);
+        return Ok(Box::pin(async move {
+            Ok(ShardResponse::Fragment(services.serve_fragment(&body).await.map(Box::new)))
+        }));
+    }
     if let Some(inspector) = shared.outbox.inspector.get()
         && let Some(host) = shared.host(request.shard)
     {

@@ -38,7 +38,7 @@ const BYTES_PER_UNIT: usize = 16;
 const SHIFT_THREE: u8 = 0x8f;
 
 /// A character set. The default is UTF-8.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Encoding(u8);
 
 /// The characters outside of ASCII. A *code* is the one or two bytes of a character. Of three bytes it is the last two, without bit 7.

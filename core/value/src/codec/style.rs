@@ -3,7 +3,7 @@
 use super::encoding::Encoding;
 
 /// The first part of `DateStyle`: how dates are printed.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
 pub enum DateFormat {
     /// `1997-12-17 07:37:16-08`.
     #[default]
@@ -17,7 +17,7 @@ pub enum DateFormat {
 }
 
 /// The second part of `DateStyle`: the order of the numbers of a date.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
 pub enum DateOrder {
     /// Month, day, year.
     #[default]
@@ -29,7 +29,7 @@ pub enum DateOrder {
 }
 
 /// `IntervalStyle`.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
 pub enum IntervalFormat {
     /// `1 year 2 mons 3 days 04:05:06`.
     #[default]
@@ -43,7 +43,8 @@ pub enum IntervalFormat {
 }
 
 /// The settings that change the text form of values, except for the time zone.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct TextStyle {
     /// How dates are printed.
     pub date: DateFormat,

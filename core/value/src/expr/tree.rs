@@ -91,10 +91,14 @@ impl CompareOp {
 }
 
 /// A scalar expression after binding.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(remote = "Self", deny_unknown_fields)]
 pub enum Expr {
     /// A constant and its type.
-    Const(Datum, DataType),
+    Const(
+        #[serde(with = "crate::vector::wire")] Datum,
+        #[serde(with = "crate::vector::wire")] DataType,
+    ),
     /// A column of the input row.
     Column(usize),
     /// A parameter of the statement. The first has number 0.
@@ -120,6 +124,7 @@ pub enum Expr {
         /// Its arguments, cast to the parameters' types.
         args: Vec<Expr>,
         /// The type of the result.
+        #[serde(with = "crate::vector::wire")]
         ty: DataType,
     },
     /// A comparison of two values of the same type, or of two integers.
@@ -162,8 +167,10 @@ pub enum Expr {
         /// The value.
         expr: Box<Expr>,
         /// The type of the value.
+        #[serde(with = "crate::vector::wire")]
         from: DataType,
         /// The type of the result with its modifier.
+        #[serde(with = "crate::vector::wire")]
         to: DataType,
         /// Whether the user wrote the cast. Strings that are too long are then truncated instead of refused.
         explicit: bool,
@@ -252,6 +259,7 @@ pub enum Expr {
     /// `ARRAY[…]`.
     Array {
         /// The type of its elements.
+        #[serde(with = "crate::vector::wire")]
         element: DataType,
         /// The elements.
         items: Vec<Expr>,
@@ -266,6 +274,7 @@ pub enum Expr {
         base: i32,
     },
     /// `ROW(…)`, or the whole row of a table.
+    #[serde(skip)]
     Row {
         /// The names and types of the fields.
         ty: Arc<RowType>,

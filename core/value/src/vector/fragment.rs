@@ -28,7 +28,7 @@ const OUTPUT_BYTES: usize = 2 << 20;
 const DIVISOR: usize = 8;
 
 /// One step of a fragment.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub enum Stage {
     /// Keeps the rows for which a condition is TRUE.
     Filter(Expr),
@@ -41,15 +41,18 @@ pub enum Stage {
     /// Computes partial aggregates for so many keys. It must be the last stage.
     Group(usize, Vec<BatchAggregate>),
     /// Counts the rows for EXPLAIN ANALYZE.
+    #[serde(skip)]
     Count(Arc<AtomicU64>),
 }
 
 /// Stages, and the settings of the session that their expressions need.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Fragment {
     /// The stages in order.
     pub stages: Vec<Stage>,
     /// The session's time zone.
+    #[serde(with = "crate::vector::wire")]
     pub zone: Zone,
     /// The session's formats.
     pub style: TextStyle,

@@ -19,7 +19,8 @@ use shardforge_base::error::SqlError;
 use shardforge_base::{budget, work};
 
 /// An aggregate, and its columns in the input.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct BatchAggregate {
     /// The function.
     pub call: AggregateCall,

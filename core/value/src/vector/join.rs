@@ -14,7 +14,9 @@ use crate::expr::Expr;
 use shardforge_base::work;
 
 /// What a probe returns.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+#[derive(
+    Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, serde::Serialize, serde::Deserialize,
+)]
 pub enum ProbeOutput {
     /// The matching pairs.
     Pairs,
@@ -27,7 +29,8 @@ pub enum ProbeOutput {
 }
 
 /// Describes a join.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct JoinSpec {
     /// The number of keys.
     pub keys: usize,
@@ -53,7 +56,7 @@ impl JoinSpec {
 /// The build side of a join.
 #[derive(Debug)]
 pub struct JoinTable {
-    spec: JoinSpec,
+    pub(super) spec: JoinSpec,
     /// The rows, and a last row of NULLs.
     rows: ColumnBatch,
     keys: Vec<Arc<Vector>>,
@@ -111,6 +114,17 @@ impl JoinTable {
         let matched =
             (0..spec.remainder.map_or(0, |_| len)).map(|_| AtomicBool::new(false)).collect();
         Self { spec, rows, keys, heads, links, matched }
+    }
+
+    pub(super) fn rows(&self) -> usize {
+        self.links.len()
+    }
+
+    /// Returns the rows from which it was built.
+    pub(super) fn input(&self) -> ColumnBatch {
+        let mut all = self.rows.clone();
+        all.columns.extend(self.keys.iter().cloned().map(BatchColumn::from));
+        all.slice(0, self.rows())
     }
 
     pub(super) fn begin(&self, mut batch: ColumnBatch) -> ProbeState {

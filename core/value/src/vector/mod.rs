@@ -15,6 +15,8 @@ pub mod group;
 pub mod join;
 pub mod keys;
 pub mod packed;
+pub mod remote;
 pub mod sort;
 mod stored;
+pub mod wire;
 pub(crate) mod word;

@@ -9,7 +9,10 @@ use super::word::{WordKind, float_rank};
 use shardforge_base::work;
 
 /// A sort key.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+#[derive(
+    Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, serde::Serialize, serde::Deserialize,
+)]
+#[serde(deny_unknown_fields)]
 pub struct SortColumn {
     /// The column.
     pub column: usize,

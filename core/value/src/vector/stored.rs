@@ -1,5 +1,7 @@
 //! Encoding of batches in temporary files. Only the process that wrote a file reads it, so the format has no version.
 //! The types of arrays and records stay in memory, and the file has their positions in that list.
+//!
+//! [`super::wire`] sends the same values to other nodes, with the names of their variants.
 
 use std::sync::Arc;
 
@@ -13,7 +15,7 @@ use crate::types::record::Record;
 use shardforge_base::codec::{CodecError, from_postcard};
 
 #[derive(serde::Serialize, serde::Deserialize)]
-enum StoredVector {
+pub(super) enum StoredVector {
     Null,
     Words(WordKind, Vec<i64>, NullBitmap),
     Texts(Vec<u32>, Strings, u32, NullBitmap),
@@ -21,7 +23,7 @@ enum StoredVector {
 }
 
 #[derive(serde::Serialize, serde::Deserialize)]
-enum StoredDatum {
+pub(super) enum StoredDatum {
     Scalar(Datum),
     Array(usize, Vec<Self>, Box<[usize]>, Box<[i32]>),
     Record(usize, Vec<Self>),
@@ -29,7 +31,7 @@ enum StoredDatum {
 }
 
 impl StoredDatum {
-    fn new(value: &Datum, types: &mut Vec<DataType>) -> Self {
+    pub(super) fn new(value: &Datum, types: &mut Vec<DataType>) -> Self {
         let all = |values: &[Datum], types: &mut Vec<DataType>| {
             values.iter().map(|value| Self::new(value, types)).collect()
         };
@@ -54,7 +56,7 @@ impl StoredDatum {
         }
     }
 
-    fn datum(self, types: &[DataType]) -> Datum {
+    pub(super) fn datum(self, types: &[DataType]) -> Datum {
         let all = |values: Vec<Self>| values.into_iter().map(|value| value.datum(types)).collect();
         match self {
             Self::Scalar(value) => value,
@@ -76,6 +78,11 @@ impl StoredDatum {
 
 impl ColumnBatch {
     pub fn encode(&self, types: &mut Vec<DataType>) -> Result<Vec<u8>, CodecError> {
+        postcard::to_stdvec(&(self.len, self.stored_vectors(types)))
+            .map_err(|_| CodecError::Malformed("value has no stored form"))
+    }
+
+    pub(super) fn stored_vectors(&self, types: &mut Vec<DataType>) -> Vec<StoredVector> {
         let mut copy = BatchBuilder::default();
         copy.append(self);
         let stored = |Vector { data, nulls, .. }| match data {
@@ -88,12 +95,14 @@ impl ColumnBatch {
                 values.iter().map(|value| StoredDatum::new(value, types)).collect(),
             ),
         };
-        postcard::to_stdvec(&(self.len, copy.vectors.into_iter().map(stored).collect::<Vec<_>>()))
-            .map_err(|_| CodecError::Malformed("value has no stored form"))
+        copy.vectors.into_iter().map(stored).collect()
     }
 
     pub fn decode(bytes: &[u8], types: &[DataType]) -> Result<Self, CodecError> {
-        let (len, stored): (usize, Vec<StoredVector>) = from_postcard(bytes)?;
+        from_postcard(bytes).map(|(len, stored)| Self::of_stored(len, stored, types))
+    }
+
+    pub(super) fn of_stored(len: usize, stored: Vec<StoredVector>, types: &[DataType]) -> Self {
         let vector = |stored| match stored {
             StoredVector::Null => Vector::repeated(Datum::Null, len),
             StoredVector::Words(kind, words, nulls) => Vector::of_words(kind, words, nulls),
@@ -104,6 +113,6 @@ impl ColumnBatch {
                 values.into_iter().map(|value| value.datum(types)).collect()
             }
         };
-        Ok(BatchBuilder { len, vectors: stored.into_iter().map(vector).collect() }.finish())
+        BatchBuilder { len, vectors: stored.into_iter().map(vector).collect() }.finish()
     }
 }

@@ -6,6 +6,7 @@
 
 pub(super) mod chunked_join;
 pub(super) mod distinct;
+pub(super) mod distribute;
 pub(super) mod group;
 pub(super) mod grouping_sets;
 pub(super) mod hash_join;
@@ -13,10 +14,11 @@ pub(super) mod job;
 pub(super) mod paged;
 pub(super) mod pipeline;
 pub(crate) mod portable;
-pub(super) mod scan;
 pub(super) mod set;
 pub(super) mod sort;
 pub(super) mod sorted_group;
 pub(super) mod spill;
 
 mod delta;
+mod scan;
+mod serve;

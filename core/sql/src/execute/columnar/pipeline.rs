@@ -29,6 +29,16 @@ const CONVERTED_VALUES: usize = 8_192;
 pub(in super::super) trait BatchSource {
     /// Returns the next batches, possibly none, or `None` at the end.
     fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<ColumnBatch>>>;
+
+    /// Offers the stages of its pipeline to a source that has not begun. It may remove the first ones, and then returns a
+    /// source of their output.
+    fn absorb<'a>(
+        &'a self,
+        _stages: &'a mut Vec<Stage>,
+        _run: &'a PlanState,
+    ) -> Option<Pending<'a, Option<Box<dyn BatchSource>>>> {
+        None
+    }
 }
 
 impl BatchSource for BoxOperator {
@@ -167,6 +177,12 @@ impl Pipeline {
             *self = step(std::mem::take(self), run).await?;
             self.continuations.append(&mut later);
         }
+        let replacement =
+            match self.source.as_ref().and_then(|own| own.absorb(&mut self.stages, run)) {
+                Some(pending) => pending.await?,
+                None => None,
+            };
+        self.source = replacement.or(self.source.take());
         let is_trivial =
             |stage: &Stage| matches!(stage, Stage::Project(exprs) if exprs.iter().all(is_free));
         if self.threads == StageThreads::BySize && self.stages.iter().all(is_trivial) {
@@ -253,7 +269,9 @@ impl Pipeline {
     async fn start_job(&mut self, mut morsel: Morsel, run: &PlanState) -> MorselJob {
         let fragment = Arc::clone(match &self.fragment {
             Some(fragment) => fragment,
-            None => self.fragment.insert(Box::pin(worker_fragment(self.stages.clone(), run)).await),
+            None => self
+                .fragment
+                .insert(Box::pin(worker_fragment(self.stages.clone(), run)).await.into()),
         });
         run.context.services.compute(move || Ok((morsel.run_on_worker(&fragment)?, morsel)))
     }
@@ -348,7 +366,7 @@ impl Operator for Pipeline {
 }
 
 /// Returns stages in the form that needs no session.
-async fn worker_fragment(mut stages: Vec<Stage>, run: &PlanState) -> Arc<Fragment> {
+pub(super) async fn worker_fragment(mut stages: Vec<Stage>, run: &PlanState) -> Fragment {
     for stage in &mut stages {
         let exprs = match stage {
             Stage::Filter(condition) => std::slice::from_mut(condition),
@@ -361,10 +379,10 @@ async fn worker_fragment(mut stages: Vec<Stage>, run: &PlanState) -> Arc<Fragmen
         }
     }
     let context = &run.context;
-    Arc::new(Fragment {
+    Fragment {
         stages,
         zone: Zone::clone(&context.facts.zone),
         style: context.facts.style,
         transaction_time: moment_micros(context.open.began),
-    })
+    }
 }

@@ -55,6 +55,8 @@ pub struct NewestView<'a> {
     txn: &'a Transaction,
     at: Timestamp,
     reads: Reads,
+    /// The version of the catalog at the new timestamp.
+    pub catalog_version: u64,
 }
 
 impl Drop for NewestView<'_> {
@@ -79,7 +81,7 @@ impl Transaction {
         state.locked_floor = state.locked_floor.max(grant.first);
         let at = std::mem::replace(&mut state.at, grant.first);
         let reads = std::mem::take(&mut state.reads);
-        Ok(NewestView { txn: self, at, reads })
+        Ok(NewestView { txn: self, at, reads, catalog_version: grant.catalog_version })
     }
 
     /// Locks keys to which the transaction has added references. Returns whether each of them exists. At REPEATABLE READ a

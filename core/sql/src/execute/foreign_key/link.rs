@@ -61,6 +61,15 @@ fn ordinals(table: &TableDescriptor, ids: &[u16]) -> Option<Vec<usize>> {
     ids.iter().map(|id| table.columns.iter().position(|column| column.id == *id)).collect()
 }
 
+/// Whether a search with the descriptor `old` finds the rows that were written with `new`.
+fn finds_rows(old: &TableDescriptor, new: &TableDescriptor) -> bool {
+    let mut usable = old.indexes.iter().filter(|own| own.options.build.is_none());
+    old.id == new.id
+        && old.part_oids().eq(new.part_oids())
+        && old.columns.iter().map(|own| own.id).eq(new.columns.iter().map(|own| own.id))
+        && usable.all(|index| new.indexes.iter().any(|own| own.id == index.id))
+}
+
 /// Returns the value of type `ty` that equals one of the other table, or `None` if there is none.
 fn equal_value(value: &Datum, ty: &DataType) -> Option<Datum> {
     use DataType::{Int2, Int4, Int8};
@@ -266,7 +275,10 @@ impl ForeignLink {
             .then(|| txn.read_timestamp());
         for _ in 0..LOOKS_MAX {
             // The view ends before triggers fire, because their reads must be validated.
-            let _view = txn.view_newest().await?;
+            let view = txn.view_newest().await?;
+            if view.catalog_version != txn.catalog_version() {
+                Box::pin(self.check_storage(context)).await?;
+            }
             let values = keys.iter().enumerate();
             let values = values.filter_map(|(at, key)| Some((at, self.as_child(key)?))).collect();
             let mut rows = self.rows_with(values, lock == LockMode::KeyShared, context).await?;
@@ -283,6 +295,21 @@ impl ForeignLink {
             context.release_to(memory_bytes);
         }
         Err(changed_too_often())
+    }
+
+    /// Fails with 40001 if the descriptors of the statement may miss the newest referring rows. No fence refuses a mere read.
+    async fn check_storage(&self, context: &ExecContext) -> Result<(), SqlError> {
+        let newest = context.services.catalog.refresh(&context.services.source).await?;
+        let is_replaced = |old: &Rc<TableDescriptor>| {
+            newest
+                .table_by_oid(old.oid)
+                .is_some_and(|new| old.version < new.version && !finds_rows(old, new))
+        };
+        match context.open.catalog().await?.partition_tree(&self.child.descriptor).any(is_replaced)
+        {
+            true => Err(TxnError::WrongSchema.into()),
+            false => Ok(()),
+        }
     }
 
     /// Locks referring rows and replaces them by their newest versions. Returns `false` if one has lost its reference

@@ -98,6 +98,11 @@ fn changes_and_checks_find_rows_that_have_moved() {
 }
 
 #[test]
+fn a_snapshot_outlasts_the_schema_changes_of_others() {
+    run(include_str!("../sessions/altered_tables.txt"));
+}
+
+#[test]
 fn serializable_workers_share_a_queue() {
     run(include_str!("../sessions/queues.txt"));
 }

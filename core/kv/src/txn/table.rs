@@ -96,13 +96,12 @@ impl Transaction {
         self.source.uses.is_closed(self.id, table, what)
     }
 
-    /// Waits for the end of a schema change and moves the transaction to a new timestamp. A table remains closed until
-    /// its next use, so the change may have ended before the snapshot. The snapshot is kept then.
+    /// Waits for the end of a schema change, and returns whether it was still running. The timestamp stays.
     ///
     /// # Errors
     ///
-    /// [`TxnError`] if the wait is over first, or if earlier reads are not valid at the new timestamp.
-    pub async fn await_table(&self, table: TableId, wait: LockWait) -> Result<(), TxnError> {
+    /// [`TxnError`] if the wait is over first.
+    pub async fn await_opening(&self, table: TableId, wait: LockWait) -> Result<bool, TxnError> {
         let has_waited =
             match self.queue_for(table_lock_key(table), LockMode::Shared, LockWait::No).await {
                 Err(TxnError::LockTimeout) => self
@@ -112,6 +111,17 @@ impl Transaction {
                 other => other.map(|()| false)?,
             };
         critical(|| self.source.uses.open(table));
+        Ok(has_waited)
+    }
+
+    /// Waits for the end of a schema change and moves the transaction to a new timestamp. A table remains closed until
+    /// its next use, so the change may have ended before the snapshot. The snapshot is kept then.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if the wait is over first, or if earlier reads are not valid at the new timestamp.
+    pub async fn await_table(&self, table: TableId, wait: LockWait) -> Result<(), TxnError> {
+        let has_waited = self.await_opening(table, wait).await?;
         if self.state.borrow().late_tables.contains(&table) {
             return Ok(());
         }

@@ -276,11 +276,11 @@ impl Catalog {
     }
 
     /// Returns this catalog with another result of [`Self::present`]. With `is_earlier`, both must permit an access.
-    pub fn with_present(self: &Rc<Self>, present: Rc<Self>, is_earlier: bool) -> Rc<Self> {
+    pub fn with_present(self: &Rc<Self>, present: Rc<Self>, is_earlier: bool) -> Self {
         let mut copy = Self::clone(self);
         copy.compiled.get_mut().clear();
         copy.then = is_earlier.then(|| Rc::clone(self.then.as_ref().unwrap_or(self)));
-        copy.present = Some(present);
-        Rc::new(copy)
+        (copy.present, copy.altered) = (Some(present), None);
+        copy
     }
 }

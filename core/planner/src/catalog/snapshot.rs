@@ -157,6 +157,8 @@ pub struct Catalog {
     pub(super) present: Option<Rc<Self>>,
     /// For AS OF SYSTEM TIME: this catalog without `present`. It must permit an access too.
     pub(super) then: Option<Rc<Self>>,
+    /// The tables that have the columns of `present`, by their OIDs.
+    pub(super) altered: Option<Rc<BTreeMap<u32, Relation>>>,
 }
 
 /// A foreign key: its table, and its position in `foreign_keys`.
@@ -234,7 +236,7 @@ impl Catalog {
 
     /// Returns a relation by its number.
     pub fn relation_by_oid(&self, oid: u32) -> Option<&Relation> {
-        self.holder_of(oid).relations.get(&oid)
+        self.holder_of(oid).relations.get(&oid).map(|own| self.with_columns(own))
     }
 
     /// Returns a table by its number.

@@ -81,8 +81,14 @@ impl Catalog {
         mut changes: RowChanges,
         uncommitted: Vec<RowId>,
     ) -> Result<Self, CodecError> {
-        let mut catalog =
-            Self { version, compiled: RefCell::default(), present: None, then: None, ..self };
+        let mut catalog = Self {
+            version,
+            compiled: RefCell::default(),
+            present: None,
+            then: None,
+            altered: None,
+            ..self
+        };
         (catalog.source.at, catalog.source.uncommitted) = (at, uncommitted);
         for _ in 0..ROUNDS_MAX {
             if changes.is_empty() {

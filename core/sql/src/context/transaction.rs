@@ -19,7 +19,6 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::TableId;
 use shardforge_base::key::Key;
 use shardforge_base::time::Wall;
-use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{Isolation, LockWait, TxnOptions};
@@ -30,6 +29,7 @@ use shardforge_planner::catalog::system_table::Described;
 
 mod authority;
 mod savepoint;
+mod tables;
 
 use authority::HeldAuthority;
 use savepoint::SavedState;
@@ -237,62 +237,6 @@ impl OpenTransaction {
     /// Whether a statement has begun to change the catalog.
     pub(crate) fn has_changed_catalog(&self) -> bool {
         self.changed_catalog.get()
-    }
-
-    /// Registers the tables of a statement, so that schema changes wait for this transaction. If a schema change of
-    /// one of them is in progress, returns this table; the statement must wait for it. A statement with `is_brief` is
-    /// not registered if it is the only one of its transaction.
-    pub(crate) fn use_tables(
-        &self,
-        tables: &[(TableId, TableUse)],
-        is_brief: bool,
-    ) -> Option<TableId> {
-        if let Some(refused) = self.refused.borrow_mut().pop() {
-            return Some(refused);
-        }
-        if self.authority.is_ahead()
-            && let Some(late) = self.admit_late_tables(tables)
-        {
-            return Some(late);
-        }
-        let is_closed = |(table, what): &&(TableId, TableUse)| match self.autocommit && is_brief {
-            true => self.txn.is_closed(*table, *what),
-            false => !self.txn.use_table(*table, *what),
-        };
-        // A closed timestamp precedes the schema change, and the wait would need a majority.
-        tables.iter().find(|own| is_closed(own) && !self.txn.is_stale()).map(|(table, _)| *table)
-    }
-
-    /// Waits for the end of the schema changes of `first`, which [`Self::use_tables`] has returned, and of the other tables.
-    /// Then reads the new catalog.
-    ///
-    /// # Errors
-    ///
-    /// 55P03 if the wait is over first, and 40001 if earlier reads are not valid any more.
-    pub(crate) async fn await_tables(
-        &self,
-        first: TableId,
-        tables: &[(TableId, TableUse)],
-        wait: LockWait,
-        services: &Services,
-    ) -> Result<(), SqlError> {
-        self.txn.await_table(first, wait).await?;
-        for (table, what) in tables {
-            if self.txn.is_closed(*table, *what) {
-                self.txn.await_table(*table, wait).await?;
-            }
-        }
-        self.renew_catalog(services).await?;
-        self.renew_authority(services).await.map(drop)
-    }
-
-    /// Prepares the use of tables that were created after the snapshot. Returns one for which the transaction must move to
-    /// a later timestamp.
-    fn admit_late_tables(&self, tables: &[(TableId, TableUse)]) -> Option<TableId> {
-        let catalog = self.held_catalog().filter(|_| !self.is_earlier())?;
-        let mut late =
-            tables.iter().map(|(id, _)| *id).filter(|id| catalog.table_of_rows(*id).is_none());
-        late.find(|id| !self.txn.use_late_table(*id))
     }
 
     /// Call this before a statement changes the catalog.

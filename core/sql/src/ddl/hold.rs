@@ -80,7 +80,8 @@ pub(super) async fn relation(context: &ExecContext, oid: u32) -> Result<(), SqlE
     let is_same = |now: &Rc<TableDescriptor>| {
         (&now.schema, &now.columns, key(now)) == (&table.schema, &table.columns, key(&table))
     };
-    if !newest.table_by_oid(table.oid).is_some_and(is_same) {
+    if !newest.table_by_oid(table.oid).is_some_and(is_same) || open.catalog().await?.is_altered(oid)
+    {
         see_dependents(context).await?;
     }
     Ok(())

@@ -33,6 +33,9 @@ impl Draft<'_> {
         })?;
         match found {
             Relation::Table(table) => {
+                // An altered descriptor lacks constraints.
+                let newest = self.catalog.present().table_by_oid(table.oid);
+                let table = newest.filter(|_| self.catalog.is_altered(table.oid)).unwrap_or(table);
                 let mut computed = Vec::new();
                 for column in &table.columns {
                     let at = self.copy_column(column, like)?;

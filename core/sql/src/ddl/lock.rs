@@ -217,14 +217,9 @@ pub(super) async fn used(
         if what == TableUse::Write {
             table.check_stored()?;
         }
-        let closed = catalog
-            .partition_tree(&table)
-            .map(|own| own.id)
-            .find(|id| !open.txn.use_table(*id, what));
-        // A closed timestamp precedes the schema change, and the wait would need a majority.
-        let Some(closed) = closed.filter(|_| !open.txn.is_stale()) else { return Ok(Some(table)) };
-        open.txn.await_table(closed, wait).await?;
-        open.renew_catalog(&context.services).await?;
+        let uses = Vec::from_iter(catalog.partition_tree(&table).map(|own| (own.id, what)));
+        let Some(closed) = open.use_tables(&uses, false) else { return Ok(Some(table)) };
+        open.await_tables(closed, &uses, wait, &context.services).await?;
     }
     Err(TxnError::Serialization("other transactions changed the table too often").into())
 }

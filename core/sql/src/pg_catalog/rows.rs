@@ -58,7 +58,8 @@ pub(crate) async fn rows(
         return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
     };
     let database = context.facts.database.oid;
-    let source = Source { view, context, catalog: context.catalog()?, database, wanted };
+    let source =
+        Source { view, context, catalog: context.catalog()?.unaltered(), database, wanted };
     let rows = match super::derived::query(name) {
         Some(sql) => super::derived::rows(&source, sql).await?,
         None => computed(&source).await?,

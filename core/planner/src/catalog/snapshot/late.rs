@@ -1,8 +1,12 @@
-//! Finds the objects that other transactions have created after a snapshot.
+//! Finds the objects that other transactions have created after a snapshot, and the columns that they have changed.
 //!
 //! As in PostgreSQL, a statement can use such an object. The system views do not list it.
 
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
 use super::{Catalog, Relation};
+use crate::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 
 impl Catalog {
     /// Returns the catalog in which objects are searched that this one lacks. AS OF SYSTEM TIME has none.
@@ -14,7 +18,9 @@ impl Catalog {
     pub(super) fn named(&self, name: (u32, &str, &str)) -> Option<&Relation> {
         let first = self.names.after(|own| (own.0, &*own.1, &*own.2) < name).next();
         match first.map(|(_, own)| own) {
-            Some(own) if (own.database(), own.schema(), own.name()) == name => Some(own),
+            Some(own) if (own.database(), own.schema(), own.name()) == name => {
+                Some(self.with_columns(own))
+            }
             Some(_) | None => {
                 self.later()?.named(name).filter(|new| self.relations.get(&new.oid()).is_none())
             }
@@ -25,4 +31,74 @@ impl Catalog {
     pub(in crate::catalog) fn holder_of(&self, oid: u32) -> &Self {
         self.later().filter(|_| self.relations.get(&oid).is_none()).unwrap_or(self)
     }
+
+    /// Returns a relation of the snapshot with the columns that statements use.
+    pub(super) fn with_columns<'a>(&'a self, own: &'a Relation) -> &'a Relation {
+        self.altered.as_ref().and_then(|all| all.get(&own.oid())).unwrap_or(own)
+    }
+
+    /// Whether a table has newer columns than in the snapshot. Its descriptor then serves only reads.
+    pub fn is_altered(&self, oid: u32) -> bool {
+        self.altered.as_ref().is_some_and(|all| all.contains_key(&oid))
+    }
+
+    /// Returns this catalog with the columns of the snapshot.
+    pub fn unaltered(self: Rc<Self>) -> Rc<Self> {
+        if self.altered.is_none() {
+            return self;
+        }
+        Rc::new(Self { altered: None, compiled: Default::default(), ..Self::clone(&self) })
+    }
+
+    /// Gives each table the columns that it has in [`Self::present`], if they can describe the rows of the snapshot.
+    pub fn adopt_columns(&mut self) {
+        let Some(later) = self.later() else { return };
+        let (mut altered, mut kept) = (BTreeMap::new(), Vec::new());
+        for own in self.relations.values() {
+            let Relation::Table(old) = own else { continue };
+            match later.table_by_oid(old.oid) {
+                Some(new) if Rc::ptr_eq(old, new) || old.columns == new.columns => {}
+                Some(new) if self.can_adopt(old, new) => {
+                    altered.insert(old.oid, Relation::Table(Rc::new(for_old_rows(old, new))));
+                }
+                Some(_) | None => kept.push(old),
+            }
+        }
+        // A parent and its children need the same columns.
+        while let Some(table) = kept.pop() {
+            for oid in self.parents(table).map(|own| own.oid).chain(self.children(table)) {
+                kept.extend(altered.remove(&oid).and_then(|_| self.table_by_oid(oid)));
+            }
+        }
+        self.altered = (!altered.is_empty()).then(|| Rc::new(altered));
+    }
+
+    /// Whether a table has kept its storage and its relatives, and the types of its columns are those of the snapshot.
+    fn can_adopt(&self, old: &TableDescriptor, new: &TableDescriptor) -> bool {
+        let parent = |table: &TableDescriptor| table.parent.as_ref().map(|own| own.oid);
+        let parts =
+            |table: &TableDescriptor| table.partitioning.as_ref().map(|own| own.parts.clone());
+        let has_old_type = |column: &ColumnDescriptor| {
+            self.data_type(column.ty.oid(), -1) == self.present().data_type(column.ty.oid(), -1)
+        };
+        (old.id, parent(old), parts(old)) == (new.id, parent(new), parts(new))
+            && old.inheritance.parents == new.inheritance.parents
+            && self.heirs(old.oid).eq(self.present().heirs(old.oid))
+            && new.columns.iter().all(has_old_type)
+    }
+}
+
+/// Returns `new` without the indexes and the NOT NULL constraints that do not hold for the rows of `old`.
+fn for_old_rows(old: &TableDescriptor, new: &TableDescriptor) -> TableDescriptor {
+    let (schema, name) = (old.schema.clone(), old.name.clone());
+    // With the old version, a fence refuses the descriptor.
+    let mut table = TableDescriptor { version: old.version, schema, name, ..new.clone() };
+    table.indexes.retain(|index| {
+        old.indexes.iter().any(|own| own.id == index.id && own.options.build.is_none())
+    });
+    for column in &mut table.columns {
+        let before = old.columns.iter().find(|own| own.id == column.id);
+        column.nullable |= before.map_or(column.missing.is_none(), |own| own.nullable);
+    }
+    table
 }

@@ -15,6 +15,7 @@ use crate::context::services::Services;
 use crate::store::load::load_catalog;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
+use shardforge_kv::txn::types::Isolation;
 use shardforge_planner::catalog::authorize::{Authority, Operation};
 use shardforge_planner::catalog::property::unsupported_property;
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -79,6 +80,14 @@ impl OpenTransaction {
             false => newer_catalog(version, services).await?,
         };
         let Some(present) = present else { return Ok(()) };
+        self.set_present(present).await
+    }
+
+    /// Makes a committed catalog decide on access, unless the transaction has one that is as new.
+    pub(super) async fn set_present(&self, present: Rc<Catalog>) -> Result<(), SqlError> {
+        if present.version() <= self.authority_version() {
+            return Ok(());
+        }
         let catalog = self.with_present(&self.catalog().await?, Rc::clone(&present)).await?;
         self.catalog.replace(Some(catalog));
         self.authority.present.replace(Some(present));
@@ -109,12 +118,16 @@ impl OpenTransaction {
             let _view = self.txn.view_newest().await?;
             present = Rc::new(load_catalog(&self.txn, present.version(), Some(&present)).await?);
         }
-        Ok(catalog.with_present(present, is_earlier))
+        let mut catalog = catalog.with_present(present, is_earlier);
+        if self.isolation == Isolation::RepeatableRead {
+            catalog.adopt_columns();
+        }
+        Ok(Rc::new(catalog))
     }
 
     /// Loads the catalog of an earlier state. Roles, privileges and policies remain those of the present.
     pub(crate) async fn load_earlier_catalog(&self) -> Result<(), SqlError> {
-        self.authority.present.replace(Some(self.catalog().await?));
+        self.authority.present.replace(Some(self.catalog().await?.unaltered()));
         self.authority.is_earlier.set(true);
         self.catalog_changed();
         self.catalog().await.map(drop)

@@ -198,7 +198,7 @@ impl World {
         self.free(id);
     }
 
-    /// Gives a node an input of a client. Inputs can overtake the backlog, but a connection and a load keep their order.
+    /// Gives a node an input. Inputs can overtake the backlog, but a connection and a load keep their order.
     pub(crate) fn deliver(&mut self, id: NodeId, input: Input) {
         let Some(host) = self.hosts.get_mut(&id) else { return };
         let is_earlier = |other: &Input| match (other, &input) {
@@ -207,6 +207,8 @@ impl World {
                 Input::ClientRequested { session, .. },
             ) => own == session,
             (Input::ApiFed(own, _), Input::ApiFed(token, _)) => own == token,
+            // The server's log reports nothing after a failure.
+            (Input::LogFailed { .. }, Input::LogPersisted { .. }) => true,
             _ => false, // no order
         };
         if host.backlog.iter().any(is_earlier) {

@@ -516,7 +516,7 @@ impl World {
         if again {
             self.after(sync_time, Event::Synced(id, life));
         }
-        self.input(id, Input::LogPersisted { ticket });
+        self.deliver(id, Input::LogPersisted { ticket });
     }
 
     /// Starts a node's process. Does nothing if it runs or must stay down longer.

@@ -46,7 +46,8 @@ train() {
 if [[ ${1:-} == --trained ]]; then
     shift
     # The counts stay useful after a change: only the changed functions lose theirs.
-    counts=$CARGO_TARGET_DIR/trained/counts.profdata
+    # Another dependency or compiler changes the names of all functions, though.
+    counts=$CARGO_TARGET_DIR/trained/$(rustc -V | cat - Cargo.lock | cksum | cut -d' ' -f1).profdata
     [[ -f $counts ]] || train "$counts"
     CARGO_TARGET_DIR+=/trained
     build --config "$flags=['-Cprofile-use=$counts','-Cllvm-args=-no-pgo-warn-mismatch']"

@@ -42,7 +42,7 @@ fn scripts(limits: &DrawnLimits, world: &World) -> Vec<&'static str> {
         let needs = script.lines().filter_map(|line| line.strip_prefix("needs "));
         let mut needs = needs.flat_map(str::split_whitespace);
         needs.all(|name| match name {
-            "peers" => 3 <= nodes,
+            "peers" | "gateway" => 3 <= nodes,
             "spill_bytes" => members
                 .iter()
                 .all(|host| host.config.spill_bytes == CoreConfig::default().spill_bytes),
@@ -75,13 +75,13 @@ fn follow(script: &str, rng: &mut Rng, world: &mut World) -> Result<(), Violatio
             retry(world, &[format!("ROLLBACK PREPARED '{}'", row[0].as_deref().unwrap_or(""))])?;
         }
         retry(world, &TABLE.map(str::to_owned))?;
-        let sessions = connect(rng, world, script.contains("needs peers"));
+        let sessions = connect(rng, world, script);
         let mut lines = script.lines().skip(1).filter(|line| !line.is_empty());
         match lines.try_for_each(|line| step(line, &sessions, world).map_err(|got| (line, got))) {
             Ok(()) => return Ok(()),
             Err((line, got)) => {
                 deviations.push(format!("`{line}` gives {got}"));
-                if is_anomaly(line, &got) {
+                if is_anomaly(line, &got) && !lines.any(ends_rival) {
                     break;
                 }
             }
@@ -102,12 +102,20 @@ fn is_anomaly(line: &str, got: &str) -> bool {
         && (wanted == "40001" || wanted.starts_with("23"))
 }
 
-/// Opens the sessions. With `are_apart`, the first one has a node of its own, and none is at the leader of the system shard.
-fn connect(rng: &mut Rng, world: &mut World, are_apart: bool) -> [Dialogue; 4] {
+/// Whether a later line ends the transaction of `b`. A move of a leader can take its locks, and `a` may then commit first.
+fn ends_rival(line: &str) -> bool {
+    matches!(line, "b: COMMIT" | "b: ROLLBACK")
+}
+
+/// Opens the sessions. With `needs peers` the first one has a node of its own, and with `needs gateway` all have one node. None
+/// is at the leader of the system shard then.
+fn connect(rng: &mut Rng, world: &mut World, script: &str) -> [Dialogue; 4] {
+    let [are_apart, are_together] =
+        ["needs peers", "needs gateway"].map(|own| script.contains(own));
     let mut nodes = Vec::from_iter(world.members().iter().map(|host| host.id));
-    nodes.retain(|id| !are_apart || Some(*id) != world.leader_of(SYSTEM_SHARD));
+    nodes.retain(|id| !(are_apart || are_together) || Some(*id) != world.leader_of(SYSTEM_SHARD));
     let first = one_of(rng, &nodes);
-    nodes.retain(|id| !are_apart || *id != first);
+    nodes.retain(|id| if *id == first { !are_apart } else { !are_together });
     let [b, c, d] = [(); 3].map(|()| one_of(rng, &nodes));
     [first, b, c, d].map(|node| Dialogue::open(world, node))
 }
@@ -233,6 +241,13 @@ mod tests {
     fn a_forbidden_write_gets_no_second_attempt() {
         let script = "\na: CREATE TABLE IF NOT EXISTS once (k int PRIMARY KEY)\na: INSERT INTO once VALUES (1) => 23505";
         assert_eq!(deviations(&[script]).len(), 1);
+    }
+
+    /// In seed 12004680 a handover had dropped the locks of the open transaction of `b`.
+    #[test]
+    fn a_write_that_only_an_open_transaction_forbids_gets_a_second_attempt() {
+        let script = "\na: CREATE TABLE IF NOT EXISTS once (k int PRIMARY KEY)\na: INSERT INTO once VALUES (1) => 23505\nb: COMMIT";
+        assert_eq!(deviations(&[script]), [""; 0]);
     }
 
     #[test]

@@ -42,6 +42,10 @@ pub struct Metrics {
     pub traces_lost: Counter,
     /// Storage answers that were ready at once and handled in the same turn.
     pub inline_answers: Counter,
+    /// Statements and requests of other nodes that wait for the node's thread.
+    pub waiting_statements: Gauge,
+    /// Large writes that wait for earlier ones.
+    pub waiting_writes: Gauge,
     /// Open client connections.
     pub sessions: Gauge,
     /// Client connections accepted.
@@ -117,6 +121,16 @@ impl Metrics {
         );
         counter(r, "traces_lost", "Traced statements that were not exported", &self.traces_lost);
         counter(r, "inline_answers", "Storage answers handled at once", &self.inline_answers);
+        r.register(
+            "waiting_statements",
+            "Statements that wait for the processor",
+            self.waiting_statements.clone(),
+        );
+        r.register(
+            "waiting_writes",
+            "Large writes that wait for the storage",
+            self.waiting_writes.clone(),
+        );
         r.register("sessions", "Open client connections", self.sessions.clone());
         counter(r, "connections", "Client connections accepted", &self.connections);
         counter(r, "connections_refused", "Client connections refused", &self.connections_refused);

@@ -35,6 +35,10 @@ pub trait CoreNode {
     fn has_background(&self) -> bool {
         false
     }
+    /// Returns the number of tasks that wait for the node's thread, and of large writes that wait for the storage.
+    fn queue_lengths(&self) -> [usize; 2] {
+        [0, 0]
+    }
     /// Whether to read from a client. False while its session has too many requests waiting.
     fn wants_input(&self, _: SessionId) -> bool {
         true

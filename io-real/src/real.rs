@@ -33,6 +33,10 @@ impl CoreNode for Node {
         Self::has_background(self)
     }
 
+    fn queue_lengths(&self) -> [usize; 2] {
+        Self::queue_lengths(self)
+    }
+
     fn wants_input(&self, session: SessionId) -> bool {
         Self::wants_input(self, session)
     }

@@ -76,7 +76,7 @@ pub struct Host {
     /// The cost of the last input.
     pub last_turn: Turn,
     /// How many times slower than the fastest machine it computes. 0: computing takes no time.
-    pub(crate) slowness: u64,
+    pub slowness: u64,
     /// When the node has finished the work of all inputs so far.
     pub(crate) free_at: Mono,
     /// The earliest time of a restart.

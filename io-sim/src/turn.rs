@@ -102,6 +102,8 @@ impl World {
         host.truth = self.now;
         let Some(node) = &mut host.node else { return false };
         self.handled += 1;
+        // As in the server, a background turn waits only for the inputs that have arrived before it.
+        host.turn_planned &= !matches!(input, Input::BackgroundTurn);
         let (taken, before) = (bytes_in(&input), work::total());
         if let Input::StorageCompleted(StorageEvent::WriteFailed(store, _)) = input {
             self.parts.stores.unreported.remove(&(id, store));
@@ -153,20 +155,6 @@ impl World {
         self.stopped(id);
     }
 
-    /// Runs one slice of a node's long statements, or reschedules it while the node is busy.
-    pub(crate) fn background_turn(&mut self, id: NodeId) {
-        let Some(host) = self.hosts.get_mut(&id) else { return };
-        if host.paused_until.is_none() && host.is_busy(self.now) {
-            let (life, delay) = (host.life, host.free_at.since(self.now));
-            return self.after(delay, Event::Background(id, life));
-        }
-        host.turn_planned = false;
-        // A paused node schedules its next slice when it continues.
-        if host.paused_until.is_none() {
-            self.input(id, Input::BackgroundTurn);
-        }
-    }
-
     fn plan_wake(&mut self, id: NodeId) {
         let Some(host) = self.hosts.get_mut(&id) else { return };
         if !host.turn_planned && host.node.as_ref().is_some_and(Node::has_background) {
@@ -203,7 +191,8 @@ impl World {
         let Some(host) = self.hosts.get_mut(&id) else { return };
         let is_earlier = |other: &Input| match (other, &input) {
             (
-                Input::ClientRequested { session: own, .. },
+                Input::ClientRequested { session: own, .. }
+                | Input::ClientConnected { session: own, .. },
                 Input::ClientRequested { session, .. },
             ) => own == session,
             (Input::ApiFed(own, _), Input::ApiFed(token, _)) => own == token,

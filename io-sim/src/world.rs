@@ -462,7 +462,9 @@ impl World {
                     self.input(id, Input::DeadlineReached);
                 }
             }
-            Event::Background(id, life) if self.is_current(id, life) => self.background_turn(id),
+            Event::Background(id, life) if self.is_current(id, life) => {
+                self.input(id, Input::BackgroundTurn)
+            }
             Event::Resume(id, life) if self.is_current(id, life) => self.resume(id),
             Event::Free(id, life) if self.is_current(id, life) => self.free(id),
             Event::Restart(id) => self.restart(id),

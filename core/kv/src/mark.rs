@@ -194,6 +194,12 @@ marks! {
     FragmentServed, Occasional: "a page of a fragment is computed";
     FragmentResumed, Occasional: "a fragment needs a further page";
     FragmentTakenOver, Occasional: "a node reads the rows of a failed fragment";
+    // Overload
+    StartHeld, Occasional: "a new transaction waits for admission";
+    WriteHeld, Occasional: "a large write waits for earlier ones";
+    // Statements at a node that does not lead
+    TimestampKept, Occasional: "a statement takes no new timestamp";
+    LockedBeside, Occasional: "a lock is requested beside a timestamp";
     // Old versions
     ThresholdRaised, Occasional: "a threshold is proposed";
     VersionsCollected, Occasional: "old versions are removed";

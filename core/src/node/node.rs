@@ -153,6 +153,12 @@ impl Node {
         !self.shared.halted.get() && (self.more || self.stepper.has_background())
     }
 
+    /// Returns the number of tasks that wait for the node's thread, and of large writes that wait for the storage.
+    pub fn queue_lengths(&self) -> [usize; 2] {
+        let writes = self.shared.txns.borrow().as_ref().map_or(0, |own| own.waiting_writes());
+        [self.shared.step.held_count(), writes]
+    }
+
     /// Returns the state of the cluster as far as this node has it, without asking other nodes.
     pub fn status(&self) -> ClusterStatus {
         admin::known_status(&self.shared)

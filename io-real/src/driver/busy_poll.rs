@@ -1,6 +1,6 @@
 //! Adaptive busy polling: whether to poll the sockets for a moment before the thread blocks.
 //!
-//! A client often sends its next request within microseconds of a reply, and waking a blocked thread takes longer
+//! A client or another node often answers a message within microseconds, and waking a blocked thread takes longer
 //! than that. On a virtual machine with idle cores it was half of a short statement's latency. Polling goes on only
 //! while it finds new requests, as with KVM's `halt_poll_ns`.
 

@@ -74,6 +74,8 @@ struct EffectHandler<S, L> {
     observer: Observer,
     /// The value of the last `Input::AuditBacklogChanged`.
     audit_backlog: bool,
+    /// Whether a frame was sent since the last hand-over. Its answer may follow within microseconds.
+    has_sent_frames: bool,
 }
 
 impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
@@ -101,6 +103,7 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
             audit: AuditLog::default(),
             observer: Box::new(|_, _| ()),
             audit_backlog: false,
+            has_sent_frames: false,
             metrics: metrics.clone(),
         };
         Self { node, clock, handler, metrics, turns: 0 }
@@ -137,8 +140,8 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
         answers
     }
 
-    /// Passes the collected writes and replies on and handles the answers that follow at once. Returns whether any
-    /// client got a reply.
+    /// Passes the collected writes and replies on and handles the answers that follow at once. Returns whether a
+    /// client or another node got a message.
     pub(super) fn finish(&mut self) -> bool {
         let mut left = ANSWERS_PER_TURN;
         let end = work::total().saturating_add(work::TURN_UNITS);
@@ -161,7 +164,8 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
 
     /// Whether [`Self::finish`] has writes or replies to pass on.
     pub(super) fn has_gathered(&self) -> bool {
-        self.handler.appends.is_some() || self.handler.sessions.has_answers()
+        let EffectHandler { appends, sessions, has_sent_frames, .. } = &self.handler;
+        appends.is_some() || sessions.has_answers() || *has_sent_frames
     }
 
     fn handle(&mut self, input: Input) {
@@ -171,10 +175,16 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
         }
         metrics.inputs.inc();
         let now = clock.now();
+        let is_periodic = matches!(input, Input::DeadlineReached | Input::BackgroundTurn);
         for effect in node.handle(now, input) {
             handler.perform(effect, &**clock);
         }
         node.end_input(&**clock, metrics);
+        if is_periodic {
+            let [statements, writes] = node.queue_lengths();
+            metrics.waiting_statements.set(statements as i64);
+            metrics.waiting_writes.set(writes as i64);
+        }
         // A statement that waits for the queue has a timer, so inputs keep arriving.
         if handler.audit_backlog {
             handler.report_audit_backlog();
@@ -269,11 +279,12 @@ impl<S: Stores, L: LogDisk> EffectHandler<S, L> {
         }
     }
 
-    /// Passes the collected writes to the log and the replies to the sockets. Returns whether any client got a reply.
+    /// Passes the collected writes to the log and the replies to the sockets. Returns whether a client or another node got
+    /// a message.
     fn hand_over(&mut self) -> bool {
         self.hand_over_appends();
         let Self { sessions, queued, .. } = self;
-        let answered = sessions.has_answers();
+        let answered = std::mem::take(&mut self.has_sent_frames) || sessions.has_answers();
         sessions.flush(|input| queued.push_back(input));
         answered
     }
@@ -297,7 +308,10 @@ impl<S: Stores, L: LogDisk> EffectHandler<S, L> {
         }
         self.metrics.effects.inc();
         match effect {
-            Effect::SendPeerMessage { to, frame } => self.peers.send(to, frame),
+            Effect::SendPeerMessage { to, frame } => {
+                self.has_sent_frames = true;
+                self.peers.send(to, frame);
+            }
             Effect::ProbePeer { address, frame } => self.peers.probe(&address, frame),
             Effect::PeersChanged(peers) => self.peers.peers_changed(peers),
             Effect::AppendLog { ticket, writes } => {

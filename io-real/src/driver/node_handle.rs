@@ -69,7 +69,7 @@ pub struct Driver<N, S, L> {
     wake: Notify,
     /// Wakes [`Driver::hand_over`]: there are writes or replies to pass on.
     gathered: Notify,
-    /// Whether clients got replies since [`Driver::hand_over`] last checked.
+    /// Whether clients or other nodes got messages since [`Driver::hand_over`] last checked.
     answered: Slot<bool>,
     next_session: Slot<u64>,
     next_token: Slot<u64>,

@@ -20,8 +20,9 @@ use crate::history::{History, Span, TxnOutcome};
 /// Probability that a client disconnects before a statement of a transaction.
 const VANISH: f64 = 0.005;
 /// Errors that a correct server may return for every workload, with or without faults.
-pub(crate) const ALLOWED: [&str; 13] = [
+pub(crate) const ALLOWED: [&str; 14] = [
     "25006", // read-only: the node reaches no majority
+    "53000", // overload
     "53100", // disk full
     "40001", // serialization failure
     "40003", // statement completion unknown

@@ -16,6 +16,7 @@ mod memory;
 mod merges;
 mod moves;
 mod notify;
+mod overload;
 mod overrides;
 mod partitions;
 mod puppet;

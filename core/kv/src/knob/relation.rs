@@ -31,6 +31,8 @@ pub const KNOB_BOUNDS: &[(&str, u32, &str)] = &[
     ("notify_follow_slice", 67, "attempt_timeout"),
     ("leader_ready_wait", 34, "attempt_timeout"),
     ("throttle_max", 34, "attempt_timeout"),
+    // Progress: one stalled writer does not lead to refusals.
+    ("write_permit_time", 20, "write_wait_max"),
     // Progress: without a fault, neither a node nor a spilled transaction is given up.
     ("health_every", 34, "node_silence_max"),
     ("health_every", 34, "live_silence_max"),

@@ -138,6 +138,8 @@ knobs! {
     entries_in_flight_max: usize = 2, 1..=16;
     /// Parts of one entry.
     entry_parts_max: usize = 1_024, 1..=8;
+    /// Bytes of an entry with several parts. A replica applies an entry without a pause.
+    entry_shared_bytes_max: usize = 512 << 10, 500..=20_000;
     /// How long a part that no client waits for may wait for the entry of another part.
     entry_sharing_wait: Duration = 20, 1..=500;
     /// How often a leader looks for transactions without a reported outcome.
@@ -229,6 +231,14 @@ knobs! {
     commit_locks_max: usize = 1_024, 1..=16;
     /// Parts that are sent at the same time. Other commits are replicated between them.
     commit_parts_at_once: usize = 8, 1..=4;
+    /// A commit or a batch of rows with at least so many bytes needs a permit of its node.
+    write_large_bytes: usize = 16 << 10, 1..=2_000;
+    /// Bytes of a node's permits for commits. Those for batches have the same limit.
+    write_window_bytes: usize = 16 << 20, 500..=20_000;
+    /// How long a permit counts.
+    write_permit_time: Duration = 2_000, 10..=500;
+    /// How long a commit waits for a permit.
+    write_wait_max: Duration = 10_000, 1_000..=10_000;
     /// A block ends with the row that reaches this size.
     export_block_bytes: usize = 1 << 20, 100..=10_000;
     /// How long `VACUUM` waits for the reports of all nodes. If an older transaction is running, it waits in vain.
@@ -472,7 +482,7 @@ knobs! {
     topology_round_every: Duration = 500, 100..=500;
     /// The stores that have changed are measured once in so many rounds.
     topology_measure_rounds: u64 = 4, 1..=4;
-    /// Maximum number of requests that are served at the same time. Further ones are refused as "not ready".
+    /// A node that serves so many requests refuses those of statements as "not ready". Each higher rank has as many more.
     served_max: usize = 10_000, 16..=200;
     /// Timeout of a heartbeat to the leader of the system shard.
     heartbeat_timeout: Duration = 500, 50..=500;
@@ -480,6 +490,12 @@ knobs! {
     snapshot_burst: Duration = 250, 1..=250;
     /// Polls of tasks in one call of `Node::handle`.
     step_polls_max: usize = limit::STEP_POLLS_MAX, 2..=50;
+    /// Work units of the tasks of clients between two background turns: about 1 ms.
+    round_units: u64 = 10_000, 200..=5_000;
+    /// After so many rounds, one belongs to new transactions, even if the running ones could use all time.
+    start_rounds_max: u32 = 16, 1..=16;
+    /// The most units with which a transaction delays the next one of its session. So one long query costs little time later.
+    start_cost_max: u64 = 20_000, 0..=20_000;
     /// The size of a fragment with its constants and the tables of its joins. Later stages stay with the statement.
     fragment_plan_bytes: usize = 1 << 20, 100..=5_000;
     /// The size of a fragment's output after which its page ends.

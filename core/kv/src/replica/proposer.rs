@@ -93,7 +93,8 @@ impl Proposer {
         let (mut parts, mut tails, mut bytes) = (Vec::new(), Vec::new(), 0);
         while let Some(next) = self.queue.front() {
             let size = next.part.size();
-            let full = knob::entry_parts_max() <= parts.len() || PART_BYTES_MAX < bytes + size;
+            let full = knob::entry_parts_max() <= parts.len()
+                || knob::entry_shared_bytes_max() < bytes + size;
             // A retirement is proposed again after a timeout. Only the start of an entry checks that the shard is open.
             // B160: a part can follow the last one in its entry.
             let is_closed = bug!(faults, 160, false, parts.last().is_some_and(is_last));

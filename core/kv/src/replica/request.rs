@@ -229,7 +229,40 @@ pub enum StaleRead {
     Block(ScanBody),
 }
 
+/// How much other requests depend on a request. A node with too many requests refuses the lowest rank first.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum RequestRank {
+    /// It may wait for the end of other transactions.
+    Statement = 1,
+    /// It ends a transaction, and may wait for other commits.
+    Commit = 2,
+    /// It waits for no transaction. Transactions, recoveries or new leaders wait for it.
+    Vital = 3,
+}
+
 impl RequestBody {
+    /// Returns how much other requests depend on this one.
+    pub fn rank(&self) -> RequestRank {
+        match self {
+            Self::Timestamp(_)
+            | Self::Beat(_)
+            | Self::Keep { .. }
+            | Self::Release { .. }
+            | Self::ReleaseSince { .. }
+            | Self::CoordinatorDead { .. }
+            | Self::Resolve(_)
+            | Self::Settle(_)
+            | Self::OldestPrepared
+            | Self::Waits { .. }
+            | Self::Blockers { .. }
+            | Self::AdvisoryReported { .. }
+            | Self::Horizon(_)
+            | Self::Topology(_) => RequestRank::Vital,
+            Self::Commit(_) => RequestRank::Commit,
+            _ => RequestRank::Statement, // reads, locks and batches
+        }
+    }
+
     /// Returns the size of the rows in the request, in bytes.
     pub fn bytes(&self) -> usize {
         match self {

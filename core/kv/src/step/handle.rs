@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::admission::{HeldTasks, TaskClass};
 use super::ambient;
 use super::task::{JoinState, ReadyQueue, TaskHandle, TaskId, TaskTable, supervised};
 use super::timer::{Pause, Sleep, Timeout, TimerQueue, Yield};
@@ -25,6 +26,7 @@ pub(super) struct StepperState {
     pub(super) ready: Arc<ReadyQueue>,
     /// Background tasks that are ready, in the order in which they are polled. Each is contained once.
     pub(super) background: RefCell<VecDeque<TaskId>>,
+    pub(super) admission: RefCell<HeldTasks>,
     /// The task that is being polled.
     pub(super) current: Cell<Option<TaskId>>,
     /// The value of `work::total` at which the slice of the current task began, as if the task had run without
@@ -48,6 +50,7 @@ impl StepHandle {
             timers: RefCell::new(TimerQueue::default()),
             ready,
             background: RefCell::default(),
+            admission: RefCell::default(),
             current: Cell::new(None),
             slice_began: Cell::new(0),
             rng: RefCell::new(rng),
@@ -143,6 +146,19 @@ impl StepHandle {
         if let Some(id) = self.0.current.get() {
             self.0.tasks.borrow_mut().set_background(id, background);
         }
+    }
+
+    /// Sets the class of the running task.
+    #[inline]
+    pub fn set_class(&self, class: TaskClass) {
+        if let Some(id) = self.0.current.get() {
+            self.0.tasks.borrow_mut().set_class(id, class);
+        }
+    }
+
+    /// Returns the number of tasks that wait for admission.
+    pub fn held_count(&self) -> usize {
+        self.0.admission.borrow().len()
     }
 
     /// Runs `work`. Background tasks that it wakes are polled once among the foreground tasks.

@@ -11,12 +11,15 @@
 //! From then on it is a background task. [`Stepper::run_background`] polls such tasks for one slice in each
 //! call, so that foreground tasks and heartbeats run in between.
 //!
+//! If clients have more work than the node has time, their tasks are held until such a call ([`TaskClass`]).
+//!
 //! # Invariants
 //!
-//! * Foreground tasks are polled in the order in which they were woken, and so are background tasks.
+//! * Foreground tasks that are not held are polled in the order in which they were woken, and so are background tasks.
 //! * Due timers fire in the order of (deadline, creation).
 //! * Time never goes back, and does not change while tasks run.
 
+mod admission;
 pub mod ambient;
 pub mod channel;
 pub mod event;
@@ -28,6 +31,7 @@ mod task;
 mod tests;
 mod timer;
 
+pub use admission::TaskClass;
 pub use handle::StepHandle;
 pub use mutex::{Mutex, MutexGuard};
 pub use stepper::{StepOutcome, Stepper};

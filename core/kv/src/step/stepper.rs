@@ -3,8 +3,8 @@
 use std::future::Future;
 use std::task::{Context, Poll};
 
-use super::task::{TaskHandle, TaskId};
-use super::{StepHandle, ambient};
+use super::task::{TaskHandle, TaskId, Woken};
+use super::{StepHandle, TaskClass, ambient};
 use shardforge_base::rng::Rng;
 use shardforge_base::time::{Mono, Now};
 use shardforge_base::work;
@@ -72,14 +72,15 @@ impl Stepper {
     pub fn run_until_stalled(&mut self, now: Now, polls_max: usize) -> StepOutcome {
         self.advance(now);
         self.fire_timers();
-        if self.handle.shared().ready.is_empty() {
+        if self.handle.shared().ready.is_empty() && self.handle.held_count() == 0 {
             return StepOutcome::default();
         }
         let polls = self.enter(|| self.poll_ready(polls_max));
         StepOutcome { polls, more: self.is_ready() }
     }
 
-    /// Polls background tasks for one slice, then does the same as [`Self::run_until_stalled`].
+    /// Polls background tasks for one slice. Then begins a round of admission, and does the same as
+    /// [`Self::run_until_stalled`].
     ///
     /// # Panics
     ///
@@ -87,6 +88,7 @@ impl Stepper {
     pub fn run_background(&mut self, now: Now, polls_max: usize) -> StepOutcome {
         self.advance(now);
         let background = self.enter(|| self.poll_background(polls_max));
+        self.handle.shared().admission.borrow_mut().begin_round();
         let outcome = self.run_until_stalled(now, polls_max);
         StepOutcome { polls: background + outcome.polls, ..outcome }
     }
@@ -100,9 +102,10 @@ impl Stepper {
         true
     }
 
-    /// Whether background tasks are ready.
+    /// Whether background tasks are ready, or tasks are held.
+    #[inline]
     pub fn has_background(&self) -> bool {
-        !self.handle.shared().background.borrow().is_empty()
+        !self.handle.shared().background.borrow().is_empty() || 0 < self.handle.held_count()
     }
 
     #[inline]
@@ -121,23 +124,41 @@ impl Stepper {
         let end = work::total().saturating_add(work::TURN_UNITS);
         let mut polls = 0;
         while polls < polls_max && work::total() < end {
-            let Some(woken) = shared.ready.pop() else { break };
-            if shared.tasks.borrow_mut().is_background(woken.id) {
-                let mut background = shared.background.borrow_mut();
-                let waits = background.iter().position(|id| *id == woken.id);
-                match (woken.urgent, waits) {
-                    (true, Some(at)) => drop(background.remove(at)),
-                    (true, None) => {}
-                    (false, Some(_)) => continue,
-                    (false, None) => {
-                        background.push_back(woken.id);
-                        continue;
-                    }
-                }
-            }
-            polls += usize::from(self.poll(woken.id));
+            let next = match shared.ready.pop() {
+                Some(woken) if self.defer(woken) => continue,
+                Some(woken) => Some(woken.id),
+                None => shared.admission.borrow_mut().next(),
+            };
+            let Some(id) = next else { break };
+            polls += usize::from(self.poll(id));
         }
         polls
+    }
+
+    /// Queues a woken task for a background turn or for admission. Returns `false` if it may run at once.
+    #[inline]
+    fn defer(&self, Woken { id, urgent }: Woken) -> bool {
+        let shared = self.handle.shared();
+        let (is_background, class) = shared.tasks.borrow_mut().priority(id);
+        if is_background {
+            let mut background = shared.background.borrow_mut();
+            match (urgent, background.iter().position(|own| *own == id)) {
+                (true, Some(at)) => drop(background.remove(at)),
+                (true, None) => {}
+                (false, Some(_)) => return true,
+                (false, None) => {
+                    background.push_back(id);
+                    return true;
+                }
+            }
+        }
+        if class == TaskClass::System || shared.admission.borrow().is_open() {
+            return false;
+        }
+        if let Some(share) = shared.tasks.borrow_mut().hold(id) {
+            shared.admission.borrow_mut().hold(id, class, share);
+        }
+        true
     }
 
     fn poll_background(&self, polls_max: usize) -> usize {
@@ -154,14 +175,19 @@ impl Stepper {
     /// Polls a task once. Returns `false` if the task has ended before.
     fn poll(&self, id: TaskId) -> bool {
         let shared = self.handle.shared();
-        let Some(mut running) = shared.tasks.borrow_mut().take(id) else { return false };
+        let Some((mut running, class)) = shared.tasks.borrow_mut().take(id) else { return false };
+        let began = work::total();
         running.unqueue();
         shared.current.set(Some(id));
-        shared.slice_began.set(work::total().wrapping_sub(running.used));
+        shared.slice_began.set(began.wrapping_sub(running.used));
         work::begin_slice(running.used);
         let outcome = running.future.as_mut().poll(&mut Context::from_waker(&running.waker));
         shared.current.set(None);
         running.used = work::total().wrapping_sub(shared.slice_began.get());
+        if class != TaskClass::System {
+            running.share.cost_units +=
+                shared.admission.borrow_mut().charge(work::total().wrapping_sub(began));
+        }
         // The table is not borrowed while the future is dropped, because its destructors may use it.
         let ended = match outcome {
             Poll::Pending => shared.tasks.borrow_mut().put_back(id, running),
@@ -202,6 +228,7 @@ impl Drop for Stepper {
             drop(timers);
             self.handle.shared().ready.clear();
             self.handle.shared().background.borrow_mut().clear();
+            self.handle.shared().admission.take();
         };
         if ambient::is_entered() {
             end_all();

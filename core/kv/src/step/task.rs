@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
-use super::StepHandle;
+use super::admission::FairShare;
+use super::{StepHandle, TaskClass};
 
 pub(super) type TaskFuture = Pin<Box<dyn Future<Output = ()>>>;
 
@@ -98,6 +99,9 @@ struct Slot {
     aborted: bool,
     /// Whether this is a background task.
     background: bool,
+    class: TaskClass,
+    /// Whether the task waits for admission.
+    is_held: bool,
     /// `None` while the task is polled.
     running: Option<Running>,
 }
@@ -108,6 +112,7 @@ pub(super) struct Running {
     pub(super) waker: Waker,
     /// Work units that the task has used in its current slice.
     pub(super) used: u64,
+    pub(super) share: FairShare,
     queued: Arc<TaskWaker>,
 }
 
@@ -148,9 +153,10 @@ impl TaskTable {
             Arc::new(TaskWaker { id, queued: AtomicBool::new(true), ready: self.ready.clone() });
         entry.live = true;
         entry.aborted = false;
-        entry.background = false;
+        (entry.background, entry.class, entry.is_held) = Default::default();
+        let waker = Waker::from(queued.clone());
         entry.running =
-            Some(Running { future, waker: Waker::from(queued.clone()), used: 0, queued });
+            Some(Running { future, waker, used: 0, share: FairShare::default(), queued });
         self.ready.push(id, false);
         id
     }
@@ -162,9 +168,24 @@ impl TaskTable {
         }
     }
 
-    /// Whether a task is a background task.
-    pub(super) fn is_background(&mut self, id: TaskId) -> bool {
-        self.slot(id).is_some_and(|slot| slot.background)
+    #[inline]
+    pub(super) fn set_class(&mut self, id: TaskId, class: TaskClass) {
+        if let Some(slot) = self.slot(id) {
+            slot.class = class;
+        }
+    }
+
+    /// Returns whether a task is a background task, and its class.
+    #[inline]
+    pub(super) fn priority(&mut self, id: TaskId) -> (bool, TaskClass) {
+        self.slot(id).map(|slot| (slot.background, slot.class)).unwrap_or_default()
+    }
+
+    /// Marks a task as held and returns its share. Returns `None` if it is held already.
+    pub(super) fn hold(&mut self, id: TaskId) -> Option<&mut FairShare> {
+        let slot = self.slot(id).filter(|slot| !slot.is_held)?;
+        slot.is_held = true;
+        slot.running.as_mut().map(|running| &mut running.share)
     }
 
     fn slot(&mut self, id: TaskId) -> Option<&mut Slot> {
@@ -173,9 +194,16 @@ impl TaskTable {
             .filter(|slot| slot.live && slot.generation == id.generation)
     }
 
-    /// Takes a task out of its slot for a poll. Returns `None` if it has ended.
-    pub(super) fn take(&mut self, id: TaskId) -> Option<Running> {
-        self.slot(id).and_then(|slot| slot.running.take())
+    /// Takes a task out of its slot for a poll, and returns it with its class. Returns `None` if it has ended.
+    #[inline]
+    pub(super) fn take(&mut self, id: TaskId) -> Option<(Running, TaskClass)> {
+        let slot = self.slot(id)?;
+        let mut running = slot.running.take()?;
+        slot.is_held = false;
+        if slot.class == TaskClass::Starting {
+            (slot.class, running.share.cost_units) = (TaskClass::Running, 0);
+        }
+        Some((running, slot.class))
     }
 
     /// Puts a pending task back into its slot. Returns it if it was aborted during the poll.
@@ -294,6 +322,11 @@ impl<T> TaskHandle<T> {
     /// `.await`.
     pub fn abort(&self) {
         self.stepper.abort(self.id);
+    }
+
+    /// Sets the class of the task.
+    pub fn set_class(&self, class: TaskClass) {
+        self.stepper.shared().tasks.borrow_mut().set_class(self.id, class);
     }
 
     /// Whether the task has ended.

@@ -90,6 +90,11 @@ impl Share {
         Self { shard, writes: vec![write], tags: vec![0] }
     }
 
+    /// Returns the size of the keys and the rows.
+    pub(super) fn bytes(&self) -> usize {
+        self.writes.iter().map(ShardWrite::bytes).sum()
+    }
+
     /// Returns the writes for a child of the shard.
     pub(super) fn part_for(&self, (shard, hashes): (ShardId, HashRange)) -> Self {
         let all = self.writes.iter().cloned().zip(self.tags.iter().copied());

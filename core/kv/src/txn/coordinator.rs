@@ -20,6 +20,7 @@ use crate::knob;
 use super::successors::rerouted;
 use super::transaction::{Locked, Phase, State, Transaction, unexpected};
 use super::types::Isolation;
+use super::window::WriteWindow;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{
     CommitBody, CommitOutcome, LockedKey, RefreshSpan, RequestBody, ResolveBody, ShardResponse,
@@ -124,6 +125,11 @@ impl Transaction {
 
     /// Commits in the shards of the present map. After [`TxnError::Retired`] no attempt has succeeded, and none will.
     async fn commit_shares(&self) -> Result<Timestamp, TxnError> {
+        let bytes = self.state.borrow().buffer.unspilled_bytes();
+        let _permit = match WriteWindow::is_large(bytes) {
+            true => Box::pin(self.source.commit_window.enter_in_time(bytes)).await?,
+            false => None,
+        };
         let has_markers = self.state.borrow().markers.is_some();
         let markers = if has_markers { Box::pin(self.marker_shares()).await? } else { Vec::new() };
         let mut shares = {

@@ -57,6 +57,9 @@ pub enum TxnError {
     /// Too little disk space is free.
     #[error("disk full: {0}")]
     DiskFull(String),
+    /// The shards apply large writes more slowly than this node gets them. The transaction has no effect.
+    #[error("the node is overloaded: too many large commits wait for the storage")]
+    Overloaded,
     /// A cancel request or a timeout has ended a wait of the commit. The transaction has no effect.
     #[error("{0}")]
     Interrupted(SqlError),
@@ -140,6 +143,10 @@ pub fn from_failure(failure: &TxnError) -> SqlError {
         }
         TxnError::DiskFull(_) => SqlError::new(sqlstate::DISK_FULL, failure.to_string())
             .hint("Free disk space, or remove data with DELETE, TRUNCATE or DROP."),
+        TxnError::Overloaded => {
+            SqlError::new(sqlstate::INSUFFICIENT_RESOURCES, failure.to_string())
+                .hint("The transaction was rolled back. Try again later, or with fewer writers.")
+        }
         TxnError::Interrupted(error) => error.clone(),
         TxnError::TooOld => SqlError::new(sqlstate::SNAPSHOT_TOO_OLD, "snapshot too old"),
         TxnError::Ended => SqlError::new(sqlstate::INTERNAL_ERROR, "the transaction has ended"),

@@ -36,7 +36,7 @@
 //! Not here: the transport of requests ([`ports::ShardCalls`]) and the encoding of rows.
 
 pub mod advisory;
-mod ahead;
+pub mod ahead;
 pub mod block;
 mod buffer;
 mod cached_scan;
@@ -74,4 +74,5 @@ pub mod transaction;
 pub mod types;
 mod uses;
 mod waits;
+mod window;
 mod write;

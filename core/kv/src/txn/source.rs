@@ -18,6 +18,7 @@ use super::stale::StaleReads;
 use super::transaction::{Transaction, clean_up};
 use super::types::TxnOptions;
 use super::uses::TableUses;
+use super::window::WriteWindow;
 use crate::knob;
 use crate::replica::request::{CloseBody, RequestBody, SettleBody, ShardResponse};
 use shardforge_base::buggify::Faults;
@@ -71,6 +72,9 @@ pub struct TxnSource {
     pub(super) advisory: AdvisorySessions,
     pub(super) read_times: ReadTimes,
     pub(super) stale: StaleReads,
+    pub(super) commit_window: WriteWindow,
+    /// For rows that are sent before their commit. They are never refused, because their transaction has done much work.
+    pub(super) batch_window: WriteWindow,
     pub(super) router: Rc<Router>,
     pub(super) oracle: Rc<OracleClient>,
     pub(super) config: TxnConfig,
@@ -106,6 +110,8 @@ impl TxnSource {
             advisory: AdvisorySessions::default(),
             read_times: ReadTimes::default(),
             stale: StaleReads::default(),
+            commit_window: WriteWindow::new(router.clock().clone()),
+            batch_window: WriteWindow::new(router.clock().clone()),
             router,
             oracle,
             config,
@@ -160,6 +166,11 @@ impl TxnSource {
     /// Returns the number of transactions that have begun.
     pub fn begun(&self) -> u64 {
         self.next.get() - 1
+    }
+
+    /// Returns the number of large writes that wait for earlier ones.
+    pub fn waiting_writes(&self) -> usize {
+        self.commit_window.waiting() + self.batch_window.waiting()
     }
 
     /// Whether the timestamp oracle is known to be on another node.

@@ -194,6 +194,7 @@ impl Transaction {
 
     async fn ingest_batch(&self, shard: ShardId, body: IngestBody) -> Result<(), TxnError> {
         self.check_space(|| true)?;
+        let _permit = self.source.batch_window.enter(body.rows.len()).await;
         self.source.ask(shard, RequestBody::Ingest(body)).await.map(|_| ())
     }
 

@@ -3,7 +3,7 @@
 //! # Invariants
 //!
 //! * Only the session's task removes messages, and only its handle adds them.
-//! * A cancel request is ignored if no statement is running, as in PostgreSQL.
+//! * A cancel request is ignored if no statement runs or waits for its admission, as in PostgreSQL.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -41,6 +41,8 @@ pub(super) struct Inbox {
     overflown: Cell<bool>,
     running: Cell<bool>,
     cancelled: Cell<bool>,
+    /// The cancel request is for messages that the session has not begun to handle.
+    is_cancel_early: Cell<bool>,
     disconnected: Cell<bool>,
     stopped: Cell<bool>,
     /// Another session has ended this one. Further messages are dropped.
@@ -83,8 +85,11 @@ impl SessionHandle {
         self.0.trace_parent.set(parent);
     }
 
+    /// Cancels the running statement, or the one that waits for its admission.
     pub fn cancel(&self) {
-        if self.0.running.get() {
+        let is_early = !self.0.running.get() && !self.0.queue.borrow().is_empty();
+        if self.0.running.get() || is_early {
+            self.0.is_cancel_early.set(is_early);
             self.0.cancelled.set(true);
             self.0.wake();
         }
@@ -163,6 +168,7 @@ impl Inbox {
             if self.stopped.get() {
                 return Poll::Ready(Err(Signal::Stopped));
             }
+            self.is_cancel_early.set(false);
             self.watch(context.waker());
             Poll::Pending
         })
@@ -177,10 +183,10 @@ impl Inbox {
         }
     }
 
-    /// Marks the start of a statement and drops earlier cancel requests.
+    /// Marks the start of a statement and drops the cancel requests for earlier ones.
     pub(super) fn begin_running(&self) {
         self.running.set(true);
-        self.cancelled.set(false);
+        self.cancelled.update(|is_set| is_set && self.is_cancel_early.get());
     }
 
     /// Marks the end of a statement.
@@ -243,5 +249,35 @@ impl SessionSignal for SessionHandle {
             self.0.terminated.set(true);
             self.stop();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_cancel_request_reaches_a_statement_that_waits_for_its_admission_and_no_later_one() {
+        let handle = SessionHandle(Rc::default());
+        let begin = |is_cancelled: bool| {
+            handle.0.end_running();
+            assert!(handle.0.next().now_or_never().is_none());
+            handle.request(ClientRequest::Query("SELECT 1".to_owned()));
+            if is_cancelled {
+                handle.cancel();
+            }
+            assert!(handle.0.try_next().is_some());
+            handle.0.begin_running();
+        };
+        handle.cancel();
+        begin(false);
+        assert_eq!(handle.0.signal(), None, "the session was idle");
+        begin(true);
+        assert_eq!(handle.0.signal(), Some(Signal::Cancelled));
+        begin(true);
+        begin(false);
+        assert_eq!(handle.0.signal(), None, "the cancelled statement has ended by itself");
     }
 }

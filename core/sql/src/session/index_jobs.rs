@@ -30,7 +30,7 @@ use shardforge_value::revision::FunctionRevision;
 
 /// Whether an error comes from the state of the cluster or of the connection, and not from the rows or the user.
 fn is_transient(error: &SqlError) -> bool {
-    matches!(&error.state.0, [b'4', b'0', ..] | [b'0', b'8', ..] | b"57P03" | b"72000")
+    matches!(&error.state.0, [b'4', b'0', ..] | [b'0', b'8', ..] | b"53000" | b"57P03" | b"72000")
 }
 
 impl Session {
@@ -154,7 +154,9 @@ impl Session {
             self.transactions.abort(&services, Block::Idle).await;
             (attempts, pause) = (attempts + 1, knob::build_retry_pause());
             if knob::build_attempts_max() <= attempts
-                || !result.as_ref().is_err_and(|error| error.state.as_str().starts_with("40"))
+                || !result
+                    .as_ref()
+                    .is_err_and(|error| matches!(&error.state.0, [b'4', b'0', ..] | b"53000"))
             {
                 return result;
             }

@@ -26,7 +26,7 @@ use crate::protocol::{ClientReply, ClientRequest, NoticeSeverity, TransactionSta
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::time::Mono;
-use shardforge_kv::step::{Sleep, StepHandle};
+use shardforge_kv::step::{Sleep, StepHandle, TaskClass};
 use shardforge_kv::txn::advisory::AdvisoryLocks;
 use shardforge_kv::txn::notify::Listener;
 use shardforge_planner::catalog::descriptor::DatabaseDescriptor;
@@ -153,6 +153,7 @@ impl Session {
     /// Runs the session until it ends.
     pub(super) async fn run(mut self, entrance: Box<Entrance>) {
         let (services, sink) = (Rc::clone(&self.services), self.replies.sink());
+        services.clock.set_class(TaskClass::Running);
         let steps =
             services.config.server.traced_per_million.map(|_| Rc::clone(&self.observed.steps));
         let served = {
@@ -232,6 +233,9 @@ impl Session {
         }
         if !self.in_extended_batch {
             self.replies.flush();
+        }
+        if self.transactions.open.is_none() {
+            self.services.clock.set_class(TaskClass::Starting);
         }
         let limit = self.idle_limit().map(|limit| (self.services.clock.clone(), limit));
         let next = self.next_message(self.in_extended_batch);

@@ -32,12 +32,13 @@ use shardforge_kv::recovery::error::DatabaseError;
 use shardforge_kv::replica::error::ReplicaError;
 use shardforge_kv::replica::range_cache::RowRef;
 use shardforge_kv::replica::request::{
-    BeatBody, KeyRead, RequestBody, ShardRequest, ShardResponse, SpanRead, StoredVersion,
+    BeatBody, KeyRead, RequestBody, RequestRank, ShardRequest, ShardResponse, SpanRead,
+    StoredVersion,
 };
 use shardforge_kv::shard::placement::NodeReports;
 use shardforge_kv::shard::topology::Topology;
-use shardforge_kv::step::TaskHandle;
 use shardforge_kv::step::channel::oneshot;
+use shardforge_kv::step::{TaskClass, TaskHandle};
 use shardforge_kv::storage::compute::WorkerRequest;
 use shardforge_kv::storage::port::{StorageEffect, StorageError, StorageEvent};
 use shardforge_kv::txn::error::TxnError;
@@ -93,8 +94,10 @@ impl PendingCalls {
         id: u64,
         request: ShardRequest,
     ) {
+        // Waiting requests must not take the place of those that would end their waits.
+        let rank = request.body.rank();
         let serving = match self.served.borrow().len() {
-            count if count < knob::served_max() => begin(shared, Rc::new(request)),
+            count if count < knob::served_max() * rank as usize => begin(shared, Rc::new(request)),
             _ => Err(ReplicaError::NotReady), // too many
         };
         let serving = match serving {
@@ -110,6 +113,9 @@ impl PendingCalls {
             answering.calls.served.borrow_mut().remove(&(from, id));
             answering.send(from, &PeerMessage::Response { id, result });
         });
+        if rank != RequestRank::Vital {
+            task.set_class(TaskClass::Running);
+        }
         if !task.is_finished() {
             self.served.borrow_mut().insert((from, id), task);
         }

@@ -183,6 +183,7 @@ pub const BUGS: &[Bug] = &[
     bug(231, "the commit does not check the reads of fragments"),
     bug(232, "a fragment misses the writes of its own transaction"),
     bug(233, "after the failure of a fragment, the rows of its last pages are read again"),
+    bug(234, "a commit uses the timestamp that its last statement has kept"),
 ];
 
 #[cfg(test)]

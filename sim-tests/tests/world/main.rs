@@ -22,6 +22,7 @@ mod partitions;
 mod puppet;
 mod recovery;
 mod remote;
+mod round_trips;
 mod routines;
 mod salvage;
 mod savepoints;

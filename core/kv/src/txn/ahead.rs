@@ -1,25 +1,40 @@
-//! One round trip for a statement that begins with one row, if its leader is on another node.
+//! Saves round trips of statements at a node that does not lead the system shard.
 //!
-//! Such a statement needs a timestamp from the system shard and then the row. If one node leads both shards, a single
-//! request returns both. The statement then runs as usual and finds the response here.
+//! A statement that begins with one row needs a timestamp from the system shard and then the row. If one node leads both
+//! shards, a single request returns both. Otherwise a lock is requested beside the timestamp, because it returns the newest
+//! version. The statement then runs as usual and finds the response here.
+//!
+//! A statement that reads no row of its snapshot keeps the timestamp of the previous one.
+
+use futures_util::future::try_join;
 
 use super::error::TxnError;
 use super::transaction::{Transaction, unexpected};
 use super::types::Isolation;
-use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, Wait};
-use shardforge_base::id::SYSTEM_SHARD;
+use crate::mvcc::version::is_moved;
+use crate::replica::request::{GetBody, Grant, LockMode, RequestBody, ShardResponse, Wait};
+use shardforge_base::bug;
+use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::Key;
 use shardforge_base::routing::{IndexRef, Route};
 use shardforge_base::timestamp::Timestamp;
 
-/// The response to a read that the statement has not requested yet.
+/// The timestamp of a statement that has not begun yet, and the response to its first read.
 pub(super) struct ReadAhead {
-    key: Key,
-    lock: LockMode,
     at: Timestamp,
-    response: Option<Box<ShardResponse>>,
+    read: Option<(Key, LockMode, Box<ShardResponse>)>,
     /// Whether the statement has taken the timestamp.
     has_begun: bool,
+}
+
+/// The row with which a statement begins.
+pub struct FirstRow {
+    /// Its table, its route and its key.
+    pub place: (IndexRef, Route, Key),
+    /// The lock that the statement takes.
+    pub lock: LockMode,
+    /// Whether the statement reads no other row, and changes the row that it has locked.
+    pub is_alone: bool,
 }
 
 impl Transaction {
@@ -29,19 +44,16 @@ impl Transaction {
     /// # Errors
     ///
     /// [`TxnError::Unavailable`] if the shard does not answer.
-    pub async fn read_ahead(
-        &self,
-        (index_ref, route, key): (IndexRef, Route, Key),
-        lock: LockMode,
-        catalog_version: u64,
-    ) -> Result<(), TxnError> {
+    pub async fn read_ahead(&self, row: FirstRow, catalog_version: u64) -> Result<(), TxnError> {
+        let FirstRow { place: (index_ref, route, key), lock, is_alone } = row;
         let Route::Hash(hash) = route else { return Ok(()) };
         let cache = self.source.router.cache();
         let shard = cache.map().route_row(index_ref, hash);
         let needs_timestamp = self.options.isolation == Isolation::ReadCommitted
             || self.read_timestamp() == Timestamp::ZERO;
-        let is_own = self.state.borrow().buffer.get(&key).is_some();
-        if !needs_timestamp || is_own || cache.leader(shard) != cache.leader(SYSTEM_SHARD) {
+        let has_one_leader = cache.leader(shard) == cache.leader(SYSTEM_SHARD);
+        let locks_beside = lock != LockMode::None && is_alone && self.follows(catalog_version);
+        if !needs_timestamp || self.has_buffered(&key) || !(has_one_leader || locks_beside) {
             return Ok(());
         }
         self.active()?;
@@ -50,33 +62,92 @@ impl Transaction {
         }
         self.source.read_times.begin(self.id);
         let (txn, keys) = (self.as_ref(), vec![key.clone()]);
-        let read = GetBody {
-            txn,
-            index_ref,
-            keys,
-            at: Timestamp::ZERO,
-            last_batch: Timestamp::MAX,
-            lock,
-            wait: Wait::No,
+        let (at, last_batch) = (Timestamp::ZERO, Timestamp::MAX);
+        let read = GetBody { txn, index_ref, keys, at, last_batch, lock, wait: Wait::No };
+        let answer = match has_one_leader {
+            true => self.begin_and_get(shard, read, catalog_version).await,
+            false => self.lock_beside_timestamp(shard, read).await,
         };
-        let asked = self.source.router.clock().now().mono;
-        let response = match self
-            .source
-            .ask(shard, RequestBody::BeginAndGet { read, catalog_version })
-            .await
-        {
+        let (grant, response) = match answer {
             Err(TxnError::Retired) => return Ok(()), // the statement routes its read itself
-            response => response?,
+            answer => answer?,
         };
-        match response {
+        self.begin_ahead(grant, response.map(|response| (key, lock, response)));
+        Ok(())
+    }
+
+    async fn begin_and_get(
+        &self,
+        shard: ShardId,
+        read: GetBody,
+        catalog_version: u64,
+    ) -> Result<(Grant, Option<Box<ShardResponse>>), TxnError> {
+        let asked = self.source.router.clock().now().mono;
+        match self.source.ask(shard, RequestBody::BeginAndGet { read, catalog_version }).await? {
             ShardResponse::Begun(grant, response) => {
-                let at = self.begin_at(self.source.oracle.noted(grant, asked));
-                self.state.borrow_mut().ahead =
-                    Some(Box::new(ReadAhead { key, lock, at, response, has_begun: false }));
-                Ok(())
+                Ok((self.source.oracle.noted(grant, asked), response))
             }
             other => Err(unexpected(&other)),
         }
+    }
+
+    /// Locks a key while the timestamp is requested. Returns the response only if a later request would get the same one.
+    async fn lock_beside_timestamp(
+        &self,
+        shard: ShardId,
+        read: GetBody,
+    ) -> Result<(Grant, Option<Box<ShardResponse>>), TxnError> {
+        crate::mark!(LockedBeside, shard);
+        let read = RequestBody::Get(GetBody { at: self.read_timestamp(), ..read });
+        // After an error the statement sends the read by itself, and can wait for the lock.
+        let lock = async { Ok(self.source.ask(shard, read).await.ok()) };
+        let grant = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline());
+        let (grant, response) = try_join(grant, lock).await?;
+        let is_usable = |response: &ShardResponse| {
+            let ShardResponse::Versions { versions, .. } = response else { return false };
+            // The flag of a moved row depends on the timestamp of the request.
+            grant.catalog_version == self.catalog_version()
+                && versions
+                    .iter()
+                    .flatten()
+                    .all(|own| own.at <= grant.first && !is_moved(&own.value))
+        };
+        Ok((grant, response.filter(is_usable).map(Box::new)))
+    }
+
+    /// Lets the next statement keep the present timestamp, if it would get a new one. It must read no row of its snapshot,
+    /// and the next call must be [`Self::begin_statement`]. Returns whether the timestamp is kept.
+    pub fn keep_timestamp(&self, catalog_version: u64) -> bool {
+        if !self.follows(catalog_version) || self.active().is_err() {
+            return false;
+        }
+        crate::mark!(TimestampKept);
+        let at = self.read_timestamp();
+        // The commit needs a later timestamp. Otherwise a snapshot from before this statement could contain its writes.
+        // B234: the commit uses the kept timestamp.
+        let floor = bug!(self.source.config.faults, 234, Timestamp::ZERO, at);
+        let locked_floor = self.state.borrow().locked_floor.max(floor);
+        self.state.borrow_mut().locked_floor = locked_floor;
+        self.begin_ahead(Grant { first: at, catalog_version }, None);
+        true
+    }
+
+    /// Whether the next statement follows another one at READ COMMITTED, and a lease shows that their catalog is the newest.
+    fn follows(&self, catalog_version: u64) -> bool {
+        self.options.isolation == Isolation::ReadCommitted
+            && self.read_timestamp() != Timestamp::ZERO
+            && self.catalog_version() == catalog_version
+            && self.leased_catalog_version() == Some(catalog_version)
+    }
+
+    /// Whether the transaction's buffer has a write of a key.
+    pub fn has_buffered(&self, key: &Key) -> bool {
+        self.state.borrow().buffer.get(key).is_some()
+    }
+
+    fn begin_ahead(&self, grant: Grant, read: Option<(Key, LockMode, Box<ShardResponse>)>) {
+        let at = self.begin_at(grant);
+        self.state.borrow_mut().ahead = Some(Box::new(ReadAhead { at, read, has_begun: false }));
     }
 
     /// Whether a statement that begins has its timestamp already.
@@ -98,7 +169,7 @@ impl Transaction {
         at: Timestamp,
     ) -> Option<ShardResponse> {
         let ahead = self.state.borrow_mut().ahead.take()?;
-        let is_expected = keys == [ahead.key] && (ahead.lock, ahead.at) == (lock, at);
-        ahead.response.filter(|_| is_expected).map(|response| *response)
+        let (key, mode, response) = ahead.read?;
+        (keys == [key] && (mode, ahead.at) == (lock, at)).then_some(*response)
     }
 }

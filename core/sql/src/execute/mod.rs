@@ -6,6 +6,7 @@
 //! `build` creates the operators of a plan. The blocking ones are in `columnar`. Routines and schema changes are higher
 //! layers, which the executor calls through `context::routines`.
 
+pub(crate) mod blind;
 mod build;
 mod bulk;
 pub(crate) mod columnar;

@@ -263,6 +263,8 @@ pub(crate) struct Planned {
     pub(crate) tables: Rc<[(TableId, TableUse)]>,
     /// Whether table uses need not be recorded if the transaction consists only of this statement.
     pub(crate) is_brief: bool,
+    /// No new relation can change the meaning of its names.
+    pub(crate) has_fixed_names: bool,
     /// The statement calls routines that may change rows.
     pub(crate) calls_writers: bool,
 
@@ -408,6 +410,7 @@ fn bind_and_optimize(
         sets_estimates: false,
         is_call,
         is_brief: is_simple && is_brief(statement, &plan.root, tables.len()),
+        has_fixed_names: super::blind::has_fixed_names(facts),
         tables: tables.into_iter().collect(),
         row_query: access.as_ref().filter(|_| is_simple).and_then(|_| RowQuery::of(&plan)),
         access,

@@ -11,6 +11,7 @@ use shardforge_base::error::SqlError;
 use shardforge_base::key::Key;
 use shardforge_base::routing::{IndexRef, Route};
 use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::ahead::FirstRow;
 use shardforge_planner::plan::{Access, ChangeSource, PhysicalPlan, Plan, PlanRoot, TableScan};
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
@@ -105,14 +106,12 @@ fn locate(
 
 /// Returns the row that a statement reads before all others, and its lock. Returns `None` unless the statement has the
 /// whole primary key of one row.
-pub(crate) fn first_row(
-    planned: &Planned,
-    parameters: &[Datum],
-) -> Option<((IndexRef, Route, Key), LockMode)> {
+pub(crate) fn first_row(planned: &Planned, parameters: &[Datum]) -> Option<FirstRow> {
     let access = planned.access.as_ref()?;
     let (source, lock) = match &planned.plan.root {
         PlanRoot::Query(_) => {
-            return Some((planned.row_query.as_ref()?.locate(access, parameters)?, LockMode::None));
+            let place = planned.row_query.as_ref()?.locate(access, parameters)?;
+            return Some(FirstRow { place, lock: LockMode::None, is_alone: true });
         }
         PlanRoot::Update(update) => (&update.source, LockMode::NoKeyExclusive),
         PlanRoot::Delete(delete) => (&delete.source, LockMode::Exclusive),
@@ -121,11 +120,12 @@ pub(crate) fn first_row(
     let ChangeSource::Scan(source) = source else { return None };
     let key: Vec<Operand> = key_of(&source.scan)?.iter().map(operand).collect::<Option<_>>()?;
     let is_unconditional = source.scan.filter.is_none() && source.filter.is_none();
-    Some((locate(&key, access, parameters)?, if is_unconditional { lock } else { LockMode::None }))
+    let lock = if is_unconditional { lock } else { LockMode::None };
+    Some(FirstRow { place: locate(&key, access, parameters)?, lock, is_alone: planned.is_brief })
 }
 
 /// Whether the text of a type's values depends neither on the catalog nor on the statement.
-fn is_plain(ty: &DataType) -> bool {
+pub(super) fn is_plain(ty: &DataType) -> bool {
     matches!(
         ty,
         DataType::Bool

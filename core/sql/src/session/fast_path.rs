@@ -13,10 +13,12 @@ use super::session::Session;
 use super::transaction::Block;
 use crate::context::transaction::OpenTransaction;
 use crate::context::wire::{Encoder, Formats};
+use crate::execute::blind::is_blind_insert;
 use crate::execute::planned::Planned;
 use crate::execute::point::first_row;
 use crate::protocol::{ClientReply, ClientRequest, counted_tag};
 use shardforge_base::error::SqlError;
+use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::types::CommandNumber;
 use shardforge_kv::txn::types::Found;
 use shardforge_planner::plan::Field;
@@ -180,7 +182,8 @@ impl Session {
         found.filter(|found| !found.as_ref().is_some_and(|own| has_references(&own.row)))
     }
 
-    /// Requests the timestamp of a statement together with its first row, if its cached plan begins with one.
+    /// Requests the timestamp of a statement together with its first row, if its cached plan begins with one. A statement that
+    /// reads no row of its snapshot keeps the previous timestamp.
     pub(super) async fn read_ahead(
         &self,
         request: &Request,
@@ -188,7 +191,6 @@ impl Session {
     ) -> Result<(), SqlError> {
         let Work::Planned(slot) = &request.prepared.work else { return Ok(()) };
         let Some(planned) = slot.borrow().clone() else { return Ok(()) };
-        let Some((row, lock)) = first_row(&planned, &request.parameters) else { return Ok(()) };
         if planned.search_path != self.search_path()
             || open.has_own_catalog()
             || !planned.needs.is_authorized(self.role().oid)
@@ -196,7 +198,22 @@ impl Session {
         {
             return Ok(());
         }
-        let work = async { Ok(open.txn.read_ahead(row, lock, planned.catalog_version).await?) };
+        let (row, version) = (first_row(&planned, &request.parameters), planned.catalog_version);
+        let is_blind = || match &row {
+            Some(row) => planned.row_query.is_some() && open.txn.has_buffered(&row.place.2),
+            None => is_blind_insert(&planned),
+        };
+        // Some schema changes do not wait for the leases of the catalog. All wait for the writers of their table.
+        let is_writer = || {
+            let uses = open.txn.table_uses();
+            planned.tables.iter().all(|(table, _)| uses.contains(&(*table, TableUse::Write)))
+        };
+        if planned.has_fixed_names && is_blind() && is_writer() && open.txn.keep_timestamp(version)
+        {
+            return Ok(());
+        }
+        let Some(row) = row else { return Ok(()) };
+        let work = async { Ok(open.txn.read_ahead(row, version).await?) };
         Self::guarded(&self.inbox, self.statement_expiry(), work).await
     }
 

@@ -1,0 +1,140 @@
+//! Tests of the requests that statements save at a node that does not lead.
+
+use shardforge_core::base::id::{SYSTEM_SHARD, ShardId};
+use shardforge_core::knob::Knobs;
+use shardforge_io_sim::limits::MachineLimits;
+use shardforge_io_sim::{Fault, World};
+
+use crate::elastic::{SECOND, start};
+use crate::filler::inject;
+use crate::puppet::Puppet;
+
+/// Only a transaction that already writes to a table keeps its timestamp for it.
+const BEGIN: &str =
+    "BEGIN ISOLATION LEVEL READ COMMITTED; DELETE FROM log WHERE id = 0; DELETE FROM checked;
+    DELETE FROM typed; DELETE FROM filled; DELETE FROM child";
+const TABLES: &str =
+    "CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t SELECT generate_series(1, 9), 0;
+    CREATE TABLE log (id serial PRIMARY KEY, at timestamp DEFAULT now(), n int CHECK (0 <= n));
+    CREATE FUNCTION first_value() RETURNS int STABLE LANGUAGE sql AS 'SELECT v FROM t WHERE k = 1';
+    CREATE TABLE checked (n int CHECK (n <= first_value()));
+    CREATE DOMAIN small AS int CHECK (VALUE <= first_value()); CREATE TABLE typed (n small);
+    CREATE TABLE filled (n int, v int DEFAULT first_value() CHECK (n <= v));
+    CREATE TABLE child (k int REFERENCES t)";
+
+/// Returns a cluster whose two shards have different leaders, and two sessions at its third node.
+fn third_node() -> (World, Puppet, Puppet) {
+    // The statements of a test are further apart than the lease of production lasts.
+    let knobs =
+        Knobs::from_fn(|own| if own.name == "catalog_lease" { 500 } else { own.production });
+    let mut world = start(3, |cluster| {
+        cluster.config.initial_shard_count = 1;
+        cluster.limits = vec![MachineLimits { knobs, settings: Vec::new() }];
+    });
+    Puppet::at(&mut world, 1).run(&mut world, TABLES);
+    let leaders = |world: &World| {
+        [SYSTEM_SHARD, ShardId(1)].map(|id| world.leader_of(id).unwrap().machine_number())
+    };
+    if let [system, data] = leaders(&world)
+        && system == data
+    {
+        inject(&mut world, Fault::HandOver(ShardId(1)));
+    }
+    world.run_for(SECOND);
+    let [system, data] = leaders(&world);
+    assert_ne!(system, data);
+    let [one, other] = [(); 2].map(|()| Puppet::at(&mut world, 6 - system - data));
+    (world, one, other)
+}
+
+fn hits(world: &World, mark: &str) -> u64 {
+    world.marks().get(mark).copied().unwrap_or(0)
+}
+
+/// Runs statements in a transaction, so that their plans are cached, and rolls it back.
+fn rehearse(world: &mut World, session: &Puppet, statements: &[&str]) {
+    for sql in [&[BEGIN], statements, &["ROLLBACK"]].concat() {
+        session.ask(world, sql);
+    }
+}
+
+#[test]
+fn a_statement_that_reads_no_row_of_its_snapshot_takes_no_timestamp() {
+    let (mut world, session, other) = third_node();
+    let world = &mut world;
+    let steps = [
+        ("UPDATE t SET v = v + 1 WHERE k = 1", "", [0, 1]),
+        ("SELECT v FROM t WHERE k = 1", "6", [1, 0]),
+        ("INSERT INTO log (n) VALUES (1) RETURNING n", "1", [1, 0]),
+        ("SELECT v FROM t WHERE k = 2", "15", [0, 0]),
+    ];
+    rehearse(world, &session, &steps.map(|own| own.0));
+    session.ask(world, BEGIN);
+    other.run(world, "UPDATE t SET v = 5 WHERE k = 1");
+    for (sql, answer, counts) in steps {
+        let count = |world: &World| ["TimestampKept", "LockedBeside"].map(|own| hits(world, own));
+        other.run(world, "UPDATE t SET v = v + 5 WHERE k = 2 AND v < 15");
+        let before = count(world);
+        assert_eq!(session.ask(world, sql), answer, "{sql}");
+        assert_eq!(count(world), [before[0] + counts[0], before[1] + counts[1]], "{sql}");
+    }
+    session.run(world, "COMMIT");
+    assert_eq!(other.ask(world, "SELECT v, (SELECT n FROM log) FROM t WHERE k = 1"), "6|1");
+}
+
+#[test]
+fn an_insert_that_reads_rows_finds_those_that_were_committed_before_it() {
+    let (mut world, session, other) = third_node();
+    let world = &mut world;
+    for (sql, answer) in [
+        ("INSERT INTO log (n) VALUES (first_value()) RETURNING n", "1"),
+        ("INSERT INTO log (n) VALUES ((SELECT v FROM t WHERE k = 1)) RETURNING n", "1"),
+        ("INSERT INTO log (n) VALUES (0) RETURNING first_value()", "1"),
+        ("INSERT INTO log (n) VALUES (0) RETURNING (SELECT v FROM t WHERE k = 1)", "1"),
+        ("INSERT INTO checked VALUES (1)", ""),
+        ("INSERT INTO typed VALUES (1)", ""),
+        ("INSERT INTO filled VALUES (1)", ""),
+        ("INSERT INTO child VALUES (10)", ""),
+    ] {
+        other.run(world, "UPDATE t SET v = 0 WHERE k = 1; DELETE FROM t WHERE k = 10");
+        rehearse(world, &session, &[sql]);
+        session.ask(world, BEGIN);
+        other.run(world, "UPDATE t SET v = 1 WHERE k = 1; INSERT INTO t VALUES (10, 0)");
+        assert_eq!(session.ask(world, sql), answer, "{sql}");
+        session.run(world, "ROLLBACK");
+    }
+}
+
+#[test]
+fn an_insert_uses_a_table_that_was_created_before_it_in_an_earlier_schema() {
+    let (mut world, session, other) = third_node();
+    let (world, insert) = (&mut world, "INSERT INTO log (n) VALUES (1)");
+    other.run(world, "CREATE SCHEMA front");
+    session.run(world, "SET search_path = front, public");
+    rehearse(world, &session, &[insert]);
+    session.ask(world, BEGIN);
+    let machine = world.leader_of(SYSTEM_SHARD).unwrap().machine_number();
+    Puppet::at(world, machine).run(world, "CREATE TABLE front.log (n int)");
+    session.run(world, insert);
+    session.run(world, "COMMIT");
+    assert_eq!(other.ask(world, "TABLE front.log"), "1");
+}
+
+#[test]
+fn a_lock_beside_a_timestamp_does_not_follow_a_row_that_has_moved_before_its_statement() {
+    let (mut world, session, other) = third_node();
+    let (world, update) = (&mut world, "UPDATE t SET v = v + 1 WHERE k = 1 RETURNING k, v");
+    for (change, answer) in [
+        ("UPDATE t SET k = 11 WHERE k = 1", ""),
+        ("UPDATE t SET k = 12, v = 3 WHERE k = 1; INSERT INTO t VALUES (1, 7)", "1|8"),
+    ] {
+        other.run(world, "INSERT INTO t VALUES (1, 0) ON CONFLICT DO NOTHING");
+        rehearse(world, &session, &[update]);
+        session.ask(world, BEGIN);
+        other.run(world, change);
+        let before = hits(world, "LockedBeside");
+        assert_eq!(session.ask(world, update), answer);
+        assert_eq!(hits(world, "LockedBeside"), before + 1);
+        session.run(world, "COMMIT");
+    }
+}

@@ -21,7 +21,7 @@ use crate::front::pgwire::Admission;
 use crate::front::{http, pgwire};
 use crate::metrics::Metrics;
 use crate::mirror::Mirrors;
-use crate::peer::{Frames, Identity, Links, Quic, Server, admin, serve};
+use crate::peer::{Frames, Identity, Links, Quic, Server, Transport, admin, serve};
 use crate::ports::{Completions, CoreNode, LogDisk, Network, Observer, Stores};
 use crate::security::Security;
 
@@ -71,6 +71,8 @@ pub struct Setting {
     pub compresses: bool,
     /// The files that show the cluster to people, if the node has a data directory.
     pub mirrors: Option<Mirrors>,
+    /// How frames are sent to other nodes.
+    pub transport: Transport,
     /// The peer port on UDP.
     pub quic: Option<Quic>,
 }
@@ -101,7 +103,7 @@ where
     let tls = network.tls();
     let links = Links::new(network, Arc::clone(&identity), completions, metrics.clone())
         .compressing(setting.compresses)
-        .upgrading(setting.quic.clone());
+        .upgrading(setting.transport, setting.quic.clone());
     let links = Box::new(links);
     let cell = Cell::new(parts.node, parts.clock, parts.stores, parts.log, links, metrics.clone());
     let history = History::new(identity.node().machine_number());

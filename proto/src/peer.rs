@@ -23,7 +23,7 @@ pub const PROTOCOL: u32 = PEER_MESSAGE.version as u32;
 /// With this header a node announces that it reads compressed frames.
 pub const LZ4_HEADER: &str = "shardforge-lz4";
 const PLAIN_BYTES_MAX: usize = 1_024;
-/// Size of the length before a frame in a QUIC stream.
+/// Size of the length before a frame in a stream of TCP or QUIC.
 const PREFIX_BYTES: usize = 4;
 
 /// Reasons to reject a frame.
@@ -134,7 +134,7 @@ pub fn from_wire(mut frame: v1::Frame) -> Result<PeerFrame, FrameError> {
     })
 }
 
-/// Encodes a frame for a QUIC stream: its length in four bytes, big-endian, and then the frame.
+/// Encodes a frame for a stream of TCP or QUIC: its length in four bytes, big-endian, and then the frame.
 pub fn prefixed(frame: &v1::Frame) -> bytes::Bytes {
     let length = frame.encoded_len();
     let mut out = Vec::with_capacity(PREFIX_BYTES + length);
@@ -144,7 +144,7 @@ pub fn prefixed(frame: &v1::Frame) -> bytes::Bytes {
     out.into()
 }
 
-/// Removes the first frame from the bytes of a QUIC stream. Returns `None` if it is not complete yet.
+/// Removes the first frame from the bytes of such a stream. Returns `None` if it is not complete yet.
 ///
 /// # Errors
 ///

@@ -14,7 +14,7 @@ use super::exit::Exit;
 use super::local::RunningNode;
 use super::start::Failure;
 use crate::config::Settings;
-use crate::peer::Quic;
+use crate::peer::{Quic, Transport};
 use crate::ports::Listener;
 use crate::security::psql_line;
 use crate::security::tls::Tls;
@@ -140,9 +140,11 @@ pub(super) fn bind_quic(
 ) -> Result<Option<Quic>, Failure> {
     let address = ports.peer.as_ref().and_then(|listener| listener.local_addr().ok());
     let (Some(address), Some(tls)) = (address, tls) else { return Ok(None) };
-    match Quic::bind(address, Arc::clone(tls), settings.prefers_quic) {
+    match Quic::bind(address, Arc::clone(tls)) {
         Ok(quic) => Ok(Some(quic)),
-        Err(error) if settings.prefers_quic => Err(refused("QUIC", &address.to_string(), &error)),
+        Err(error) if settings.peer_transport == Transport::Quic => {
+            Err(refused("QUIC", &address.to_string(), &error))
+        }
         Err(error) => {
             tracing::warn!(%address, %error, "cannot open the peer port on UDP, so QUIC is off");
             Ok(None)

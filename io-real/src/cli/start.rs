@@ -31,7 +31,7 @@ use crate::logs;
 use crate::metrics::Metrics;
 use crate::mirror::Mirrors;
 use crate::password;
-use crate::peer::Identity;
+use crate::peer::{Identity, Transport};
 use crate::ports::{Completions, Observer};
 use crate::real::log_input;
 use crate::rocks::{RocksConfig, RocksStores};
@@ -149,8 +149,8 @@ fn configure(flags: &Start) -> Result<Settings, Refused> {
         )
         .into());
     }
-    if settings.prefers_quic && !security.tls_enabled {
-        let problem = "QUIC requires TLS, but it is turned off: use certificates, or \"grpc\"";
+    if settings.peer_transport == Transport::Quic && !security.tls_enabled {
+        let problem = "QUIC requires TLS, but it is turned off: use certificates, or \"tcp\"";
         return Err(Complaint::new("network.peer_transport", problem).into());
     }
     Ok(settings)
@@ -283,6 +283,7 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
         is_founder: settings.peer_bind.is_some() && settings.node == Some(1),
         compresses: settings.api.compression.is_some(),
         mirrors: Some(mirrors),
+        transport: settings.peer_transport,
         quic,
     };
     tokio::task::spawn_local(signals(stop));

@@ -21,6 +21,7 @@ use shardforge_core::shard::placement::Policy;
 use shardforge_core::sql::context::server::{AnalyticSettings, ConfiguredKey, ServerSettings};
 
 use crate::api::ApiSettings;
+use crate::peer::Transport;
 
 pub use layer::{Complaint, Layer, expand_home};
 
@@ -39,8 +40,8 @@ pub struct Settings {
     pub peer_addr: Option<String>,
     /// Where the peer port listens, if `peer_addr` was derived from the members.
     pub peer_bind: Option<String>,
-    /// Whether frames to other nodes are sent over QUIC.
-    pub prefers_quic: bool,
+    /// How frames are sent to other nodes.
+    pub peer_transport: Transport,
     /// Whether `cluster.name` is configured.
     pub is_named: bool,
     /// The collector of traces.
@@ -261,7 +262,11 @@ impl Reading<'_> {
             sql_addr: self.value("cluster.bind_address")?,
             advertise_addr: self.text("cluster.advertise_address")?,
             peer_bind: None,
-            prefers_quic: self.value::<String>("network.peer_transport")? == "quic",
+            peer_transport: match &*self.value::<String>("network.peer_transport")? {
+                "grpc" => Transport::Grpc,
+                "quic" => Transport::Quic,
+                _ => Transport::Tcp, // the schema allows no other value
+            },
             is_named: self.places.get("cluster.name").is_some_and(|place| place != layer::DEFAULT),
             trace_endpoint: self.value("monitoring.opentelemetry_endpoint")?,
             peer_addr_explicit: peer_addr.is_some(),

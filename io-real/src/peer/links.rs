@@ -1,6 +1,6 @@
 //! Connections to the other nodes: one stream for each address, opened when the first frame is sent.
 //!
-//! Each link begins with gRPC. If QUIC is preferred, the link moves to it as soon as a handshake succeeds.
+//! Each link begins with gRPC. It moves to the preferred [`Transport`] as soon as a handshake succeeds.
 //!
 //! # Invariants
 //!
@@ -8,7 +8,7 @@
 //!   dropped.
 //! - When frames to a known node were lost, or may have been, the core gets `PeerMessageFailed`.
 //! - After a failed connection attempt a link waits before the next one. The pause doubles up to [`PAUSE_MAX`].
-//! - The move to QUIC loses no frame: it waits until the other node has taken all frames of the gRPC stream.
+//! - The move to another transport loses no frame: it waits until the other node has taken all frames of the gRPC stream.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -29,12 +29,14 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 
+use super::direct::{self, DirectSender};
 use super::identity::Identity;
 use super::quic::{Quic, QuicSender};
 use super::server::ENDED;
 use crate::driver::PeerSender;
 use crate::metrics::Metrics;
 use crate::ports::{ByteStream, Completions, Network};
+use crate::security::Fallible;
 use crate::security::tls::PEER_PROTOCOL;
 use crate::stream::Examined;
 
@@ -43,6 +45,8 @@ const QUEUED_FRAMES_MAX: usize = 4_096;
 /// The most bytes queued for one link.
 const QUEUED_BYTES_MAX: usize = 2 * limit::PEER_FRAME_BYTES_MAX;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time limit for a direct connection, with TLS and the preface. The link uses gRPC meanwhile.
+const DIRECT_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Pause after the other node has rejected this node's frames. It ends early if that process ends.
@@ -51,13 +55,28 @@ const PAUSE_REFUSED: Duration = Duration::from_secs(5);
 const QUICK_REFUSALS: u32 = 10;
 /// Pause after a failed QUIC handshake, while the link uses gRPC.
 const PAUSE_QUIC: Duration = Duration::from_secs(5);
+/// The reason for the log after a timeout.
+pub(super) const NO_ANSWER: &str = "it did not answer in time";
 const PING_EVERY: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How a node prefers to send its frames.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Transport {
+    /// Each frame follows its length on a TCP connection. This needs the least processor time.
+    #[default]
+    Tcp,
+    /// The links stay with gRPC, which also passes a proxy for HTTP/2.
+    Grpc,
+    /// QUIC, for networks that lose packets.
+    Quic,
+}
 
 /// All links of a node.
 pub struct Links<N> {
     network: N,
     compresses: bool,
+    transport: Transport,
     quic: Option<Quic>,
     identity: Arc<Identity>,
     completions: Completions,
@@ -90,6 +109,7 @@ impl<N: Network> Links<N> {
             addresses,
             links,
             compresses: false,
+            transport: Transport::default(),
             quic: None,
         }
     }
@@ -100,10 +120,10 @@ impl<N: Network> Links<N> {
         Self { compresses, ..self }
     }
 
-    /// Sets the UDP port from which the links use QUIC, if that port prefers it.
+    /// Sets the preferred transport, and the UDP port from which the links would use QUIC.
     #[must_use]
-    pub fn upgrading(self, quic: Option<Quic>) -> Self {
-        Self { quic: quic.filter(Quic::is_preferred), ..self }
+    pub fn upgrading(self, transport: Transport, quic: Option<Quic>) -> Self {
+        Self { transport, quic, ..self }
     }
 
     /// Queues a frame for an address. Returns false if it was dropped.
@@ -134,6 +154,7 @@ impl<N: Network> Links<N> {
             let task = LinkTask {
                 network: self.network.clone(),
                 compresses: self.compresses,
+                transport: self.transport,
                 quic: self.quic.clone(),
                 address: address.to_owned(),
                 to: Arc::clone(&node),
@@ -240,6 +261,7 @@ impl Queue {
 struct LinkTask<N> {
     network: N,
     compresses: bool,
+    transport: Transport,
     quic: Option<Quic>,
     address: String,
     to: Arc<AtomicU32>,
@@ -273,8 +295,16 @@ struct Exchange {
     answers: Streaming<v1::Frame>,
     /// The IP address and the port that the host name has led to.
     remote: String,
+    /// Whether the other node reads direct connections.
+    offers_direct: bool,
     /// Dropping it ends the stream after the frames that it has taken.
     sending: oneshot::Sender<()>,
+}
+
+/// The connection to which a link moves.
+enum Successor {
+    Direct(DirectSender),
+    Quic(QuicSender),
 }
 
 /// Calls a function when it is dropped.
@@ -338,26 +368,69 @@ impl<N: Network> LinkTask<N> {
         matches!(Self::end_of(response.into_inner()).await, End::Finished)
     }
 
-    /// Sends frames until the connection ends: over gRPC, and over QUIC from its handshake on.
-    async fn carry(&self, Exchange { answers, remote, sending }: Exchange) -> End {
-        let up = self.count_as_up("grpc");
+    /// Sends frames until the connection ends: over gRPC, and over the preferred transport from its handshake on.
+    async fn carry(&self, Exchange { answers, remote, offers_direct, sending }: Exchange) -> End {
+        let handshake = async {
+            match (self.transport, &self.quic) {
+                (Transport::Tcp, _) if offers_direct => self.connect_directly().await,
+                (Transport::Quic, Some(quic)) => {
+                    // The handshake may fail for a long time.
+                    let _up = self.count_as_up("grpc");
+                    Some(Successor::Quic(self.await_handshake(quic, &remote).await))
+                }
+                _ => None, // the link stays with gRPC
+            }
+        };
         let mut ended = pin!(Self::end_of(answers));
-        let Some(quic) = &self.quic else { return ended.await };
-        let sender = tokio::select! {
+        let successor = tokio::select! {
             biased;
             end = &mut ended => return end,
-            sender = self.await_handshake(quic, &remote) => sender,
+            successor = handshake => successor,
+        };
+        let Some(successor) = successor else {
+            let _up = self.count_as_up("grpc");
+            return ended.await;
         };
         drop(sending);
         match ended.await {
-            End::Finished => drop(up),
+            End::Finished => {}
             end @ (End::Broken(_) | End::Refused(_)) => return end,
         }
-        let _up = self.count_as_up("quic");
         let compresses = self.compresses;
         let frames =
             self.queue.stream().map(|frame| if compresses { compressed(frame) } else { frame });
-        sender.send_all(frames).await.into()
+        match successor {
+            Successor::Direct(sender) => {
+                let _up = self.count_as_up("tcp");
+                sender.send_all(frames).await.into()
+            }
+            Successor::Quic(sender) => {
+                let _up = self.count_as_up("quic");
+                sender.send_all(frames).await.into()
+            }
+        }
+    }
+
+    /// Opens a direct connection. Logs the reason and returns `None` if that fails.
+    async fn connect_directly(&self) -> Option<Successor> {
+        let connect = async {
+            let stream =
+                dial(self.network.clone(), &self.address).await.map_err(|own| cause(&*own))?;
+            DirectSender::greet(stream).await.map_err(|status| reason_of(&status))
+        };
+        let connected = tokio::time::timeout(DIRECT_TIMEOUT, connect).await;
+        connected
+            .unwrap_or_else(|_| Err(NO_ANSWER.to_owned()))
+            .inspect_err(|reason| {
+                tracing::warn!(
+                    peer = self.peer(),
+                    address = self.address,
+                    reason,
+                    "link stays with gRPC"
+                );
+            })
+            .map(Successor::Direct)
+            .ok()
     }
 
     /// Repeats the QUIC handshake until it succeeds. An alarm is open from the first failure to the end of the wait.
@@ -420,7 +493,8 @@ impl<N: Network> LinkTask<N> {
             self.compresses && response.metadata().contains_key(LZ4_HEADER),
             Ordering::Relaxed,
         );
-        Ok(Exchange { answers: response.into_inner(), remote, sending })
+        let offers_direct = response.metadata().contains_key(direct::HEADER);
+        Ok(Exchange { answers: response.into_inner(), remote, offers_direct, sending })
     }
 
     async fn end_of(mut answers: Streaming<v1::Frame>) -> End {
@@ -433,6 +507,14 @@ impl<N: Network> LinkTask<N> {
             Err(status) => status.into(),
         }
     }
+}
+
+/// Connects to the peer port of a node, with TLS if the network has certificates.
+async fn dial<N: Network>(network: N, address: &str) -> Fallible<Examined> {
+    let stream = Box::new(network.connect(address.to_owned()).await?);
+    let Some(tls) = network.tls() else { return Ok(Examined::new(stream, None)) };
+    let (stream, peer) = tls.connect(stream, address, PEER_PROTOCOL).await?;
+    Ok(Examined::new(stream, Some(peer)))
 }
 
 /// Opens a gRPC channel. Returns it with the IP address and the port of its other end, or a sentence for the log.
@@ -452,21 +534,16 @@ async fn open<N: Network>(
     let connector = tower::service_fn(move |_| {
         let (network, target, reached) = (network.clone(), target.clone(), Arc::clone(&reached));
         async move {
-            let stream = Box::new(network.connect(target.clone()).await?);
+            let stream = dial(network, &target).await?;
             reached.get_or_init(|| stream.peer_name());
-            let Some(tls) = network.tls() else {
-                return Ok(TokioIo::new(Examined::new(stream, None)));
-            };
-            tls.connect(stream, &target, PEER_PROTOCOL)
-                .await
-                .map(|(stream, peer)| TokioIo::new(Examined::new(stream, Some(peer))))
+            Fallible::Ok(TokioIo::new(stream))
         }
     });
     let connecting = endpoint.connect_with_connector(connector);
     match tokio::time::timeout(timeout, connecting).await {
         Ok(Ok(channel)) => Ok((channel, remote.get().cloned().unwrap_or_default())),
         Ok(Err(error)) => Err(cause(&error)),
-        Err(_) => Err("it did not answer in time".into()),
+        Err(_) => Err(NO_ANSWER.into()),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Server of the peer port: accepts streams from nodes and calls from operators.
 //!
 //! gRPC handlers run as separate tasks without access to the node. They pass frames and calls over bounded channels
-//! to the node's thread. If these are full, flow control stops the sender. gRPC and QUIC share the limits for
+//! to the node's thread. If these are full, flow control stops the sender. All transports share the limits for
 //! connections ([`Gate`]) and the checks of frames ([`Reception`]).
 
 use std::collections::VecDeque;
@@ -24,9 +24,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::admin::{AdminCall, AdminService};
+use super::direct;
 use super::identity::Identity;
 use super::quic::{self, Quic};
-use super::stream::{Remote, greet};
+use super::stream::{Greeted, Remote, greet};
 use crate::metrics::Metrics;
 use crate::ports::{ByteStream, Listener};
 use crate::security::Fallible;
@@ -132,7 +133,8 @@ pub async fn serve<L: Listener>(
     let over_udp = server
         .quic
         .map(|port| tokio::spawn(quic::accept(port, Arc::clone(&gate), server.peers.clone())));
-    let accepting = tokio::spawn(accept(listener, server.tls, gate, accepted));
+    let accepting =
+        tokio::spawn(accept(listener, server.tls, gate, (accepted, server.peers.clone())));
     let peers = v1::peer_server::PeerServer::new(server.peers)
         .max_decoding_message_size(limit::PEER_FRAME_BYTES_MAX)
         .max_encoding_message_size(limit::PEER_FRAME_BYTES_MAX);
@@ -160,7 +162,7 @@ async fn accept<L: Listener>(
     mut listener: L,
     tls: Option<Arc<Tls>>,
     gate: Arc<Gate>,
-    accepted: Accepted,
+    (accepted, service): (Accepted, PeerService),
 ) {
     loop {
         let stream = match listener.accept().await {
@@ -171,20 +173,26 @@ async fn accept<L: Listener>(
                 continue;
             }
         };
-        let (accepted, name) = (accepted.clone(), stream.peer_name());
-        gate.admit(
-            name,
-            greet(Box::new(stream), tls.clone()),
-            move |mut stream, permit| async move {
-                stream.permit = Some(permit);
-                // This fails if the server has stopped.
-                drop(accepted.send(Ok(stream)).await);
-            },
-        );
+        let (accepted, service, name) = (accepted.clone(), service.clone(), stream.peer_name());
+        let greeting = greet(Box::new(stream), tls.clone());
+        gate.admit(name.clone(), greeting, move |greeted, permit| async move {
+            match greeted {
+                Greeted::Grpc(mut stream) => {
+                    stream.permit = Some(permit);
+                    // This fails if the server has stopped.
+                    drop(accepted.send(Ok(stream)).await);
+                }
+                Greeted::Direct(stream) => tokio::select! {
+                    biased;
+                    status = direct::receive(stream, &service) => log_end(&name, &status),
+                    () = accepted.closed() => {}
+                },
+            }
+        });
     }
 }
 
-/// Limits the handshakes and the established connections of both transports.
+/// Limits the handshakes and the established connections of all transports.
 pub(super) struct Gate {
     permits: Arc<Semaphore>,
     greetings: Mutex<VecDeque<(String, JoinHandle<()>)>>,
@@ -267,6 +275,7 @@ impl v1::peer_server::Peer for PeerService {
         };
         let mut response = Response::<Outgoing>::new(Box::pin(stream::once(receiving)));
         response.metadata_mut().insert(LZ4_HEADER, 1.into());
+        response.metadata_mut().insert(direct::HEADER, 1.into());
         Ok(response)
     }
 }

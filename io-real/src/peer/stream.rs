@@ -1,6 +1,6 @@
-//! The beginning of a connection on the peer port: TLS, then the HTTP/2 preface.
+//! The beginning of a connection on the peer port: TLS, then the preface of HTTP/2 or of direct frames.
 //!
-//! Only connections that complete both are passed to the gRPC server.
+//! Only connections that complete both are served.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use tokio::io::AsyncReadExt;
 use tonic::Request;
 use tonic::transport::server::Connected;
 
+use super::direct;
 use crate::ports::{AnyStream, ByteStream};
 use crate::security::Fallible;
 use crate::security::certificates::OPERATOR;
@@ -47,8 +48,15 @@ impl Connected for Examined {
     }
 }
 
+/// A connection after its preface.
+pub(super) enum Greeted {
+    /// The gRPC server reads the preface again.
+    Grpc(Examined),
+    Direct(Examined),
+}
+
 /// Performs the handshake and checks the preface. The error is a sentence for the log.
-pub(super) async fn greet(stream: AnyStream, tls: Option<Arc<Tls>>) -> Fallible<Examined> {
+pub(super) async fn greet(stream: AnyStream, tls: Option<Arc<Tls>>) -> Fallible<Greeted> {
     let greeting = async {
         let mut stream = match tls {
             None => Examined::new(stream, None),
@@ -67,11 +75,13 @@ pub(super) async fn greet(stream: AnyStream, tls: Option<Arc<Tls>>) -> Fallible<
             .read_exact(&mut preface)
             .await
             .map_err(|error| format!("closed before the HTTP/2 preface: {error}"))?;
-        if preface != *PREFACE {
+        if preface == *direct::PREFACE {
+            return Ok(Greeted::Direct(stream));
+        } else if preface != *PREFACE {
             return Err("not an HTTP/2 connection".into());
         }
         stream.unread = Bytes::from_static(PREFACE);
-        Ok(stream)
+        Ok(Greeted::Grpc(stream))
     };
     tokio::time::timeout(PREFACE_DEADLINE, greeting)
         .await

@@ -13,9 +13,9 @@ use shardforge_proto::peer::PROTOCOL;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::sync::{mpsc, watch};
 
-use super::{Identity, Inbound, Links, Server, serve};
+use super::{Identity, Inbound, Links, Server, Transport, direct, serve};
 use crate::driver::PeerSender;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, text};
 use crate::ports::{Completions, Listener, Network};
 use crate::testing::Pipe;
 
@@ -94,9 +94,18 @@ async fn receiver(wires: &Wires) -> Receiver {
 }
 
 fn sender(wires: &Wires) -> (Links<Wires>, mpsc::UnboundedReceiver<Input>) {
+    sender_over(wires, Transport::default(), &Metrics::default())
+}
+
+fn sender_over(
+    wires: &Wires,
+    transport: Transport,
+    metrics: &Metrics,
+) -> (Links<Wires>, mpsc::UnboundedReceiver<Input>) {
     let (completions, completed) = Completions::channel();
     let identity = Arc::new(Identity::new(HERE));
-    let mut links = Links::new(wires.clone(), identity, completions, Metrics::default());
+    let mut links = Links::new(wires.clone(), identity, completions, metrics.clone())
+        .upgrading(transport, None);
     links.peers_changed(vec![(THERE, "there:1".into())]);
     (links, completed)
 }
@@ -105,17 +114,84 @@ async fn within<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(60), future).await.expect("timeout")
 }
 
+fn uses(metrics: &Metrics, transport: &str) -> bool {
+    text(&metrics.registry()).contains(&format!("transport=\"{transport}\""))
+}
+
 #[tokio::test]
-async fn frames_arrive_whole_and_in_order() {
-    let wires = Wires::default();
+async fn frames_arrive_whole_and_in_order_while_a_link_changes_its_transport() {
+    for (transport, name) in [(Transport::Tcp, "tcp"), (Transport::Grpc, "grpc")] {
+        let (wires, metrics) = (Wires::default(), Metrics::default());
+        let mut receiver = receiver(&wires).await;
+        let (mut links, mut lost) = sender_over(&wires, transport, &metrics);
+        for first in (0..250).step_by(5) {
+            (first..first + 5).for_each(|number| links.send(THERE, frame(7, number)));
+            for number in first..first + 5 {
+                assert_eq!(within(receiver.inbound.frames.recv()).await, Some(frame(7, number)));
+            }
+        }
+        assert!(uses(&metrics, name) && lost.is_empty(), "{name}: {:?}", lost.try_recv());
+    }
+}
+
+/// Passes connections on. It breaks each one that has this number or a later one, as a proxy for HTTP/2 would.
+async fn proxy(wires: Wires, mut listener: Wire, broken_from: usize) {
+    for number in 0.. {
+        let mut client = listener.accept().await.unwrap().0;
+        if number < broken_from {
+            let mut server = wires.connect("there:1".into()).await.unwrap().0;
+            tokio::spawn(
+                async move { tokio::io::copy_bidirectional(&mut client, &mut server).await },
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_link_stays_with_grpc_if_no_direct_connection_is_possible() {
+    let (wires, metrics) = (Wires::default(), Metrics::default());
     let mut receiver = receiver(&wires).await;
-    let (mut links, _lost) = sender(&wires);
+    tokio::spawn(proxy(wires.clone(), wires.listen("proxy:1").await.unwrap(), 1));
+    let (mut links, lost) = sender_over(&wires, Transport::Tcp, &metrics);
+    links.peers_changed(vec![(THERE, "proxy:1".into())]);
     for number in 0..50 {
         links.send(THERE, frame(7, number));
-    }
-    for number in 0..50 {
         assert_eq!(within(receiver.inbound.frames.recv()).await, Some(frame(7, number)));
     }
+    assert!(uses(&metrics, "grpc") && lost.is_empty());
+}
+
+#[tokio::test]
+async fn a_direct_link_survives_a_pause_and_reports_a_refusal() {
+    let (wires, metrics) = (Wires::default(), Metrics::default());
+    let receiver = receiver(&wires).await;
+    let (mut links, mut lost) = sender_over(&wires, Transport::Tcp, &metrics);
+    links.send(THERE, frame(7, 1));
+    tokio::time::sleep(Duration::from_secs(7)).await;
+    assert!(uses(&metrics, "tcp") && lost.is_empty());
+    receiver.identity.learn(&frame(8, 0));
+    links.send(THERE, frame(7, 2));
+    assert!(matches!(within(lost.recv()).await, Some(Input::PeerMessageFailed(THERE))));
+}
+
+#[tokio::test]
+async fn both_ends_of_a_direct_connection_give_up_a_silent_peer() {
+    let wires = Wires::default();
+    let _receiver = receiver(&wires).await;
+    let (here, mut there) = duplex(1 << 16);
+    there.write_u8(0).await.unwrap();
+    let stream = crate::stream::Examined::new(Box::new(Pipe(here)), None);
+    let sender = direct::DirectSender::greet(stream).await.unwrap();
+    let sending = tokio::spawn(sender.send_all(futures_util::stream::pending()));
+    for (sent, reason) in
+        [(&[][..], "silent"), (&[255; 4], "exceeds"), (&[0, 0, 0, 1, 7], "decoded")]
+    {
+        let (mut pipe, mut answer) = (wires.connect("there:1".into()).await.unwrap().0, Vec::new());
+        pipe.write_all(&[&direct::PREFACE[..], sent].concat()).await.unwrap();
+        within(pipe.read_to_end(&mut answer)).await.unwrap();
+        assert!(String::from_utf8_lossy(&answer).contains(reason), "{answer:?}");
+    }
+    assert_eq!(within(sending).await.unwrap().message(), super::links::NO_ANSWER);
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use shardforge_core::base::id::NodeId;
 use shardforge_core::node::admin::Init;
 use shardforge_io_real::api::ApiSettings;
 use shardforge_io_real::front::pgwire::Admission;
-use shardforge_io_real::peer::{Identity, admin};
+use shardforge_io_real::peer::{Identity, Transport, admin};
 use shardforge_io_real::ports::{Completions, Network};
 use shardforge_io_real::security::Security;
 use shardforge_io_real::shell::{self, Ports, Setting};
@@ -101,6 +101,7 @@ async fn node(number: u32, host: &'static str, machines: Rc<Machines>) -> turmoi
         is_founder: false,
         compresses: true,
         mirrors: None,
+        transport: if quic.is_some() { Transport::Quic } else { Transport::Tcp },
         quic,
     };
     let identity = Arc::new(Identity::new(id));

@@ -83,7 +83,7 @@ pub(crate) async fn open(
         }
     });
     let socket = Arc::new(Socket { socket, waiting: Mutex::new(waiting) });
-    Ok((Secured(Some(Arc::clone(&tls))), Some(Quic::new(socket, tls, true)?)))
+    Ok((Secured(Some(Arc::clone(&tls))), Some(Quic::new(socket, tls)?)))
 }
 
 /// The simulated network with certificates.

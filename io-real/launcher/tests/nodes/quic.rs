@@ -63,7 +63,7 @@ fn links_survive_kills_and_new_certificates_and_carry_snapshots() {
     });
 }
 
-/// The third node sends over gRPC.
+/// The third node sends directly over TCP.
 #[test]
 fn links_fall_back_while_a_udp_port_is_blocked() {
     let mut cluster = with_metrics(3, "");
@@ -79,7 +79,7 @@ fn links_fall_back_while_a_udp_port_is_blocked() {
     drop(silent);
     three.start();
     until(|| has_links(one, [(&*two, "quic"), (three, "quic")]) && fallbacks(one) == Some(0));
-    until(|| has_links(three, [(&*one, "grpc"), (two, "grpc")]));
+    until(|| has_links(three, [(&*one, "tcp"), (two, "tcp")]));
     writers.wait_for(COMMITS);
     writers.check(&cluster.nodes);
 }

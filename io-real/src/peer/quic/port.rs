@@ -52,7 +52,6 @@ pub struct Quic {
     tls: Arc<Tls>,
     /// Each handshake uses a copy of it with the present certificates.
     server: ServerConfig,
-    is_preferred: bool,
 }
 
 impl Quic {
@@ -61,23 +60,19 @@ impl Quic {
     /// # Errors
     ///
     /// The port is in use, or the address is not one of this machine.
-    pub fn bind(address: SocketAddr, tls: Arc<Tls>, is_preferred: bool) -> io::Result<Self> {
+    pub fn bind(address: SocketAddr, tls: Arc<Tls>) -> io::Result<Self> {
         let socket = UdpSocket::bind(address)?;
         sockopt::set_socket_recv_buffer_size(&socket, SOCKET_BUFFER_BYTES)?;
         sockopt::set_socket_send_buffer_size(&socket, SOCKET_BUFFER_BYTES)?;
-        Self::new(TokioRuntime.wrap_udp_socket(socket)?, tls, is_preferred)
+        Self::new(TokioRuntime.wrap_udp_socket(socket)?, tls)
     }
 
-    /// Runs QUIC on a socket, in tasks of the current runtime. The node's own links use it only if `is_preferred`.
+    /// Runs QUIC on a socket, in tasks of the current runtime.
     ///
     /// # Errors
     ///
     /// The socket has no address.
-    pub fn new(
-        socket: Arc<dyn AsyncUdpSocket>,
-        tls: Arc<Tls>,
-        is_preferred: bool,
-    ) -> io::Result<Self> {
+    pub fn new(socket: Arc<dyn AsyncUdpSocket>, tls: Arc<Tls>) -> io::Result<Self> {
         // With the same key a restarted node can reset the connections of its predecessor (RFC 9000, section 10.3).
         let mut config = EndpointConfig::new(Arc::new(tls.derived_key("QUIC stateless reset")));
         config.cid_generator(|| Box::new(RandomIds));
@@ -91,12 +86,7 @@ impl Quic {
         let runtime = Arc::new(TokioRuntime);
         let endpoint =
             Endpoint::new_with_abstract_socket(config, Some(server.clone()), socket, runtime)?;
-        Ok(Self { endpoint, tls, server, is_preferred })
-    }
-
-    /// Whether the node's own links use QUIC.
-    pub fn is_preferred(&self) -> bool {
-        self.is_preferred
+        Ok(Self { endpoint, tls, server })
     }
 
     /// Ends all connections, so that the other nodes need not wait for a timeout.

@@ -19,7 +19,7 @@ import time
 
 sys.dont_write_bytecode = True
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "scripts"))
-from nodes import cluster, command
+from nodes import cluster, command, until
 
 FEW = 16
 SETTINGS = "network.max_connections = 5000\nsharding.leaders_follow_clients = false\n"
@@ -78,6 +78,7 @@ def main():
     flags, has_failed = parser.parse_args(), False
     resource.setrlimit(resource.RLIMIT_NOFILE, [resource.getrlimit(resource.RLIMIT_NOFILE)[1]] * 2)
     with cluster(3, SETTINGS) as nodes:
+        until(lambda: shards(nodes[0])[1]["leader"])
         node = nodes[(shards(nodes[0])[1]["leader"] - (flags.at == "leader")) % 3]
         pgbench(node, "-i", "-s", 10)
         node.sql("create table sink (filler text)")

@@ -189,3 +189,16 @@ fn requests_that_wait_for_a_transaction_do_not_keep_out_its_commit() {
     holder.run(&mut world, "COMMIT");
     assert!(world.now().since(began) < SECOND / 20, "{:?}", world.now().since(began));
 }
+
+#[test]
+fn requests_that_wait_for_an_advisory_lock_do_not_keep_out_its_release() {
+    let (mut world, leader) = three_nodes(&[("served_max", 4)]);
+    let gateway = leader.machine_number() % 3 + 1;
+    let holder = Puppet::at(&mut world, gateway);
+    holder.run(&mut world, "SELECT pg_advisory_lock(1)");
+    repeat(&mut world, NodeId::machine(gateway), 30, "SELECT pg_advisory_xact_lock(1)", SECOND / 2);
+    world.run_for(SECOND / 4);
+    let began = world.now();
+    assert_eq!(holder.ask(&mut world, "SELECT pg_advisory_unlock(1)"), "t");
+    assert!(world.now().since(began) < SECOND / 20, "{:?}", world.now().since(began));
+}

@@ -43,6 +43,13 @@ pub struct AdvisoryBody {
     pub change: Option<AdvisoryChange>,
 }
 
+impl AdvisoryBody {
+    /// Whether the request asks for a lock. The others release or report locks, and wait for no session.
+    pub fn acquires(&self) -> bool {
+        self.change.as_ref().is_some_and(|change| change.mode != LockMode::None)
+    }
+}
+
 /// The advisory locks of a session.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub enum HeldLocks {

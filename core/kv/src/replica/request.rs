@@ -255,10 +255,15 @@ impl RequestBody {
             | Self::OldestPrepared
             | Self::Waits { .. }
             | Self::Blockers { .. }
+            | Self::Link { .. }
             | Self::AdvisoryReported { .. }
             | Self::Horizon(_)
+            | Self::Spill(SpillBody::Undo { .. })
             | Self::Topology(_) => RequestRank::Vital,
-            Self::Commit(_) => RequestRank::Commit,
+            Self::Advisory(body) if !body.acquires() => RequestRank::Vital,
+            Self::Commit(_)
+            | Self::Spill(SpillBody::Guard { .. } | SpillBody::DelayReaders { .. })
+            | Self::PublishNotifications(_) => RequestRank::Commit,
             _ => RequestRank::Statement, // reads, locks and batches
         }
     }

@@ -3,9 +3,10 @@
 //! Under faults a statement may fail or wait, so the other checkers accept a server that always does. Here four sessions at
 //! random nodes follow scripts of `progress.txt`, and nearly each statement has exactly one right outcome.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use shardforge_core::base::id::SYSTEM_SHARD;
+use shardforge_core::base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_core::base::rng::Rng;
 use shardforge_core::base::time::Mono;
 use shardforge_core::node::CoreConfig;
@@ -76,12 +77,15 @@ fn follow(script: &str, rng: &mut Rng, world: &mut World) -> Result<(), Violatio
         }
         retry(world, &TABLE.map(str::to_owned))?;
         let sessions = connect(rng, world, script);
+        let before = terms(world);
         let mut lines = script.lines().skip(1).filter(|line| !line.is_empty());
         match lines.try_for_each(|line| step(line, &sessions, world).map_err(|got| (line, got))) {
             Ok(()) => return Ok(()),
             Err((line, got)) => {
                 deviations.push(format!("`{line}` gives {got}"));
-                if is_anomaly(line, &got) && !lines.any(ends_rival) {
+                // A new leader lacks the locks of an open transaction, so another one may commit first.
+                let may_overtake = terms(world) != before && lines.any(|own| ends_rival(own, line));
+                if is_anomaly(line, &got) && !may_overtake {
                     break;
                 }
             }
@@ -102,9 +106,21 @@ fn is_anomaly(line: &str, got: &str) -> bool {
         && (wanted == "40001" || wanted.starts_with("23"))
 }
 
-/// Whether a later line ends the transaction of `b`. A move of a leader can take its locks, and `a` may then commit first.
-fn ends_rival(line: &str) -> bool {
-    matches!(line, "b: COMMIT" | "b: ROLLBACK")
+/// Whether the line `later` ends a transaction of another session than that of `line`.
+fn ends_rival(later: &str, line: &str) -> bool {
+    later.split_once(": ").is_some_and(|(session, query)| {
+        !line.starts_with(session)
+            && ["COMMIT", "ROLLBACK"].iter().any(|own| query.starts_with(own))
+    })
+}
+
+/// Returns the newest term of each shard. The result changes with each new leader, split and merge.
+fn terms(world: &World) -> BTreeMap<ShardId, u64> {
+    let nodes = world.members().into_iter().flat_map(|host| &host.node);
+    let mut all =
+        Vec::from_iter(nodes.flat_map(|node| node.raft_status()).map(|own| (own.0, own.1.term)));
+    all.sort_unstable();
+    BTreeMap::from_iter(all)
 }
 
 /// Opens the sessions. With `needs peers` the first one has a node of its own, and with `needs gateway` all have one node. None
@@ -245,9 +261,15 @@ mod tests {
 
     /// In seed 12004680 a handover had dropped the locks of the open transaction of `b`.
     #[test]
-    fn a_write_that_only_an_open_transaction_forbids_gets_a_second_attempt() {
-        let script = "\na: CREATE TABLE IF NOT EXISTS once (k int PRIMARY KEY)\na: INSERT INTO once VALUES (1) => 23505\nb: COMMIT";
-        assert_eq!(deviations(&[script]), [""; 0]);
+    fn a_write_that_an_open_transaction_forbids_gets_a_second_attempt_only_after_a_handover() {
+        let script = |event| {
+            format!(
+                "\na: CREATE TABLE IF NOT EXISTS once (k int PRIMARY KEY)\n{event}\nsleep 1\n\
+                 a: INSERT INTO once VALUES (1) => 23505\nb: COMMIT"
+            )
+        };
+        assert_eq!(deviations(&[&script("move leaders")]), [""; 0]);
+        assert_eq!(deviations(&[&script("heal")]).len(), 1);
     }
 
     #[test]

@@ -68,7 +68,7 @@ impl Shown {
 
     /// Shrinks and shows a run in which this checker has found something.
     pub fn of_failure(run: &Run, checker: Checker) -> Self {
-        let run = Run { recording: true, ..shrink(run.clone(), checker) };
+        let run = Run { recording: true, ..shrink(run.clone(), checker, |_| true) };
         let finding = scenario::run(&run).expect_err("the same seed gives the same run");
         Self::of_finding(&run, *finding)
     }

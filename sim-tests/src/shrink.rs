@@ -1,6 +1,6 @@
 //! Reduces a failed run to the parts that its failure needs (delta debugging).
 
-use crate::finding::Checker;
+use crate::finding::{Checker, Violation};
 use crate::limits::drawn_limits;
 use crate::optional_workloads::Extras;
 use crate::scenario::{self, Run};
@@ -35,8 +35,8 @@ fn reduce<R: Clone, T>(
     }
 }
 
-/// Returns a run with fewer workloads, drawn limits and faults, in which the same checker fails.
-pub fn shrink(mut run: Run, checker: Checker) -> Run {
+/// Returns a run with fewer workloads, drawn limits and faults, in which the same checker fails and `is_same` holds.
+pub fn shrink(mut run: Run, checker: Checker, is_same: impl Fn(&Violation) -> bool) -> Run {
     // A contract fails without its faults too.
     if checker == Checker::Contract {
         return run;
@@ -44,7 +44,8 @@ pub fn shrink(mut run: Run, checker: Checker) -> Run {
     let fails = |run: &Run| {
         // A command line cannot name an empty list of workloads.
         run.extras != Extras::These([].into())
-            && scenario::run(run).is_err_and(|finding| finding.violation.checker == checker)
+            && scenario::run(run)
+                .is_err_and(|own| own.violation.checker == checker && is_same(&own.violation))
     };
     // The workloads decide which faults exist, so they come first.
     let extras = Vec::from_iter(run.extras.of(run.seed));

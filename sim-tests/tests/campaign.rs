@@ -49,8 +49,28 @@ fn failures_are_grouped_shrunk_replayed_and_not_run_twice() {
 }
 
 #[test]
+fn a_damaged_journal_or_copy_of_the_program_does_not_change_the_result() {
+    let folder = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("damaged");
+    let _ = std::fs::remove_dir_all(&folder);
+    let run = || {
+        let (code, text) =
+            campaign("run --bug B02 --extras light --no-shrink --folder damaged --seeds 1");
+        assert!(code == Some(1) && text.contains("1 times DurableVote"), "{text}");
+    };
+    run();
+    let build = folder.read_dir().unwrap().map(|own| own.unwrap().path()).find(|own| own.is_dir());
+    let [journal, program] = ["runs.tsv", "campaign"].map(|own| build.as_ref().unwrap().join(own));
+    let damaged = std::fs::read_to_string(&journal).unwrap().replace("failure", "failurd");
+    std::fs::write(journal, damaged).unwrap();
+    std::fs::write(program, "").unwrap();
+    run();
+    std::fs::remove_dir_all(folder).unwrap();
+}
+
+#[test]
 fn a_replay_refuses_what_its_run_lacks() {
-    for wrong in ["--reset typo", "--skip 99999", "--html missing/page.html"] {
+    for wrong in ["--reset typo", "--skip 99999", "--skip 99999 --json", "--html missing/page.html"]
+    {
         assert_eq!(campaign(&format!("replay 1 {wrong}")), (Some(2), String::new()), "{wrong}");
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::Fallible;
 use crate::case::{Case, Outcome};
-use crate::runner::Runner;
+use crate::runner::{Progress, Runner};
 
 /// A run counts as endless if it takes so many times longer than without a target. That time is rounded up to whole seconds.
 const SLOWDOWN_MAX: u64 = 15;
@@ -39,7 +39,9 @@ impl Target {
 /// Returns the runs that pass, and prints the others.
 pub(crate) fn clean_runs(runner: &Runner, cases: &[Case]) -> Fallible<Vec<CleanRun>> {
     eprintln!("running {} seeds of the unchanged code", cases.len());
-    let mut runs = runner.each(cases, |case| Ok((case.clone(), runner.run(case)?)))?;
+    let progress = Progress::of(cases.len());
+    let mut runs = runner
+        .each(cases, |case| Ok((case.clone(), runner.run(case).inspect(|_| progress.count())?)))?;
     for (case, outcome) in runs.extract_if(.., |own| own.1.failure.is_some()) {
         println!(
             "The unchanged code fails: {}\n  {}",

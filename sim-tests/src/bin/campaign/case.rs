@@ -109,6 +109,7 @@ impl Case {
 
 /// The result of a run.
 #[derive(Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)] // a damaged name must not turn `failure` into `None`
 pub(crate) struct Outcome {
     /// The checker and its message.
     pub(crate) failure: Option<String>,
@@ -120,6 +121,19 @@ pub(crate) struct Outcome {
     pub(crate) trace_hash: u64,
     pub(crate) marks: BTreeSet<String>,
     pub(crate) probes: ProbeSet,
+}
+
+impl Outcome {
+    pub(crate) fn fails_with(&self, start: &str) -> bool {
+        self.failure.as_ref().is_some_and(|what| what.starts_with(start))
+    }
+}
+
+/// Returns the checker and the first words of a failure, without those that contain a number.
+pub(crate) fn cause(failure: &str) -> String {
+    let line = failure.lines().next().unwrap_or_default();
+    let words = line.split_whitespace().filter(|word| !word.contains(char::is_numeric));
+    Vec::from_iter(words.take(8)).join(" ")
 }
 
 #[derive(clap::Parser)]
@@ -194,15 +208,17 @@ impl Replay {
             self.case.mutant.iter().copied().for_each(probe::mutate);
         }
         self.case.bug.iter().copied().map(probe::of_bug).for_each(probe::mutate);
+        let mut run = self.case.to_run();
+        if let Some(at) = run.skipped.last()
+            && let faults = run.fault_count()
+            && faults <= *at
+        {
+            return Err(format!("--skip {at}: the run has {faults} faults, numbered from 0").into());
+        }
         if self.json {
             let outcome = self.outcome();
             println!("{}", serde_json::to_string(&outcome)?);
             return Ok(outcome.failure.is_none());
-        }
-        let mut run = self.case.to_run();
-        let faults = run.fault_count();
-        if let Some(at) = run.skipped.last().filter(|at| faults <= **at) {
-            return Err(format!("--skip {at}: the run has {faults} faults, numbered from 0").into());
         }
         for path in self.trace.iter().chain(&self.html) {
             std::fs::write(path, "").map_err(|error| format!("{}: {error}", path.display()))?;
@@ -210,7 +226,8 @@ impl Replay {
         if self.shrink
             && let Err(finding) = scenario::run(&run)
         {
-            run = shrink(run, finding.violation.checker);
+            let wanted = cause(&finding.violation.to_string());
+            run = shrink(run, finding.violation.checker, |own| cause(&own.to_string()) == wanted);
         }
         (run.record, run.recording) = (self.trace.is_some(), self.html.is_some());
         let result = scenario::run(&run);

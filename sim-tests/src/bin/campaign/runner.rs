@@ -7,20 +7,43 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Seek, Write};
 use std::num::NonZero;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Instant;
 
 use shardforge_core::base::map::stable_hash;
 
 use crate::Fallible;
 use crate::case::{Case, Outcome};
-use crate::worker::{CRASH, Worker};
+use crate::worker::{ABORT, PROCESS, Worker};
 
 /// The processor seconds after which a run counts as endless.
 const RUN_SECONDS_MAX: u64 = 300;
+/// Progress is printed after so many seeds.
+const PROGRESS_EVERY: usize = 20;
+
+/// Prints how many seeds have run.
+pub(crate) struct Progress {
+    began: Instant,
+    done: AtomicUsize,
+    seeds: usize,
+}
+
+impl Progress {
+    pub(crate) fn of(seeds: usize) -> Self {
+        Self { began: Instant::now(), done: AtomicUsize::new(0), seeds }
+    }
+
+    pub(crate) fn count(&self) {
+        let done = self.done.fetch_add(1, Relaxed) + 1;
+        if done.is_multiple_of(PROGRESS_EVERY) {
+            eprintln!("{done} of {} seeds after {} s", self.seeds, self.began.elapsed().as_secs());
+        }
+    }
+}
 
 pub(crate) struct Runner {
     /// A copy of this program. A build may replace the original during a campaign.
@@ -37,13 +60,15 @@ pub(crate) struct Runner {
 impl Runner {
     /// Opens the journal of this build in `folder`.
     pub(crate) fn open(folder: &Path, jobs: NonZero<usize>) -> Fallible<Self> {
-        let original = std::env::current_exe()?;
-        let build = folder.join(format!("build-{:016x}", stable_hash(&fs::read(&original)?)));
+        let original = fs::read(std::env::current_exe()?)?;
+        let build = folder.join(format!("build-{:016x}", stable_hash(&original)));
         fs::create_dir_all(&build).map_err(|error| format!("{}: {error}", folder.display()))?;
         let program = build.join("campaign");
-        if !program.exists() {
+        // The crash of a damaged copy would count as the failure of a run.
+        if !fs::read(&program).is_ok_and(|copy| copy == original) {
             let copy = build.join(std::process::id().to_string());
-            fs::copy(original, &copy)?;
+            fs::write(&copy, original)?;
+            fs::set_permissions(&copy, fs::Permissions::from_mode(0o755))?;
             fs::rename(copy, &program)?;
         }
         let journal =
@@ -93,14 +118,21 @@ impl Runner {
         let idle = || self.idle.lock().map_err(|_| "a thread has panicked");
         let used = idle()?.pop();
         let first = used.map(|own| own.run(&arguments, seconds)).transpose()?;
-        // Earlier runs may have leaked the memory that this one lacks. So only the crash of a new worker counts.
-        let is_crash =
-            |own: &Outcome| own.failure.as_ref().is_some_and(|what| what.starts_with(CRASH));
-        let (outcome, worker) = match first.filter(|own| !is_crash(&own.0)) {
+        let start = || Worker::start(&self.program)?.run(&arguments, seconds);
+        let (outcome, worker) = match first {
+            // Earlier runs may have leaked the memory that this one lacks.
+            Some((outcome, _)) if outcome.fails_with(ABORT) => {
+                eprintln!("{arguments}: a used worker has aborted, so a new one repeats the run");
+                start()?
+            }
             Some(done) => done,
-            None => Worker::start(&self.program)?.run(&arguments, seconds)?,
+            None => start()?,
         };
         idle()?.extend(worker);
+        // The arguments do not decide such an outcome. It also depends on the limit and on the machine.
+        if outcome.fails_with(PROCESS) {
+            return Ok(outcome);
+        }
         // The line break comes first, so that a torn line does not damage the next one.
         let (json, mut journal) = (serde_json::to_string(&outcome)?, &self.journal);
         let mut known = self.known.lock().map_err(|_| "a thread has panicked")?;

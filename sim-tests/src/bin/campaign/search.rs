@@ -1,15 +1,14 @@
 //! The command `run`: new seeds, variants of those that have reached something new, and a report of the failures.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::time::Instant;
 
 use shardforge_core::base::map::stable_hash;
 use shardforge_core::base::rng::Rng;
 
-use crate::case::{Case, Outcome};
+use crate::case::{Case, Outcome, cause};
 use crate::reach::Reach;
-use crate::runner::Runner;
+use crate::runner::{Progress, Runner};
+use crate::worker::PROCESS;
 use crate::{Fallible, Seeds};
 
 /// The new seeds of a round. Variants depend only on earlier rounds, so the number of cores does not change them.
@@ -18,8 +17,6 @@ const ROUND_SEEDS: u64 = 200;
 const SEEDS_PER_VARIANT: usize = 4;
 /// Variants come from this many of the last kept runs. What is reached late is rare.
 const PARENTS: usize = 32;
-/// Progress is printed after so many runs.
-const PROGRESS_EVERY: u32 = 20;
 /// The processor seconds for shrinking one failure.
 const SHRINK_SECONDS_MAX: u64 = 900;
 
@@ -50,12 +47,6 @@ struct Tally {
     failures: BTreeMap<String, Vec<(Case, Outcome)>>,
 }
 
-/// Returns the checker and the first words of a failure, without those that contain a number.
-fn cause(failure: &str) -> String {
-    let words = failure.split_whitespace().filter(|word| !word.contains(char::is_numeric));
-    Vec::from_iter(words.take(8)).join(" ")
-}
-
 impl Tally {
     fn add(&mut self, case: Case, outcome: Outcome) {
         self.runs += 1;
@@ -80,7 +71,7 @@ impl Search {
     fn explore(&self, runner: &Runner) -> Fallible<Tally> {
         let (range, count) = (self.seeds.range(), self.seeds.count.get());
         let (mut tally, mut rng) = (Tally::default(), Rng::stream(range.start, "variants"));
-        let (began, done) = (Instant::now(), AtomicU32::new(0));
+        let progress = Progress::of(count as usize);
         println!("seeds {} to {}", range.start, range.end - 1);
         for first in range.clone().step_by(ROUND_SEEDS as usize) {
             let seeds = first..range.end.min(first + ROUND_SEEDS);
@@ -92,9 +83,11 @@ impl Search {
             let outcomes = runner.each(&cases, |case| {
                 let outcome = runner.run(case)?;
                 outcome.failure.iter().for_each(|what| eprintln!("{}: {what}", case.arguments()));
-                let done = case.variant.is_none().then(|| done.fetch_add(1, Relaxed) + 1);
-                if let Some(done) = done.filter(|done| done.is_multiple_of(PROGRESS_EVERY)) {
-                    eprintln!("{done} of {count} seeds after {} s", began.elapsed().as_secs());
+                if 0 < outcome.undecided {
+                    eprintln!("{}: a history is undecided", case.arguments());
+                }
+                if case.variant.is_none() {
+                    progress.count();
                 }
                 Ok(outcome)
             })?;
@@ -109,7 +102,7 @@ impl Search {
         let (case, outcome) = cheapest.ok_or("a cause has no failure")?;
         let example = outcome.failure.as_deref().unwrap_or(cause);
         let head = format!("\n{} times {example}\nThe whole run: {}\n", all.len(), case.command());
-        if self.no_shrink || cause.starts_with("Process:") {
+        if self.no_shrink || cause.starts_with(PROCESS) {
             return Ok(head);
         }
         eprintln!("shrinking {}", case.arguments());
@@ -131,19 +124,22 @@ impl Search {
         let Outcome { committed, undecided, simulated_s, processor_s, .. } = sums;
         let failed: usize = failures.values().map(Vec::len).sum();
         println!(
-            "{runs} runs, {failed} failed; {committed} transactions in {simulated_s:.0} simulated s \
-             and {processor_s:.0} processor s; {undecided} histories are undecided"
+            "{runs} runs, {failed} failed, {processor_s:.0} processor s. The passing runs have {committed} \
+             transactions, {simulated_s:.0} simulated s and {undecided} undecided histories."
         );
         let kept = String::from_iter(kept.iter().map(|case| case.arguments() + "\n"));
         std::fs::write(folder.join("kept.txt"), kept)?;
-        let has_all_marks = reach.report_marks();
+        let lacks_marks = !reach.report_marks() && self.all_marks;
+        if lacks_marks {
+            println!("The campaign fails, because --all-marks requires these marks.");
+        }
         reach.report_lines(folder)?;
         let causes = Vec::from_iter(failures);
         let text =
             runner.each(&causes, |(cause, all)| self.describe(&runner, cause, all))?.concat();
         print!("{text}");
         std::fs::write(folder.join("failures.txt"), text)?;
-        Ok(failed == 0 && (has_all_marks || !self.all_marks))
+        Ok(failed == 0 && !lacks_marks)
     }
 }
 

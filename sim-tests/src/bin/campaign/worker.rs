@@ -17,8 +17,10 @@ use crate::{Fallible, on_new_thread};
 
 /// A worker ends after so many processor seconds, because runs leak memory.
 const LIFE_SECONDS: f64 = 60.0;
-/// Begins the failure of a run whose process has crashed.
-pub(crate) const CRASH: &str = "Process: ended with";
+/// Begins the failure of a run whose process has ended without an outcome.
+pub(crate) const PROCESS: &str = "Process:";
+/// Begins such a failure if a lack of memory can have caused it.
+pub(crate) const ABORT: &str = "Process: ended with";
 
 /// The command `worker`. Each run has a new thread, so it inherits no thread-local state.
 pub(crate) fn serve() -> Fallible<bool> {
@@ -69,12 +71,15 @@ impl Worker {
         let status = self.child.wait()?;
         let (what, processor_s) = match status.signal().and_then(Signal::from_named_raw) {
             Some(Signal::XCPU) => {
-                (format!("Process: no end within {seconds} processor seconds"), seconds as f64)
+                (format!("{PROCESS} no end within {seconds} processor seconds"), seconds as f64)
             }
             Some(Signal::INT | Signal::TERM | Signal::KILL | Signal::HUP) => {
                 return Err(format!("the run {arguments} was stopped from outside").into());
             }
-            _ => (format!("{CRASH} {status}"), 0.0),
+            Some(Signal::SEGV | Signal::BUS | Signal::ILL) => {
+                (format!("{PROCESS} crashed with {status}"), 0.0)
+            }
+            _ => (format!("{ABORT} {status}"), 0.0),
         };
         Ok((Outcome { failure: Some(what), processor_s, ..Outcome::default() }, None))
     }

@@ -332,12 +332,15 @@ fn attack(
 /// Runs until all replicas are equal and in their places, or until the time is over.
 ///
 /// Slow disks stay slow after the faults. A split then takes seconds, one runs at a time, and a snapshot takes up to 2 s for each
-/// chunk. So a further split, merge or slow chunk renews the time limit, a few times.
+/// chunk. So a further split, merge, slow chunk or completed slow move renews the time limit, a few times.
 fn await_convergence(world: &mut World) {
     let slow = |violation: &Violation| violation.checker == Checker::Convergence;
     let progress = |world: &World| {
         let chunks: u64 = world.hosts().values().map(|host| host.slow_installs).sum();
-        (world.topology().splits.len(), world.topology().merges.decided.len(), chunks)
+        let places =
+            || Vec::from_iter(world.topology().shards.values().map(|own| own.settled.all()));
+        let places = (!world.snapshot_delay().is_zero()).then(places);
+        (world.topology().splits.len(), world.topology().merges.decided.len(), chunks, places)
     };
     for _ in 0..splits::AUTOMATIC_MAX {
         let begun = progress(world);

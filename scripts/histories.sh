@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks the histories of three real nodes with four shards, under kill -9, SIGSTOP and partitions.
 #
-#     scripts/histories.sh SHARDFORGE HISTORIES [--commits 20000] [--isolation LEVEL] [--elastic] [WORKLOAD...]
+#     scripts/histories.sh SHARDFORGE HISTORIES [--commits 20000] [--isolation LEVEL] [--elastic] [--cells 2] [WORKLOAD...]
 #
 # HISTORIES is the result of `cargo build -p sim-tests --example histories`. Each node gets a network namespace, and the
 # clients run in another one. With `--elastic` shards split, and a fourth node joins and leaves. Needs root.

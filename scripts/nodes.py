@@ -76,6 +76,9 @@ class Node:
         assert "ERROR" not in answer, answer
         return answer
 
+    def pgbench(self, *arguments, **options):
+        return command("-h", "127.0.0.1", "-p", self.port, "-U", "postgres", *arguments, "postgres", program="pgbench", **options)
+
     def ready(self):
         until(lambda: self.ask("select 1") == "1")
 

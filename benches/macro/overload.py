@@ -34,10 +34,6 @@ def shards(node):
     return json.loads(command("status", "--format", "json", "--peer-addr", node.peer, code=None))["shards"]
 
 
-def pgbench(node, *arguments, **options):
-    return command("-h", "127.0.0.1", "-p", node.port, "-U", "postgres", *arguments, "postgres", program="pgbench", **options)
-
-
 def resident_mib(node):
     process = command("-f", f"shardforge .*{node.data}", program="pgrep").split()[0]
     return int(re.search(r"VmRSS:\s*(\d+)", pathlib.Path(f"/proc/{process}/status").read_text())[1]) // 1024
@@ -61,7 +57,7 @@ def measure(node, load, clients, seconds):
     watcher = threading.Thread(target=watch, args=(node, is_over, reads, sizes))
     watcher.start()
     script = ["-b", BUILT_IN[load]] if load in BUILT_IN else ["-f-"]
-    output = pgbench(node, "-n", "-Mprepared", *script, "-c", clients, "-T", seconds, input=SCRIPTS.get(load, ""), code=None)
+    output = node.pgbench("-n", "-Mprepared", *script, "-c", clients, "-T", seconds, input=SCRIPTS.get(load, ""), code=None)
     is_over.set()
     watcher.join()
     terms = sum(shard["term"] for shard in shards(node)) - sum(shard["term"] for shard in before)
@@ -80,7 +76,7 @@ def main():
     with cluster(3, SETTINGS) as nodes:
         until(lambda: shards(nodes[0])[1]["leader"])
         node = nodes[(shards(nodes[0])[1]["leader"] - (flags.at == "leader")) % 3]
-        pgbench(node, "-i", "-s", 10)
+        node.pgbench("-i", "-s", 10)
         node.sql("create table sink (filler text)")
         print("load    clients      tps  ratio  elections    MiB  read ms")
         for load in flags.loads:

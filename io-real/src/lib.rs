@@ -16,6 +16,7 @@
 pub mod api;
 #[cfg(feature = "rocksdb")]
 pub mod backup;
+pub mod cells;
 #[cfg(feature = "rocksdb")]
 pub mod cli;
 pub mod clock;

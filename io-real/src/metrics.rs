@@ -32,6 +32,8 @@ pub struct Metrics {
     pub effects: Counter,
     /// Seconds spent in the core and on its effects, estimated from one turn in 64.
     pub busy: Counter<f64, AtomicU64>,
+    /// The same for all session cells together. `busy` counts only the storage cell.
+    pub sessions_busy: Counter<f64, AtomicU64>,
     /// Of successful statements.
     pub statements: Durations,
     /// Of commits with writes.
@@ -111,6 +113,7 @@ impl Metrics {
         counter(r, "inputs", "Inputs given to the core", &self.inputs);
         counter(r, "effects", "Effects performed", &self.effects);
         r.register("busy_seconds", "Time of the event loop", self.busy.clone());
+        r.register("cells_busy_seconds", "Time of all session cells", self.sessions_busy.clone());
         r.register("statement_seconds", "Time of successful statements", self.statements.0.clone());
         r.register("commit_seconds", "Time of commits with writes", self.commits.0.clone());
         counter(

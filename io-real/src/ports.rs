@@ -113,6 +113,10 @@ pub trait Listener: Send + 'static {
     /// Waits for the next connection. An error concerns a single connection, or lasts until file descriptors are free
     /// again.
     fn accept(&mut self) -> impl Future<Output = io::Result<Self::Stream>> + Send;
+    /// Removes a connection from this thread's runtime, so that another thread can serve it. A simulated network cannot do that.
+    fn detach(_: Self::Stream) -> io::Result<std::net::TcpStream> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// The bound address.
     fn local_addr(&self) -> io::Result<String>;
 }

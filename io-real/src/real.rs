@@ -3,6 +3,7 @@
 use shardforge_core::base::id::SessionId;
 use shardforge_core::base::time::{Deadline, Now};
 use shardforge_core::node::Node;
+use shardforge_core::node::cells::SessionCell;
 use shardforge_core::node::effect::Effect;
 use shardforge_core::node::input::Input;
 use shardforge_core::storage::log::LogWrite;
@@ -35,6 +36,36 @@ impl CoreNode for Node {
 
     fn queue_lengths(&self) -> [usize; 2] {
         Self::queue_lengths(self)
+    }
+
+    fn wants_input(&self, session: SessionId) -> bool {
+        Self::wants_input(self, session)
+    }
+}
+
+impl CoreNode for SessionCell {
+    fn handle(&mut self, now: Now, input: Input) -> impl Iterator<Item = Effect> {
+        Self::handle(self, now, input)
+    }
+
+    fn end_input(&self, clock: &dyn Clock, metrics: &Metrics) {
+        Self::end_input(
+            self,
+            || clock.now().mono,
+            |timed, seconds| metrics.observe(timed, seconds),
+        );
+    }
+
+    fn deadline(&self) -> Option<Deadline> {
+        Self::deadline(self)
+    }
+
+    fn has_background(&self) -> bool {
+        Self::has_background(self)
+    }
+
+    fn queue_lengths(&self) -> [usize; 2] {
+        [self.held_count(), 0]
     }
 
     fn wants_input(&self, session: SessionId) -> bool {

@@ -12,9 +12,9 @@ use shardforge_core::node::effect::HaltReason;
 use shardforge_core::node::input::Input;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
 
 use crate::api::{self, ApiSettings, Gateway, History};
+use crate::cells::SessionThreads;
 use crate::clock::Clock;
 use crate::driver::{Cell, Driver, NodeHandle, call};
 use crate::front::pgwire::Admission;
@@ -75,11 +75,9 @@ pub struct Setting {
     pub transport: Transport,
     /// The peer port on UDP.
     pub quic: Option<Quic>,
+    /// The session cells.
+    pub cells: SessionThreads,
 }
-
-/// How often the node's thread is checked, and the delay after which a stalled thread is logged.
-const WATCH_INTERVAL: Duration = Duration::from_millis(100);
-const STALL_MIN: Duration = Duration::from_millis(500);
 
 /// Runs a node until it halts. Must be called where tasks can be spawned locally: in a `LocalRuntime` or a
 /// `LocalSet`.
@@ -91,7 +89,7 @@ pub async fn run<Net: Network, N, S, L>(
     ports: Ports<Net::Listener>,
     parts: Parts<N, S, L>,
     (completions, completed): (Completions, mpsc::UnboundedReceiver<Input>),
-    setting: Setting,
+    mut setting: Setting,
     on_serving: impl Fn() + 'static,
 ) -> HaltReason
 where
@@ -108,7 +106,8 @@ where
     let cell = Cell::new(parts.node, parts.clock, parts.stores, parts.log, links, metrics.clone());
     let history = History::new(identity.node().machine_number());
     let cell = cell.recorded(setting.security.audit.clone(), keeping(&history, setting.observer));
-    let driver = Rc::new(Driver::new(cell, metrics.clone()));
+    let driver =
+        Rc::new(Driver::new(cell.linked(setting.cells.mailboxes.clone()), metrics.clone()));
     let node_handle: Rc<dyn NodeHandle> = Rc::clone(&driver) as Rc<dyn NodeHandle>;
     let (ended, end) = watch::channel(false);
 
@@ -139,12 +138,12 @@ where
     if let Some(mirrors) = setting.mirrors {
         tokio::task::spawn_local(mirror(mirrors, Rc::clone(&driver), setting.stop.clone()));
     }
-    let clients =
-        pgwire::serve(ports.sql, Rc::clone(&node_handle), setting.admission, setting.stop.clone());
+    let (cells, stop) = (std::mem::take(&mut setting.cells.entrances), setting.stop.clone());
+    let clients = pgwire::serve(ports.sql, Rc::clone(&node_handle), setting.admission, cells, stop);
     tokio::task::spawn_local(clients);
     tokio::task::spawn_local(announce(node_handle.serving(), on_serving));
     let drained = drain(node_handle, setting.stop, setting.drain_timeout);
-    let reason = drive(&driver, parts.boot, completed, drained).await;
+    let reason = driver.drive(parts.boot, completed, setting.cells.failure_or(drained)).await;
     // This fails only if no listener is left to stop.
     let _ = ended.send(true);
     match reason {
@@ -154,8 +153,9 @@ where
             driver.close_clients();
         }
     }
-    if let Some((errands, port)) = api {
-        errands.abort();
+    api.iter().for_each(|(errands, _)| errands.abort());
+    setting.cells.end(&reason).await;
+    if let Some((_, port)) = api {
         // After a halt the other ports must close at once, so that nodes and clients turn elsewhere.
         if matches!(reason, HaltReason::Drained | HaltReason::Excluded(_)) {
             let _ = port.await;
@@ -174,32 +174,6 @@ fn keeping(history: &Arc<History>, observer: Observer) -> Observer {
         history.observe(&record);
         observer(record, ended);
     })
-}
-
-/// Boots the node, and runs it until it halts or `drained` completes.
-async fn drive<N: CoreNode + 'static, S: Stores + 'static, L: LogDisk + 'static>(
-    driver: &Rc<Driver<N, S, L>>,
-    boot: Input,
-    mut completed: mpsc::UnboundedReceiver<Input>,
-    drained: impl Future<Output = HaltReason>,
-) -> HaltReason {
-    let watch = tokio::task::spawn_local(watch_thread());
-    let gathering = Rc::clone(driver);
-    let gathering = tokio::task::spawn_local(async move { gathering.hand_over().await });
-
-    // Run in a task of its own, so that wakes stay in the runtime's queue. Wakes of the future that is passed to
-    // `block_on` go through epoll.
-    let running = Rc::clone(driver);
-    let mut running =
-        tokio::task::spawn_local(async move { running.run(boot, &mut completed).await });
-    let reason = tokio::select! {
-        ended = &mut running => ended.unwrap_or_else(|e| HaltReason::Invariant(e.to_string())),
-        reason = drained => reason,
-    };
-    running.abort();
-    watch.abort();
-    gathering.abort();
-    reason
 }
 
 /// Keeps the mirror files current until the node begins to drain.
@@ -226,19 +200,6 @@ async fn receive_frames(node_handle: Rc<dyn NodeHandle>, mut frames: Frames) {
     while let Some(frame) = frames.recv().await {
         node_handle.metrics().peer_frames_received.inc();
         node_handle.give(Input::PeerMessageReceived(frame));
-    }
-}
-
-/// Logs a warning when the node's thread was stalled: the process was stopped, the machine was overloaded, or a store
-/// blocked the thread.
-async fn watch_thread() {
-    loop {
-        let due = Instant::now() + WATCH_INTERVAL;
-        tokio::time::sleep_until(due).await;
-        let late = Instant::now() - due;
-        if STALL_MIN <= late {
-            tracing::warn!(ms = late.as_millis(), "the node's thread was stalled");
-        }
     }
 }
 

@@ -43,6 +43,10 @@ impl Listener for TcpListener {
         Ok(stream)
     }
 
+    fn detach(stream: TcpStream) -> io::Result<std::net::TcpStream> {
+        stream.into_std()
+    }
+
     fn local_addr(&self) -> io::Result<String> {
         TcpListener::local_addr(self).map(|address| address.to_string())
     }

@@ -15,6 +15,7 @@ use shardforge_core::raft::Ballot;
 use shardforge_core::raft::message::{RaftMessage, RaftReply};
 use shardforge_core::storage::memory::MemoryStores;
 
+use crate::cells::HostCells;
 use crate::clock::SkewedClock;
 use crate::degradation::Degradations;
 use crate::disk::Disk;
@@ -45,6 +46,8 @@ pub struct Host {
     pub exclusions: u32,
     /// The node, while its process runs.
     pub node: Option<Node>,
+    /// Its session cells.
+    pub cells: HostCells,
     /// The incarnation: the number of processes started so far. Events of earlier ones are dropped.
     pub life: u64,
     /// The log disk.
@@ -75,6 +78,8 @@ pub struct Host {
     pub config: CoreConfig,
     /// The cost of the last input.
     pub last_turn: Turn,
+    /// The highest cost of an input of a session cell since then. It counts for the next input of the node.
+    pub(crate) longest_cell_turn: Turn,
     /// How many times slower than the fastest machine it computes. 0: computing takes no time.
     pub slowness: u64,
     /// When the node has finished the work of all inputs so far.
@@ -103,6 +108,7 @@ impl Host {
             was_outdated: false,
             exclusions: 0,
             node: None,
+            cells: HostCells::default(),
             life: 0,
             disk: Disk::default(),
             stores: MemoryStores::new(faults),
@@ -117,6 +123,7 @@ impl Host {
             slow_installs: 0,
             answers: BTreeMap::new(),
             last_turn: Turn::default(),
+            longest_cell_turn: Turn::default(),
             slowness: 0,
             free_at: Mono::ZERO,
             down_until: Mono::ZERO,
@@ -141,6 +148,7 @@ impl Host {
         self.disk.shadow.begin_process();
         let (seed, now) = (Seed(seed.wrapping_add(self.life)), self.clock.now(truth));
         self.node = Some(Node::new(self.id, self.config.clone(), seed, now));
+        self.cells = HostCells::new(self.config.cells, seed, now);
         let mut image = self.disk.image();
         image.stores = self.stores.ids().collect();
         image

@@ -7,6 +7,7 @@
 
 pub mod aimed;
 pub mod callers;
+pub mod cells;
 pub mod client;
 mod clients;
 pub mod clock;

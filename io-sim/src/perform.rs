@@ -34,6 +34,7 @@ impl World {
                     self.send_frame(id, to, frame);
                 }
             }
+            Effect::SendToCell(to, batch) => self.send_to_cell(id, to, batch),
             Effect::Count(_) | Effect::Audit(_) | Effect::Observed(_) => {}
             Effect::PeersChanged(_) => {} // addresses never change here
             Effect::AppendLog { ticket, writes } => {

@@ -54,15 +54,7 @@ impl World {
                     self.restart_after(id, down);
                 }
             }
-            Fault::Pause(id, time) => {
-                let until = self.now + time;
-                let Some(host) = self.hosts.get_mut(&id).filter(|host| host.is_up()) else {
-                    return;
-                };
-                host.paused_until = Some(until);
-                let life = host.life;
-                self.after(time, Event::Resume(id, life));
-            }
+            Fault::Pause(id, time) => self.pause(id, time),
             Fault::Partition(side) => {
                 let all = self.ids();
                 self.net.partition(&all, &side);

@@ -25,13 +25,13 @@ use crate::limits::MachineLimits;
 use crate::world::{Event, World};
 
 /// The time of one unit on the fastest machine.
-const UNIT: Duration = Duration::from_nanos(100);
+pub(crate) const UNIT: Duration = Duration::from_nanos(100);
 /// Fixed cost of an input in units, for system calls, decoding and task wake-ups.
-const INPUT_UNITS: u64 = 30;
+pub(crate) const INPUT_UNITS: u64 = 30;
 /// A node that is behind by less than this still takes the next input at once.
 const BEHIND_MAX: Duration = Duration::from_micros(200);
 /// Time between two slices of long statements if computing takes no simulated time.
-const SLICE_TIME: Duration = Duration::from_micros(500);
+pub(crate) const SLICE_TIME: Duration = Duration::from_micros(500);
 /// The bytes of a turn are only counted if it took more units than this.
 const LONG_UNITS: u64 = 20_000;
 
@@ -47,6 +47,14 @@ impl Host {
         self.free_at = self.free_at.max(now) + took;
     }
 
+    /// Returns an input after the messages of session cells that must precede it.
+    fn with_mail(&mut self, input: Input) -> impl Iterator<Item = Input> + use<> {
+        let is_mail = matches!(input, Input::CellMessagesReceived(_));
+        let is_request = input.session().is_some() || matches!(input, Input::ApiRequested(..));
+        let mail = self.cells.mail.take_if(|_| is_mail || is_request);
+        mail.map(Input::CellMessagesReceived).into_iter().chain((!is_mail).then_some(input))
+    }
+
     fn is_busy(&self, now: Mono) -> bool {
         self.paused_until.is_some() || BEHIND_MAX < self.free_at.since(now)
     }
@@ -56,15 +64,16 @@ impl World {
     /// Gives a node an input and performs the resulting effects, until no further input is ready. If the node
     /// is busy or paused, the input waits in its backlog.
     pub(crate) fn input(&mut self, id: NodeId, input: Input) {
+        let Some(input) = self.route_to_cell(id, input) else { return };
         let Some(host) = self.hosts.get_mut(&id).filter(|host| host.is_up()) else { return };
         if host.is_busy(self.now) {
             host.backlog.push_back(input);
             return;
         }
         let _knobs = MachineLimits::of(&self.limits, id).map(|own| own.knobs.enter());
-        let (mut next, mut ready) = (Some(input), VecDeque::new());
+        let (mut first, mut ready) = (host.with_mail(input), VecDeque::new());
         let mut effects = std::mem::take(&mut self.effects);
-        while let Some(input) = next.take().or_else(|| ready.pop_front()) {
+        while let Some(input) = first.next().or_else(|| ready.pop_front()) {
             if !self.turn(id, input, &mut effects) {
                 return;
             }
@@ -123,7 +132,9 @@ impl World {
         let units = work::total().wrapping_sub(before);
         let long = LONG_UNITS < units;
         let given = if long { effects.iter().map(bytes_out).sum() } else { 0 };
-        host.last_turn = Turn { units, bytes: taken.max(given) };
+        let (own, of_cells) =
+            (Turn { units, bytes: taken.max(given) }, std::mem::take(&mut host.longest_cell_turn));
+        host.last_turn = if units < of_cells.units { of_cells } else { own };
         host.work(self.now, units + INPUT_UNITS);
         host.free_at += host.degradations.input_time;
         self.pass_marks(id, hits)
@@ -218,7 +229,7 @@ impl World {
 }
 
 /// Returns roughly how many bytes of rows or log entries an input contains.
-fn bytes_in(input: &Input) -> usize {
+pub(crate) fn bytes_in(input: &Input) -> usize {
     match input {
         Input::PeerMessageReceived(frame) => frame.messages.iter().map(|m| m.len()).sum(),
         Input::ClientRequested { request: ClientRequest::Query(sql), .. } => sql.len(),
@@ -244,7 +255,7 @@ fn bytes_read(reply: &ReadReply) -> usize {
 }
 
 /// Returns roughly how many bytes of rows or log entries an effect contains.
-fn bytes_out(effect: &Effect) -> usize {
+pub(crate) fn bytes_out(effect: &Effect) -> usize {
     match effect {
         Effect::SendPeerMessage { frame, .. } => frame.messages.iter().map(|m| m.len()).sum(),
         Effect::AppendLog { writes, .. } => writes.iter().map(|write| write.bytes.len()).sum(),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use shardforge_core::base::buggify::Faults;
-use shardforge_core::base::id::{ClusterId, NodeId, SessionId, ShardId, Token};
+use shardforge_core::base::id::{CellId, ClusterId, NodeId, SessionId, ShardId, Token};
 use shardforge_core::base::map::stable_hash;
 use shardforge_core::base::rng::Rng;
 use shardforge_core::base::time::Mono;
@@ -87,6 +87,8 @@ pub(crate) enum Event {
     Resume(NodeId, u64),
     /// The node has finished the work that kept it busy.
     Free(NodeId, u64),
+    /// A cell has an input, or its timer ends.
+    Cell(NodeId, u64, CellId),
     Restart(NodeId),
     Fault(Fault),
     Request(NodeId, u64, SessionId, ClientRequest),
@@ -151,7 +153,8 @@ pub struct World {
     pub net: Net,
     pub(crate) net_rng: Rng,
     pub(crate) disk_rng: Rng,
-    trace: Trace,
+    pub(crate) cell_rng: Rng,
+    pub(crate) trace: Trace,
     pub(crate) observers: Vec<Observer>,
     /// Always empty between inputs. Kept to reuse its memory.
     pub(crate) effects: Vec<Effect>,
@@ -219,6 +222,7 @@ impl World {
             net: Net::default(),
             net_rng: Rng::stream(seed, "net"),
             disk_rng: Rng::stream(seed, "disk"),
+            cell_rng: Rng::stream(seed, "cells"),
             trace,
             observers: Vec::new(),
             effects: Vec::new(),
@@ -361,6 +365,7 @@ impl World {
                 let life = host.life;
                 self.after(Duration::ZERO, Event::Resume(id, life));
             }
+            self.pause_cells(id, Mono::ZERO);
             self.degrade(id, Degradation::Space(0));
             if !self.hosts[&id].is_up() {
                 self.restart(id);
@@ -431,13 +436,7 @@ impl World {
             recording.sample(self.now, &self.hosts, &self.net);
         }
         match *event {
-            Event::Frame(to, frame) => {
-                let (from, count) = (frame.from, frame.messages.len());
-                let numbers = [u64::from(from.0), u64::from(to.0), count as u64];
-                let what = format_args!("{from} -> {to} {count} messages");
-                self.trace.note_often(self.now, numbers, what);
-                self.input(to, Input::PeerMessageReceived(frame));
-            }
+            Event::Frame(to, frame) => self.frame_arrived(to, frame),
             Event::LateMessage(from, to, message) => {
                 self.net.delayed.entry((from, to)).or_default().push(message);
             }
@@ -457,8 +456,7 @@ impl World {
                 }
             }
             Event::Wake(id, life) if self.is_current(id, life) => {
-                let due = self.hosts[&id].wake_at == Some(self.now);
-                if due {
+                if self.hosts[&id].wake_at == Some(self.now) {
                     self.input(id, Input::DeadlineReached);
                 }
             }
@@ -467,6 +465,7 @@ impl World {
             }
             Event::Resume(id, life) if self.is_current(id, life) => self.resume(id),
             Event::Free(id, life) if self.is_current(id, life) => self.free(id),
+            Event::Cell(id, life, cell) if self.is_current(id, life) => self.wake_cell(id, cell),
             Event::Restart(id) => self.restart(id),
             Event::Fault(fault) => self.inject(fault),
             Event::Request(id, life, session, request) if self.is_current(id, life) => {
@@ -490,9 +489,18 @@ impl World {
             | Event::Wake(..)
             | Event::Background(..)
             | Event::Resume(..)
+            | Event::Cell(..)
             | Event::Free(..)
             | Event::Request(..) => {}
         }
+    }
+
+    fn frame_arrived(&mut self, to: NodeId, frame: PeerFrame) {
+        let (from, count) = (frame.from, frame.messages.len());
+        let numbers = [u64::from(from.0), u64::from(to.0), count as u64];
+        let what = format_args!("{from} -> {to} {count} messages");
+        self.trace.note_often(self.now, numbers, what);
+        self.input(to, Input::PeerMessageReceived(frame));
     }
 
     pub(crate) fn is_current(&self, id: NodeId, life: u64) -> bool {
@@ -545,6 +553,7 @@ impl World {
     pub(crate) fn stopped(&mut self, id: NodeId) {
         let Some(host) = self.hosts.get_mut(&id) else { return };
         host.node = None;
+        host.cells = Default::default();
         host.serving = false;
         host.paused_until = None;
         host.backlog.clear();

@@ -92,6 +92,8 @@ pub enum Extra {
     Definitions,
     /// No clients of its own. The cluster has one node, and only the faults that a single copy survives.
     Single,
+    /// No clients of its own. Each node has two to four cells.
+    Cells,
 }
 
 /// The extra workloads and faults of a run.
@@ -103,19 +105,25 @@ pub enum Extras {
     Drawn,
     /// These workloads, and faults drawn from the seed.
     These(BTreeSet<Extra>),
+    /// As `Drawn`, and these workloads too.
+    DrawnWith(BTreeSet<Extra>),
 }
 
 impl Extras {
-    /// Parses `none`, `drawn`, or a list of workloads like `schema,heap`. Returns `None` for other names.
+    /// Parses `none`, `drawn`, or a list of workloads like `schema,heap`, which may begin with `drawn`. Returns `None` for other names.
     pub fn parse(text: &str) -> Option<Self> {
         let named = |name: &str| {
             let is_named = |extra: &Extra| format!("{extra:?}").eq_ignore_ascii_case(name);
             Extra::ALL.iter().copied().find(is_named)
         };
+        let listed = |names: &str| names.split(',').map(named).collect::<Option<_>>();
         match text {
             "none" => Some(Self::None),
             "drawn" => Some(Self::Drawn),
-            names => names.split(',').map(named).collect::<Option<_>>().map(Self::These),
+            names => match names.strip_prefix("drawn,") {
+                Some(added) => listed(added).map(Self::DrawnWith),
+                None => listed(names).map(Self::These),
+            },
         }
     }
 
@@ -124,6 +132,7 @@ impl Extras {
         match self {
             Self::None => BTreeSet::new(),
             Self::These(extras) => extras.clone(),
+            Self::DrawnWith(added) => &Self::Drawn.of(seed) | added,
             Self::Drawn => {
                 let mut rng = Rng::stream(seed, "extra workloads");
                 let is_drawn = |extra: &Extra| match extra.own_stream() {
@@ -189,6 +198,7 @@ impl Extra {
         Self::Templates,
         Self::Definitions,
         Self::Single,
+        Self::Cells,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -226,6 +236,7 @@ impl Extra {
             Self::Stamps => Some("row stamps"),
             Self::Templates => Some("templates"),
             Self::Definitions => Some("printed definitions"),
+            Self::Cells => Some("session cells"),
             Self::Single => Some("one node"),
             Self::Limits => Some("limits"),
             Self::Parts => Some("faults of parts"),
@@ -236,6 +247,7 @@ impl Extra {
     /// Returns the probability that a seed has this workload.
     fn probability(self) -> f64 {
         match self {
+            Self::Cells => 0.0, // as in the server, cells are only used on request
             Self::Single => 0.08,
             Self::Limits => 0.75,
             Self::Parts => 0.6,

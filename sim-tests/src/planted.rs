@@ -184,6 +184,11 @@ pub const BUGS: &[Bug] = &[
     bug(232, "a fragment misses the writes of its own transaction"),
     bug(233, "after the failure of a fragment, the rows of its last pages are read again"),
     bug(234, "a commit uses the timestamp that its last statement has kept"),
+    bug(240, "the other cells of a single node keep their leases of the old catalog"),
+    bug(241, "a cancel request does not reach a session of another cell"),
+    bug(242, "the horizon of a node misses its last cell"),
+    bug(243, "a schema change does not wait for the transactions of session cells"),
+    bug(244, "the report of a node omits the advisory locks of session cells"),
 ];
 
 #[cfg(test)]

@@ -115,6 +115,9 @@ fn add_extras(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut Fault
         let count = Rng::stream(run.seed, "shard count").below(10);
         cluster.config.initial_shard_count = [2, 4, 4, 4, 4, 4, 4, 7, 7, 16][count as usize];
     }
+    if extras.contains(&Extra::Cells) {
+        cluster.config.cells = Rng::stream(run.seed, "cell count").between(2, 4) as usize;
+    }
     if extras.contains(&Extra::Splits) {
         splits::plan(run.seed, cluster, plan, SAFETY_PHASE);
     }

@@ -43,6 +43,12 @@ id!(
 id!(
     /// Connects a request with its response when core and shell exchange effects and inputs.
     Token(u64), "k");
+id!(
+    /// A part of a node with a thread of its own. The cells of a node are numbered from 0.
+    CellId(usize), "cell-");
+
+/// The cell with the replicas, the log and the links to other nodes. All other cells only run sessions.
+pub const STORAGE_CELL: CellId = CellId(0);
 
 /// The system shard. It runs the timestamp oracle and the failure detector, and stores the catalog.
 pub const SYSTEM_SHARD: ShardId = ShardId(0);

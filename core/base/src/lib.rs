@@ -8,6 +8,7 @@
 //! | stored bytes and their versions | [`codec`], [`mod@format`] |
 //! | bounds of a statement | [`limit`], [`work`], [`budget`], [`stack`], [`border`] |
 //! | maps whose order does not depend on the process | [`map`], [`shared_map`] |
+//! | values that the cells of a node share | [`sync`] |
 //! | roles, passwords and privileges | [`auth`], [`privilege`] |
 //! | planted bugs for the simulator | [`buggify`] |
 //!
@@ -54,6 +55,7 @@ pub mod rng;
 pub mod routing;
 pub mod shared_map;
 pub mod stack;
+pub mod sync;
 pub mod time;
 pub mod timestamp;
 pub mod trace;

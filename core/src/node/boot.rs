@@ -12,6 +12,7 @@ use std::rc::Rc;
 
 use super::bootstrap;
 use super::broadcast::Questions;
+use super::cells::publish::{self, PublishedState};
 use super::config::{CoreConfig, Seed};
 use super::copied_directory;
 use super::effect::{HaltReason, LogLevel};
@@ -27,22 +28,18 @@ use super::replicas::{self, LocalReplicas};
 use super::salvage::Directory;
 use super::shared::Shared;
 use super::topology;
-use super::wiring::calls::{NodeCalls, PendingCalls};
+use super::wiring::calls::PendingCalls;
 use super::wiring::pace::Pace;
 use shardforge_base::codec::to_versioned;
 use shardforge_base::format::Format;
-use shardforge_base::id::{Incarnation, NodeId, ShardId};
+use shardforge_base::id::{Incarnation, NodeId, STORAGE_CELL, ShardId};
 use shardforge_base::rng::Rng;
 use shardforge_kv::raft::RecoveredLog;
-use shardforge_kv::shard::cache::ShardCache;
-use shardforge_kv::shard::map::ShardMap;
 use shardforge_kv::step::StepHandle;
+use shardforge_kv::step::cells::CellLinks;
 use shardforge_kv::storage::log::{
     LogConfig, LogRecord, LogWriter, NODE, Recovered, RecoveredGroup, Trust, Verdict, recover,
 };
-use shardforge_kv::txn::oracle::OracleClient;
-use shardforge_kv::txn::router::Router;
-use shardforge_kv::txn::source::{TxnConfig, TxnSource};
 
 /// The advice for a node that cannot continue with its data directory.
 const REPLACE: &str = "start this node with an empty directory, so that it joins as a new one";
@@ -58,6 +55,8 @@ pub(super) fn shared(me: NodeId, config: CoreConfig, seed: Seed, step: StepHandl
         incarnation: Cell::default(),
         outbox: Outbox::default(),
         snapshot_pace: Rc::new(Pace::new(step.clone(), config.tuning.snapshot_bytes_per_s)),
+        cells: CellLinks::new(STORAGE_CELL, config.cells, step.clone()),
+        published: PublishedState::default(),
         step,
         rng: RefCell::new(Rng::stream(seed.0, "node")),
         membership: RefCell::new(membership),
@@ -67,7 +66,7 @@ pub(super) fn shared(me: NodeId, config: CoreConfig, seed: Seed, step: StepHandl
         address_requests: Questions::default(),
         session_requests: Questions::default(),
         txns: RefCell::default(),
-        instance: RefCell::default(),
+        instance: Rc::default(),
         awake: Cell::new(false),
         serving: Cell::new(false),
         draining: Cell::new(false),
@@ -244,7 +243,7 @@ async fn start(shared: Rc<Shared>, groups: RecoveredGroups) {
 pub(super) async fn open_shards(shared: &Rc<Shared>, mut groups: RecoveredGroups) {
     let Some(cluster) = shared.membership.borrow().cluster.clone() else { return };
     let map = cluster.shard_map();
-    *shared.txns.borrow_mut() = Some(transactions(shared, map.clone()));
+    *shared.txns.borrow_mut() = Some(publish::start_transactions(shared, map.clone()));
     topology::adopt(shared, Rc::new(cluster.topology()));
     let shards: BTreeSet<ShardId> = map.first_shards().chain(groups.keys().copied()).collect();
     for shard in shards {
@@ -280,27 +279,6 @@ fn log_end_of_recovery(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
             shared.log(LogLevel::Info, format!("{shard}: recovery complete, voting enabled"));
         }
     });
-}
-
-/// Creates the source of this node's transactions.
-fn transactions(shared: &Rc<Shared>, map: ShardMap) -> Rc<TxnSource> {
-    let calls = Rc::new(NodeCalls(Rc::downgrade(shared)));
-    let cache = Rc::new(ShardCache::new(map));
-    let router = Rc::new(
-        Router::new(shared.me(), calls, shared.step.clone(), cache)
-            .with_faults(shared.config.faults.clone()),
-    );
-    let oracle = OracleClient::new(Rc::clone(&router));
-    let config = TxnConfig {
-        spill_bytes: shared.config.spill_bytes,
-        faults: shared.config.faults.clone(),
-        ..TxnConfig::default()
-    };
-    let source = TxnSource::new(shared.me(), shared.incarnation.get(), router, oracle, config);
-    if let Some(inspector) = shared.outbox.inspector.get() {
-        source.inspector.get_or_init(|| Rc::clone(inspector));
-    }
-    source
 }
 
 /// Converts a recovered log for its Raft group. A group that lost entries does not vote until it has them again.

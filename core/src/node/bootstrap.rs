@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::cells::publish;
 use super::effect::HaltReason;
-use super::effect::{Effect, LogLevel};
+use super::effect::LogLevel;
 use super::identity::{self, ClusterRecord};
 use super::input::PeerFrame;
 use super::message::PeerMessage;
 use super::shared::Shared;
-use super::wiring::calls::NodeCalls;
 use super::{boot, topology};
 use shardforge_base::error::SqlError;
 use shardforge_base::id::{ClusterId, NodeId};
@@ -22,7 +22,6 @@ use shardforge_sql::upgrade_definitions;
 
 use shardforge_kv::knob;
 use shardforge_kv::storage::log::NODE;
-use shardforge_sql::context::services::InstanceConfig;
 use shardforge_sql::session::instance::Instance;
 
 const RETRY: Duration = Duration::from_millis(50);
@@ -180,21 +179,7 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
     let Some(txns) = shared.txns.borrow().clone() else { return };
     let source = txns;
     topology::activate(shared).await;
-    let seed = shared.rng.borrow_mut().next_u64();
-    let config = InstanceConfig {
-        node: shared.me(),
-        incarnation: shared.incarnation.get(),
-        insecure: shared.config.insecure,
-        tls_rule: shared.config.tls_rule,
-        secret: shared.config.secret,
-        cluster_secret: record.id.0 as u64,
-        seed,
-        faults: shared.config.faults.clone(),
-        contains_panics: shared.config.contains_panics,
-        server: shared.tuning.borrow().sql.clone(),
-        node_services: Rc::new(NodeCalls(Rc::downgrade(shared))),
-    };
-    let instance = Instance::new(config, Rc::clone(&source), shared.step.clone());
+    let instance = publish::start_sql(shared, Rc::clone(&source), record.id.0 as u64);
     *shared.instance.borrow_mut() = Some(Rc::clone(&instance));
     let mut logged = None;
     loop {
@@ -228,7 +213,7 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
     shared.step.spawn_detached(drop_abandoned_schemas(Rc::clone(shared), Rc::clone(&instance)));
     instance.accept();
     shared.serving.set(true);
-    shared.outbox.push(Effect::ServiceChanged(true));
+    publish::service(shared, true);
 }
 
 /// Runs until the node halts. The first attempt may meet shards without a leader, so the next one follows soon.
@@ -251,6 +236,7 @@ async fn drop_abandoned_schemas(shared: Rc<Shared>, instance: Rc<Instance>) {
 mod tests {
     use super::*;
     use crate::node::config::{CoreConfig, Seed};
+    use crate::node::effect::Effect;
     use crate::node::input::{DiskImage, Input, PeerFrame};
     use crate::node::node::Node;
     use shardforge_base::format::PEER_MESSAGE;

@@ -47,6 +47,8 @@ pub struct CoreConfig {
     pub version_max: ClusterVersion,
     /// Number of data shards that `init` creates.
     pub initial_shard_count: u32,
+    /// Number of cells. The shell runs a `SessionCell` for each but the first.
+    pub cells: usize,
     /// Whether a leader reads under its lease. Without leases it contacts a quorum for each read.
     pub lease_reads: bool,
     /// Size of the row cache of all shards together. 0 disables it.
@@ -102,6 +104,7 @@ impl Default for CoreConfig {
             zone: String::new(),
             version_max: ClusterVersion::NEWEST,
             initial_shard_count: 1,
+            cells: 1,
             lease_reads: true,
             row_cache_bytes: 256 << 20,
             log_flush_bytes: 32 << 20,

@@ -4,8 +4,9 @@ use super::admin::OperatorEvent;
 use super::input::PeerFrame;
 use crate::api::message::ApiEvent;
 use shardforge_base::auth::audit::AuditRecord;
-use shardforge_base::id::{NodeId, SessionId, Token};
+use shardforge_base::id::{CellId, NodeId, SessionId, Token};
 use shardforge_kv::recovery::error::ErrorFamily;
+use shardforge_kv::step::cells::CellBatch;
 use shardforge_kv::storage::log::LogWrite;
 use shardforge_kv::storage::port::StorageEffect;
 use shardforge_sql::context::telemetry::StatementRecord;
@@ -44,6 +45,9 @@ pub enum Effect {
         /// The messages.
         frame: PeerFrame,
     },
+    /// Sends messages to another cell of this node. They must arrive after all earlier ones for that cell, and before any request that
+    /// a client sends after a later effect.
+    SendToCell(CellId, CellBatch),
     /// Replaces the addresses of all other nodes.
     PeersChanged(Vec<(NodeId, String)>),
     /// Writes to the log and syncs it. `Input::LogPersisted` follows when this and all earlier appends are durable.

@@ -11,6 +11,7 @@ use crate::api::message::ApiRequest;
 use shardforge_base::auth::origin::ClientOrigin;
 use shardforge_base::id::{ClusterId, Incarnation, NodeId, SessionId, ShardId, Token};
 use shardforge_kv::recovery::health::DiskSpace;
+use shardforge_kv::step::cells::CellBatch;
 use shardforge_kv::storage::port::StorageEvent;
 use shardforge_sql::context::server::SegmentFile;
 use shardforge_sql::protocol::ClientRequest;
@@ -57,6 +58,8 @@ pub enum Input {
     PeerMessageReceived(PeerFrame),
     /// A frame to that node was probably not delivered, because the connection was lost or refused.
     PeerMessageFailed(NodeId),
+    /// Other cells of this node have sent messages.
+    CellMessagesReceived(CellBatch),
     /// A client has connected.
     ClientConnected {
         /// The new session. Its id was not used before in this incarnation.
@@ -137,4 +140,18 @@ pub enum Input {
     },
     /// The configuration has changed, or the reason why the new one is invalid.
     Reconfigured(Box<Result<Tuning, String>>),
+}
+
+impl Input {
+    /// Returns the connection that the input belongs to. Its cell must get the input.
+    pub fn session(&self) -> Option<SessionId> {
+        match self {
+            Self::ClientConnected { session, .. }
+            | Self::ClientRequested { session, .. }
+            | Self::ClientPipelined { session, .. }
+            | Self::ClientDrained { session, .. }
+            | Self::ClientDisconnected { session } => Some(*session),
+            _ => None, // concerns the whole node
+        }
+    }
 }

@@ -15,7 +15,7 @@
 //! - `monitor`, `scrub`, [`repair`]: failure detection and recovery
 //! - [`salvage`]: recovery from the loss of a majority
 //! - `peers`, `message`, `frame`, `window`, `questions`: messages between nodes
-//! - `sessions`: SQL clients
+//! - `sessions`: SQL clients; [`cells`]: further threads for them
 //! - [`admin`]: calls from operators
 //! - `outbox`: collects the effects of one input
 //! - `wiring`: implements the interfaces that the lower modules need
@@ -25,6 +25,7 @@ mod boot;
 mod bootstrap;
 mod broadcast;
 mod budgets;
+pub mod cells;
 mod closing;
 pub mod config;
 mod copied_directory;

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use super::cells::publish;
 use super::config::Tuning;
 use super::effect::{Counted, Effect, HaltReason, LogLevel};
 use super::host::ShardHost;
@@ -178,7 +179,7 @@ fn update_service(shared: &Shared, lacks_majority: bool) {
     } else {
         instance.accept();
     }
-    shared.outbox.push(Effect::ServiceChanged(!lacks_majority));
+    publish::service(shared, !lacks_majority);
 }
 
 fn examine_peers(shared: &Shared, topology: &Topology, problems: &mut Problems) {
@@ -226,7 +227,7 @@ fn examine_peers(shared: &Shared, topology: &Topology, problems: &mut Problems) 
 
 fn examine_statements(shared: &Shared, problems: &mut Problems) {
     let Some(instance) = &*shared.instance.borrow() else { return };
-    let (count, last) = instance.services.panics.get();
+    let (count, last) = instance.services.common.panics.get();
     if 0 < count && shared.step.now().mono.since(last) < PANIC_ALARM {
         let context =
             format!("a statement has failed with an internal error, {count} since the start");
@@ -445,6 +446,7 @@ pub(super) fn reconfigure(shared: &Shared, tuning: Result<Tuning, String>) {
     let overridden = tuning.and_then(|tuning| {
         tuning.validate()?;
         shared.configured.replace(tuning.clone());
+        publish::settings(shared);
         tuning.overridden(&shared.overrides.borrow())
     });
     let refused = match overridden {

@@ -11,6 +11,7 @@
 use std::rc::Rc;
 
 use super::admin::{self, ClusterStatus};
+use super::cells::publish;
 use super::config::{CoreConfig, Seed};
 use super::effect::{Effect, HaltReason};
 use super::input::Input;
@@ -38,7 +39,7 @@ use shardforge_sql::context::telemetry::Timed;
 /// Segments of the log while disk space is low.
 const SHORT_LOG_SEGMENTS: u64 = 2;
 
-/// One node of a cluster.
+/// One node of a cluster. If it has [further cells](super::cells), this is its storage cell.
 pub struct Node {
     shared: Rc<Shared>,
     stepper: Stepper,
@@ -95,8 +96,13 @@ impl Node {
         let mut stepper = Stepper::new(Rng::stream(seed.0, "step"));
         stepper.advance(now);
         let shared = boot::shared(id, config, seed, stepper.handle().clone());
+        shared.cells.register(&shared);
         Self {
-            sessions: Sessions::new(Rc::clone(&shared)),
+            sessions: Sessions::new(
+                shared.outbox.clone(),
+                shared.step.clone(),
+                Rc::clone(&shared.instance),
+            ),
             api: api_server(shared.outbox.clone()),
             shared,
             stepper,
@@ -127,13 +133,8 @@ impl Node {
     /// Adds the time since the last input to the statements and commits that have ended in it. Passes their durations in seconds
     /// to `observe`. `now` is only called if there are any. Without this call, the input counts as having taken no time.
     #[inline]
-    pub fn end_input(&self, now: impl FnOnce() -> Mono, mut observe: impl FnMut(Timed, f64)) {
-        if let Some(instance) = &*self.shared.instance.borrow()
-            && !instance.services.telemetry.ended.borrow().is_empty()
-        {
-            let began = self.shared.step.now().mono;
-            instance.services.telemetry.settle(began, now().since(began), &mut observe);
-        }
+    pub fn end_input(&self, now: impl FnOnce() -> Mono, observe: impl FnMut(Timed, f64)) {
+        self.sessions.end_input(now, observe);
     }
 
     /// Returns when to pass [`Input::DeadlineReached`] if no other input arrives before.
@@ -250,7 +251,7 @@ impl Node {
 
     /// Returns the number of tasks and of calls in progress, for the simulator's checks.
     pub fn tasks_and_calls(&self) -> [usize; 2] {
-        [self.shared.step.task_count(), self.shared.calls.count()]
+        [self.shared.step.task_count(), self.shared.calls.count() + self.shared.cells.call_count()]
     }
 
     /// Returns the number of segments from the oldest needed entry of the log to its end.
@@ -286,21 +287,20 @@ impl Node {
             Input::PeerMessageFailed(node) => {
                 self.stepper.enter(|| peers::unreachable(&shared, node));
             }
-            Input::ClientConnected { session, origin } => self.sessions.connect(session, origin),
+            Input::CellMessagesReceived(batch) => {
+                self.stepper.enter(|| shared.cells.receive(&batch))
+            }
             Input::ApiRequested(token, request) => {
                 self.api.request(shared.instance.borrow().clone(), token, *request)
             }
             Input::ApiDrained(token) => self.api.drained(token),
             Input::ApiFed(token, piece) => self.api.feed(token, piece),
             Input::ApiAbandoned(token) => self.api.abandon(token),
-            Input::ClientRequested { session, request } => self.sessions.request(session, request),
-            Input::ClientPipelined { session, requests } => {
-                requests.into_iter().for_each(|request| self.sessions.request(session, request));
-            }
-            Input::ClientDrained { session, unsent_bytes } => {
-                self.sessions.drained(session, unsent_bytes);
-            }
-            Input::ClientDisconnected { session } => self.sessions.disconnect(session),
+            Input::ClientConnected { .. }
+            | Input::ClientRequested { .. }
+            | Input::ClientPipelined { .. }
+            | Input::ClientDrained { .. }
+            | Input::ClientDisconnected { .. } => self.sessions.handle(input),
             Input::StorageCompleted(StorageEvent::Congested(is_congested)) => {
                 shared.outbox.set_congested(is_congested);
             }
@@ -390,6 +390,7 @@ impl Node {
                 self.shared.outbox.push(Effect::SendPeerMessage { to, frame });
             }
         }
+        publish::flush(&self.shared);
         self.shared.outbox.flush_replies();
     }
 

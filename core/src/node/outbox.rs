@@ -17,6 +17,7 @@ use super::effect::{Effect, LogLevel};
 use shardforge_base::border::PanicSite;
 use shardforge_base::id::{NodeId, SessionId, ShardId, Token};
 use shardforge_base::map::FixedMap;
+use shardforge_kv::step::cells::CellLinks;
 use shardforge_kv::step::channel::oneshot;
 use shardforge_kv::storage::log::LogRecord;
 use shardforge_kv::storage::port::{StorageEffect, StorageEvent};
@@ -174,6 +175,13 @@ impl Outbox {
     /// Removes and returns the collected messages for the first node that has any.
     pub(super) fn take_messages(&self) -> Option<(NodeId, Vec<Bytes>)> {
         self.inner.borrow_mut().frames.pop_first()
+    }
+
+    /// Adds the collected messages for other cells as effects. They must precede the replies.
+    pub(super) fn flush_cells(&self, cells: &CellLinks) {
+        while let Some((to, batch)) = cells.take_outgoing() {
+            self.push(Effect::SendToCell(to, batch));
+        }
     }
 
     /// Adds the collected replies as effects.

@@ -2,6 +2,8 @@
 
 use std::rc::Rc;
 
+use futures_util::FutureExt;
+
 use super::closing;
 use super::effect::LogLevel;
 use super::input::PeerFrame;
@@ -12,6 +14,7 @@ use super::{
 };
 use shardforge_base::format::PEER_MESSAGE;
 use shardforge_base::id::{ClusterId, Incarnation, NodeId, SYSTEM_SHARD, ShardId};
+use shardforge_kv::knob;
 use shardforge_kv::recovery::health::HealthReport;
 use shardforge_kv::shard::topology::{NodeState, Topology};
 
@@ -160,24 +163,33 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
         PeerMessage::AddressKnown(id, at) => shared.address_requests.answered(id, (from, at)),
         PeerMessage::Quiet(terms) => quiet::receive(shared, from, &terms),
         PeerMessage::Closed(report) => closing::receive(shared, from, *report),
-        PeerMessage::SessionsWanted { id } => {
-            let sessions = shared
-                .instance
-                .borrow()
-                .as_ref()
-                .map(|instance| instance.sessions())
-                .unwrap_or_default();
-            shared.send(from, &PeerMessage::SessionsKnown { id, sessions });
-        }
+        PeerMessage::SessionsWanted { id } => send_sessions(shared, from, id),
         PeerMessage::SessionsKnown { id, mut sessions } => {
             sessions.iter_mut().for_each(|own| own.received_from(from, incarnation));
             shared.session_requests.answered(id, sessions)
         }
         PeerMessage::Interrupt(interruption) => {
             if let Some(instance) = &*shared.instance.borrow() {
-                shared.step.urgently(|| instance.interrupt(interruption));
+                shared.step.urgently(|| instance.services.interrupt_here(interruption));
             }
         }
+    }
+}
+
+/// Sends the sessions of all cells to a node, unless a cell answers too late.
+fn send_sessions(shared: &Rc<Shared>, to: NodeId, id: u64) {
+    let (node, instance) = (Rc::clone(shared), shared.instance.borrow().clone());
+    let mut answer = Box::pin(async move {
+        let sessions = match instance {
+            Some(instance) => node.step.timeout(knob::broadcast_wait(), instance.sessions()).await,
+            None => Ok(Vec::new()),
+        };
+        if let Ok(sessions) = sessions {
+            node.send(to, &PeerMessage::SessionsKnown { id, sessions });
+        }
+    });
+    if shared.cells.has_others() || answer.as_mut().now_or_never().is_none() {
+        shared.step.spawn_detached(answer);
     }
 }
 

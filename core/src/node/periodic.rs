@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use super::cells::publish;
 use super::effect::LogLevel;
 use super::gc::Collector;
 use super::message::PeerMessage;
@@ -51,6 +52,7 @@ async fn send_heartbeats(shared: Rc<Shared>) {
             shared.calls.beat(&shared);
             publisher.check(&shared);
             log_notifications(&shared);
+            publish::overview(&shared);
             collector.check(&shared);
             split::check(&shared);
             merge::check(&shared);

@@ -1,4 +1,4 @@
-//! SQL clients of this node: passes their requests to the sessions, and the sessions' replies to the outbox.
+//! SQL clients of one cell: passes their requests to the sessions, and the sessions' replies to the outbox.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -8,18 +8,21 @@ use std::task::Waker;
 use futures_util::future::LocalBoxFuture;
 
 use super::effect::{Counted, Effect};
+use super::input::Input;
 use super::outbox::Outbox;
-use super::shared::Shared;
 use crate::api::message::ApiEvent;
 use crate::api::server::ApiServer;
 use shardforge_base::auth::origin::ClientOrigin;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::SessionId;
 use shardforge_base::limit;
+use shardforge_base::time::Mono;
 use shardforge_kv::recovery::error::ErrorFamily;
+use shardforge_kv::step::StepHandle;
+use shardforge_sql::context::telemetry::Timed;
 use shardforge_sql::protocol::{ClientReply, ClientRequest};
 use shardforge_sql::session::SessionHandle;
-use shardforge_sql::session::instance::Entrance;
+use shardforge_sql::session::instance::{Entrance, Instance};
 use shardforge_sql::session::ports::{ReplySink, UNSENT_BYTES_MAX};
 
 /// Flow control of one client.
@@ -80,49 +83,86 @@ pub(super) fn api_server(outbox: Outbox) -> Rc<ApiServer> {
     })
 }
 
-/// All SQL clients of a node.
+/// The SQL server of a cell. `None` while the node starts.
+pub(super) type InstanceSlot = Rc<RefCell<Option<Rc<Instance>>>>;
+
+/// All SQL clients of a cell.
 pub(super) struct Sessions {
-    shared: Rc<Shared>,
+    outbox: Outbox,
+    step: StepHandle,
+    instance: InstanceSlot,
     clients: BTreeMap<SessionId, (SessionHandle, Rc<Flow>)>,
 }
 
 impl Sessions {
-    pub(super) fn new(shared: Rc<Shared>) -> Self {
-        Self { shared, clients: BTreeMap::new() }
+    pub(super) fn new(outbox: Outbox, step: StepHandle, instance: InstanceSlot) -> Self {
+        Self { outbox, step, instance, clients: BTreeMap::new() }
+    }
+
+    /// Handles an input of a client. Panics for any other one.
+    #[inline]
+    pub(super) fn handle(&mut self, input: Input) {
+        match input {
+            Input::ClientConnected { session, origin } => self.connect(session, origin),
+            Input::ClientRequested { session, request } => self.request(session, request),
+            Input::ClientPipelined { session, requests } => {
+                requests.into_iter().for_each(|request| self.request(session, request));
+            }
+            Input::ClientDrained { session, unsent_bytes } => {
+                self.drained(session, unsent_bytes);
+            }
+            Input::ClientDisconnected { session } => self.disconnect(session),
+            _ => unreachable!("only the storage cell handles this input"),
+        }
+    }
+
+    /// See `Node::end_input`.
+    #[inline]
+    pub(super) fn end_input(
+        &self,
+        now: impl FnOnce() -> Mono,
+        mut observe: impl FnMut(Timed, f64),
+    ) {
+        if let Some(instance) = &*self.instance.borrow()
+            && !instance.services.telemetry.ended.borrow().is_empty()
+        {
+            let began = self.step.now().mono;
+            instance.services.telemetry.settle(began, now().since(began), &mut observe);
+        }
     }
 
     /// Creates a session for a new client. Refuses the client if there are too many, or if the node does not run SQL
     /// yet.
-    pub(super) fn connect(&mut self, session: SessionId, origin: ClientOrigin) {
+    fn connect(&mut self, session: SessionId, origin: ClientOrigin) {
         let refusal = if limit::CONNECTIONS_MAX <= self.clients.len() {
             Some((sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already"))
-        } else if self.shared.instance.borrow().is_none() {
+        } else if self.instance.borrow().is_none() {
             Some((sqlstate::CANNOT_CONNECT_NOW, "the database system is starting up"))
         } else {
             None
         };
         if let Some((state, message)) = refusal {
             let error = SqlError::new(state, message);
-            self.shared.outbox.reply(session, vec![ClientReply::Fatal(error)]);
-            self.shared.outbox.close_client(session);
+            self.outbox.reply(session, vec![ClientReply::Fatal(error)]);
+            self.outbox.close_client(session);
             return;
         }
-        let Some(instance) = self.shared.instance.borrow().clone() else { return };
+        let Some(instance) = self.instance.borrow().clone() else { return };
         let flow = Rc::new(Flow::default());
-        let outbox = self.shared.outbox.clone();
+        let outbox = self.outbox.clone();
         let sink = Rc::new(Sink { outbox, session, flow: Rc::clone(&flow) });
         let (handle, task) = instance.connect(Entrance::Connection(origin), sink);
-        self.shared.step.spawn_detached(task);
+        self.step.spawn_detached(task);
         self.clients.insert(session, (handle, flow));
     }
 
-    pub(super) fn request(&self, session: SessionId, request: ClientRequest) {
-        let instance = self.shared.instance.borrow().clone();
+    fn request(&self, session: SessionId, request: ClientRequest) {
+        let instance = self.instance.borrow().clone();
         if let (Some((handle, _)), Some(instance)) = (self.clients.get(&session), instance) {
             // A cancelled statement ends at once, not after the time slices of all other long statements.
             match request {
                 ClientRequest::Cancel { .. } => {
-                    self.shared.step.urgently(|| instance.request(handle, request));
+                    self.step.urgently(|| instance.request(handle, request));
                 }
                 _ => instance.request(handle, request),
             }
@@ -133,7 +173,7 @@ impl Sessions {
         self.clients.get(&session).is_none_or(|(handle, _)| handle.wants_input())
     }
 
-    pub(super) fn drained(&self, session: SessionId, unsent_bytes: usize) {
+    fn drained(&self, session: SessionId, unsent_bytes: usize) {
         let Some((_, flow)) = self.clients.get(&session) else { return };
         flow.unsent.set(unsent_bytes);
         if unsent_bytes < UNSENT_BYTES_MAX
@@ -143,9 +183,9 @@ impl Sessions {
         }
     }
 
-    pub(super) fn disconnect(&mut self, session: SessionId) {
+    fn disconnect(&mut self, session: SessionId) {
         if let Some((handle, _)) = self.clients.remove(&session) {
-            self.shared.step.urgently(|| handle.disconnected());
+            self.step.urgently(|| handle.disconnected());
         }
     }
 }

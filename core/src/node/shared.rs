@@ -10,6 +10,7 @@ use std::rc::Rc;
 
 use super::admin::ClusterStatus;
 use super::broadcast::Questions;
+use super::cells::publish::PublishedState;
 use super::config::{CoreConfig, Tuning};
 use super::effect::{Effect, HaltReason, LogLevel};
 use super::host::ShardHost;
@@ -21,6 +22,7 @@ use super::monitor::Recovery;
 use super::outbox::Outbox;
 use super::replicas::LocalReplicas;
 use super::salvage::Directory;
+use super::sessions::InstanceSlot;
 use super::wiring::calls::PendingCalls;
 use super::wiring::pace::Pace;
 use shardforge_base::format::PEER_MESSAGE;
@@ -28,12 +30,12 @@ use shardforge_base::id::{Incarnation, NodeId, ShardId};
 use shardforge_base::rng::Rng;
 use shardforge_kv::shard::topology::Topology;
 use shardforge_kv::step::StepHandle;
+use shardforge_kv::step::cells::CellLinks;
 use shardforge_kv::step::channel::oneshot;
 use shardforge_kv::storage::log::{LogRecord, NODE};
 use shardforge_kv::txn::source::TxnSource;
 use shardforge_sql::context::activity::SessionView;
 use shardforge_sql::context::server::{KeyOverrides, SegmentFile};
-use shardforge_sql::session::instance::Instance;
 
 /// A node's shared state.
 pub(super) struct Shared {
@@ -52,7 +54,9 @@ pub(super) struct Shared {
     pub(super) address_requests: Questions<(NodeId, String)>,
     /// Creates transactions. `None` until this node belongs to a cluster.
     pub(super) txns: RefCell<Option<Rc<TxnSource>>>,
-    pub(super) instance: RefCell<Option<Rc<Instance>>>,
+    pub(super) instance: InstanceSlot,
+    pub(super) cells: Rc<CellLinks>,
+    pub(super) published: PublishedState,
     /// Whether this node may send messages: its incarnation is durable.
     pub(super) awake: Cell<bool>,
     /// Whether this node has begun to accept SQL.

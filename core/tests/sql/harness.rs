@@ -1,4 +1,6 @@
 //! Test harness for SQL: a node over in-memory stores, and clients that exchange messages with it.
+//!
+//! With `SHARDFORGE_TEST_CELLS=4`, the node of each test has four cells.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -8,10 +10,11 @@ use std::time::Duration;
 use shardforge_core::auth::audit::AuditRecord;
 use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::error::SqlError;
-use shardforge_core::base::id::{NodeId, SessionId, ShardId};
+use shardforge_core::base::id::{CellId, NodeId, SessionId, ShardId};
 use shardforge_core::base::key::{Key, Span};
 use shardforge_core::base::time::{Mono, Now, Wall};
 use shardforge_core::base::work;
+use shardforge_core::node::cells::SessionCell;
 use shardforge_core::node::effect::Effect;
 use shardforge_core::node::input::Input;
 use shardforge_core::node::{CoreConfig, Node, Seed};
@@ -40,6 +43,9 @@ type Inputs = Rc<RefCell<VecDeque<Input>>>;
 /// A cluster of one node. Its storage operations complete immediately.
 pub struct World {
     node: Node,
+    /// Clients use all cells in turn, from the first of these on.
+    cells: Vec<SessionCell>,
+    mail: VecDeque<(CellId, Input)>,
     stores: MemoryStores,
     pub audit: Vec<AuditRecord>,
     now: Mono,
@@ -73,10 +79,15 @@ impl World {
     }
 
     pub fn as_configured(config: CoreConfig) -> Self {
-        let config = CoreConfig { single_node: true, ..config };
+        let cells =
+            std::env::var("SHARDFORGE_TEST_CELLS").map_or(config.cells, |own| own.parse().unwrap());
+        let config = CoreConfig { single_node: true, cells, ..config };
+        let cell = |id| SessionCell::new(CellId(id), cells, Seed(7), now_at(Mono::ZERO));
         let node = Node::new(NodeId::machine(1), config, Seed(7), now_at(Mono::ZERO));
         let mut world = Self {
             node,
+            cells: (1..cells).map(cell).collect(),
+            mail: VecDeque::new(),
             stores: MemoryStores::new(Faults::default()),
             audit: Vec::new(),
             now: Mono::ZERO,
@@ -102,14 +113,20 @@ impl World {
     pub fn run(&mut self) {
         let mut until = self.now + QUIET;
         loop {
+            while let Some((to, input)) = self.mail.pop_front() {
+                self.handle(to.0, input);
+            }
             let input = self.inputs.borrow_mut().pop_front();
             if let Some(input) = input {
                 if matches!(input, Input::ClientDrained { .. }) {
                     until = self.now + QUIET;
                 }
-                self.handle(input);
+                let cell = input.session().map_or(0, |own| own.0 as usize % (self.cells.len() + 1));
+                self.handle(cell, input);
             } else if self.node.has_background() {
-                self.handle(Input::BackgroundTurn);
+                self.handle(0, Input::BackgroundTurn);
+            } else if let Some(at) = self.cells.iter().position(SessionCell::has_background) {
+                self.handle(at + 1, Input::BackgroundTurn);
             } else if !self.fire_timer(until) {
                 return;
             }
@@ -118,10 +135,12 @@ impl World {
 
     /// Advances the time to the next timer and fires it. Returns `false` if there is none up to `until`.
     fn fire_timer(&mut self, until: Mono) -> bool {
-        let due = self.node.deadline().map(|deadline| deadline.at).filter(|at| *at <= until);
-        let Some(at) = due else { return false };
+        let all =
+            [self.node.deadline()].into_iter().chain(self.cells.iter().map(SessionCell::deadline));
+        let due = all.zip(0..).filter_map(|(own, cell)| Some((own?.at, cell))).min();
+        let Some((at, cell)) = due.filter(|own| own.0 <= until) else { return false };
         self.now = self.now.max(at);
-        self.handle(Input::DeadlineReached);
+        self.handle(cell, Input::DeadlineReached);
         true
     }
 
@@ -139,9 +158,12 @@ impl World {
         self.now = self.now.max(until);
     }
 
-    fn handle(&mut self, input: Input) {
+    fn handle(&mut self, cell: usize, input: Input) {
         let before = work::total();
-        let effects: Vec<Effect> = self.node.handle(now_at(self.now), input).collect();
+        let effects: Vec<Effect> = match cell {
+            0 => self.node.handle(now_at(self.now), input).collect(),
+            _ => self.cells[cell - 1].handle(now_at(self.now), input).collect(),
+        };
         let units = work::total() - before;
         self.longest_turn = self.longest_turn.max(units);
         if self.is_work_timed {
@@ -156,6 +178,9 @@ impl World {
                 Effect::Storage(effect) => {
                     self.jobs += usize::from(matches!(effect, StorageEffect::Work(..)));
                     inputs.extend(self.stores.perform(effect).map(Input::StorageCompleted));
+                }
+                Effect::SendToCell(to, batch) => {
+                    self.mail.push_back((to, Input::CellMessagesReceived(batch)))
                 }
                 Effect::Audit(record) => self.audit.push(*record),
                 Effect::AnswerClient { session, replies } => {

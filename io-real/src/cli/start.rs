@@ -19,6 +19,7 @@ use tokio::sync::{Notify, watch};
 use super::exit::{Exit, fail};
 use super::listen::{Addresses, bind, bind_quic};
 use super::{Start, demo, members, number, service};
+use crate::cells::SessionThreads;
 use crate::clock::{BootClock, Clock};
 use crate::config::{self, Complaint, Layer, Places, Settings};
 use crate::disk::{
@@ -260,14 +261,10 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
 
     let clock = BootClock::default();
     let config = core_config(flags, settings, &addresses, superuser);
-    let parts = Parts {
-        node: Node::new(node, config, seed(), clock.now()),
-        stores,
-        log,
-        clock: Box::new(clock),
-        boot: Input::Booted(image),
-        metrics,
-    };
+    let cells = SessionThreads::start(settings.cells, clock, seed(), &metrics)
+        .map_err(|error| Failure(Exit::Error, format!("cannot start a session cell: {error}")))?;
+    let (core, boot) = (Node::new(node, config, seed(), clock.now()), Input::Booted(image));
+    let parts = Parts { node: core, stores, log, clock: Box::new(clock), boot, metrics };
     let (stop, stopped) = watch::channel(false);
     let setting = Setting {
         admission,
@@ -285,6 +282,7 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
         mirrors: Some(mirrors),
         transport: settings.peer_transport,
         quic,
+        cells,
     };
     tokio::task::spawn_local(signals(stop));
     let on_serving = announcer(addresses, node, welcome);
@@ -433,7 +431,7 @@ fn core_config(
         version_max: settings.version_max,
         initial_shard_count: settings.shard_count,
         row_cache_bytes: settings.row_cache_bytes,
-
+        cells: settings.cells.count,
         versions_ttl: Duration::from_secs(settings.gc_ttl_sec),
         tuning: settings.tuning.clone(),
         contains_panics: true,

@@ -21,6 +21,7 @@ use shardforge_core::shard::placement::Policy;
 use shardforge_core::sql::context::server::{AnalyticSettings, ConfiguredKey, ServerSettings};
 
 use crate::api::ApiSettings;
+use crate::cells::CellSettings;
 use crate::peer::Transport;
 
 pub use layer::{Complaint, Layer, expand_home};
@@ -66,6 +67,8 @@ pub struct Settings {
     pub block_cache_bytes: usize,
     /// Size of the cache for frequently read rows, shared by all shards.
     pub row_cache_bytes: usize,
+    /// The threads that run sessions.
+    pub cells: CellSettings,
     /// Size of all memtables together.
     pub write_buffer_bytes: usize,
     /// How long old row versions remain for readers.
@@ -287,6 +290,7 @@ impl Reading<'_> {
             heartbeat_interval_ms,
 
             block_cache_bytes: self.value("storage.block_cache_size")?,
+            cells: self.cells()?,
             row_cache_bytes: self.value("storage.row_cache_size")?,
             write_buffer_bytes: self.value("storage.write_buffer_size")?,
             gc_ttl_sec: self.value("storage.gc_ttl_sec")?,
@@ -426,6 +430,16 @@ impl Reading<'_> {
             .validate()
             .map(|()| tuning)
             .map_err(|problem| Complaint::new(self.origin(full, low), problem))
+    }
+
+    /// The other half of the cores remains for the log, RocksDB, the workers and the network.
+    fn cells(&self) -> Result<CellSettings, Complaint> {
+        let count = match self.value("sql.cells")? {
+            0 => std::thread::available_parallelism()
+                .map_or(1, |cores| (cores.get() / 2).clamp(1, 16)),
+            count => count,
+        };
+        Ok(CellSettings { count, direct_max: self.value("sql.direct_connections")? })
     }
 
     fn analytic(&self) -> Result<AnalyticSettings, Complaint> {

@@ -25,6 +25,7 @@ use shardforge_core::storage::log::LogWrite;
 use shardforge_core::storage::port::StorageEvent;
 use tokio::sync::{mpsc, watch};
 
+use super::mailbox::Mailboxes;
 use crate::clock::Clock;
 use crate::front::Sessions;
 use crate::metrics::Metrics;
@@ -53,6 +54,8 @@ pub struct Cell<N, S, L> {
     handler: EffectHandler<S, L>,
     metrics: Metrics,
     turns: u64,
+    /// What this cell has added to the gauges of waiting statements and writes.
+    waiting: [i64; 2],
 }
 
 /// The components that perform effects. Separate from the node, which stays borrowed while its effects are drained.
@@ -60,6 +63,7 @@ struct EffectHandler<S, L> {
     stores: S,
     log: L,
     peers: Box<dyn PeerSender>,
+    mailboxes: Mailboxes,
     sessions: Sessions,
     operators: FixedMap<Token, mpsc::UnboundedSender<OperatorEvent>>,
     callers: FixedMap<Token, mpsc::UnboundedSender<ApiEvent>>,
@@ -74,7 +78,7 @@ struct EffectHandler<S, L> {
     observer: Observer,
     /// The value of the last `Input::AuditBacklogChanged`.
     audit_backlog: bool,
-    /// Whether a frame was sent since the last hand-over. Its answer may follow within microseconds.
+    /// Whether another node or cell got a message since the last hand-over. Its answer may follow within microseconds.
     has_sent_frames: bool,
 }
 
@@ -92,6 +96,7 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
             stores,
             log,
             peers,
+            mailboxes: Mailboxes::default(),
             sessions: Sessions::new(metrics.clone()),
             operators: FixedMap::default(),
             callers: FixedMap::default(),
@@ -106,7 +111,7 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
             has_sent_frames: false,
             metrics: metrics.clone(),
         };
-        Self { node, clock, handler, metrics, turns: 0 }
+        Self { node, clock, handler, metrics, turns: 0, waiting: [0; 2] }
     }
 
     /// Sets where the records of the core are written.
@@ -115,8 +120,31 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
         self
     }
 
-    /// Handles an input and the answers that are ready at once.
+    /// Connects this cell to the other cells of its node.
+    pub fn linked(mut self, mailboxes: Mailboxes) -> Self {
+        self.handler.mailboxes = mailboxes;
+        self
+    }
+
+    pub(super) fn mailboxes(&self) -> Mailboxes {
+        self.handler.mailboxes.clone()
+    }
+
+    /// Handles the messages of other cells.
+    pub(super) fn take_mail(&mut self) {
+        if let Some(batch) = self.handler.mailboxes.take() {
+            self.handle_timed(Input::CellMessagesReceived(batch));
+        }
+    }
+
+    /// Handles an input and the answers that are ready at once. The messages of other cells come first, because a client may react
+    /// to a reply that has followed them.
     pub(super) fn turn(&mut self, input: Input) {
+        self.take_mail();
+        self.handle_timed(input);
+    }
+
+    fn handle_timed(&mut self, input: Input) {
         self.turns += 1;
         let began = self.turns.is_multiple_of(TIMED_TURNS).then(Instant::now);
         self.handle(input);
@@ -169,7 +197,7 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
     }
 
     fn handle(&mut self, input: Input) {
-        let Self { node, clock, handler, metrics, .. } = self;
+        let Self { node, clock, handler, metrics, waiting, .. } = self;
         if handler.halted.is_some() {
             return;
         }
@@ -181,9 +209,9 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
         }
         node.end_input(&**clock, metrics);
         if is_periodic {
-            let [statements, writes] = node.queue_lengths();
-            metrics.waiting_statements.set(statements as i64);
-            metrics.waiting_writes.set(writes as i64);
+            let before = std::mem::replace(waiting, node.queue_lengths().map(|own| own as i64));
+            metrics.waiting_statements.inc_by(waiting[0] - before[0]);
+            metrics.waiting_writes.inc_by(waiting[1] - before[1]);
         }
         // A statement that waits for the queue has a timer, so inputs keep arriving.
         if handler.audit_backlog {
@@ -283,6 +311,7 @@ impl<S: Stores, L: LogDisk> EffectHandler<S, L> {
     /// a message.
     fn hand_over(&mut self) -> bool {
         self.hand_over_appends();
+        self.mailboxes.wake_receivers();
         let Self { sessions, queued, .. } = self;
         let answered = std::mem::take(&mut self.has_sent_frames) || sessions.has_answers();
         sessions.flush(|input| queued.push_back(input));
@@ -311,6 +340,10 @@ impl<S: Stores, L: LogDisk> EffectHandler<S, L> {
             Effect::SendPeerMessage { to, frame } => {
                 self.has_sent_frames = true;
                 self.peers.send(to, frame);
+            }
+            Effect::SendToCell(to, batch) => {
+                self.has_sent_frames = true;
+                self.mailboxes.post(to, batch);
             }
             Effect::ProbePeer { address, frame } => self.peers.probe(&address, frame),
             Effect::PeersChanged(peers) => self.peers.peers_changed(peers),

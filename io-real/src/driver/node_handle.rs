@@ -4,6 +4,7 @@ use std::any::Any;
 use std::cell::{Cell as Slot, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
+use std::time::Duration;
 
 use shardforge_core::auth::origin::ClientOrigin;
 use shardforge_core::base::error::SqlError;
@@ -24,6 +25,10 @@ use crate::ports::{CoreNode, LogDisk, Stores};
 
 /// The most answers of other threads handled in a row before the sockets are polled.
 const COMPLETIONS_PER_TURN: usize = 64;
+
+/// How often the node's thread is checked, and the delay after which a stalled thread is logged.
+const WATCH_INTERVAL: Duration = Duration::from_millis(100);
+const STALL_MIN: Duration = Duration::from_millis(500);
 
 /// Access to the node for the tasks that serve its sockets.
 pub trait NodeHandle {
@@ -137,6 +142,23 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Driver<N, S, L> {
         }
     }
 
+    /// Handles the messages of other cells that have arrived, and sends the replies.
+    pub fn take_last_mail(&self) {
+        self.run_on_cell(Cell::take_mail);
+        self.finish();
+    }
+
+    /// Passes the messages of other cells to this one. Never returns.
+    async fn receive_mail(self: Rc<Self>) {
+        let mailboxes = self.cell.borrow().mailboxes();
+        loop {
+            mailboxes.arrival().await;
+            self.run_on_cell(Cell::take_mail);
+            // Steady messages must not keep the thread from its sockets and its replies.
+            tokio::task::yield_now().await;
+        }
+    }
+
     /// Performs what the API port requests, until the port has ended.
     pub(crate) async fn run_errands(self: Rc<Self>, mut errands: mpsc::UnboundedReceiver<Errand>) {
         while let Some(errand) = errands.recv().await {
@@ -242,6 +264,56 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Driver<N, S, L> {
         }
         if cell.has_gathered() {
             self.gathered.notify_one();
+        }
+    }
+}
+
+impl<N: CoreNode + 'static, S: Stores + 'static, L: LogDisk + 'static> Driver<N, S, L> {
+    /// Boots the cell, and runs it until it halts or `ended_elsewhere` completes.
+    pub async fn drive(
+        self: &Rc<Self>,
+        boot: Input,
+        mut completed: mpsc::UnboundedReceiver<Input>,
+        ended_elsewhere: impl Future<Output = HaltReason>,
+    ) -> HaltReason {
+        let watch = tokio::task::spawn_local(watch_thread());
+        let mail = tokio::task::spawn_local(Rc::clone(self).receive_mail());
+        let gathering = Rc::clone(self);
+        let gathering = tokio::task::spawn_local(async move { gathering.hand_over().await });
+
+        // Run in a task of its own, so that wakes stay in the runtime's queue. Wakes of the future that is passed to
+        // `block_on` go through epoll.
+        let running = Rc::clone(self);
+        let mut running =
+            tokio::task::spawn_local(async move { running.run(boot, &mut completed).await });
+        let reason = tokio::select! {
+            ended = &mut running => ended.unwrap_or_else(|e| HaltReason::Invariant(e.to_string())),
+            reason = ended_elsewhere => reason,
+        };
+        running.abort();
+        watch.abort();
+        mail.abort();
+        gathering.abort();
+        // Other tasks may still pass inputs until the runtime ends.
+        self.cell.borrow_mut().halt(reason.clone());
+        reason
+    }
+}
+
+/// Logs a warning when the node's thread was stalled: the process was stopped, the machine was overloaded, or a store
+/// blocked the thread.
+async fn watch_thread() {
+    loop {
+        let due = Instant::now() + WATCH_INTERVAL;
+        tokio::time::sleep_until(due).await;
+        let late = Instant::now() - due;
+        if STALL_MIN <= late {
+            let thread = std::thread::current();
+            tracing::warn!(
+                ms = late.as_millis(),
+                cell = thread.name(),
+                "the node's thread was stalled"
+            );
         }
     }
 }

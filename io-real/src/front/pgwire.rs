@@ -12,16 +12,18 @@
 //!   running statement.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use shardforge_core::auth::origin::ClientOrigin;
 use shardforge_core::base::error::{SqlError, sqlstate};
 use shardforge_core::base::id::SessionId;
+use shardforge_core::node::cells::place_connection;
 use shardforge_core::node::input::Input;
 use shardforge_core::sql::protocol::{ClientReply, ClientRequest, ScramVerifier};
 use shardforge_proto::pgwire::{self, Decoder, Frontend, ProtocolError};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 
 pub use super::admission::Admission;
@@ -50,15 +52,28 @@ const RESET_CHECK_PAUSES: u32 = 100;
 /// Pause after `accept` has failed, for example because no file descriptors are free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// A connection on its way to a session cell. `Admission::connections_max` bounds their number.
+pub type Arrival = (std::net::TcpStream, Arc<Admission>);
+
+/// How new connections reach the session cells. The default has none.
+#[derive(Default)]
+pub struct CellEntrances {
+    /// A queue for each session cell.
+    pub queues: Vec<mpsc::UnboundedSender<Arrival>>,
+    /// The number of connections that the storage cell keeps.
+    pub direct_max: usize,
+}
+
 /// Accepts clients until `stop` is true. Open connections stay open.
 pub async fn serve<L: Listener>(
     mut listener: L,
     node_handle: Rc<dyn NodeHandle>,
     admission: Admission,
+    cells: CellEntrances,
     mut stop: watch::Receiver<bool>,
 ) {
-    // Each connection holds a clone, so the reference count is the number of connections.
-    let open = Rc::new(admission);
+    // Each connection holds a clone, so a reference count is the number of connections of a cell.
+    let open = Vec::from_iter((0..=cells.queues.len()).map(|_| Arc::new(admission.clone())));
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -73,20 +88,42 @@ pub async fn serve<L: Listener>(
             }
         };
         node_handle.metrics().connections.inc();
-        if open.connections_max < Rc::strong_count(&open) {
+        let counts = Vec::from_iter(open.iter().map(|own| Arc::strong_count(own) - 1));
+        if admission.connections_max <= counts.iter().sum() {
             node_handle.metrics().connections_refused.inc();
             tracing::warn!(client = stream.peer_name(), "client refused: too many connections");
             continue;
         }
-        tokio::task::spawn_local(admit(
-            Box::new(stream),
-            Rc::clone(&node_handle),
-            Rc::clone(&open),
-        ));
+        let cell = place_connection(&counts, cells.direct_max).0;
+        let place = Arc::clone(&open[cell]);
+        if cell == 0 {
+            tokio::task::spawn_local(admit(Box::new(stream), Rc::clone(&node_handle), place));
+            continue;
+        }
+        match L::detach(stream) {
+            // This fails only if the cell has ended, and the node then halts.
+            Ok(stream) => _ = cells.queues[cell - 1].send((stream, place)),
+            Err(error) => tracing::warn!(%error, "cannot accept a client"),
+        }
     }
 }
 
-async fn admit(stream: AnyStream, node_handle: Rc<dyn NodeHandle>, admission: Rc<Admission>) {
+/// Serves the connections that [`serve`] passes to a session cell.
+pub async fn serve_arrivals(
+    mut arrivals: mpsc::UnboundedReceiver<Arrival>,
+    cell: Rc<dyn NodeHandle>,
+) {
+    while let Some((stream, place)) = arrivals.recv().await {
+        match tokio::net::TcpStream::from_std(stream) {
+            Ok(stream) => {
+                drop(tokio::task::spawn_local(admit(Box::new(stream), Rc::clone(&cell), place)))
+            }
+            Err(error) => tracing::warn!(%error, "cannot accept a client"),
+        }
+    }
+}
+
+async fn admit(stream: AnyStream, node_handle: Rc<dyn NodeHandle>, admission: Arc<Admission>) {
     let (client, deadline) = (stream.peer_name(), Instant::now() + admission.login_timeout);
     // In a box, so that an idle connection does not keep the memory of its handshake.
     match timeout_at(deadline, Box::pin(admission.negotiate(stream)))
@@ -104,7 +141,7 @@ async fn admit(stream: AnyStream, node_handle: Rc<dyn NodeHandle>, admission: Rc
 
 struct Client {
     /// Its references count the open connections.
-    admission: Rc<Admission>,
+    admission: Arc<Admission>,
     node_handle: Rc<dyn NodeHandle>,
     connection: Rc<Connection>,
     name: String,
@@ -150,7 +187,7 @@ impl Client {
     fn new(
         Negotiated { stream, received, handshake }: Negotiated,
         node_handle: Rc<dyn NodeHandle>,
-        admission: Rc<Admission>,
+        admission: Arc<Admission>,
     ) -> Self {
         let name = stream.peer_name();
         Self {

@@ -1,4 +1,4 @@
-//! The open sessions of a node and their unsent replies.
+//! The open sessions of a cell and their unsent replies.
 //!
 //! # Invariants
 //!
@@ -36,7 +36,7 @@ struct Session {
     encoding: Encoding,
 }
 
-/// The open sessions of a node.
+/// The open sessions of a cell.
 #[derive(Default)]
 pub struct Sessions {
     open: FixedMap<SessionId, Session>,
@@ -72,13 +72,12 @@ impl Sessions {
                 encoding: Encoding::UTF8,
             },
         );
-        self.metrics.sessions.set(self.open.len() as i64);
+        self.metrics.sessions.inc();
     }
 
     /// Removes a session.
     pub fn remove(&mut self, id: SessionId) {
-        self.open.remove(&id);
-        self.metrics.sessions.set(self.open.len() as i64);
+        self.metrics.sessions.dec_by(self.open.remove(&id).is_some().into());
     }
 
     /// Appends replies. The next [`Self::flush`] sends them.

@@ -55,6 +55,7 @@ async fn next_input(world: &World, process: &Process) -> Input {
 fn perform(world: &Rc<World>, process: &Rc<Process>, effect: Effect) {
     let id = process.id;
     match effect {
+        Effect::SendToCell(..) => unreachable!("these nodes have one cell"),
         Effect::Count(_) | Effect::Audit(_) | Effect::Observed(_) => {}
         Effect::SendPeerMessage { to, frame } => world.wire().send_frame(world, id, to, frame),
         Effect::ProbePeer { address, frame } => {

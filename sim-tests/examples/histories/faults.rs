@@ -23,9 +23,16 @@ fn address(node: usize) -> String {
 }
 
 /// Starts the nodes and creates a cluster with four data shards.
-pub(crate) fn start(program: &Path, directory: &Path, namespaces: &str) -> io::Result<Cluster> {
+pub(crate) fn start(
+    program: &Path,
+    directory: &Path,
+    namespaces: &str,
+    cells: usize,
+) -> io::Result<Cluster> {
     let mut cluster = Cluster::new(program, directory, NODES)?;
     cluster.set_variable("SHARDFORGE_SHARDING__INITIAL_SHARD_COUNT", "4");
+    cluster.set_variable("SHARDFORGE_SQL__CELLS", &cells.to_string());
+    cluster.set_variable("SHARDFORGE_SQL__DIRECT_CONNECTIONS", "1");
     for (number, node) in cluster.nodes.iter_mut().enumerate() {
         (node.sql, node.peer) =
             (format!("{}:5432", address(number)), format!("{}:7000", address(number)));

@@ -54,6 +54,9 @@ struct Options {
     /// Among the faults, shards split, and a fourth node joins and leaves.
     #[arg(long)]
     elastic: bool,
+    /// The cells of each node. The storage cell keeps one connection.
+    #[arg(long, default_value_t = 2)]
+    cells: usize,
     /// The workloads. The default is all of them.
     workloads: Vec<Workload>,
 }
@@ -114,7 +117,7 @@ async fn round(
 /// Returns whether all histories are correct.
 async fn run(options: Options) -> Result<bool, Box<dyn Error>> {
     let directory = std::env::temp_dir().join(&options.namespaces);
-    let mut cluster = faults::start(&options.bin, &directory, &options.namespaces)?;
+    let mut cluster = faults::start(&options.bin, &directory, &options.namespaces, options.cells)?;
     let target =
         Target { addresses: cluster.addrs(), isolation: options.isolation, began: Instant::now() };
     let workloads =

@@ -104,6 +104,11 @@ impl Dialogue {
 
     /// Runs the world until the last query has its outcome, or until the time is over.
     pub(super) fn receive(&self, world: &mut World) -> Option<Outcome> {
+        // The leases of other cells are short, so the next statement must follow soon.
+        let quick_polls = if 1 < world.hosts()[&self.node].config.cells { 20 } else { 0 };
+        for _ in (0..quick_polls).take_while(|_| self.exchange.borrow().outcome.is_none()) {
+            world.run_for(Duration::from_millis(1));
+        }
         wait(world, |_| self.exchange.borrow().outcome.is_some());
         self.take()
     }

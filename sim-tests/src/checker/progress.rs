@@ -47,6 +47,7 @@ fn scripts(limits: &DrawnLimits, world: &World) -> Vec<&'static str> {
             "spill_bytes" => members
                 .iter()
                 .all(|host| host.config.spill_bytes == CoreConfig::default().spill_bytes),
+            "cells" => members.iter().all(|host| 1 < host.config.cells),
             "all_replicas" => nodes <= 3,
             "versions_ttl" => members.iter().all(|host| host.config.versions_ttl == ttl),
             _ => !limits.0.contains_key(name),
@@ -124,14 +125,16 @@ fn terms(world: &World) -> BTreeMap<ShardId, u64> {
 }
 
 /// Opens the sessions. With `needs peers` the first one has a node of its own, and with `needs gateway` all have one node. None
-/// is at the leader of the system shard then.
+/// is at the leader of the system shard then. With `needs cells` all have one node of any kind.
 fn connect(rng: &mut Rng, world: &mut World, script: &str) -> [Dialogue; 4] {
     let [are_apart, are_together] =
         ["needs peers", "needs gateway"].map(|own| script.contains(own));
     let mut nodes = Vec::from_iter(world.members().iter().map(|host| host.id));
     nodes.retain(|id| !(are_apart || are_together) || Some(*id) != world.leader_of(SYSTEM_SHARD));
     let first = one_of(rng, &nodes);
-    nodes.retain(|id| if *id == first { !are_apart } else { !are_together });
+    nodes.retain(|id| {
+        if *id == first { !are_apart } else { !are_together && !script.contains("needs cells") }
+    });
     let [b, c, d] = [(); 3].map(|()| one_of(rng, &nodes));
     [first, b, c, d].map(|node| Dialogue::open(world, node))
 }

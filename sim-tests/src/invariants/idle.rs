@@ -60,6 +60,7 @@ fn leftovers(world: &World) -> BTreeMap<String, Option<u64>> {
                 )
             }));
         }
+        kinds.extend(host.cells.iter().flat_map(|cell| cell.leftovers()));
         kinds.push(("too many tasks", tasks_max < tasks));
         let segments_max = node.needed_segments() + FREE_SEGMENTS_MAX;
         kinds.push(("free segments", segments_max < host.disk.segments() as u64));

@@ -74,6 +74,7 @@ pub fn watch(world: &mut World, judge: &Judge) {
             *process =
                 Rc::new(Process { shared: Rc::clone(&shared), machine: id, ..Process::default() });
             node.set_inspector(process.clone());
+            host.cells.iter().for_each(|cell| cell.set_inspector(process.clone()));
             let is_elsewhere = |txn: &TxnId| txn.node.machine_number() != id.machine_number();
             shared.model.borrow_mut().snapshots.retain(|txn, _| is_elsewhere(txn));
         }

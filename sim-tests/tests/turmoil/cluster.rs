@@ -103,6 +103,7 @@ async fn node(number: u32, host: &'static str, machines: Rc<Machines>) -> turmoi
         mirrors: None,
         transport: if quic.is_some() { Transport::Quic } else { Transport::Tcp },
         quic,
+        cells: Default::default(),
     };
     let identity = Arc::new(Identity::new(id));
     let queue = (completions, completed);

@@ -2,6 +2,7 @@
 
 mod activity;
 mod aimed;
+mod cells;
 mod commits;
 mod elastic;
 mod filler;

@@ -3,7 +3,7 @@
 //! Both may be out of date. A retired shard refuses a request and names its children. A node that does
 //! not lead the shard refuses it too.
 
-use std::cell::{Ref, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 
 use super::map::{ShardMap, Succession};
@@ -15,12 +15,17 @@ use shardforge_base::id::{NodeId, ShardId};
 pub struct ShardCache {
     map: RefCell<ShardMap>,
     leaders: RefCell<BTreeMap<ShardId, NodeId>>,
+    has_new_leader: Cell<bool>,
 }
 
 impl ShardCache {
     /// Creates a cache with a map and no leaders.
     pub fn new(map: ShardMap) -> Self {
-        Self { map: RefCell::new(map), leaders: RefCell::default() }
+        Self {
+            map: RefCell::new(map),
+            leaders: RefCell::default(),
+            has_new_leader: Cell::new(false),
+        }
     }
 
     /// Returns the map. Do not hold the reference over an `.await`.
@@ -66,7 +71,24 @@ impl ShardCache {
 
     /// Caches the leader of a shard.
     pub fn set_leader(&self, shard: ShardId, leader: NodeId) {
-        self.leaders.borrow_mut().insert(shard, leader);
+        if self.leaders.borrow_mut().insert(shard, leader) != Some(leader) {
+            self.note_change();
+        }
+    }
+
+    /// Makes the next [`Self::take_change`] return `true`.
+    pub fn note_change(&self) {
+        self.has_new_leader.set(true);
+    }
+
+    /// Whether [`Self::set_leader`] has changed a leader since the last call.
+    pub fn take_change(&self) -> bool {
+        self.has_new_leader.take()
+    }
+
+    /// Returns all cached leaders.
+    pub fn leaders(&self) -> BTreeMap<ShardId, NodeId> {
+        self.leaders.borrow().clone()
     }
 
     /// Removes the cached leader of a shard, if it is still `leader`.

@@ -21,10 +21,12 @@
 
 mod admission;
 pub mod ambient;
+pub mod cells;
 pub mod channel;
 pub mod event;
 mod handle;
 mod mutex;
+pub mod node_mutex;
 mod stepper;
 mod task;
 #[cfg(test)]

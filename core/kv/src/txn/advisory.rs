@@ -29,6 +29,7 @@ use crate::step::Mutex;
 use crate::step::event::Event;
 use shardforge_base::id::{SYSTEM_SHARD, TxnId};
 use shardforge_base::key::Key;
+use shardforge_base::sync::ShortLock;
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 
@@ -79,27 +80,32 @@ impl Counts {
     }
 }
 
-/// The sessions of a node that have used advisory locks.
+/// The sessions of a cell that have used advisory locks.
 #[derive(Default)]
 pub(super) struct AdvisorySessions {
     sessions: RefCell<BTreeMap<u64, Weak<AdvisoryLocks>>>,
     next: Cell<u64>,
     /// The term of the leader that has the locks of all sessions.
     term: Cell<u64>,
-    is_reporting: Cell<bool>,
-    /// When the leader of each term was last the leader for certain.
-    contacts: RefCell<BTreeMap<u64, Mono>>,
+    /// The newest term for which a report is under way, or 0. An earlier one may still wait for a stalled cell.
+    reporting: Cell<u64>,
 }
 
 impl AdvisorySessions {
-    /// Whether a session of this process has asked for an advisory lock.
+    /// Whether a session of this cell has asked for an advisory lock.
     pub(super) fn were_used(&self) -> bool {
         0 < self.next.get()
     }
+}
 
+/// When the leader of each term was last the leader for certain.
+#[derive(Default)]
+pub(super) struct LeaderContacts(ShortLock<BTreeMap<u64, Mono>>);
+
+impl LeaderContacts {
     /// Records that the leader of `term` has answered a request that was sent at `sent`.
     fn note_contact(&self, term: u64, sent: Mono) {
-        let mut contacts = self.contacts.borrow_mut();
+        let mut contacts = self.0.lock();
         let last = contacts.entry(term).or_default();
         *last = sent.max(*last);
         if knob::advisory_terms_max() < contacts.len() {
@@ -109,7 +115,7 @@ impl AdvisorySessions {
 
     /// Whether a leader between the terms `known` and `term` may have granted locks without the reports of this node.
     fn has_missed_a_leader(&self, known: u64, term: u64, now: Mono) -> bool {
-        let contacts = self.contacts.borrow();
+        let contacts = self.0.lock();
         let is_old = |last: &Mono| knob::advisory_gap_max() < now.since(*last);
         known + 1 < term && contacts.get(&known).is_none_or(is_old)
     }
@@ -434,7 +440,7 @@ impl AdvisoryLocks {
         {
             return holder;
         }
-        let fresh = self.source.fresh_id();
+        let fresh = self.source.fresh_holder();
         if let Some(old) = self.holder.replace(Some(fresh)) {
             self.source.release_holder(old);
         }
@@ -483,9 +489,9 @@ impl AdvisoryLocks {
             ShardResponse::Advisory(answer) => answer,
             other => return Err(unexpected(&other)),
         };
-        let (sessions, now) = (&self.source.advisory, self.source.router.clock().now().mono);
+        let (contacts, now) = (&self.source.common.contacts, self.source.router.clock().now().mono);
         let is_late = !self.is_empty()
-            && sessions.has_missed_a_leader(self.last_term.get(), answer.term, now);
+            && contacts.has_missed_a_leader(self.last_term.get(), answer.term, now);
         match answer.result {
             AdvisoryResult::Unreported => return Ok(AdvisoryResult::Unreported),
             AdvisoryResult::Lost => {}
@@ -494,7 +500,7 @@ impl AdvisoryLocks {
                 // The leader has all locks of the session.
                 self.term.set(Some(answer.term));
                 self.last_term.set(answer.term);
-                sessions.note_contact(answer.term, sent);
+                contacts.note_contact(answer.term, sent);
                 return Ok(result);
             }
         }
@@ -511,17 +517,19 @@ impl TxnSource {
     /// Call this when the leader of the system shard has answered a request that was sent at `sent`. Reports the locks
     /// of all sessions to it, if it is another one than last time.
     pub fn report_advisory_locks(self: &Rc<Self>, term: u64, sent: Mono) {
-        self.advisory.note_contact(term, sent);
-        if self.advisory.term.get() < term && !self.advisory.is_reporting.replace(true) {
+        self.common.contacts.note_contact(term, sent);
+        if self.advisory.term.get().max(self.advisory.reporting.get()) < term {
+            self.advisory.reporting.set(term);
             let me = Rc::clone(self);
             self.router.clock().spawn_detached(async move {
                 me.report_all(term).await;
-                me.advisory.is_reporting.set(false);
+                me.advisory.reporting.update(|newest| if newest == term { 0 } else { newest });
             });
         }
     }
 
-    async fn report_all(&self, term: u64) {
+    /// Reports the locks of the sessions of this cell. Returns whether the leader has all.
+    async fn report_sessions(self: Rc<Self>, term: u64) -> bool {
         let sessions: Vec<_> = {
             let sessions = self.advisory.sessions.borrow();
             sessions.values().filter_map(Weak::upgrade).collect()
@@ -535,11 +543,15 @@ impl TxnSource {
             }
             true
         });
+        !join_all(reports).await.contains(&false)
+    }
+
+    async fn report_all(&self, term: u64) {
         // After a failure, the next heartbeat repeats the report.
-        if join_all(reports).await.into_iter().all(|reported| reported) {
+        if !self.cells.ask_all(move |own| Self::report_sessions(own, term)).await.contains(&false) {
             let body = RequestBody::AdvisoryReported { node: self.node(), term };
             if self.ask(SYSTEM_SHARD, body).await.is_ok() {
-                self.advisory.term.set(term);
+                self.advisory.term.update(|known| known.max(term));
             }
         }
     }

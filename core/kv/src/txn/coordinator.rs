@@ -20,7 +20,7 @@ use crate::knob;
 use super::successors::rerouted;
 use super::transaction::{Locked, Phase, State, Transaction, unexpected};
 use super::types::Isolation;
-use super::window::WriteWindow;
+use super::window::{WindowKind, WriteWindow};
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{
     CommitBody, CommitOutcome, LockedKey, RefreshSpan, RequestBody, ResolveBody, ShardResponse,
@@ -127,7 +127,7 @@ impl Transaction {
     async fn commit_shares(&self) -> Result<Timestamp, TxnError> {
         let bytes = self.state.borrow().buffer.unspilled_bytes();
         let _permit = match WriteWindow::is_large(bytes) {
-            true => Box::pin(self.source.commit_window.enter_in_time(bytes)).await?,
+            true => Box::pin(self.source.permit(WindowKind::Commits, bytes)).await?,
             false => None,
         };
         let has_markers = self.state.borrow().markers.is_some();

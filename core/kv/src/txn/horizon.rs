@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use super::error::TxnError;
@@ -15,7 +16,7 @@ use shardforge_base::timestamp::Timestamp;
 
 const REPORTS_PAUSE: Duration = Duration::from_millis(50);
 
-/// The lowest timestamps of a node's running transactions.
+/// The lowest timestamps of a cell's running transactions.
 #[derive(Debug, Default)]
 pub(super) struct ReadTimes {
     /// A granted timestamp that this node has received. Transactions that begin from now on read above it.
@@ -44,7 +45,7 @@ impl ReadTimes {
         self.running.borrow_mut().remove(&txn);
     }
 
-    /// Returns a timestamp that all transactions of this node read above, also future ones.
+    /// Returns a timestamp that all transactions of this cell read above, also future ones.
     pub(super) fn read_above(&self) -> Timestamp {
         let running = self.running.borrow();
         running.values().copied().chain([self.granted.get()]).min().unwrap_or_default()
@@ -58,11 +59,20 @@ impl TxnSource {
     ///
     /// [`TxnError::Unavailable`] if the system shard does not answer.
     pub async fn report_horizon(&self) -> Result<Horizon, TxnError> {
+        // This comes first. A stale transaction that begins after the answer of its cell reads above it.
         let kept = self.kept_snapshot().map_or(Timestamp::MAX, Timestamp::previous);
-        let times = &self.read_times;
-        // B143: the report ignores the running transactions.
-        let read_above = bug!(self.config.faults, 143, times.granted.get(), times.read_above());
-        let body = HorizonBody { node: self.node, read_above: read_above.min(kept) };
+        let granted = self.read_times.granted.get();
+        let oldest = move |own: Rc<Self>| async move {
+            let times = &own.read_times;
+            times.granted.update(|known| known.max(granted));
+            // B143: the report ignores the running transactions.
+            bug!(own.config.faults, 143, granted, times.read_above())
+        };
+        let mut cells = self.cells.ask_all(oldest).await;
+        // B242: the report misses the last cell.
+        cells.truncate(bug!(self.config.faults, 242, cells.len().max(2) - 1, usize::MAX));
+        let body =
+            HorizonBody { node: self.node, read_above: cells.into_iter().fold(kept, Ord::min) };
         match self.ask(SYSTEM_SHARD, RequestBody::Horizon(body)).await? {
             ShardResponse::Horizon(horizon) => {
                 let granted = &self.read_times.granted;

@@ -1,4 +1,4 @@
-//! Client of the timestamp oracle. It sends one request at a time for all transactions of the node.
+//! Client of the timestamp oracle. It sends one request at a time for all transactions of a cell.
 //!
 //! Transactions that ask while a request is in progress wait for the next one. So a timestamp is always granted after
 //! it was asked for, and the order of timestamps agrees with real time.
@@ -30,7 +30,7 @@ struct State {
     waiting: Waiting,
 }
 
-/// The oracle's client on one node.
+/// The oracle's client in one cell.
 pub struct OracleClient {
     me: Weak<Self>,
     router: Rc<Router>,
@@ -158,18 +158,11 @@ impl OracleClient {
         (self.router.clock().now().mono.since(asked) < knob::catalog_lease()).then_some(version)
     }
 
-    /// Returns a catalog version that contains every change for which [`Self::await_catalog_leases`] has returned.
+    /// Returns a catalog version that contains every change for which `TxnSource::await_catalog_leases` has returned.
     pub async fn catalog_version(&self, deadline: Mono) -> Result<u64, TxnError> {
         match self.leased_catalog_version() {
             Some(version) => Ok(version),
             None => Ok(self.grant(Timestamp::ZERO, deadline).await?.catalog_version),
-        }
-    }
-
-    /// Waits until no node takes a catalog version from before this call for the newest one.
-    pub async fn await_catalog_leases(&self) {
-        if !self.router.is_alone() || self.try_grant(Timestamp::ZERO).is_none() {
-            self.router.clock().sleep(knob::catalog_lease()).await;
         }
     }
 

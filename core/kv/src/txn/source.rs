@@ -1,13 +1,14 @@
-//! Begins the transactions of a node and renews their locks.
+//! Begins the transactions of a cell and renews their locks.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::advisory::AdvisorySessions;
+use super::advisory::{AdvisorySessions, LeaderContacts};
 use super::error::TxnError;
 use super::horizon::ReadTimes;
 use super::inspector::Inspector;
@@ -21,9 +22,12 @@ use super::uses::TableUses;
 use super::window::WriteWindow;
 use crate::knob;
 use crate::replica::request::{CloseBody, RequestBody, SettleBody, ShardResponse};
+use crate::step::cells::CellLinks;
+use shardforge_base::bug;
 use shardforge_base::buggify::Faults;
-use shardforge_base::id::{Incarnation, NodeId, SYSTEM_SHARD, ShardId, TxnId};
+use shardforge_base::id::{Incarnation, NodeId, STORAGE_CELL, SYSTEM_SHARD, ShardId, TxnId};
 use shardforge_base::limit;
+use shardforge_base::sync::{SharedCounter, ShortLock};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 
@@ -60,21 +64,33 @@ struct Renewal {
     aborts: Vec<(ShardId, Timestamp, Mono)>,
 }
 
-/// Begins the transactions of one node.
+/// What the transactions of all cells of a node share.
+#[derive(Default)]
+pub struct NodeTransactions {
+    /// The number of the last transaction.
+    begun: SharedCounter,
+    /// The transactions with locks in the system shard. Its leader needs a complete list from each node.
+    system_holders: ShortLock<BTreeSet<TxnId>>,
+    pub(super) stale: ShortLock<StaleReads>,
+    pub(super) contacts: LeaderContacts,
+}
+
+/// Begins the transactions of one cell.
 pub struct TxnSource {
     pub(super) node: NodeId,
     incarnation: Cell<Incarnation>,
-    next: Cell<u64>,
+    /// The links to the other cells.
+    pub cells: Rc<CellLinks>,
+    pub(super) common: Arc<NodeTransactions>,
     me: Weak<Self>,
     live: RefCell<BTreeMap<TxnId, Renewal>>,
     keeping: Cell<bool>,
     pub(super) uses: TableUses,
     pub(super) advisory: AdvisorySessions,
     pub(super) read_times: ReadTimes,
-    pub(super) stale: StaleReads,
-    pub(super) commit_window: WriteWindow,
-    /// For rows that are sent before their commit. They are never refused, because their transaction has done much work.
-    pub(super) batch_window: WriteWindow,
+    pub(super) lacks_majority: Cell<bool>,
+    /// One for each `WindowKind`. All cells use those of the storage cell.
+    pub(super) windows: [WriteWindow; 2],
     pub(super) router: Rc<Router>,
     pub(super) oracle: Rc<OracleClient>,
     pub(super) config: TxnConfig,
@@ -94,12 +110,14 @@ impl TxnSource {
         router: Rc<Router>,
         oracle: Rc<OracleClient>,
         config: TxnConfig,
+        (cells, common): (Rc<CellLinks>, Arc<NodeTransactions>),
     ) -> Rc<Self> {
         let incarnation = Cell::new(incarnation);
-        Rc::new_cyclic(|me| Self {
+        let source = Rc::new_cyclic(|me| Self {
             node,
             incarnation,
-            next: Cell::new(1),
+            cells,
+            common,
             me: me.clone(),
             live: RefCell::default(),
             keeping: Cell::new(false),
@@ -109,13 +127,14 @@ impl TxnSource {
             uses: TableUses::default(),
             advisory: AdvisorySessions::default(),
             read_times: ReadTimes::default(),
-            stale: StaleReads::default(),
-            commit_window: WriteWindow::new(router.clock().clone()),
-            batch_window: WriteWindow::new(router.clock().clone()),
+            lacks_majority: Cell::new(false),
+            windows: [(); 2].map(|()| WriteWindow::new(router.clock().clone())),
             router,
             oracle,
             config,
-        })
+        });
+        source.cells.register(&source);
+        source
     }
 
     /// Sets the incarnation of new transactions. Needed if the cluster has declared this node dead although it is
@@ -130,8 +149,19 @@ impl TxnSource {
     }
 
     pub(super) fn fresh_id(&self) -> TxnId {
-        let number = self.next.replace(self.next.get() + 1);
+        self.id_with(self.common.begun.add(1) + 1)
+    }
+
+    fn id_with(&self, number: u64) -> TxnId {
         TxnId { node: self.node, incarnation: self.incarnation.get(), number }
+    }
+
+    /// Returns the id for a new holder of advisory locks. No report of another cell has a later id without this one.
+    pub(super) fn fresh_holder(&self) -> TxnId {
+        let mut holders = self.common.system_holders.lock();
+        let id = self.fresh_id();
+        holders.insert(id);
+        id
     }
 
     pub(super) fn node(&self) -> NodeId {
@@ -145,8 +175,17 @@ impl TxnSource {
     /// Releases the advisory locks of a holder that is no longer used.
     pub(super) fn release_holder(self: &Rc<Self>, holder: TxnId) {
         self.forget(holder);
-        let shards = BTreeSet::from([SYSTEM_SHARD]);
-        self.router.clock().spawn_detached(clean_up(Rc::clone(self), holder, shards));
+        self.release_locks(holder, BTreeSet::from([SYSTEM_SHARD]));
+    }
+
+    /// Starts to release the locks of a transaction that has ended. The storage cell does this, so that the locks of this node are free
+    /// before the client's next statement arrives.
+    pub(super) fn release_locks(self: &Rc<Self>, txn: TxnId, shards: BTreeSet<ShardId>) {
+        if self.cells.is_storage() {
+            self.router.clock().spawn_detached(clean_up(Rc::clone(self), txn, shards));
+        } else {
+            self.cells.send(STORAGE_CELL, move |own: Rc<Self>| own.release_locks(txn, shards));
+        }
     }
 
     /// Returns the kinds of state that a node without transactions does not have, and whether this one has each.
@@ -163,19 +202,20 @@ impl TxnSource {
         &self.config.faults
     }
 
-    /// Returns the number of transactions that have begun.
+    /// Returns the number of transactions that have begun in all cells.
     pub fn begun(&self) -> u64 {
-        self.next.get() - 1
+        self.common.begun.get()
     }
 
     /// Returns the number of large writes that wait for earlier ones.
     pub fn waiting_writes(&self) -> usize {
-        self.commit_window.waiting() + self.batch_window.waiting()
+        self.windows.iter().map(WriteWindow::waiting).sum()
     }
 
-    /// Whether the timestamp oracle is known to be on another node.
+    /// Whether the timestamp oracle is known to be in another cell or on another node.
     pub fn is_oracle_remote(&self) -> bool {
-        self.router.cache().leader(SYSTEM_SHARD).is_some_and(|leader| leader != self.node)
+        !self.cells.is_storage()
+            || self.router.cache().leader(SYSTEM_SHARD).is_some_and(|leader| leader != self.node)
     }
 
     /// Returns the size of a write buffer from which on its rows are spilled, in bytes.
@@ -195,7 +235,17 @@ impl TxnSource {
         let clock = self.router.clock();
         let until =
             clock.now().mono + Duration::from_millis(u64::from(slice_ms)).min(knob::lock_slice());
-        ShardResponse::Users(self.uses.close(clock, table, from, txn, until).await)
+        let close = move |own: Rc<Self>| async move {
+            // B243: a schema change does not wait for the transactions of session cells.
+            match bug!(own.config.faults, 243, own.cells.is_storage(), true) {
+                true => own.uses.close(own.router.clock(), table, from, txn, until).await,
+                false => Vec::new(),
+            }
+        };
+        // A stalled cell counts as a user, so that the caller gets an answer and can give up. No transaction has the number 0.
+        let spare = (clock.now().mono + knob::attempt_timeout()).since(until) / 2;
+        let users = clock.timeout_at(until + spare, self.cells.ask_all(close)).await;
+        ShardResponse::Users(users.map_or_else(|_| vec![self.id_with(0)], |all| all.concat()))
     }
 
     /// Returns the router that sends requests to the shards.
@@ -205,6 +255,9 @@ impl TxnSource {
 
     /// Records that a transaction may hold locks in a shard. These locks are renewed until it ends.
     pub(super) fn keep(&self, txn: TxnId, shard: ShardId) {
+        if shard == SYSTEM_SHARD {
+            self.common.system_holders.lock().insert(txn);
+        }
         self.live.borrow_mut().entry(txn).or_default().shards.insert(shard);
         if !self.keeping.replace(true)
             && let Some(me) = self.me.upgrade()
@@ -224,10 +277,13 @@ impl TxnSource {
 
     /// Records that a transaction has ended.
     pub(super) fn forget(&self, txn: TxnId) {
-        self.live.borrow_mut().remove(&txn);
+        let ended = self.live.borrow_mut().remove(&txn);
+        if ended.is_some_and(|own| own.shards.contains(&SYSTEM_SHARD)) {
+            self.common.system_holders.lock().remove(&txn);
+        }
     }
 
-    /// Renews the locks of open transactions until none is left. A node that has used advisory locks never stops.
+    /// Renews the locks of open transactions until none is left. A cell that has used advisory locks never stops.
     async fn keep_locks(self: Rc<Self>) {
         loop {
             let until = self.router.clock().now().mono + knob::lock_renew_every();
@@ -245,14 +301,8 @@ impl TxnSource {
                     ));
                 }
             }
-            // The id of the next transaction shows the leader that each earlier holder has ended unless it is listed.
-            if self.advisory.were_used() {
-                let next = TxnId {
-                    node: self.node,
-                    incarnation: self.incarnation(),
-                    number: self.next.get(),
-                };
-                shards.entry(SYSTEM_SHARD).or_default().push(next);
+            if self.advisory.were_used() || shards.contains_key(&SYSTEM_SHARD) {
+                shards.insert(SYSTEM_SHARD, self.system_report());
             }
             if shards.is_empty() {
                 self.keeping.set(false);
@@ -264,6 +314,54 @@ impl TxnSource {
                 shards.into_iter().map(|(shard, txns)| (shard, RequestBody::Keep { txns }));
             let report = |(shard, body)| self.router.send(shard, body, Repeat::Freely, deadline);
             join_all(running.chain(aborts).map(report)).await;
+        }
+    }
+
+    /// Returns the transactions of all cells that have locks in the system shard.
+    fn system_report(&self) -> Vec<TxnId> {
+        let holders = self.common.system_holders.lock();
+        // The id of the next transaction shows the leader that each earlier holder has ended unless it is listed.
+        let next = self.id_with(self.begun() + 1);
+        let next = (self.advisory.were_used() || self.cells.has_others()).then_some(next);
+        // B244: the report omits the advisory locks of session cells.
+        let is_listed = |_txn: &TxnId| {
+            bug!(
+                self.config.faults,
+                244,
+                self.cells.is_storage() && self.live.borrow().contains_key(_txn),
+                true
+            )
+        };
+        let mut txns = Vec::from_iter(holders.iter().copied().filter(is_listed).chain(next));
+        // Another cell may have begun the next incarnation.
+        txns.sort_unstable();
+        txns
+    }
+
+    /// Whether only the other cells of this node may have leases of the catalog. Ending those takes no longer than a message.
+    pub fn has_only_local_leases(&self) -> bool {
+        self.cells.has_others() && self.router.is_alone()
+    }
+
+    /// Waits until no cell of any node takes a catalog version from before this call for the newest one.
+    pub async fn await_catalog_leases(&self) {
+        let clock = self.router.clock();
+        let (asked, end) = (clock.now().mono, clock.now().mono + knob::catalog_lease());
+        let announce = async {
+            let grant = match self.cells.is_storage() {
+                true => self.oracle.try_grant(Timestamp::ZERO)?,
+                false => self.oracle.grant(Timestamp::ZERO, end).await.ok()?,
+            };
+            // B240: the other cells keep their leases of the old catalog.
+            if bug!(self.config.faults, 240, false, true) {
+                let note = move |own: Rc<Self>| async move { own.oracle.noted(grant, asked) };
+                self.cells.ask_all(note).await;
+            }
+            Some(())
+        };
+        if !self.router.is_alone() || !matches!(clock.timeout_at(end, announce).await, Ok(Some(())))
+        {
+            clock.sleep_until(end).await;
         }
     }
 

@@ -17,6 +17,7 @@ use super::error::TxnError;
 use super::references::Purpose;
 use super::transaction::{State, Transaction, covered, unexpected};
 use super::types::{RowWrite, WriteKind};
+use super::window::WindowKind;
 use crate::knob;
 use crate::mvcc::load::LoadPacker;
 use crate::replica::request::{
@@ -78,7 +79,7 @@ impl Transaction {
     /// Sends a batch. If its shard is retired, the children get their parts with the same timestamp, because they may
     /// have inherited the batch.
     async fn send_batch(&self, layer: Layer, share: Share) -> Result<(), TxnError> {
-        let _permit = self.source.batch_window.enter(share.bytes()).await;
+        let _permit = self.source.permit(WindowKind::Batches, share.bytes()).await?;
         let (mut rest, mut pushes) = (vec![(share, None)], 0);
         while let Some((share, at)) = rest.pop() {
             let at = match at {
@@ -276,7 +277,8 @@ impl Transaction {
             WriteKind::Insert(row) | WriteKind::Put(row) => write.key.0.len() + row.len(),
             _ => 0, // only new rows are appended
         };
-        let _permit = self.source.batch_window.enter(writes.iter().map(row_bytes).sum()).await;
+        let _permit =
+            self.source.permit(WindowKind::Batches, writes.iter().map(row_bytes).sum()).await?;
         let described = |shard: &ShardDescriptor| (shard.id, shard.hashes, None);
         let mut rest: Vec<_> =
             self.source.router.cache().map().shards()[1..].iter().rev().map(described).collect();

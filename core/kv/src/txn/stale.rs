@@ -4,7 +4,6 @@
 //! (`replica::closed`). A stale transaction takes the newest of the own timestamps at which each shard can be read. The node's own
 //! clock gives its age, so the bound of the staleness does not depend on other clocks.
 
-use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -30,25 +29,24 @@ pub type ReadableShards = BTreeMap<ShardId, RangeInclusive<Timestamp>>;
 #[derive(Debug, Default)]
 pub(super) struct StaleReads {
     /// The last timestamps of this node, each with the time of its request. The newest one is the first.
-    grants: RefCell<VecDeque<(Grant, Mono)>>,
-    reports: RefCell<BTreeMap<NodeId, (Mono, ReadableShards)>>,
+    grants: VecDeque<(Grant, Mono)>,
+    reports: BTreeMap<NodeId, (Mono, ReadableShards)>,
     /// The timestamp of the next stale transaction.
-    snapshot: Cell<Option<(Grant, Mono)>>,
+    snapshot: Option<(Grant, Mono)>,
     /// Timestamps that were requested before this time are older than a state that a stale transaction has read.
-    floor: Cell<Mono>,
-    kept_until: Cell<Mono>,
-    lacks_majority: Cell<bool>,
+    floor: Mono,
+    kept_until: Mono,
 }
 
 impl TxnSource {
     /// Whether no majority of the system shard's voters is reachable. Then only stale transactions can begin.
     pub fn lacks_majority(&self) -> bool {
-        self.stale.lacks_majority.get()
+        self.lacks_majority.get()
     }
 
     /// Sets the result of [`Self::lacks_majority`].
     pub fn set_lacks_majority(&self, lacks_majority: bool) {
-        self.stale.lacks_majority.set(lacks_majority);
+        self.lacks_majority.set(lacks_majority);
     }
 
     /// Returns as soon as no majority is reachable.
@@ -70,7 +68,7 @@ impl TxnSource {
     pub async fn next_closed(&self) -> Option<Timestamp> {
         let asked = self.router.clock().now().mono;
         let grant = self.oracle.grant(Timestamp::ZERO, asked + knob::close_every()).await.ok()?;
-        let mut grants = self.stale.grants.borrow_mut();
+        let grants = &mut self.common.stale.lock().grants;
         grants.truncate(knob::stale_grants_max() - 1);
         grants.push_front((grant, asked));
         grants
@@ -81,7 +79,8 @@ impl TxnSource {
 
     /// Records what the replicas of a node can read.
     pub fn note_readable(&self, node: NodeId, readable: ReadableShards) {
-        let (now, mut reports) = (self.router.clock().now().mono, self.stale.reports.borrow_mut());
+        let (now, reports) =
+            (self.router.clock().now().mono, &mut self.common.stale.lock().reports);
         reports.insert(node, (now, readable));
         reports.retain(|other, (at, _)| {
             *other == self.node || now.since(*at) < knob::stale_report_ttl()
@@ -90,7 +89,8 @@ impl TxnSource {
 
     /// Chooses the timestamp of the next stale transactions.
     pub fn choose_snapshot(&self) {
-        let (reports, map) = (self.stale.reports.borrow(), self.router.cache().map());
+        let StaleReads { grants, reports, snapshot, .. } = &mut *self.common.stale.lock();
+        let map = self.router.cache().map();
         let common =
             map.shards().iter().try_fold(Timestamp::ZERO..=Timestamp::MAX, |all, shard| {
                 let ranges = reports
@@ -102,16 +102,14 @@ impl TxnSource {
                     ranges.max_by_key(|(node, range)| range.end().unix_ms() + lead(*node))?;
                 Some(*all.start().max(best.start())..=*all.end().min(best.end()))
             });
-        let grants = self.stale.grants.borrow();
-        let mut candidates = grants.iter().copied().chain(self.stale.snapshot.get());
-        self.stale.snapshot.set(
-            common.and_then(|common| candidates.find(|(grant, _)| common.contains(&grant.first))),
-        );
+        let mut candidates = grants.iter().copied().chain(*snapshot);
+        *snapshot =
+            common.and_then(|common| candidates.find(|(grant, _)| common.contains(&grant.first)));
     }
 
     /// Returns a closed timestamp that is at most so old, if there is one.
     pub fn stale_snapshot(&self, age_max: Duration) -> Option<Grant> {
-        let (grant, asked) = self.stale.snapshot.get()?;
+        let (grant, asked) = self.common.stale.lock().snapshot?;
         (self.router.clock().now().mono.since(asked) <= age_max).then_some(grant)
     }
 
@@ -123,10 +121,11 @@ impl TxnSource {
         if self.lacks_majority() {
             return self.stale_snapshot(age_max);
         }
-        let (now, floor) = (self.router.clock().now().mono, self.stale.floor.get());
+        let stale = &mut *self.common.stale.lock();
+        let (now, floor) = (self.router.clock().now().mono, stale.floor);
         let is_within = |asked: Mono, age: Duration| floor <= asked && now.since(asked) <= age;
-        let grants = self.stale.grants.borrow();
-        let closed = self.stale.snapshot.get().filter(|(_, asked)| is_within(*asked, age_max));
+        let grants = &stale.grants;
+        let closed = stale.snapshot.filter(|(_, asked)| is_within(*asked, age_max));
         let unclosed = || {
             let last = grants.iter().find(|(_, asked)| *asked == floor);
             let mut candidates = last.into_iter().chain(grants.front()).copied();
@@ -135,20 +134,22 @@ impl TxnSource {
         };
         let taken = closed.or_else(unclosed);
         let above_all = || grants.front().map(|(_, asked)| *asked + Duration::from_nanos(1));
-        self.stale.floor.set(taken.map(|(_, asked)| asked).or_else(above_all).unwrap_or(floor));
+        stale.floor = taken.map(|(_, asked)| asked).or_else(above_all).unwrap_or(floor);
         taken.map(|(grant, _)| grant)
     }
 
     /// Keeps the versions that a stale transaction would read, from now on for `knob::stale_keep_for`.
     pub fn keep_stale_versions(&self) {
-        self.stale.kept_until.set(self.router.clock().now().mono + knob::stale_keep_for());
+        self.common.stale.lock().kept_until =
+            self.router.clock().now().mono + knob::stale_keep_for();
     }
 
     /// Returns the timestamp whose versions must be kept for the next stale transaction.
     pub(super) fn kept_snapshot(&self) -> Option<Timestamp> {
-        let is_kept = self.router.clock().now().mono < self.stale.kept_until.get();
-        let oldest = self.stale.grants.borrow().back().copied();
-        self.stale.snapshot.get().or(oldest).filter(|_| is_kept).map(|(grant, _)| grant.first)
+        let stale = self.common.stale.lock();
+        let is_kept = self.router.clock().now().mono < stale.kept_until;
+        let oldest = stale.grants.back().copied();
+        stale.snapshot.or(oldest).filter(|_| is_kept).map(|(grant, _)| grant.first)
     }
 
     /// Begins a read-only transaction at an earlier timestamp. Returns `None` if each one is older than `age_max`.
@@ -168,7 +169,7 @@ impl TxnSource {
 
     /// Returns the nodes whose replica of a shard can read at a timestamp, this node first.
     fn readers(&self, shard: ShardId, at: Timestamp) -> Vec<NodeId> {
-        let reports = self.stale.reports.borrow();
+        let reports = &self.common.stale.lock().reports;
         let able = reports.iter().filter(|(_, (_, readable))| {
             readable.get(&shard).is_some_and(|range| range.contains(&at))
         });

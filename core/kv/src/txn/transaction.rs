@@ -541,8 +541,7 @@ impl Transaction {
             std::mem::take(&mut state.lock_shards)
         };
         if !shards.is_empty() {
-            let cleanup = clean_up(self.source.clone(), self.id, shards);
-            self.source.router.clock().spawn_detached(cleanup);
+            self.source.release_locks(self.id, shards);
         }
     }
 }

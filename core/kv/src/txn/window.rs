@@ -15,11 +15,14 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use super::error::TxnError;
+use super::source::TxnSource;
 use crate::knob;
 use crate::step::event::Event;
-use crate::step::{Mutex, StepHandle};
+use crate::step::{Mutex, StepHandle, TaskClass};
+use shardforge_base::id::STORAGE_CELL;
 use shardforge_base::time::Mono;
 
 /// The writes of one kind that a node has in flight.
@@ -38,13 +41,58 @@ pub(super) struct WriteWindow {
     returned: RefCell<Event>,
 }
 
+/// Selects a window of the node.
+#[derive(Clone, Copy)]
+pub(super) enum WindowKind {
+    /// For commits. They wait for at most [`knob::write_wait_max`].
+    Commits,
+    /// For rows that are sent before their commit. They are never refused, because their transaction has done much work.
+    Batches,
+}
+
 /// The right to send a write. Drop it after the answer.
-pub(super) struct Permit<'a>(&'a WriteWindow, u64);
+pub(super) struct Permit<'a>(&'a TxnSource, WindowKind, u64);
 
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
-        self.0.remove(self.1);
-        self.0.returned.take().set();
+        let Self(source, kind, number) = *self;
+        if source.cells.is_storage() {
+            source.window(kind).leave(number);
+        } else {
+            source
+                .cells
+                .send(STORAGE_CELL, move |own: Rc<TxnSource>| own.window(kind).leave(number));
+        }
+    }
+}
+
+impl TxnSource {
+    fn window(&self, kind: WindowKind) -> &WriteWindow {
+        &self.windows[kind as usize]
+    }
+
+    /// Waits until a window of the node is not full. A small write gets `None` at once.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError::Overloaded`] if a commit would wait too long.
+    pub(super) async fn permit(
+        self: &Rc<Self>,
+        kind: WindowKind,
+        bytes: usize,
+    ) -> Result<Option<Permit<'_>>, TxnError> {
+        let enter = move |own: Rc<Self>| async move {
+            match kind {
+                WindowKind::Commits => own.window(kind).enter_in_time(bytes).await,
+                WindowKind::Batches => Ok(own.window(kind).enter(bytes).await),
+            }
+        };
+        let number = match self.cells.is_storage() || !WriteWindow::is_large(bytes) {
+            true => enter(Rc::clone(self)).await?,
+            // If the writer is cancelled while the answer is under way, the permit expires.
+            false => self.cells.ask(STORAGE_CELL, TaskClass::System, enter).await?,
+        };
+        Ok(number.map(|number| Permit(self, kind, number)))
     }
 }
 
@@ -74,8 +122,8 @@ impl WriteWindow {
         self.waiting.get()
     }
 
-    /// Waits until the window is not full. A small write gets `None` at once.
-    pub(super) async fn enter(&self, bytes: usize) -> Option<Permit<'_>> {
+    /// Waits until the window is not full, and returns the number of the permit. A small write gets `None` at once.
+    async fn enter(&self, bytes: usize) -> Option<u64> {
         if !Self::is_large(bytes) {
             return None;
         }
@@ -97,7 +145,7 @@ impl WriteWindow {
         let end = self.clock.now().mono + knob::write_permit_time();
         self.permits.borrow_mut().insert(self.granted.get(), (end, bytes));
         self.bytes.update(|sum| sum + bytes);
-        Some(Permit(self, self.granted.get()))
+        Some(self.granted.get())
     }
 
     /// As [`Self::enter`], within [`knob::write_wait_max`].
@@ -105,13 +153,18 @@ impl WriteWindow {
     /// # Errors
     ///
     /// [`TxnError::Overloaded`] after that time, or at once if an earlier writer has waited for half of it.
-    pub(super) async fn enter_in_time(&self, bytes: usize) -> Result<Option<Permit<'_>>, TxnError> {
+    async fn enter_in_time(&self, bytes: usize) -> Result<Option<u64>, TxnError> {
         let (longest, now) = (knob::write_wait_max(), self.clock.now().mono);
         let is_behind = 0 < self.waiting() && longest / 2 <= now.since(self.first_arrived.get());
         if is_behind && Self::is_large(bytes) {
             return Err(TxnError::Overloaded);
         }
         self.clock.timeout(longest, self.enter(bytes)).await.map_err(|_| TxnError::Overloaded)
+    }
+
+    fn leave(&self, number: u64) {
+        self.remove(number);
+        self.returned.take().set();
     }
 
     fn remove(&self, number: u64) {
@@ -123,7 +176,6 @@ impl WriteWindow {
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
     use std::time::Duration;
 
     use super::*;
@@ -144,6 +196,7 @@ mod tests {
                 let now = window.clock.now().mono.since(Mono::ZERO).as_millis();
                 outcomes.borrow_mut()[at] = if permit.is_ok() { Ok(now) } else { Err(now) };
                 window.clock.sleep(Duration::from_millis(duration)).await;
+                permit.into_iter().flatten().for_each(|number| window.leave(number));
             });
         }
         let mut next = Some(Mono::ZERO);

@@ -8,6 +8,7 @@ use super::statement::live_row;
 use super::successors::rerouted;
 use super::transaction::{State, Transaction};
 use super::types::{BulkRow, CommandNumber, Isolation, RowWrite, WriteKind};
+use super::window::WindowKind;
 use crate::knob;
 use crate::mvcc::load::{self, LoadPacker};
 use crate::replica::request::{Expect, IngestBody, LockMode, RequestBody};
@@ -194,7 +195,7 @@ impl Transaction {
 
     async fn ingest_batch(&self, shard: ShardId, body: IngestBody) -> Result<(), TxnError> {
         self.check_space(|| true)?;
-        let _permit = self.source.batch_window.enter(body.rows.len()).await;
+        let _permit = self.source.permit(WindowKind::Batches, body.rows.len()).await?;
         self.source.ask(shard, RequestBody::Ingest(body)).await.map(|_| ())
     }
 

@@ -2,23 +2,22 @@
 //!
 //! A plan keeps the counters of its scans (`TableAccess::scans`), so a statement does not look them up.
 
-use std::cell::Cell;
-
+use shardforge_base::sync::SharedCounter;
 use shardforge_base::time::Wall;
 
 /// The full scans of a table, or the searches in an index.
 #[derive(Debug, Default)]
 pub struct ScanCounters {
-    pub scans: Cell<u64>,
+    pub scans: SharedCounter,
     /// The rows that they have found, before any filter.
-    pub rows: Cell<u64>,
+    pub rows: SharedCounter,
 }
 
 impl ScanCounters {
     #[inline]
     pub fn add(&self, scans: usize, rows: usize) {
-        self.scans.update(|count| count.wrapping_add(scans as u64));
-        self.rows.update(|count| count.wrapping_add(rows as u64));
+        self.scans.add(scans as u64);
+        self.rows.add(rows as u64);
     }
 }
 

@@ -2,9 +2,8 @@
 //!
 //! They influence only plans, never results. So a node may use old or uncommitted ones.
 
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::counters::{ChangeCounters, RowCounts, ScanCounters};
@@ -16,6 +15,7 @@ use shardforge_base::format;
 use shardforge_base::format::Format;
 use shardforge_base::key::Key;
 use shardforge_base::map::stable_hash;
+use shardforge_base::sync::{SharedCounter, ShortLock};
 use shardforge_base::time::{Mono, Wall};
 use shardforge_base::timestamp::Timestamp;
 use shardforge_value::datum::Datum;
@@ -97,7 +97,7 @@ impl Described for TableStatistics {
 
 #[derive(Debug, Default)]
 struct TableActivity {
-    statistics: Option<Rc<TableStatistics>>,
+    statistics: Option<Arc<TableStatistics>>,
     /// Rows that this node has changed since the last analysis, and how many of them are new.
     changed: f64,
     added: f64,
@@ -106,15 +106,15 @@ struct TableActivity {
     counters: ChangeCounters,
 }
 
-/// The statistics that a node plans with.
+/// The statistics that all cells of a node plan with.
 #[derive(Debug, Default)]
 pub struct StatisticsCache {
-    tables: RefCell<BTreeMap<u32, TableActivity>>,
+    tables: ShortLock<BTreeMap<u32, TableActivity>>,
     /// By the OID of a table or an index.
-    scans: RefCell<BTreeMap<u32, Rc<ScanCounters>>>,
-    epoch: Cell<u64>,
+    scans: ShortLock<BTreeMap<u32, Arc<ScanCounters>>>,
+    epoch: SharedCounter,
     /// When the stored statistics were last read.
-    pub loaded_at: Cell<Timestamp>,
+    pub loaded_at: ShortLock<Timestamp>,
 }
 
 impl StatisticsCache {
@@ -123,17 +123,17 @@ impl StatisticsCache {
         self.epoch.get()
     }
 
-    pub fn analyzed(&self, table: u32) -> Option<Rc<TableStatistics>> {
-        self.tables.borrow().get(&table)?.statistics.clone()
+    pub fn analyzed(&self, table: u32) -> Option<Arc<TableStatistics>> {
+        self.tables.lock().get(&table)?.statistics.clone()
     }
 
     /// Like [`Self::analyzed`], but has only a number of rows if most rows are newer than the analysis.
-    pub fn current(&self, table: u32) -> Option<Rc<TableStatistics>> {
-        let tables = self.tables.borrow();
+    pub fn current(&self, table: u32) -> Option<Arc<TableStatistics>> {
+        let tables = self.tables.lock();
         let own = tables.get(&table)?;
         let rows = own.statistics.as_ref().map_or(0.0, |known| known.rows);
         if CHANGES_MIN + 2.0 * rows < own.added {
-            return Some(Rc::new(TableStatistics {
+            return Some(Arc::new(TableStatistics {
                 table,
                 rows: rows + own.added,
                 ..TableStatistics::default()
@@ -144,7 +144,7 @@ impl StatisticsCache {
 
     /// Counts committed changes.
     pub fn count(&self, table: u32, [inserted, updated, deleted, truncated]: RowCounts) {
-        let mut tables = self.tables.borrow_mut();
+        let mut tables = self.tables.lock();
         let (own, written) = (tables.entry(table).or_default(), inserted + updated + deleted);
         own.changed += (written + truncated).cast_signed() as f64;
         own.added += (inserted.cast_signed() - (deleted + truncated).cast_signed()) as f64;
@@ -156,7 +156,7 @@ impl StatisticsCache {
 
     /// Counts an analysis by this node.
     pub fn count_analysis(&self, table: u32, is_automatic: bool, now: Wall) {
-        let mut tables = self.tables.borrow_mut();
+        let mut tables = self.tables.lock();
         let own = &mut tables.entry(table).or_default().counters;
         let kind = if is_automatic { &mut own.automatic } else { &mut own.manual };
         *kind = (kind.0 + 1, Some(now));
@@ -166,25 +166,25 @@ impl StatisticsCache {
     pub fn live_rows(&self, table: u32) -> u64 {
         let rows =
             |own: &TableActivity| own.statistics.as_ref().map_or(0.0, |it| it.rows) + own.added;
-        self.tables.borrow().get(&table).map_or(0.0, rows) as u64
+        self.tables.lock().get(&table).map_or(0.0, rows) as u64
     }
 
     pub fn changes(&self, table: u32) -> ChangeCounters {
-        self.tables.borrow().get(&table).map(|own| own.counters).unwrap_or_default()
+        self.tables.lock().get(&table).map(|own| own.counters).unwrap_or_default()
     }
 
     /// Returns the counters of a table's full scans, or those of an index.
-    pub fn scans(&self, relation: u32) -> Rc<ScanCounters> {
-        Rc::clone(self.scans.borrow_mut().entry(relation).or_default())
+    pub fn scans(&self, relation: u32) -> Arc<ScanCounters> {
+        Arc::clone(self.scans.lock().entry(relation).or_default())
     }
 
     /// Sets the counters of a table or an index to zero.
     pub fn reset_counters(&self, relation: u32) {
-        if let Some(own) = self.scans.borrow().get(&relation) {
+        if let Some(own) = self.scans.lock().get(&relation) {
             own.scans.set(0);
             own.rows.set(0);
         }
-        if let Some(own) = self.tables.borrow_mut().get_mut(&relation) {
+        if let Some(own) = self.tables.lock().get_mut(&relation) {
             own.counters = ChangeCounters::default();
         }
     }
@@ -192,29 +192,29 @@ impl StatisticsCache {
     /// Asks for an analysis if a scan has found far more rows than expected.
     pub fn observe(&self, table: u32, rows: f64) {
         if CHANGES_MIN + 2.0 * self.current(table).map_or(0.0, |known| known.rows) < rows {
-            let mut tables = self.tables.borrow_mut();
+            let mut tables = self.tables.lock();
             let own = tables.entry(table).or_default();
             (own.changed, own.added) = (own.changed + rows, own.added + rows);
         }
     }
 
     pub fn put(&self, new: TableStatistics) {
-        let mut tables = self.tables.borrow_mut();
+        let mut tables = self.tables.lock();
         let own = tables.entry(new.table).or_default();
         // Small steps add up, so the order of magnitude counts too.
         if own.statistics.as_ref().is_none_or(|old| {
             !old.is_similar(&new)
                 || (old.rows as u64).checked_ilog2() != (new.rows as u64).checked_ilog2()
         }) {
-            self.epoch.set(self.epoch.get() + 1);
+            self.epoch.add(1);
         }
-        (own.statistics, own.changed, own.added) = (Some(Rc::new(new)), 0.0, 0.0);
+        (own.statistics, own.changed, own.added) = (Some(Arc::new(new)), 0.0, 0.0);
         own.counters.since_analysis = 0;
     }
 
     /// Returns a table that should be analyzed now. It is not returned again before a pause.
     pub fn take_due(&self, now: Mono) -> Option<u32> {
-        let mut tables = self.tables.borrow_mut();
+        let mut tables = self.tables.lock();
         let (table, own) = tables.iter_mut().find(|(_, own)| {
             own.not_before <= now
                 && CHANGES_MIN
@@ -229,11 +229,11 @@ impl StatisticsCache {
     /// Removes the tables that are not in a catalog, and returns the keys of their statistics.
     pub fn take_dropped(&self, catalog: &Catalog) -> Vec<Key> {
         // A plan may count for a table that is newer than the catalog.
-        self.scans.borrow_mut().retain(|oid, counters| {
-            1 < Rc::strong_count(counters) || catalog.relation_by_oid(*oid).is_some()
+        self.scans.lock().retain(|oid, counters| {
+            1 < Arc::strong_count(counters) || catalog.relation_by_oid(*oid).is_some()
         });
         self.tables
-            .borrow_mut()
+            .lock()
             .extract_if(.., |oid, _| catalog.table_by_oid(*oid).is_none())
             .filter_map(|(_, own)| Some(own.statistics?.key()))
             .collect()

@@ -3,6 +3,7 @@
 //! A unit is about 10 ns. The cost of a column block lies between that of a cached and that of a stored one.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use super::conjuncts;
 use super::selectivity::Selectivity;
@@ -45,11 +46,12 @@ pub(super) fn bounded_rows(rows: f64) -> f64 {
 /// Returns the rows and columns of a whole table.
 pub(super) fn table_estimate(
     table: &TableDescriptor,
-    statistics: Option<&Rc<TableStatistics>>,
+    statistics: Option<&Arc<TableStatistics>>,
 ) -> Estimate {
     let rows = statistics.map_or(UNKNOWN_ROWS, |known| bounded_rows(known.rows));
     let column = |(ordinal, column): (usize, &ColumnDescriptor)| {
-        let origin = statistics.and_then(|known| Some((Rc::clone(known), known.position(column)?)));
+        let origin =
+            statistics.and_then(|known| Some((Arc::clone(known), known.position(column)?)));
         let is_unique = table.indexes.iter().any(|index| {
             index.unique && index.options.is_plain() && index.ordinals(table).eq([ordinal])
         });
@@ -77,7 +79,7 @@ pub(super) fn table_estimate(
                 let own = ColumnEstimate {
                     distinct: Some(known.columns[at].distinct.max(1.0)),
                     table_rows: rows,
-                    origin: Some((Rc::clone(known), at)),
+                    origin: Some((Arc::clone(known), at)),
                     expressions: Vec::new(),
                 };
                 columns[first]

@@ -1,6 +1,7 @@
 //! Plans the scan of a partitioned table or of a family. Each partition chooses among its own indexes, with its own statistics.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use shardforge_base::budget;
 use shardforge_parser::ast::PartitionStrategy;
@@ -126,7 +127,7 @@ impl TableScan {
 
 impl Planning<'_> {
     /// Returns the statistics of a table. A partitioned table has the rows of all partitions, and the values of the largest one.
-    pub(super) fn statistics_of(&self, table: &TableDescriptor) -> Option<Rc<TableStatistics>> {
+    pub(super) fn statistics_of(&self, table: &TableDescriptor) -> Option<Arc<TableStatistics>> {
         if !table.has_parts() {
             return (self.statistics)(table);
         }
@@ -155,7 +156,7 @@ impl Planning<'_> {
                 ColumnStatistics { column, ..known.clone() }
             })
         };
-        Some(Rc::new(TableStatistics {
+        Some(Arc::new(TableStatistics {
             table: table.oid,
             rows,
             bytes: all.iter().map(|(known, _)| known.bytes).sum(),

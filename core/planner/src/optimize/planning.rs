@@ -1,6 +1,7 @@
 //! What the optimizer uses besides the statement: statistics and settings.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::catalog::descriptor::TableDescriptor;
 use crate::catalog::statistics::TableStatistics;
@@ -40,7 +41,7 @@ pub struct Planning<'a> {
     /// Returns the partition with an OID.
     pub table: &'a dyn Fn(u32) -> Option<Rc<TableDescriptor>>,
     /// Returns the statistics of a table.
-    pub statistics: &'a dyn Fn(&TableDescriptor) -> Option<Rc<TableStatistics>>,
+    pub statistics: &'a dyn Fn(&TableDescriptor) -> Option<Arc<TableStatistics>>,
     /// Whether policies hide rows of a table. The time of a search in an index of computed values would reveal them.
     pub hides_rows: &'a dyn Fn(&TableDescriptor) -> bool,
     /// Methods to avoid.

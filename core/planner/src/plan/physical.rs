@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use super::{Aggregate, JoinType, LockedTable, SetCall, SortKey, Subquery, WindowCall};
 
@@ -303,7 +304,7 @@ pub struct ColumnEstimate {
     /// The rows of the table that it comes from.
     pub table_rows: f64,
     /// The statistics of that table, and the position of the column in them.
-    pub origin: Option<(Rc<TableStatistics>, usize)>,
+    pub origin: Option<(Arc<TableStatistics>, usize)>,
     /// The analyzed expressions whose first column it is. They are normalized, and count the columns from this one.
     pub expressions: Vec<Rc<(Expr, ColumnEstimate)>>,
 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::services::{ClientInfo, Services};
 use super::transaction::OpenTransaction;
 use crate::protocol::TransactionStatus;
+use shardforge_base::bug;
 use shardforge_base::id::{Incarnation, NodeId, SYSTEM_SHARD, ShardId, TableId, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::time::Wall;
@@ -33,8 +34,6 @@ pub struct Activity {
     /// The text of the statement. It is whole only while the statement runs.
     pub(crate) query: RefCell<String>,
     pub(crate) query_start: Cell<Option<Wall>>,
-    /// The OID of the index that it builds, and the number of rows that have their entries.
-    pub(crate) progress: Cell<(u32, i64)>,
     /// Since when its build of an index has waited for older transactions.
     pub(crate) build_waits_since: Cell<Option<Wall>>,
     open: RefCell<Weak<OpenTransaction>>,
@@ -51,7 +50,6 @@ impl Activity {
             changed: Cell::new(now),
             query: RefCell::default(),
             query_start: Cell::default(),
-            progress: Cell::default(),
             build_waits_since: Cell::default(),
             open: RefCell::default(),
         })
@@ -222,58 +220,84 @@ pub enum InterruptionProof {
 
 impl Services {
     /// Returns the sessions of this node.
-    pub(crate) fn own_sessions(&self) -> Vec<SessionView> {
-        self.clients
-            .borrow()
-            .iter()
-            .map(|(process, client)| SessionView::of(*process, client))
-            .collect()
+    pub(crate) async fn own_sessions(&self) -> Vec<SessionView> {
+        let of_cell = |own: Rc<Self>| async move {
+            let clients = own.clients.borrow();
+            Vec::from_iter(
+                clients.iter().map(|(process, client)| SessionView::of(*process, client)),
+            )
+        };
+        Box::pin(self.source.cells.ask_all(of_cell)).await.into_iter().flatten().collect()
     }
 
     /// Returns the sessions of all nodes that answer, in the order of their process numbers.
     pub(crate) async fn all_sessions(&self) -> Vec<SessionView> {
         let mut all = self.config.node_services.other_sessions().await;
-        all.extend(self.own_sessions());
+        all.extend(self.own_sessions().await);
         all.sort_by_key(|session| session.process);
         all
     }
 
     /// Interrupts a session of any node.
     pub fn interrupt(&self, session: &SessionView, terminate: bool) {
-        match self.clients.borrow().get(&session.process) {
-            Some(client) => client.signal.interrupt(terminate),
-            None => {
-                let proof = InterruptionProof::Permitted(session.connected, terminate);
-                self.config
-                    .node_services
-                    .interrupt_elsewhere(InterruptOrder { process: session.process, proof });
-            }
+        let proof = InterruptionProof::Permitted(session.connected, terminate);
+        let order = InterruptOrder { process: session.process, proof };
+        self.interrupt_here(order);
+        self.config.node_services.interrupt_elsewhere(order);
+    }
+
+    /// Interrupts a session of this node. Does nothing if the proof is wrong.
+    pub fn interrupt_here(&self, order: InterruptOrder) {
+        let cell = self.common.sessions.lock().by_process.get(&order.process).map(|own| own.cell);
+        let cells = &self.source.cells;
+        // B241: an interruption does not leave its cell.
+        if let Some(cell) =
+            cell.filter(|cell| *cell != cells.me() && bug!(self.config.faults, 241, false, true))
+        {
+            return cells
+                .send(cell, move |own: Rc<Self>| own.clock.urgently(|| own.interrupt_here(order)));
         }
+        let clients = self.clients.borrow();
+        let Some(client) = clients.get(&order.process) else { return };
+        match order.proof {
+            InterruptionProof::Secret(secret) if client.secret == secret => {
+                client.signal.interrupt(false)
+            }
+            InterruptionProof::Permitted(began, terminate)
+                if client.activity.connected == began =>
+            {
+                client.signal.interrupt(terminate)
+            }
+            InterruptionProof::Secret(_) | InterruptionProof::Permitted(..) => {}
+        }
+    }
+
+    /// Returns the ids under which the sessions of this cell have locks, each with its process and whether that awaits an advisory lock.
+    async fn lock_holders(self: Rc<Self>) -> Vec<(TxnId, u32, bool)> {
+        let mut all = Vec::new();
+        for (process, ClientInfo { activity, .. }) in &*self.clients.borrow() {
+            let (txn, advisory) =
+                (activity.transaction().map(|open| open.txn.id()), &activity.advisory);
+            let ids = [txn, advisory.holder().or(advisory.waiting_holder())].into_iter().flatten();
+            all.extend(ids.map(|id| (id, *process, advisory.is_waiting())));
+        }
+        all
     }
 }
 
 /// Describes a deadlock with the processes of its sessions. Returns `None` if a session of another node is part of it.
 ///
 /// `cycle` is the description of the lock table: `t1.1.5 waits for t1.1.7; t1.1.7 waits for t1.1.5`.
-pub(crate) fn describe_deadlock(services: &Services, cycle: &str) -> Option<String> {
-    let clients = services.clients.borrow();
-    let process = |holder: &str| {
-        let is_holder = |id: TxnId| id.to_string() == holder;
-        let found = clients.iter().find(|(_, client)| {
-            let open = client.activity.transaction();
-            open.is_some_and(|open| is_holder(open.txn.id()))
-                || client.activity.advisory.holder().is_some_and(is_holder)
-                || client.activity.advisory.waiting_holder().is_some_and(is_holder)
-        });
-        found.map(|(process, client)| (*process, client))
-    };
+pub(crate) async fn describe_deadlock(services: &Services, cycle: &str) -> Option<String> {
+    let holders = services.source.cells.ask_all(Services::lock_holders).await.concat();
+    let process = |holder: &str| holders.iter().find(|(id, ..)| id.to_string() == holder);
     let mut lines = Vec::new();
     for wait in cycle.split("; ") {
         let (waiter, blocker) = wait.split_once(" waits for ")?;
-        let ((waiter, client), (blocker, _)) = (process(waiter)?, process(blocker)?);
+        let ((_, waiter, is_advisory), (_, blocker, _)) = (process(waiter)?, process(blocker)?);
         // A session with advisory locks and its transaction are two members of the cycle.
         if waiter != blocker {
-            let lock = match client.activity.advisory.is_waiting() {
+            let lock = match is_advisory {
                 true => "an advisory lock",
                 false => "a row or table lock",
             };

@@ -9,7 +9,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use shardforge_base::id::TableId;
@@ -68,7 +67,7 @@ pub(crate) type TableShape = (TableId, u128, HashRange);
 
 #[derive(Debug, Default)]
 struct CachedTable {
-    blocks: BTreeMap<Key, Rc<ColumnBlock>>,
+    blocks: BTreeMap<Key, Arc<ColumnBlock>>,
     /// The number of the last scan that has needed each column, and at the end that of the last scan at all.
     used: Vec<u64>,
 }
@@ -100,13 +99,13 @@ impl ColumnCache {
     }
 
     /// Returns the first block that begins at a key or after it.
-    pub(crate) fn block_from(&self, table: TableShape, start: &Key) -> Option<Rc<ColumnBlock>> {
+    pub(crate) fn block_from(&self, table: TableShape, start: &Key) -> Option<Arc<ColumnBlock>> {
         self.tables
             .get(&table)?
             .blocks
             .range::<Key, _>(start..)
             .next()
-            .map(|(_, block)| Rc::clone(block))
+            .map(|(_, block)| Arc::clone(block))
     }
 
     /// Adds a block in the place of those that it overlaps. A scan displaces only what was last used before it. So a
@@ -138,7 +137,7 @@ impl ColumnCache {
                 .iter_mut()
                 .zip(&block.columns)
                 .for_each(|(used, column)| *used = u64::from(column.is_some()).max(*used));
-            own.blocks.insert(block.span.start.clone(), Rc::new(block));
+            own.blocks.insert(block.span.start.clone(), Arc::new(block));
         }
     }
 
@@ -158,7 +157,7 @@ impl ColumnCache {
                 self.bytes -= table
                     .blocks
                     .values_mut()
-                    .filter_map(|block| Rc::make_mut(block).columns[column].take())
+                    .filter_map(|block| Arc::make_mut(block).columns[column].take())
                     .map(|old| old.size_bytes())
                     .sum::<usize>();
             }

@@ -299,6 +299,7 @@ impl ExecContext {
         self.pause_if_spent().await;
         self.services.clock.continue_in_foreground();
         self.services
+            .common
             .numbers
             .object(&self.services.source)
             .await

@@ -4,10 +4,10 @@
 //! others wait until it has removed its files. A statement that does not use its files delays no other one, because it
 //! may be an idle cursor or wait for a lock.
 
-use std::cell::Cell;
 use std::time::Duration;
 
 use super::server::AnalyticSettings;
+use shardforge_base::sync::{SharedCounter, ShortLock};
 use shardforge_base::time::Mono;
 
 /// A statement that has not used its files for so long loses its precedence.
@@ -17,33 +17,35 @@ const IDLE_AFTER: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(crate) struct FileSpace {
     /// The number of the last file.
-    pub(crate) last_file: Cell<u64>,
+    pub(crate) last_file: SharedCounter,
     /// The size of all files.
-    pub(crate) bytes: Cell<usize>,
+    pub(crate) bytes: SharedCounter,
     /// The oldest statement that uses its files, and the end of its precedence.
-    oldest: Cell<(u64, Mono)>,
+    oldest: ShortLock<(u64, Mono)>,
 }
 
 impl FileSpace {
     /// Records that a statement reads or writes a file. Returns whether it is the oldest one that does.
     pub(crate) fn note_use(&self, statement: u64, now: Mono) -> bool {
-        let (oldest, until) = self.oldest.get();
-        let is_oldest = statement <= oldest || until <= now;
+        let mut oldest = self.oldest.lock();
+        let is_oldest = statement <= oldest.0 || oldest.1 <= now;
         if is_oldest {
-            self.oldest.set((statement, now + IDLE_AFTER));
+            *oldest = (statement, now + IDLE_AFTER);
         }
         is_oldest
     }
 
     /// Records that a statement has no files left.
     pub(crate) fn note_end(&self, statement: u64) {
-        self.oldest
-            .update(|oldest| if oldest.0 == statement { Default::default() } else { oldest });
+        let mut oldest = self.oldest.lock();
+        if oldest.0 == statement {
+            *oldest = Default::default();
+        }
     }
 
     /// Whether a statement may write now.
     pub(crate) fn may_grow(&self, statement: u64, now: Mono, settings: &AnalyticSettings) -> bool {
-        self.note_use(statement, now) || self.bytes.get() < settings.shared_disk_bytes
+        self.note_use(statement, now) || self.bytes.get() < settings.shared_disk_bytes as u64
     }
 }
 

@@ -171,7 +171,7 @@ pub(super) async fn create(oid: u32, context: &ExecContext) -> Result<LargeObjec
     // The loop ends with the numbers of the cluster. A given OID uses one too, so that a restore refuses this cluster.
     loop {
         context.begin_wait().await;
-        let drawn = services.numbers.object(&services.source).await?;
+        let drawn = services.common.numbers.object(&services.source).await?;
         let id = context.large_object(if oid == 0 { drawn } else { oid });
         if id.find(txn, CommandNumber::NEWEST).await?.is_none()
             && Box::pin(lock(id, context)).await?.is_none()

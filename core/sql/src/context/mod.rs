@@ -9,6 +9,7 @@ pub(crate) mod bulk_keys;
 pub(crate) mod calls;
 pub(crate) mod column_cache;
 pub(crate) mod command;
+pub mod common;
 pub(crate) mod current_row;
 pub(crate) mod detail;
 pub(crate) mod escapes;

@@ -73,7 +73,7 @@ async fn next_value(context: &ExecContext, sequence: &Rc<SequenceDescriptor>) ->
     loop {
         let drawn = open.draw_restarted(sequence.oid).transpose()?;
         let drawn = drawn.or_else(|| open.volatile.draw_again(sequence.oid));
-        if let Some(value) = drawn.or_else(|| services.numbers.try_sequence(sequence)) {
+        if let Some(value) = drawn.or_else(|| services.common.numbers.try_sequence(sequence)) {
             open.volatile.drawn(&context.facts.sequences, sequence.oid, value);
             return Ok(Datum::Int8(value));
         }
@@ -81,6 +81,7 @@ async fn next_value(context: &ExecContext, sequence: &Rc<SequenceDescriptor>) ->
         let version = context.catalog()?.version();
         Box::pin(
             services
+                .common
                 .numbers
                 .refill(&services.source, sequence, version, || services.clock.now().mono),
         )
@@ -112,6 +113,7 @@ async fn set_value(
         } else {
             let is_new = open.is_new_sequence(sequence.oid);
             services
+                .common
                 .numbers
                 .set_sequence(&services.source, sequence, (value, called), is_new)
                 .await?;
@@ -133,7 +135,7 @@ async fn state(
 ) -> Outcome {
     context.begin_unrepeatable_wait().await;
     let (services, txn) = (&context.services, &context.open.txn);
-    let (last, is_called) = services.numbers.state(&services.source, txn, sequence).await?;
+    let (last, is_called) = services.common.numbers.state(&services.source, txn, sequence).await?;
     if call == SequenceCall::LastUsed {
         return Ok(if is_called { Datum::Int8(last) } else { Datum::Null });
     }

@@ -1,38 +1,35 @@
-//! Services that all statements of a node share: transactions, clock, catalog cache, sequences and the list of
+//! Services that all statements of a cell share: transactions, clock, catalog cache and the list of
 //! clients.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Poll;
 
 use futures_util::future::LocalBoxFuture;
 
 use super::activity::Activity;
-use super::column_cache::ColumnCache;
-use super::file_space::FileSpace;
+use super::common::CommonServices;
 use super::routines::Routines;
-use super::server::{AnalyticSettings, NodeServices, ServerSettings, key_overrides};
+use super::server::{AnalyticSettings, KeyOverrides, NodeServices, ServerSettings, key_overrides};
 use super::telemetry::Telemetry;
-use super::vector_cache::VectorCache;
 use crate::store::cache::CatalogCache;
-use crate::store::numbers::Numbers;
 use shardforge_base::auth::origin::TlsRule;
 use shardforge_base::border::{self, PanicSite};
 use shardforge_base::buggify::Faults;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::{Incarnation, NodeId};
 use shardforge_base::rng::SecretRng;
-use shardforge_base::time::{Mono, Wall};
 use shardforge_base::{limit, stack, work};
+use shardforge_kv::knob;
 use shardforge_kv::step::StepHandle;
 use shardforge_kv::storage::compute::{ComputeJob, WorkerRequest};
 use shardforge_kv::txn::notify::Notifier;
 use shardforge_kv::txn::source::TxnSource;
 use shardforge_planner::catalog::snapshot::Catalog;
-use shardforge_planner::catalog::statistics::StatisticsCache;
 use shardforge_value::expr::clear_regex_cache;
 
 /// Parsing a text of this length can take a millisecond.
@@ -62,6 +59,8 @@ pub struct InstanceConfig {
     pub cluster_secret: u64,
     /// Makes those numbers unpredictable.
     pub secret: [u8; 32],
+    /// The same for all cells of the node.
+    pub common: Arc<CommonServices>,
 }
 
 /// A connected client.
@@ -70,50 +69,39 @@ pub struct ClientInfo {
     pub(crate) role: u32,
     pub(crate) database: String,
     pub(crate) application: String,
+    /// The key of its cancel requests.
+    pub(crate) secret: u32,
     pub activity: Rc<Activity>,
     pub(crate) signal: Rc<dyn SessionSignal>,
 }
 
-/// The services of a node.
+/// The services of a cell.
 pub struct Services {
     pub config: InstanceConfig,
     pub source: Rc<TxnSource>,
     pub clock: StepHandle,
     pub(crate) routines: &'static dyn Routines,
-    /// When the node has begun to serve SQL.
-    pub(crate) started: Wall,
+    pub common: Arc<CommonServices>,
     pub catalog: Rc<CatalogCache>,
-    pub(crate) numbers: Numbers,
     pub notifier: Rc<Notifier>,
     pub(crate) rng: RefCell<SecretRng>,
     /// By process number.
     pub clients: RefCell<BTreeMap<u32, ClientInfo>>,
-    rowids: Cell<u64>,
-    /// The time in the last number of a transaction, in microseconds.
-    numbered_at: Cell<i64>,
     /// The current settings.
     pub server: Rc<RefCell<ServerSettings>>,
-    /// The version of the catalog whose values of ALTER SYSTEM they contain.
-    overridden_at: Cell<Option<u64>>,
-    pub(crate) statistics: Rc<StatisticsCache>,
+    /// The values of ALTER SYSTEM that they contain, and the version of their catalog.
+    overrides: RefCell<(Option<u64>, KeyOverrides)>,
     pub telemetry: Telemetry,
-    pub(crate) columns: RefCell<ColumnCache>,
-    pub(crate) vectors: VectorCache,
-    /// Memory that operators which can spill have reserved, in bytes.
-    pub(crate) reserved_bytes: Cell<usize>,
     /// The pages of fragments that it is computing for other nodes.
     pub(crate) served_pages: Cell<usize>,
-    pub(crate) temporary: FileSpace,
-    /// The number of panics in statements, and the time of the last one.
-    pub panics: Cell<(u64, Mono)>,
 }
 
 impl Services {
     /// Returns the kinds of state that a node without clients does not have, and whether this one has each.
     pub fn leftovers(&self) -> [(&'static str, bool); 3] {
         [
-            ("sessions", !self.clients.borrow().is_empty()),
-            ("reserved memory", 0 < self.reserved_bytes.get()),
+            ("sessions", !self.common.sessions.lock().by_process.is_empty()),
+            ("reserved memory", 0 < self.common.reserved_bytes.get()),
             ("pages of fragments", 0 < self.served_pages.get()),
         ]
     }
@@ -125,49 +113,73 @@ impl Services {
         routines: &'static dyn Routines,
     ) -> Self {
         let rng = SecretRng::new(&config.secret, config.seed);
-        // A restored table has row ids that a node of the same id and incarnation has drawn, at an earlier time.
-        let rowids = Cell::new(clock.now().wall.unix_ms() << 18);
         let catalog = Rc::new(CatalogCache::default());
         source.definitions.get_or_init(|| catalog.clone());
         Self {
             server: Rc::new(RefCell::new(config.server.clone())),
+            common: Arc::clone(&config.common),
             config,
             notifier: Notifier::new(Rc::clone(&source)),
             source,
-            started: clock.now().wall,
             clock,
             routines,
             catalog,
-            numbers: Numbers::default(),
-            overridden_at: Cell::new(None),
-            numbered_at: Cell::new(0),
-            statistics: Rc::default(),
+            overrides: RefCell::default(),
             telemetry: Telemetry::default(),
-            columns: RefCell::default(),
-            vectors: VectorCache::default(),
-            reserved_bytes: Cell::new(0),
             served_pages: Cell::new(0),
-            temporary: FileSpace::default(),
-            panics: Cell::default(),
             rng: RefCell::new(rng),
             clients: RefCell::default(),
-            rowids,
         }
     }
 
     /// Passes the keys that ALTER SYSTEM has set to the node, unless it has those of a newer catalog. The catalog must
     /// be a committed one.
     pub(crate) fn adopt_overrides(&self, catalog: &Catalog) {
-        if self.overridden_at.get() < Some(catalog.version()) {
-            self.overridden_at.set(Some(catalog.version()));
-            self.config.node_services.set_overrides(key_overrides(catalog));
+        let version = Some(catalog.version());
+        if version <= self.overrides.borrow().0 {
+            return;
+        }
+        let new = key_overrides(catalog);
+        let has_changed = new != self.overrides.borrow().1;
+        self.use_overrides(version, new.clone());
+        if has_changed {
+            self.source.cells.broadcast(move |own: Rc<Self>| own.use_overrides(version, new));
+        }
+    }
+
+    /// Loads each catalog that another cell has loaded. So an idle cell has the node's newest roles when the majority is lost. Never ends.
+    pub(crate) async fn follow_other_cells(self: Rc<Self>) {
+        loop {
+            self.clock.sleep(knob::health_every()).await;
+            let held = self
+                .catalog
+                .newest()
+                .inspect(|own| self.adopt_overrides(own))
+                .map_or(0, |own| own.version());
+            let is_behind = {
+                let mut newest = self.common.catalog_version.lock();
+                *newest = held.max(*newest);
+                held < *newest
+            };
+            if is_behind {
+                // After a failure, the next round tries again.
+                let _ = self.contained(pin!(self.catalog.refresh(&self.source))).await;
+            }
+        }
+    }
+
+    fn use_overrides(&self, version: Option<u64>, new: KeyOverrides) {
+        if self.overrides.borrow().0 < version {
+            self.overrides.replace((version, new.clone()));
+            self.config.node_services.set_overrides(new);
         }
     }
 
     /// Returns a new result of `txid_current`. It consists of the time and the last 10 bits of the node's id.
     pub(crate) fn next_transaction_number(&self) -> i64 {
-        self.numbered_at.update(|last| self.clock.now().wall.0.max(last + 1));
-        self.numbered_at.get() << 10 | i64::from(self.config.node.0 % 1_024)
+        let mut last = self.common.numbered_at.lock();
+        *last = self.clock.now().wall.0.max(*last + 1);
+        *last << 10 | i64::from(self.config.node.0 % 1_024)
     }
 
     /// Returns 64 random bits.
@@ -183,8 +195,7 @@ impl Services {
 
     /// Returns the first of so many row ids. The others have the following second parts.
     pub(crate) fn next_rowids(&self, count: usize) -> (i64, i64) {
-        let counter = self.rowids.get();
-        self.rowids.set(counter + count as u64);
+        let counter = self.common.rowids.add(count as u64);
         let incarnation = self.config.incarnation.0 & 0xffff_ffff;
         let high = (u64::from(self.config.node.0) << 32 | incarnation) as i64;
         (high, counter as i64)
@@ -250,10 +261,11 @@ impl Services {
         })
         .await;
         if output.is_none() {
-            self.panics.set((self.panics.get().0 + 1, self.clock.now().mono));
             self.catalog.clear();
-            self.columns.take();
-            self.vectors.clear();
+            self.common.columns.replace(Default::default());
+            self.common.vectors.clear();
+            let mut panics = self.common.panics.lock();
+            *panics = (panics.0 + 1, self.clock.now().mono);
             clear_regex_cache();
         }
         output

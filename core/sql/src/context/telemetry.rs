@@ -3,13 +3,14 @@
 //! The time does not advance within an input, so a short statement would take none. Its duration is therefore counted after the
 //! input, when the shell has measured that (`Telemetry::settle`).
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use shardforge_base::error::SqlState;
 use shardforge_base::map::stable_hash;
+use shardforge_base::sync::ShortLock;
 use shardforge_base::time::{Mono, Now, Wall};
 use shardforge_base::trace::{TraceParent, TracedStep};
 use shardforge_parser::fingerprint;
@@ -66,6 +67,8 @@ pub(crate) struct Executions {
     pub(crate) squares: f64,
     pub(crate) min: f64,
     pub(crate) max: f64,
+    /// The time of the last one.
+    used: Mono,
 }
 
 /// A row of `pg_stat_statements`.
@@ -74,8 +77,7 @@ pub struct StatementCounters {
     /// The OIDs of the role and the database.
     pub(crate) owner: (u32, u32),
     pub(crate) query: String,
-    pub(crate) executions: RefCell<Executions>,
-    used: Cell<Mono>,
+    pub(crate) executions: ShortLock<Executions>,
 }
 
 /// A row of `pg_stat_database`.
@@ -96,46 +98,54 @@ pub fn query_id(query: &str) -> i64 {
     stable_hash(query.as_bytes()).cast_signed()
 }
 
-type Statements = BTreeMap<(i64, (u32, u32)), Rc<StatementCounters>>;
+type Statements = BTreeMap<(i64, (u32, u32)), Arc<StatementCounters>>;
 /// A statement with its duration so far and its rows. Without a statement it is a commit.
-type Ended = (Option<Rc<StatementCounters>>, Duration, u64);
+type Ended = (Option<Arc<StatementCounters>>, Duration, u64);
 
+/// The counters of all cells of a node.
 #[derive(Default)]
-pub struct Telemetry {
-    pub(crate) statements: RefCell<Statements>,
-    pub(crate) databases: RefCell<BTreeMap<u32, Rc<RefCell<DatabaseCounters>>>>,
-    /// What has ended in this input.
-    pub ended: RefCell<Vec<Ended>>,
+pub(crate) struct NodeCounters {
+    pub(crate) statements: ShortLock<Statements>,
+    pub(crate) databases: ShortLock<BTreeMap<u32, Arc<ShortLock<DatabaseCounters>>>>,
 }
 
-impl Telemetry {
+impl NodeCounters {
     /// Returns the counters of a statement.
-    pub(crate) fn counters(
+    pub(crate) fn of_statement(
         &self,
         owner: (u32, u32),
         sql: &str,
         now: Mono,
-    ) -> Rc<StatementCounters> {
-        let (query, mut all) = (fingerprint(sql), self.statements.borrow_mut());
+    ) -> Arc<StatementCounters> {
+        let (query, mut all) = (fingerprint(sql), self.statements.lock());
         let key = (query_id(&query), owner);
         if STATEMENTS_MAX <= all.len() && !all.contains_key(&key) {
-            let mut ages =
-                Vec::from_iter(all.iter().map(|(key, counters)| (counters.used.get(), *key)));
+            let mut ages = Vec::from_iter(
+                all.iter().map(|(key, counters)| (counters.executions.lock().used, *key)),
+            );
             for (_, key) in ages.select_nth_unstable(STATEMENTS_MAX / 10).0 {
                 all.remove(key);
             }
         }
         let new = || {
-            Rc::new(StatementCounters {
+            Arc::new(StatementCounters {
                 owner,
                 query,
-                executions: RefCell::default(),
-                used: Cell::new(now),
+                executions: ShortLock::new(Executions { used: now, ..Executions::default() }),
             })
         };
-        Rc::clone(all.entry(key).or_insert_with(new))
+        Arc::clone(all.entry(key).or_insert_with(new))
     }
+}
 
+/// What a cell has not counted yet.
+#[derive(Default)]
+pub struct Telemetry {
+    /// What has ended in this input.
+    pub ended: RefCell<Vec<Ended>>,
+}
+
+impl Telemetry {
     /// Counts what has ended in an input. `now` is its start, and they share the time that it `took`.
     pub fn settle(&self, now: Mono, took: Duration, observe: &mut dyn FnMut(Timed, f64)) {
         let mut ended = self.ended.borrow_mut();
@@ -144,12 +154,12 @@ impl Telemetry {
             let seconds = before.as_secs_f64() + share;
             observe(if statement.is_some() { Timed::Statement } else { Timed::Commit }, seconds);
             let Some(statement) = statement else { continue };
-            let (own, ms) = (&mut *statement.executions.borrow_mut(), 1_000.0 * seconds);
+            let (own, ms) = (&mut *statement.executions.lock(), 1_000.0 * seconds);
             (own.min, own.max) =
                 (if own.calls == 0 { ms } else { own.min.min(ms) }, own.max.max(ms));
             (own.calls, own.rows, own.total, own.squares) =
                 (own.calls + 1, own.rows + rows, own.total + ms, own.squares + ms * ms);
-            statement.used.set(now);
+            own.used = now;
         }
     }
 }

@@ -430,10 +430,12 @@ impl OpenTransaction {
             Box::pin(self.abort(services)).await;
             return Err(write_without_majority("COMMIT"));
         }
-        let mut restricts = false;
+        let mut ends_leases = false;
         if self.changed_catalog.get() {
             match Box::pin(self.confirm_authority(services)).await {
-                Ok(may_restrict) => restricts = may_restrict,
+                Ok(may_restrict) => {
+                    ends_leases = may_restrict || services.source.has_only_local_leases()
+                }
                 Err(error) => {
                     Box::pin(self.abort(services)).await;
                     return Err(error);
@@ -447,14 +449,14 @@ impl OpenTransaction {
         self.forget_numbers(services);
         if result.is_ok() {
             for (table, counts) in self.changed_rows.borrow().iter() {
-                services.statistics.count(*table, *counts);
+                services.common.statistics.count(*table, *counts);
             }
         }
         if !matches!(result, Ok(()) | Err(TxnError::Unknown)) {
             self.publish_fenced(services).await;
         }
-        if restricts && result.is_ok() {
-            Box::pin(services.source.oracle().await_catalog_leases()).await;
+        if ends_leases && result.is_ok() {
+            Box::pin(services.source.await_catalog_leases()).await;
         }
         match result {
             Err(TxnError::Duplicate { tag, key }) => Err(self.duplicate(tag, &key)),
@@ -509,7 +511,7 @@ impl OpenTransaction {
 
     fn forget_numbers(&self, services: &Services) {
         for oid in self.undo_numbers.borrow_mut().drain(..) {
-            services.numbers.forget(oid);
+            services.common.numbers.forget(oid);
         }
     }
 }

@@ -2,16 +2,17 @@
 //!
 //! Writes do not change a graph. Each search brings it up to date (`execute::vector_search`).
 
-use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use shardforge_base::id::{IndexId, TableId};
 use shardforge_base::key::{Key, Span};
+use shardforge_base::sync::ShortLock;
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::knob;
-use shardforge_kv::step::{Mutex, StepHandle};
+use shardforge_kv::step::StepHandle;
+use shardforge_kv::step::node_mutex::NodeMutex;
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
 
@@ -31,25 +32,26 @@ pub(crate) struct CachedGraph {
     name: GraphName,
     pub(crate) graph: VectorGraph,
     /// Apart from `unread`, the graph has the committed rows of all timestamps from the first one to the second one.
-    pub(crate) valid: Cell<(Timestamp, Timestamp)>,
+    pub(crate) valid: ShortLock<(Timestamp, Timestamp)>,
     /// A search holds this lock while it changes or reads the rows of the graph.
-    pub(crate) unread: Mutex<UnreadRows>,
-    used: Cell<Mono>,
-    is_linking: Cell<bool>,
+    pub(crate) unread: NodeMutex<UnreadRows>,
+    used: ShortLock<Mono>,
+    is_linking: ShortLock<bool>,
 }
 
 impl CachedGraph {
     /// Starts the task that links the new points, unless it runs. It ends with the graph.
-    pub(crate) fn link(self: &Rc<Self>, clock: &StepHandle) {
+    pub(crate) fn link(self: &Arc<Self>, clock: &StepHandle) {
         let GraphSize { points, linked, .. } = self.graph.size.get();
         if linked == points || self.is_linking.replace(true) {
             return;
         }
-        let weak = Rc::downgrade(self);
+        let weak = Arc::downgrade(self);
         clock.spawn_detached(async move {
             while let Some(own) = weak.upgrade() {
                 if !own.graph.link_next().await {
-                    return own.is_linking.set(false);
+                    own.is_linking.replace(false);
+                    return;
                 }
             }
         });
@@ -58,9 +60,9 @@ impl CachedGraph {
 
 #[derive(Default)]
 pub(crate) struct VectorCache {
-    graphs: RefCell<BTreeMap<GraphName, Rc<CachedGraph>>>,
+    graphs: ShortLock<BTreeMap<GraphName, Arc<CachedGraph>>>,
     /// The graphs that did not fit, each with the time and the size of the cache then.
-    refused: RefCell<BTreeMap<GraphName, (Mono, usize)>>,
+    refused: ShortLock<BTreeMap<GraphName, (Mono, usize)>>,
 }
 
 impl VectorCache {
@@ -70,9 +72,9 @@ impl VectorCache {
         (table, index): (&TableDescriptor, &IndexDescriptor),
         bytes_max: usize,
         clock: &StepHandle,
-    ) -> Option<Rc<CachedGraph>> {
+    ) -> Option<Arc<CachedGraph>> {
         let (name, now) = ((table.id, index.oid, index.id), clock.now().mono);
-        let (mut graphs, mut refused) = (self.graphs.borrow_mut(), self.refused.borrow_mut());
+        let (mut graphs, mut refused) = (self.graphs.lock(), self.refused.lock());
         refused.retain(|_, (at, bytes)| {
             now.since(*at) < knob::vector_idle_after() && bytes_max <= *bytes
         });
@@ -80,36 +82,34 @@ impl VectorCache {
             && own.graph.size.get().points
                 <= 2 * own.graph.size.get().rows + knob::vector_spare_points()
         {
-            own.used.set(now);
-            return Some(Rc::clone(own));
+            own.used.replace(now);
+            return Some(Arc::clone(own));
         }
         let class = index.options.vector_class().filter(|_| !refused.contains_key(&name))?;
         let [m, ef_construction, _] = index.options.vector_parameters();
-        let new = Rc::new(CachedGraph {
+        let new = Arc::new(CachedGraph {
             name,
-            graph: VectorGraph::new(class.metric, [m, ef_construction], clock.clone()),
-            valid: Cell::default(),
-            unread: Mutex::new(UnreadRows::default()),
-            used: Cell::new(now),
-            is_linking: Cell::new(false),
+            graph: VectorGraph::new(class.metric, [m, ef_construction]),
+            valid: ShortLock::default(),
+            unread: NodeMutex::default(),
+            used: ShortLock::new(now),
+            is_linking: ShortLock::new(false),
         });
-        graphs.insert(name, Rc::clone(&new));
+        graphs.insert(name, Arc::clone(&new));
         Some(new)
     }
 
     /// Removes graphs until the cache fits: idle ones, and then the one that has grown. Returns whether that one remains.
-    pub(crate) fn fits(&self, grown: &Rc<CachedGraph>, bytes_max: usize, now: Mono) -> bool {
-        let mut graphs = self.graphs.borrow_mut();
-        while graphs.get(&grown.name).is_some_and(|own| Rc::ptr_eq(own, grown)) {
+    pub(crate) fn fits(&self, grown: &Arc<CachedGraph>, bytes_max: usize, now: Mono) -> bool {
+        let mut graphs = self.graphs.lock();
+        while graphs.get(&grown.name).is_some_and(|own| Arc::ptr_eq(own, grown)) {
             if graphs.values().map(|own| own.graph.size.get().bytes).sum::<usize>() <= bytes_max {
                 return true;
             }
             let oldest = graphs.values().map(|own| (own.used.get(), own.name)).min();
             let idle = oldest.filter(|(used, _)| knob::vector_idle_after() <= now.since(*used));
             graphs.remove(&idle.map_or(grown.name, |(_, name)| name));
-            self.refused
-                .borrow_mut()
-                .extend(idle.is_none().then_some((grown.name, (now, bytes_max))));
+            self.refused.lock().extend(idle.is_none().then_some((grown.name, (now, bytes_max))));
         }
         false
     }
@@ -122,20 +122,20 @@ impl VectorCache {
     ) -> (Option<GraphSize>, bool) {
         let name = (table.id, index.oid, index.id);
         (
-            self.graphs.borrow().get(&name).map(|own| own.graph.size.get()),
-            self.refused.borrow().contains_key(&name),
+            self.graphs.lock().get(&name).map(|own| own.graph.size.get()),
+            self.refused.lock().contains_key(&name),
         )
     }
 
     /// Removes the graphs of the indexes that a catalog does not have.
     pub(crate) fn remove_dropped(&self, catalog: &Catalog) {
-        self.graphs.borrow_mut().retain(|&(table, oid, id), _| {
+        self.graphs.lock().retain(|&(table, oid, id), _| {
             let mut indexes = catalog.table_of_rows(table).into_iter().flat_map(|own| &own.indexes);
             indexes.any(|own| (own.oid, own.id) == (oid, id))
         });
     }
 
     pub(super) fn clear(&self) {
-        self.graphs.take();
+        self.graphs.replace(BTreeMap::new());
     }
 }

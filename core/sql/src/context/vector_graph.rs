@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! * Vertices are only appended. So a search and the linking can pause at any time.
+//! * Vertices are only appended. So a search and the linking can pause at any time, and run in different cells.
 //! * An edge of a layer leads to a vertex that has this layer.
 //!
 //! # Source
@@ -13,15 +13,16 @@
 //! Malkov and Yashunin, "Efficient and robust approximate nearest neighbor search using Hierarchical Navigable Small World
 //! graphs" (2018).
 
-use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use shardforge_base::key::{Key, Span};
 use shardforge_base::map::FixedSet;
 use shardforge_base::rng::Rng;
+use shardforge_base::sync::ShortLock;
 use shardforge_base::work;
-use shardforge_kv::step::StepHandle;
+use shardforge_kv::step::ambient;
 use shardforge_value::nearest::{VectorMetric, VectorPoint};
 
 const LAYERS_MAX: usize = 16;
@@ -63,12 +64,12 @@ pub(crate) struct VectorGraph {
     edges: usize,
     /// `ef_construction`: the candidates for them.
     candidates: usize,
-    clock: StepHandle,
-    vertices: RefCell<Vec<Vertex>>,
-    rows: RefCell<RowVertices>,
+    /// Distances are computed under this lock, so readers share it.
+    vertices: RwLock<Vec<Vertex>>,
+    rows: ShortLock<RowVertices>,
     /// The vertex at which searches begin, and its number of layers.
-    entry: Cell<(u32, usize)>,
-    pub(crate) size: Cell<GraphSize>,
+    entry: ShortLock<(u32, usize)>,
+    pub(crate) size: ShortLock<GraphSize>,
 }
 
 /// Adds an item to a heap of the `count` smallest ones.
@@ -81,19 +82,23 @@ pub(crate) fn keep_smallest<T: Ord>(heap: &mut BinaryHeap<T>, item: T, count: us
 }
 
 impl VectorGraph {
-    pub(super) fn new(
-        metric: VectorMetric,
-        [edges, candidates]: [usize; 2],
-        clock: StepHandle,
-    ) -> Self {
+    pub(super) fn new(metric: VectorMetric, [edges, candidates]: [usize; 2]) -> Self {
         let (vertices, rows, entry, size) = Default::default();
-        Self { metric, edges, candidates, clock, vertices, rows, entry, size }
+        Self { metric, edges, candidates, vertices, rows, entry, size }
+    }
+
+    fn vertices(&self) -> RwLockReadGuard<'_, Vec<Vertex>> {
+        self.vertices.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn vertices_mut(&self) -> RwLockWriteGuard<'_, Vec<Vertex>> {
+        self.vertices.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Replaces the point of a row, or removes the row.
     pub(crate) fn set(&self, key: &Key, point: Option<VectorPoint>) {
         let (mut rows, mut all, mut size) =
-            (self.rows.borrow_mut(), self.vertices.borrow_mut(), self.size.get());
+            (self.rows.lock(), self.vertices_mut(), self.size.lock());
         work::charge(work::WRITE);
         if let Some(old) = rows.by_key.get(key).copied() {
             if Some(&all[old as usize].point) == point.as_ref() {
@@ -121,12 +126,12 @@ impl VectorGraph {
             rows.by_vertex.insert((number, key.clone()));
             rows.by_key.insert(key, number);
         }
-        self.size.set(GraphSize { rows: rows.by_key.len(), points: all.len(), ..size });
+        (size.rows, size.points) = (rows.by_key.len(), all.len());
     }
 
     /// Returns the first key of a row in a span.
     pub(crate) fn first_key(&self, span: &Span) -> Option<Key> {
-        let rows = self.rows.borrow();
+        let rows = self.rows.lock();
         let (key, _) = rows.by_key.range::<Key, _>(&span.start..).next()?;
         (*key < span.end).then(|| key.clone())
     }
@@ -148,12 +153,12 @@ impl VectorGraph {
             best = self.walk(point, (start, 0), count, &counts).await;
         }
         for number in linked as u32..points as u32 {
-            if 0 < self.vertices.borrow()[number as usize].rows {
-                keep_smallest(&mut best, self.ranked(point, number), count);
+            if let Some(own) = self.vertices().get(number as usize).filter(|own| 0 < own.rows) {
+                keep_smallest(&mut best, (self.metric.rank(point, &own.point), number), count);
             }
             self.pause_if_spent().await;
         }
-        let rows = self.rows.borrow();
+        let rows = self.rows.lock();
         let keys = best.into_sorted_vec().into_iter().flat_map(|(rank, number)| {
             let own = rows.by_vertex.range((number, Key::MIN)..(number + 1, Key::MIN));
             own.map(move |(_, key)| (rank, key.clone()))
@@ -163,12 +168,12 @@ impl VectorGraph {
 
     async fn pause_if_spent(&self) {
         if work::is_slice_spent() {
-            self.clock.pause().await;
+            ambient::current().pause().await;
         }
     }
 
-    fn ranked(&self, point: &VectorPoint, number: u32) -> Ranked {
-        (self.metric.rank(point, &self.vertices.borrow()[number as usize].point), number)
+    fn ranked(&self, all: &[Vertex], point: &VectorPoint, number: u32) -> Ranked {
+        (self.metric.rank(point, &all[number as usize].point), number)
     }
 
     /// Returns the vertex near a point that the layers from the top down to `lowest` lead to.
@@ -201,8 +206,8 @@ impl VectorGraph {
         };
         loop {
             self.pause_if_spent().await;
-            let all = self.vertices.borrow();
-            for own in next.drain(..).map(|number| self.ranked(point, number)) {
+            let all = self.vertices();
+            for own in next.drain(..).map(|number| self.ranked(&all, point, number)) {
                 if is_near(&best, &own) {
                     open.push(Reverse(own));
                     if counts(own.1, &all[own.1 as usize]) {
@@ -221,7 +226,7 @@ impl VectorGraph {
     /// Gives the first point without edges its edges. Returns `false` if there is none.
     pub(super) async fn link_next(&self) -> bool {
         let new = self.size.get().linked;
-        let Some(point) = self.vertices.borrow().get(new).map(|own| own.point.clone()) else {
+        let Some(point) = self.vertices().get(new).map(|own| own.point.clone()) else {
             return false;
         };
         let (mut rng, (_, top)) = (Rng::new(new as u64), self.entry.get());
@@ -233,16 +238,16 @@ impl VectorGraph {
             layers[layer] = self.spread(near.into_vec(), layer).await;
             start = layers[layer].first().copied().unwrap_or(start);
         }
-        self.vertices.borrow_mut()[new].layers = layers.clone();
+        self.vertices_mut()[new].layers = layers.clone();
         for (layer, neighbours) in layers.into_iter().enumerate() {
             for neighbour in neighbours {
                 self.add_edge(neighbour as usize, new as u32, layer).await;
             }
         }
         if top < count {
-            self.entry.set((new as u32, count));
+            self.entry.replace((new as u32, count));
         }
-        self.size.update(|size| GraphSize { linked: new + 1, ..size });
+        self.size.lock().linked = new + 1;
         true
     }
 
@@ -251,17 +256,18 @@ impl VectorGraph {
     }
 
     async fn add_edge(&self, from: usize, to: u32, layer: usize) {
-        if self.vertices.borrow()[from].layers[layer].len() < self.edges_max(layer) {
-            return self.vertices.borrow_mut()[from].layers[layer].push(to);
+        if self.vertices()[from].layers[layer].len() < self.edges_max(layer) {
+            return self.vertices_mut()[from].layers[layer].push(to);
         }
         let candidates = {
-            let own = &self.vertices.borrow()[from];
+            let all = self.vertices();
+            let own = &all[from];
             Vec::from_iter(
-                own.layers[layer].iter().chain([&to]).map(|to| self.ranked(&own.point, *to)),
+                own.layers[layer].iter().chain([&to]).map(|to| self.ranked(&all, &own.point, *to)),
             )
         };
         let kept = self.spread(candidates, layer).await;
-        self.vertices.borrow_mut()[from].layers[layer] = kept;
+        self.vertices_mut()[from].layers[layer] = kept;
     }
 
     /// Chooses the neighbours of a vertex: the candidates that are nearer to it than to each earlier choice. So the edges have
@@ -272,8 +278,11 @@ impl VectorGraph {
         candidates.sort_unstable();
         for (rank, number) in candidates {
             self.pause_if_spent().await;
-            let point = &self.vertices.borrow()[number as usize].point;
-            match kept.len() < places && kept.iter().all(|own| rank <= self.ranked(point, *own).0) {
+            let all = self.vertices();
+            let point = &all[number as usize].point;
+            match kept.len() < places
+                && kept.iter().all(|own| rank <= self.ranked(&all, point, *own).0)
+            {
                 true => kept.push(number),
                 false => others.push(number),
             }

@@ -195,7 +195,7 @@ pub(super) async fn analyze(tables: Vec<u32>, context: &ExecContext) -> Result<(
         }
         // The analysis has seen the changes of this transaction, so its commit must not add them again.
         let (known, mut changed) =
-            (&context.services.statistics, context.open.changed_rows.borrow_mut());
+            (&context.services.common.statistics, context.open.changed_rows.borrow_mut());
         if let Some(at) = changed.iter().position(|(oid, _)| *oid == table.oid) {
             known.count(table.oid, changed.remove(at).1);
         }
@@ -230,13 +230,13 @@ async fn analyze_changed(services: &Services, oid: u32) -> Result<(), SqlError> 
     let Some(table) = catalog.table_by_oid(oid).cloned() else {
         return Ok(());
     };
-    let before = services.statistics.analyzed(oid);
+    let before = services.common.statistics.analyzed(oid);
     let statistics = collect(services, &txn, (&catalog, &table)).await?;
     // A statement may have analyzed newer rows meanwhile.
-    if before == services.statistics.analyzed(oid) {
+    if before == services.common.statistics.analyzed(oid) {
         save_statistics(&statistics, &txn).await?;
-        services.statistics.put(statistics);
-        services.statistics.count_analysis(oid, true, services.clock.now().wall);
+        services.common.statistics.put(statistics);
+        services.common.statistics.count_analysis(oid, true, services.clock.now().wall);
     }
     txn.commit().await?;
     Ok(())
@@ -245,13 +245,13 @@ async fn analyze_changed(services: &Services, oid: u32) -> Result<(), SqlError> 
 /// Reads new statistics and the values of ALTER SYSTEM, and removes what belongs to dropped tables.
 async fn synchronize(services: &Services) -> Result<(), SqlError> {
     let txn = begin(services, true).await?;
-    load_statistics(&services.statistics, &txn).await?;
+    load_statistics(&services.common.statistics, &txn).await?;
     let (catalog, at) = (services.catalog.of(&txn).await?, txn.read_timestamp());
     txn.commit().await?;
     services.adopt_overrides(&catalog);
-    services.columns.borrow_mut().retain(|(table, ..)| catalog.table_of_rows(table).is_some());
-    services.vectors.remove_dropped(&catalog);
-    for key in services.statistics.take_dropped(&catalog) {
+    services.common.columns.lock().retain(|(table, ..)| catalog.table_of_rows(table).is_some());
+    services.common.vectors.remove_dropped(&catalog);
+    for key in services.common.statistics.take_dropped(&catalog) {
         let txn = begin(services, false).await?;
         let stored = rows::get(&txn, SystemTable::Statistics, key.clone(), None).await?;
         // Newer statistics belong to a table that is newer than the catalog.
@@ -272,7 +272,7 @@ pub(crate) async fn keep_statistics(services: Rc<Services>) {
         services.clock.sleep(knob::analyze_check_every()).await;
         let now = services.clock.now().mono;
         while services.analytic().analyzes
-            && let Some(oid) = services.statistics.take_due(now)
+            && let Some(oid) = services.common.statistics.take_due(now)
         {
             let _ = services.contained(pin!(analyze_changed(&services, oid))).await;
         }

@@ -259,7 +259,7 @@ fn check_unused(
         return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
     }
     let name = &database.name;
-    if is_used || context.services.clients.borrow().values().any(|other| other.database == *name) {
+    if is_used || 0 < context.services.common.sessions.lock().count_in(name) {
         let message = format!("database \"{name}\" is being accessed by other users");
         return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
     }

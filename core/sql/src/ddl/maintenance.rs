@@ -65,7 +65,7 @@ pub(crate) async fn call(
             return import(&Bytes::copy_from_slice(&block), context).await.map(Datum::Int8);
         }
         (Maintenance::ResetStatements, _) => {
-            context.services.telemetry.statements.take();
+            context.services.common.counters.statements.replace(Default::default());
             return Ok(Datum::text(""));
         }
         (Maintenance::ResetCounters, _) => {
@@ -89,9 +89,9 @@ pub(crate) async fn call(
 fn reset_counters(context: &ExecContext) -> Result<(), SqlError> {
     let (services, database) = (&context.services, context.facts.database.oid);
     for relation in context.catalog()?.relations(database) {
-        services.statistics.reset_counters(relation.oid());
+        services.common.statistics.reset_counters(relation.oid());
     }
-    if let Some(counters) = services.telemetry.databases.borrow().get(&database) {
+    if let Some(counters) = services.common.counters.databases.lock().get(&database) {
         let reset = Some(services.clock.now().wall);
         counters.replace(DatabaseCounters { reset, ..DatabaseCounters::default() });
     }

@@ -83,11 +83,9 @@ fn without(table: &TableDescriptor, object: u32) -> TableDescriptor {
 impl ExecContext {
     /// Counts rows for `shardforge_jobs`.
     pub(super) fn note_progress(&self, rows: usize) {
-        if self.facts.objects.has_table_job.get()
-            && let Some(client) =
-                self.services.clients.borrow().get(&(self.facts.info.backend_pid as u32))
-        {
-            client.activity.progress.update(|(object, done)| (object, done + rows as i64));
+        if self.facts.objects.has_table_job.get() {
+            let process = self.facts.info.backend_pid.cast_unsigned();
+            self.services.common.change_progress(process, |(_, done)| *done += rows as i64);
         }
     }
 }

@@ -115,7 +115,8 @@ pub(super) async fn copy(
             old.sequence_by_oid(relation.oid()).zip(catalog.sequence_by_oid(oid))
         {
             let (services, mut position) = (&context.services, Restarted::new(Rc::clone(to)));
-            let (value, is_called) = services.numbers.state(&services.source, txn, from).await?;
+            let (value, is_called) =
+                services.common.numbers.state(&services.source, txn, from).await?;
             position.set(value, is_called);
             position.write(txn).await?;
         }

@@ -78,7 +78,7 @@ pub(super) async fn empty(
         context.open.count_rows(
             oid,
             RowEvent::Truncated,
-            context.services.statistics.live_rows(oid),
+            context.services.common.statistics.live_rows(oid),
         );
         alter::replace(context, locked, &new).await?;
     }

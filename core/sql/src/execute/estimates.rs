@@ -57,7 +57,7 @@ pub(super) async fn replace(mut rows: BoxOperator, run: &PlanState) -> Result<u6
         for row in &batch {
             let statistics = changed(row, context)?;
             save_statistics(&statistics, &context.open.txn).await?;
-            context.services.statistics.put(statistics);
+            context.services.common.statistics.put(statistics);
             context.tick(10).await;
             count += 1;
         }
@@ -74,7 +74,7 @@ fn changed(row: &Row, context: &Rc<ExecContext>) -> Result<TableStatistics, SqlE
     let (Some(table), Some(rows), Some(pages)) = (table, number(1)?, number(2)?) else {
         return Err(SqlError::unsupported("this estimate in pg_class"));
     };
-    let known = context.services.statistics.analyzed(table).filter(|_| 1.0 <= rows);
+    let known = context.services.common.statistics.analyzed(table).filter(|_| 1.0 <= rows);
     let columns = known.map(|own| own.columns.clone()).unwrap_or_default();
     Ok(TableStatistics { table, rows, bytes: pg_catalog::bytes_of_pages(rows, pages), columns })
 }

@@ -171,7 +171,7 @@ impl RowSearch {
     ) -> Result<Step, SqlError> {
         let (mut found, mut bytes, mut count, mut is_narrowed) =
             (FoundKeys::new(), 0, FIRST_KEYS, false);
-        let counters = |index| table.scans(&run.context.services.statistics, Some(index));
+        let counters = |index| table.scans(&run.context.services.common.statistics, Some(index));
         self.ranges.iter().for_each(|(index, _)| counters(*index).add(1, 0));
         let all = self.actual.iter().flat_map(|own| &own.search);
         let mut meters = Vec::from_iter(all.map(|own| RunMeter::new(own.clone(), 1)));

@@ -3,6 +3,7 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use super::coverage;
 use super::evaluator::Evaluator;
@@ -136,7 +137,7 @@ impl PlanFacts {
 
     fn optimize(&self, bound: bind::BoundStatement, has_policies: bool) -> Plan {
         // Estimates must not reveal the values of hidden rows.
-        let without_values = |known: Rc<TableStatistics>| {
+        let without_values = |known: Arc<TableStatistics>| {
             let columns = known
                 .columns
                 .iter()
@@ -146,13 +147,11 @@ impl PlanFacts {
                     ..*column
                 })
                 .collect();
-            Rc::new(TableStatistics { columns, ..*known })
+            Arc::new(TableStatistics { columns, ..*known })
         };
         let statistics = &|table: &TableDescriptor| {
-            self.services
-                .statistics
-                .current(table.oid)
-                .map(|known| if has_policies { without_values(known) } else { known })
+            let known = self.services.common.statistics.current(table.oid);
+            known.map(|known| if has_policies { without_values(known) } else { known })
         };
         let hides_rows = &|table: &TableDescriptor| {
             let protections = &self.catalog.present().security.protections;
@@ -351,6 +350,8 @@ fn bind_and_optimize(
     facts: &PlanFacts,
     (variables, rules, resolved, collation): RoutineNames<'_>,
 ) -> Result<Planned, SqlError> {
+    // Another cell may replace the statistics meanwhile.
+    let epoch = facts.services.common.statistics.epoch();
     let (tables, calls_writers, volatility, outputs) = Default::default();
     let names = Recorder {
         facts,
@@ -402,8 +403,7 @@ fn bind_and_optimize(
         catalog_version: facts.catalog.version(),
         search_path: Rc::clone(&facts.search_path),
         calls_writers: names.calls_writers.get(),
-
-        tuned_for: (facts.services.statistics.epoch(), facts.disabled),
+        tuned_for: (epoch, facts.disabled),
         calls_volatile: names.volatility.get() == Some('v'),
         may_read_target,
         outputs: names.outputs.take(),

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use super::counted::RunMeter;
 use super::row_id::{OldRow, lock_mode};
@@ -46,7 +47,7 @@ const SELECTIVE_ROWS_MIN: usize = 64;
 #[derive(Clone, Debug)]
 pub(crate) struct Scanner {
     access: Rc<TableAccess>,
-    counters: Rc<ScanCounters>,
+    counters: Arc<ScanCounters>,
     filter: Option<Expr>,
     needed: Option<Vec<usize>>,
     /// Whether the other columns are decoded, too. Their large values stay references.
@@ -130,7 +131,7 @@ impl Scanner {
         });
         Ok(Self {
             access: Rc::clone(access),
-            counters: Rc::clone(access.scans(&run.context.services.statistics, index)),
+            counters: Arc::clone(access.scans(&run.context.services.common.statistics, index)),
             filter: scan.filter.clone(),
             needed,
             lock,

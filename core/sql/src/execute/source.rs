@@ -54,7 +54,7 @@ impl Operator for ScanOp {
             };
             let rows = scanner.next_values(run).await?;
             if rows.is_none() && BATCH_ROWS < scanner.decoded.get() {
-                let statistics = &run.context.services.statistics;
+                let statistics = &run.context.services.common.statistics;
                 statistics.observe(self.scan.table.oid, scanner.decoded.get() as f64);
             }
             Ok(rows)

@@ -8,7 +8,7 @@
 //! * A graph contains only committed rows.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use shardforge_base::error::SqlError;
 use shardforge_base::id::IndexId;
@@ -32,7 +32,7 @@ pub(super) struct VectorSearch<'a> {
     index: &'a IndexDescriptor,
     context: &'a ExecContext,
     command: CommandNumber,
-    cached: Rc<CachedGraph>,
+    cached: Arc<CachedGraph>,
     /// The keys that the transaction has written.
     own: BTreeSet<Key>,
 }
@@ -46,7 +46,7 @@ impl<'a> VectorSearch<'a> {
     ) -> Option<Self> {
         let (services, open) = (&context.services, &context.open);
         let own = open.txn.own_keys(&table.span(IndexId(0))).filter(|_| !open.has_own_catalog())?;
-        let cached = services.vectors.open(
+        let cached = services.common.vectors.open(
             (&table.descriptor, index),
             services.analytic().vector_bytes,
             &services.clock,
@@ -66,13 +66,14 @@ impl<'a> VectorSearch<'a> {
             (&self.context.open.txn, &self.context.services, &self.cached);
         let (rows, span) = (self.table.rows(), self.table.span(IndexId(0)));
         let written = txn.written_since(rows, &span, cached.valid.get().1, self.command).await?;
-        let (at, mut unread) = (txn.timestamp_of(self.command), cached.unread.lock().await);
+        let (at, mut unread) =
+            (txn.timestamp_of(self.command), cached.unread.lock(&services.source.cells).await);
         let ((first, last), mut apart) = (cached.valid.get(), self.own.clone());
         if last <= at {
             let keys = written.since(&span, last);
             cached
                 .valid
-                .set((if keys.as_ref().is_some_and(Vec::is_empty) { first } else { at }, at));
+                .replace((if keys.as_ref().is_some_and(Vec::is_empty) { first } else { at }, at));
             match keys {
                 Some(keys) => unread.keys.extend(keys),
                 None => *unread = UnreadRows { span: Some(span.clone()), keys: BTreeSet::new() },
@@ -109,7 +110,7 @@ impl<'a> VectorSearch<'a> {
     async fn update(&self, unread: &mut UnreadRows) -> Result<bool, SqlError> {
         let services = &self.context.services;
         let fits = || {
-            services.vectors.fits(
+            services.common.vectors.fits(
                 &self.cached,
                 services.analytic().vector_bytes,
                 services.clock.now().mono,

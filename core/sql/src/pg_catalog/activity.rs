@@ -251,11 +251,10 @@ fn with_progress(
     let may_count = [table.owner, READ_ALL_STATS]
         .into_iter()
         .any(|role| authority.reaches(role, Reach::Privileges));
-    let progress =
-        services.clients.borrow().get(&process).map(|client| client.activity.progress.get());
+    let progress = services.common.sessions.lock().by_process.get(&process).map(|own| own.progress);
     let Some((running, done)) = progress.filter(|_| may_count) else { return line };
     line.int8("tuples_done", if running == object { done } else { 0 }).int8(
         "tuples_total",
-        services.statistics.current(table.oid).map_or(0, |known| known.rows as i64),
+        services.common.statistics.current(table.oid).map_or(0, |known| known.rows as i64),
     )
 }

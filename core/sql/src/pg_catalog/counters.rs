@@ -29,7 +29,7 @@ fn counted<const N: usize>(line: Line, counts: [(&str, u64); N]) -> Line {
 }
 
 pub(super) fn tables(source: &Source<'_>) -> Vec<Row> {
-    let known = &source.context.services.statistics;
+    let known = &source.context.services.common.statistics;
     let line = |table: &Rc<TableDescriptor>| {
         let mut line = named(source, table);
 
@@ -63,7 +63,7 @@ pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
         let line = named(source, table).oid("indexrelid", index.oid);
         let line = line.text("indexrelname", &index.name);
 
-        let own = source.context.services.statistics.scans(index.oid);
+        let own = source.context.services.common.statistics.scans(index.oid);
         let (scans, rows) = (own.scans.get(), own.rows.get());
         counted(line, [("idx_scan", scans), ("idx_tup_read", rows), ("idx_tup_fetch", rows)]).done()
     };
@@ -72,12 +72,12 @@ pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
 
 /// Returns the number of scans of a relation. The result for an unknown OID is 0, as in PostgreSQL.
 pub(super) fn scans(context: &ExecContext, oid: u32) -> Outcome {
-    let count = |_| context.services.statistics.scans(oid).scans.get();
+    let count = |_| context.services.common.statistics.scans(oid).scans.get();
     Ok(Datum::Int8(context.catalog()?.relation_by_oid(oid).map_or(0, count).cast_signed()))
 }
 
 pub(super) fn live_rows(context: &ExecContext, oid: u32) -> Outcome {
-    let count = |_| context.services.statistics.live_rows(oid);
+    let count = |_| context.services.common.statistics.live_rows(oid);
     Ok(Datum::Int8(context.catalog()?.relation_by_oid(oid).map_or(0, count).cast_signed()))
 }
 
@@ -86,7 +86,7 @@ pub(super) fn committed_rows(context: &ExecContext, oid: u32, event: RowEvent) -
     let all = context
         .catalog()?
         .table_by_oid(oid)
-        .map(|_| context.services.statistics.changes(oid))
+        .map(|_| context.services.common.statistics.changes(oid))
         .unwrap_or_default();
     Ok(Datum::Int8([all.inserted, all.updated, all.deleted][event as usize].cast_signed()))
 }

@@ -389,7 +389,7 @@ async fn last_value(source: &Source<'_>, sequence: &SequenceDescriptor) -> Resul
         return Ok(Datum::Null);
     }
     let (last, is_called) =
-        services.numbers.state(&services.source, &source.context.open.txn, sequence).await?;
+        services.common.numbers.state(&services.source, &source.context.open.txn, sequence).await?;
     Ok(if is_called { Datum::Int8(last) } else { Datum::Null })
 }
 

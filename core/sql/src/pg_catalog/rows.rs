@@ -170,7 +170,7 @@ fn of_fixed_table(source: &Source<'_>) -> Vec<Row> {
         "pg_collation" => super::linguistic::collations(source),
         // There is no such process, so it has done nothing since the start. Exporters fail on NULL here.
         "pg_stat_archiver" | "pg_stat_bgwriter" | "pg_stat_wal" | "pg_stat_recovery_prefetch" => {
-            let started = counters::moment(Some(source.context.services.started));
+            let started = counters::moment(Some(source.context.services.common.started));
             vec![source.line().set("stats_reset", started).done()]
         }
         "pg_opclass" => super::operator_classes::classes(source),

@@ -17,7 +17,7 @@ pub(super) fn version(_: &ExecContext) -> Outcome {
 }
 
 pub(super) fn start_time(context: &ExecContext) -> Outcome {
-    Ok(super::counters::moment(Some(context.services.started)))
+    Ok(super::counters::moment(Some(context.services.common.started)))
 }
 
 /// Every node accepts writes, and no node compiles queries.

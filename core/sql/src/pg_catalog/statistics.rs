@@ -26,7 +26,7 @@ fn extent(
     table: &TableDescriptor,
     index: Option<&IndexDescriptor>,
 ) -> Option<(f64, f64)> {
-    let known = context.services.statistics.analyzed(table.oid)?;
+    let known = context.services.common.statistics.analyzed(table.oid)?;
     let width =
         |at: usize| known.position(&table.columns[at]).map_or(8.0, |at| known.columns[at].width);
     let bytes = match index {

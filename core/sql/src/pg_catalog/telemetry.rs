@@ -11,7 +11,7 @@ use shardforge_value::types::DataType;
 
 pub(super) async fn statements(source: &Source<'_>) -> Vec<Row> {
     let (all, authority) = (
-        source.context.services.telemetry.statements.borrow().clone(),
+        source.context.services.common.counters.statements.lock().clone(),
         source.context.authority(&source.catalog),
     );
     let (sees_all, own) =
@@ -19,7 +19,7 @@ pub(super) async fn statements(source: &Source<'_>) -> Vec<Row> {
     let mut lines = Vec::new();
     for ((id, (role, database)), counters) in all {
         source.context.tick(20).await;
-        let Executions { calls, rows, total, squares, min, max } = *counters.executions.borrow();
+        let Executions { calls, rows, total, squares, min, max, .. } = counters.executions.get();
         let mean = total / calls as f64;
         let mut line =
             source.line().oid("userid", role).oid("dbid", database).bool("toplevel", true);
@@ -48,15 +48,10 @@ pub(super) fn databases(source: &Source<'_>) -> Vec<Row> {
     let services = &source.context.services;
     let lines = source.catalog.databases().map(|database| {
         let counters =
-            services.telemetry.databases.borrow().get(&database.oid).map(|it| *it.borrow());
+            services.common.counters.databases.lock().get(&database.oid).map(|it| it.get());
         let DatabaseCounters { commits, rollbacks, deadlocks, sessions, rows, reset } =
             counters.unwrap_or_default();
-        let clients = services
-            .clients
-            .borrow()
-            .values()
-            .filter(|client| client.database == database.name)
-            .count();
+        let clients = services.common.sessions.lock().count_in(&database.name);
         let line = source
             .line()
             .oid("datid", database.oid)

@@ -9,7 +9,7 @@ pub(super) fn graphs(source: &Source<'_>) -> Vec<Row> {
     let (services, mut rows) = (&source.context.services, Vec::new());
     for table in source.catalog.tables(source.database).filter(|own| own.routing().is_none()) {
         for index in table.indexes.iter().filter(|own| own.options.is_approximate()) {
-            let (size, is_refused) = services.vectors.state(table, index);
+            let (size, is_refused) = services.common.vectors.state(table, index);
             let state = match size {
                 None if is_refused => "too large",
                 None => "not loaded",

@@ -215,7 +215,7 @@ impl CallFrame {
             && catalog.as_ptr() == Rc::as_ptr(&facts.catalog)
             && facts.values.is_none()
             && planned.search_path == facts.search_path
-            && planned.tuned_for == (facts.services.statistics.epoch(), facts.disabled)
+            && planned.tuned_for == (facts.services.common.statistics.epoch(), facts.disabled)
             && planned.needs.is_for(facts.role)
             && used.iter().all(|at| {
                 planned.parameters[*at] == self.slots[*at].ty && rules[*at] == self.slots[*at].rules

@@ -293,7 +293,7 @@ impl Session {
                 && (plan.search_path == path && plan.needs.is_authorized(self.role().oid)
                     || plan.search_path == usable_path(&path, self.authority(&catalog)))
                 && plan.tuned_for
-                    == (self.services.statistics.epoch(), self.settings.hot().disabled)
+                    == (self.services.common.statistics.epoch(), self.settings.hot().disabled)
                 && plan.needs.is_for(self.role().oid)
             {
                 return Ok(Rc::clone(plan));

@@ -226,7 +226,7 @@ impl Session {
         formats: Option<&Formats>,
     ) -> Result<Completion, SqlError> {
         if let Some(access) = &planned.access {
-            access.scans(&self.services.statistics, Some(0)).add(1, found.is_some().into());
+            access.scans(&self.services.common.statistics, Some(0)).add(1, found.is_some().into());
         }
         let rows = match found {
             None => Ok(0),

@@ -81,7 +81,8 @@ impl Session {
         let recorded = self
             .job_step(Duration::ZERO, async |context| table_job::record(statement, context).await)
             .await?;
-        self.activity.progress.set((recorded.map_or(0, |(_, job)| job.object), 0));
+        let progress = (recorded.map_or(0, |(_, job)| job.object), 0);
+        self.services.common.change_progress(self.process, |own| *own = progress);
         self.objects.has_table_job.set(true);
         let result = self.run_retried(request).await;
         self.objects.has_table_job.set(false);
@@ -102,7 +103,8 @@ impl Session {
 
     async fn run_index_job(&mut self, mut job: IndexJob) -> Result<(), SqlError> {
         loop {
-            self.activity.progress.set((job.index, job.rows));
+            let progress = (job.index, job.rows);
+            self.services.common.change_progress(self.process, |own| *own = progress);
             let (began, begun) =
                 (self.services.clock.now().mono + job.pause, self.services.source.begun());
             let step =

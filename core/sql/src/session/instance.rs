@@ -1,6 +1,6 @@
-//! The SQL server of a node: its sessions, its plan cache and the shared services.
+//! The SQL server of a cell: its sessions, its plan cache and the shared services.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::rc::Rc;
@@ -12,6 +12,7 @@ use super::ports::ReplySink;
 use super::session::Session;
 use crate::context::activity::Activity;
 use crate::context::activity::{InterruptOrder, InterruptionProof, SessionView};
+use crate::context::common::{ListedSession, SessionList};
 use crate::context::services::{ClientInfo, InstanceConfig, Services};
 use crate::context::temporary::{process_of, schema_of};
 use crate::ddl::analyze::keep_statistics;
@@ -34,16 +35,14 @@ pub fn is_process_of(process: u32, node: NodeId) -> bool {
     process >> COUNTER_BITS == node.machine_number() % (1 << MACHINE_BITS)
 }
 
-/// The SQL server of a node.
+/// The SQL server of a cell.
 pub struct Instance {
     pub services: Rc<Services>,
     pub(super) plans: RefCell<PlanCache>,
     pub(super) logins: Logins,
     refusal: watch::Sender<Option<SqlError>>,
-    connected: RefCell<BTreeMap<u32, Connected>>,
-    next_process: Cell<u32>,
-    /// The ended process whose temporary objects are being dropped.
-    swept: Cell<Option<u32>>,
+    /// The sessions of this cell, by process number.
+    connected: RefCell<BTreeMap<u32, SessionHandle>>,
 }
 
 /// How a client reaches its session.
@@ -52,12 +51,6 @@ pub enum Entrance {
     Connection(ClientOrigin),
     /// By a call of the API.
     Call(Identified),
-}
-
-/// A connected session that can be cancelled.
-struct Connected {
-    secret: u32,
-    handle: SessionHandle,
 }
 
 impl std::fmt::Debug for Instance {
@@ -76,37 +69,51 @@ impl Instance {
     pub fn new(config: InstanceConfig, source: Rc<TxnSource>, clock: StepHandle) -> Rc<Self> {
         let starting =
             SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "the database system is starting up");
-        Rc::new(Self {
+        let instance = Rc::new(Self {
             services: Rc::new(Services::new(config, source, clock, &Interpreter)),
             plans: RefCell::default(),
             logins: Logins::new(),
             refusal: watch::channel(Some(starting)).0,
             connected: RefCell::default(),
-            next_process: Cell::new(1),
-            swept: Cell::new(None),
-        })
-    }
-
-    /// Accepts clients from now on.
-    pub fn accept(&self) {
-        self.refusal.send_if_modified(|refusal| refusal.take().is_some());
-    }
-
-    /// Refuses new clients with this error from now on: 57P03 without a majority, 57P01 during shutdown.
-    pub fn refuse(&self, why: SqlError) {
-        self.refusal.send_if_modified(|refusal| refusal.replace(why).is_none());
-    }
-
-    /// Ends every session as soon as it is idle.
-    pub fn stop_sessions(&self) {
-        for connected in self.connected.borrow().values() {
-            connected.handle.stop();
+        });
+        instance.services.source.cells.register(&instance);
+        instance.services.source.cells.register(&instance.services);
+        if instance.services.source.cells.has_others() {
+            instance
+                .services
+                .clock
+                .spawn_detached(Rc::clone(&instance.services).follow_other_cells());
         }
+        instance
     }
 
-    /// Returns the number of sessions that have completed their start-up.
+    fn in_all_cells(&self, work: impl Fn(&Self) + Clone + Send + 'static) {
+        work(self);
+        self.services.source.cells.broadcast(move |own: Rc<Self>| work(&own));
+    }
+
+    /// Lets the node accept clients from now on.
+    pub fn accept(&self) {
+        self.in_all_cells(|own| {
+            own.refusal.send_if_modified(|refusal| refusal.take().is_some());
+        });
+    }
+
+    /// Lets the node refuse new clients with this error from now on: 57P03 without a majority, 57P01 during shutdown.
+    pub fn refuse(&self, why: SqlError) {
+        self.in_all_cells(move |own| {
+            own.refusal.send_if_modified(|refusal| refusal.replace(why.clone()).is_none());
+        });
+    }
+
+    /// Ends every session of the node as soon as it is idle.
+    pub fn stop_sessions(&self) {
+        self.in_all_cells(|own| own.connected.borrow().values().for_each(SessionHandle::stop));
+    }
+
+    /// Returns the number of the node's sessions that have completed their start-up.
     pub fn session_count(&self) -> usize {
-        self.connected.borrow().len()
+        self.services.common.sessions.lock().by_process.len()
     }
 
     /// Creates the session of a new client. Returns its handle and its task.
@@ -120,29 +127,10 @@ impl Instance {
         (handle, session.run(Box::new(entrance)))
     }
 
-    /// Interrupts a session of this node. Does nothing if the proof is wrong.
-    pub fn interrupt(&self, InterruptOrder { process, proof }: InterruptOrder) {
-        let (connected, clients) = (self.connected.borrow(), self.services.clients.borrow());
-        let Some((connected, client)) = connected.get(&process).zip(clients.get(&process)) else {
-            return;
-        };
-        match proof {
-            InterruptionProof::Secret(secret) if connected.secret == secret => {
-                connected.handle.cancel()
-            }
-            InterruptionProof::Permitted(began, terminate)
-                if client.activity.connected == began =>
-            {
-                client.signal.interrupt(terminate)
-            }
-            InterruptionProof::Secret(_) | InterruptionProof::Permitted(..) => {}
-        }
-    }
-
     /// Returns the sessions of this node, as far as they fit into a message.
-    pub fn sessions(&self) -> Vec<SessionView> {
+    pub async fn sessions(&self) -> Vec<SessionView> {
         let (mut sessions, mut left) =
-            (self.services.own_sessions(), limit::PEER_FRAME_BYTES_MAX / 2);
+            (self.services.own_sessions().await, limit::PEER_FRAME_BYTES_MAX / 2);
         sessions
             .retain(|session| left.checked_sub(session.bytes()).map(|rest| left = rest).is_some());
         sessions
@@ -155,7 +143,7 @@ impl Instance {
             ClientRequest::Cancel { process, secret } => {
                 let interruption =
                     InterruptOrder { process, proof: InterruptionProof::Secret(secret) };
-                self.interrupt(interruption);
+                self.services.interrupt_here(interruption);
                 self.services.config.node_services.interrupt_elsewhere(interruption);
                 handle.disconnected();
             }
@@ -175,25 +163,30 @@ impl Instance {
         }
     }
 
+    /// Adds a session to the locked list of the node. Returns its process number and the secret of its cancel requests.
     pub(super) fn register(
         &self,
+        list: &mut SessionList,
         handle: &SessionHandle,
         role: u32,
         database: &str,
         activity: Rc<Activity>,
     ) -> Result<(u32, u32), SqlError> {
-        let mut connected = self.connected.borrow_mut();
-        if limit::SESSIONS_MAX <= connected.len() {
+        if limit::SESSIONS_MAX <= list.by_process.len() {
             let message = "sorry, too many clients already";
             return Err(SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, message));
         }
-        let process = self.next_process(&connected);
+        let process = self.next_process(list);
         let secret = (self.services.random() >> 32) as u32;
-        connected.insert(process, Connected { secret, handle: handle.clone() });
+        let (cell, progress) = (self.services.source.cells.me(), (0, 0));
+        list.by_process
+            .insert(process, ListedSession { cell, role, database: database.to_owned(), progress });
+        self.connected.borrow_mut().insert(process, handle.clone());
         let client = ClientInfo {
             role,
             database: database.to_owned(),
             application: String::new(),
+            secret,
             activity,
             signal: Rc::new(handle.clone()),
         };
@@ -210,22 +203,24 @@ impl Instance {
             return true;
         };
         let mut has_found = false;
-        let has_ended = |process: &u32| {
+        let is_own = |process: &u32| {
             is_process_of(*process, self.services.config.node)
                 && !others.iter().any(|node| is_process_of(*process, *node))
-                && !self.connected.borrow().contains_key(process)
         };
         for database in catalog.databases() {
             for schema in catalog.schemas(database.oid) {
-                let Some(process) = process_of(&schema.name).filter(has_ended) else { continue };
-                self.swept.set(Some(process));
+                let Some(process) = process_of(&schema.name).filter(is_own) else { continue };
+                match &mut *self.services.common.sessions.lock() {
+                    list if list.by_process.contains_key(&process) => continue,
+                    list => list.swept = Some(process),
+                }
                 let sql = format!(
                     "SET lock_timeout = '1s'; SET statement_timeout = '1min'; DROP SCHEMA IF EXISTS {} CASCADE",
                     schema_of(process)
                 );
                 // After a failure, the next call finds the schema again.
                 let _ = self.run_maintenance(None, database.name.clone(), sql).await;
-                self.swept.set(None);
+                self.services.common.sessions.lock().swept = None;
                 has_found = true;
             }
         }
@@ -235,29 +230,30 @@ impl Instance {
     /// Whether an ended process still has temporary objects. A new session with its number would keep them from being dropped.
     fn has_remains(&self, process: u32) -> bool {
         let name = schema_of(process);
-        self.swept.get() == Some(process)
-            || self.services.catalog.newest().is_some_and(|catalog| {
-                catalog.databases().any(|own| catalog.has_schema(own.oid, &name))
-            })
+        self.services.catalog.newest().is_some_and(|catalog| {
+            catalog.databases().any(|own| catalog.has_schema(own.oid, &name))
+        })
     }
 
     /// Returns a process number that no session of this node has. Its upper bits are the machine number, so that
     /// sessions of different nodes have different numbers. Clients compare them with the numbers in notifications.
     /// Machines whose numbers differ by a multiple of 2,048 share their process numbers.
-    fn next_process(&self, connected: &BTreeMap<u32, Connected>) -> u32 {
+    fn next_process(&self, list: &mut SessionList) -> u32 {
         let machine = self.services.config.node.machine_number() % (1 << MACHINE_BITS);
         loop {
             // From 1, because 0 is no process.
-            let count = self.next_process.get() % (1 << COUNTER_BITS);
-            self.next_process.set(count + 1);
+            let count = list.next_count % (1 << COUNTER_BITS);
+            list.next_count = count + 1;
             let process = machine << COUNTER_BITS | count;
-            if count != 0 && !connected.contains_key(&process) && !self.has_remains(process) {
+            let is_used = list.by_process.contains_key(&process) || list.swept == Some(process);
+            if count != 0 && !is_used && !self.has_remains(process) {
                 return process;
             }
         }
     }
 
     pub(super) fn deregister(&self, process: u32) {
+        self.services.common.sessions.lock().by_process.remove(&process);
         self.connected.borrow_mut().remove(&process);
         self.services.clients.borrow_mut().remove(&process);
     }

@@ -18,6 +18,7 @@ use shardforge_base::auth::principal::{Principal, SUPERUSER_OID};
 use shardforge_base::auth::scram::{self, ClientKey, Verifier};
 use shardforge_base::auth::token::{BearerToken, Credential};
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_base::sync::ShortLock;
 use shardforge_base::time::Mono;
 use shardforge_kv::step::Mutex;
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -30,11 +31,10 @@ const PLAIN_ITERATIONS_MAX: u32 = 100_000;
 /// The calls that wait for a derivation. Far more would take the places of calls with a token.
 const WAITING_MAX: usize = 4_096;
 
-/// What a node keeps about logins.
+/// What a node keeps about the logins of calls.
 pub(super) struct Logins {
-    failed: RefCell<FailedLogins>,
     /// Failed tokens have their own count. It only limits their audit records, because a token cannot be guessed.
-    failed_tokens: RefCell<FailedLogins>,
+    failed_tokens: ShortLock<FailedLogins>,
     /// The successful logins of calls, by [`LoginAttempt::digest`].
     recent: RefCell<BTreeMap<[u8; 32], Option<ClientKey>>>,
     recent_since: Cell<Mono>,
@@ -46,8 +46,8 @@ pub(super) struct Logins {
 
 impl Logins {
     pub(super) fn new() -> Self {
-        let (failed, failed_tokens, recent, recent_since, waiting) = Default::default();
-        Self { failed, failed_tokens, recent, recent_since, deriving: Mutex::new(()), waiting }
+        let (failed_tokens, recent, recent_since, waiting) = Default::default();
+        Self { failed_tokens, recent, recent_since, deriving: Mutex::new(()), waiting }
     }
 }
 
@@ -151,8 +151,9 @@ impl LoginAttempt<'_> {
 
     fn check_failures(&self) -> Result<(), SqlError> {
         let now = self.instance.services.clock.now().mono;
-        if self.instance.logins.failed.borrow_mut().are_too_many(now, self.user, self.origin.host())
-        {
+        let failed = &self.instance.services.common.failed_logins;
+        let are_too_many = failed.lock().are_too_many(now, self.user, self.origin.host());
+        if are_too_many {
             return Err(
                 self.fail(sqlstate::INVALID_AUTHORIZATION, "too many failed logins in this minute")
             );
@@ -161,13 +162,12 @@ impl LoginAttempt<'_> {
     }
 
     fn fail(&self, state: SqlState, reason: &str) -> SqlError {
-        self.fail_in(&self.instance.logins.failed, state, reason)
+        self.fail_in(&self.instance.services.common.failed_logins, state, reason)
     }
 
-    fn fail_in(&self, counts: &RefCell<FailedLogins>, state: SqlState, reason: &str) -> SqlError {
+    fn fail_in(&self, counts: &ShortLock<FailedLogins>, state: SqlState, reason: &str) -> SqlError {
         let (services, user) = (&self.instance.services, self.user);
-        let is_recorded =
-            counts.borrow_mut().count(services.clock.now().mono, user, self.origin.host());
+        let is_recorded = counts.lock().count(services.clock.now().mono, user, self.origin.host());
         let record = || AuditRecord::new("login failed", user, &self.origin.address, reason);
         services.config.node_services.login_failed(is_recorded.then(record));
         SqlError::new(state, format!("{reason} for user \"{user}\""))

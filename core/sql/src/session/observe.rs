@@ -1,13 +1,14 @@
 //! Counts each statement of a session, and reports those that are failed, slow or traced.
 
-use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use super::prepared::Prepared;
 use super::session::Session;
 use super::transaction::Block;
 use crate::context::telemetry::{DatabaseCounters, StatementRecord};
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_base::sync::ShortLock;
 use shardforge_base::time::{Mono, Now};
 use shardforge_base::trace::{StepLog, TraceParent, TracedStep};
 use shardforge_parser::fingerprint;
@@ -16,7 +17,7 @@ use shardforge_parser::fingerprint;
 #[derive(Default)]
 pub(super) struct Observation {
     pub(super) steps: Rc<StepLog>,
-    database: Rc<RefCell<DatabaseCounters>>,
+    database: Arc<ShortLock<DatabaseCounters>>,
     began: Now,
     parent: Option<TraceParent>,
     /// How often the transaction was repeated.
@@ -29,13 +30,17 @@ pub(super) struct Observation {
 
 impl Session {
     pub(super) fn observe_login(&mut self) {
-        let mut all = self.services.telemetry.databases.borrow_mut();
+        let mut all = self.services.common.counters.databases.lock();
         if !all.contains_key(&self.database.oid) {
             let catalog = self.last_catalog();
-            all.retain(|oid, _| catalog.databases().any(|database| database.oid == *oid));
+            // Another cell may have a newer catalog.
+            all.retain(|oid, own| {
+                1 < Arc::strong_count(own)
+                    || catalog.databases().any(|database| database.oid == *oid)
+            });
         }
-        self.observed.database = Rc::clone(all.entry(self.database.oid).or_default());
-        self.observed.database.borrow_mut().sessions += 1;
+        self.observed.database = Arc::clone(all.entry(self.database.oid).or_default());
+        self.observed.database.lock().sessions += 1;
     }
 
     /// Notes the start of a statement.
@@ -61,7 +66,9 @@ impl Session {
 
     /// Notes that Sync has committed the statements before it.
     pub(super) fn observe_sync(&mut self) {
-        self.observed.database.borrow_mut().commits += u64::from(self.observed.is_in_block);
+        if self.observed.is_in_block {
+            self.observed.database.lock().commits += 1;
+        }
         (self.observed.is_in_block, self.observed.retries) = (false, 0);
     }
 
@@ -77,8 +84,9 @@ impl Session {
         );
         let known = prepared.counters.borrow().upgrade().filter(|counters| counters.owner == owner);
         let counters = known.unwrap_or_else(|| {
-            let counters = telemetry.counters(owner, &prepared.text, now.mono);
-            prepared.counters.replace(Rc::downgrade(&counters));
+            let counters =
+                self.services.common.counters.of_statement(owner, &prepared.text, now.mono);
+            prepared.counters.replace(Arc::downgrade(&counters));
             counters
         });
         let digits = tag.bytes().rev().take_while(u8::is_ascii_digit).count();
@@ -88,7 +96,7 @@ impl Session {
         );
         let (has_ended, slow) =
             (self.transactions.block == Block::Idle, self.settings.hot().slow_from);
-        let mut database = self.observed.database.borrow_mut();
+        let mut database = self.observed.database.lock();
         if let Some(at) = b"SIUD".iter().position(|verb| tag.as_bytes().first() == Some(verb)) {
             database.rows[at] += rows;
         }
@@ -127,10 +135,8 @@ impl Session {
             && self.transactions.savepoints.is_empty()
             && (self.observed.is_in_block || is_conflict);
         self.report(query, Err(error.state), aborts.then_some("aborted"));
-        let (mut database, has_ended) = (
-            self.observed.database.borrow_mut(),
-            !matches!(block, Block::Explicit | Block::Failed),
-        );
+        let (mut database, has_ended) =
+            (self.observed.database.lock(), !matches!(block, Block::Explicit | Block::Failed));
         database.deadlocks += u64::from(error.state == sqlstate::DEADLOCK_DETECTED);
         database.rollbacks += u64::from(has_ended);
         (self.observed.retries, self.observed.is_in_block) = (0, !has_ended);

@@ -1,7 +1,8 @@
 //! Prepared statements and portals.
 
 use std::cell::RefCell;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
+use std::sync::Weak;
 
 use super::declared::SharedCursor;
 use super::run::describe;

@@ -62,7 +62,7 @@ impl Session {
         self.observe_failure(&error);
         if error.state == sqlstate::DEADLOCK_DETECTED
             && let Some(cycle) = &error.detail
-            && let Some(processes) = describe_deadlock(&services, cycle)
+            && let Some(processes) = Box::pin(describe_deadlock(&services, cycle)).await
         {
             error.detail = Some(processes);
         }

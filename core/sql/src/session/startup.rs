@@ -9,6 +9,7 @@ use super::instance::Entrance;
 use super::login::{LoginAttempt, LoginCatalog};
 use super::majority::no_majority;
 use super::session::{End, Flow, Session, violation};
+use crate::context::common::SessionList;
 use crate::protocol::{ClientReply, ClientRequest, ScramVerifier};
 use shardforge_base::auth::origin::ClientOrigin;
 use shardforge_base::auth::principal::Principal;
@@ -179,9 +180,17 @@ impl Session {
 
     fn greet(&mut self) -> Flow {
         let activity = Rc::clone(&self.activity);
-        let key =
-            self.instance.register(&self.handle, self.user.oid, &self.database.name, activity);
-        let (process, secret) = key.map_err(End::Fatal)?;
+        let (process, secret) = {
+            // Another cell may have admitted a client since the first check.
+            let list = &mut *self.services.common.sessions.lock();
+            if !self.is_job {
+                self.check_limits(list).map_err(End::Fatal)?;
+            }
+            let (role, database) = (self.user.oid, &self.database.name);
+            self.instance
+                .register(list, &self.handle, role, database, activity)
+                .map_err(End::Fatal)?
+        };
         self.process = process;
         self.temporary.belong_to(process);
         self.observe_login();
@@ -195,27 +204,27 @@ impl Session {
         Ok(())
     }
 
-    /// Checks CONNECT and the limits of connections. Three of them are reserved for superusers.
+    /// Checks CONNECT and the limits of connections.
     fn check_admission(&self, catalog: &Catalog) -> Result<(), SqlError> {
-        const RESERVED: usize = 3;
         let name = &self.database.name;
         if self.database.is_closed {
             let message = format!("database \"{name}\" is not currently accepting connections");
             return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
-        let (user, clients, most) = (
-            &self.user,
-            self.services.clients.borrow(),
-            self.services.server.borrow().sessions_max,
-        );
-        Authority { catalog, database: self.database.oid, role: user.oid }
+        Authority { catalog, database: self.database.oid, role: self.user.oid }
             .authorize(Operation::Whole(privilege::CONNECT), self.database.oid)?;
+        self.check_limits(&self.services.common.sessions.lock())
+    }
+
+    /// Checks the limits of connections. Three of them are reserved for superusers.
+    fn check_limits(&self, list: &SessionList) -> Result<(), SqlError> {
+        const RESERVED: usize = 3;
+        let (user, name, clients) = (&self.user, &self.database.name, &list.by_process);
+        let most = self.services.server.borrow().sessions_max;
         let is_reached = |limit: u32| {
             limit as usize <= clients.values().filter(|client| client.role == user.oid).count()
         };
-        let is_full = |limit: u32| {
-            limit as usize <= clients.values().filter(|client| client.database == *name).count()
-        };
+        let is_full = |limit: u32| limit as usize <= list.count_in(name);
         let message = match clients.len() {
             count if most <= count => "sorry, too many clients already".to_owned(),
             _ if user.superuser => return Ok(()),

@@ -6,10 +6,9 @@
 //! `setval` changes the sequence's descriptor, and with it the catalog's version. So every node sees with its
 //! next statement that its block is out of date.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
-use std::rc::Weak;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 
@@ -19,9 +18,10 @@ use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
+use shardforge_base::sync::ShortLock;
 use shardforge_base::time::Mono;
 use shardforge_kv::knob;
-use shardforge_kv::step::Mutex;
+use shardforge_kv::step::node_mutex::NodeMutex;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::error::from_failure;
 use shardforge_kv::txn::source::TxnSource;
@@ -33,13 +33,13 @@ use shardforge_planner::catalog::system_table::{Described, SystemTable};
 /// How many numbers and values a recovery from the loss of a majority skips.
 const SKIPPED: u64 = 1_000_000;
 
-/// The blocks that a node has reserved.
+/// The blocks that a node has reserved. All its cells draw from them, so their values ascend.
 #[derive(Debug, Default)]
 pub struct Numbers {
-    objects: RefCell<VecDeque<u32>>,
-    sequences: RefCell<BTreeMap<u32, Block>>,
+    objects: ShortLock<VecDeque<u32>>,
+    sequences: ShortLock<BTreeMap<u32, Block>>,
     /// The sequences whose next block is being reserved. Further sessions wait for it.
-    refills: RefCell<BTreeMap<u32, Weak<Mutex<()>>>>,
+    refills: ShortLock<BTreeMap<u32, Weak<NodeMutex<()>>>>,
 }
 
 /// Reserved values: `next`, `next + increment` and so on, `left` in number.
@@ -71,7 +71,7 @@ impl Numbers {
     /// Those of the transaction that reserves the block.
     pub async fn object(&self, source: &Rc<TxnSource>) -> Result<u32, SqlError> {
         loop {
-            if let Some(number) = self.objects.borrow_mut().pop_front() {
+            if let Some(number) = self.objects.lock().pop_front() {
                 return Ok(number);
             }
             let first = retried(IfUnknown::Repeat, || take_objects(source)).await?;
@@ -80,14 +80,14 @@ impl Numbers {
                 let counter = SystemTable::Counters.key(OBJECT_COUNTER);
                 inspector.reserved(&counter, block.start.cast_signed(), block.end.cast_signed());
             }
-            self.objects.borrow_mut().extend(block.filter_map(|n| u32::try_from(n).ok()));
+            self.objects.lock().extend(block.filter_map(|n| u32::try_from(n).ok()));
         }
     }
 
     /// Returns the next value of a sequence. Returns `None` if the block is used up, or if the sequence was
     /// set after the block was reserved; call [`Numbers::refill`] then.
     pub fn try_sequence(&self, sequence: &SequenceDescriptor) -> Option<i64> {
-        let mut sequences = self.sequences.borrow_mut();
+        let mut sequences = self.sequences.lock();
         let fresh = |block: &&mut Block| 0 < block.left && sequence.sets <= block.sets;
         sequences.get_mut(&sequence.oid).filter(fresh).map(Block::draw)
     }
@@ -105,10 +105,10 @@ impl Numbers {
         now: impl Fn() -> Mono,
     ) -> Result<(), SqlError> {
         let turns = self.turns(sequence.oid);
-        let _turn = turns.lock().await;
+        let _turn = turns.lock(&source.cells).await;
         let count = match self
             .sequences
-            .borrow()
+            .lock()
             .get(&sequence.oid)
             .filter(|last| sequence.sets <= last.sets)
         {
@@ -138,7 +138,7 @@ impl Numbers {
             let counter = SystemTable::SequenceValues.key(&sequence.oid.to_be_bytes());
             inspector.reserved(&counter, block.next, end);
         }
-        let mut sequences = self.sequences.borrow_mut();
+        let mut sequences = self.sequences.lock();
         // The blocks of dropped sequences remain, so the oldest block is evicted.
         if knob::sequences_max() <= sequences.len()
             && !sequences.contains_key(&sequence.oid)
@@ -150,18 +150,17 @@ impl Numbers {
         Ok(())
     }
 
-    fn turns(&self, sequence: u32) -> Rc<Mutex<()>> {
-        let mut all = self.refills.borrow_mut();
+    fn turns(&self, sequence: u32) -> Arc<NodeMutex<()>> {
+        let mut all = self.refills.lock();
         all.retain(|_, own| 0 < own.strong_count());
-        let own =
-            all.get(&sequence).and_then(Weak::upgrade).unwrap_or_else(|| Rc::new(Mutex::new(())));
-        all.insert(sequence, Rc::downgrade(&own));
+        let own = all.get(&sequence).and_then(Weak::upgrade).unwrap_or_default();
+        all.insert(sequence, Arc::downgrade(&own));
         own
     }
 
     /// Drops the reserved block of a sequence that was set or dropped.
     pub fn forget(&self, oid: u32) {
-        self.sequences.borrow_mut().remove(&oid);
+        self.sequences.lock().remove(&oid);
     }
 
     /// Returns the last value of a sequence that may have been used, and whether there is one.
@@ -189,7 +188,7 @@ impl Numbers {
             return Ok((if 0 < sequence.increment { sequence.max } else { sequence.min }, true));
         };
         // If the last block is this node's, its unused values do not count.
-        if let Some(block) = self.sequences.borrow().get(&sequence.oid)
+        if let Some(block) = self.sequences.lock().get(&sequence.oid)
             && sequence.sets <= block.sets
             && block.next.saturating_add(block.left.saturating_mul(block.increment)) == next
         {

@@ -39,6 +39,6 @@ pub(crate) async fn load_statistics(
             }
         }
     }
-    cache.loaded_at.set(txn.read_timestamp());
+    cache.loaded_at.replace(txn.read_timestamp());
     Ok(())
 }

@@ -14,6 +14,7 @@ use std::borrow::Cow;
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -65,7 +66,7 @@ pub(crate) struct TableAccess {
     /// Buffer for encoding a row. The result is copied, so that it uses only the memory it needs.
     scratch: RefCell<Vec<u8>>,
     /// The counters of full scans, followed by those of each index.
-    scans: OnceCell<Box<[Rc<ScanCounters>]>>,
+    scans: OnceCell<Box<[Arc<ScanCounters>]>>,
 }
 
 /// The bound expressions of a table.
@@ -111,7 +112,7 @@ impl TableAccess {
 
     /// Returns the counters of the index at a position, or those of full scans. Only the first call looks them up.
     #[inline]
-    pub(crate) fn scans(&self, all: &StatisticsCache, index: Option<usize>) -> &Rc<ScanCounters> {
+    pub(crate) fn scans(&self, all: &StatisticsCache, index: Option<usize>) -> &Arc<ScanCounters> {
         let find = || {
             let indexes = self.descriptor.indexes.iter().map(|index| index.oid);
             [self.descriptor.oid].into_iter().chain(indexes).map(|oid| all.scans(oid)).collect()

@@ -4,21 +4,23 @@ use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::super::effect::{Effect, HaltReason, LogLevel};
+use super::super::effect::{HaltReason, LogLevel};
 use super::super::shared::Shared;
 use super::call::{Reply, refused};
+use crate::node::cells::publish;
 use crate::node::{monitor, topology};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::time::Mono;
 use shardforge_kv::knob;
 use shardforge_kv::shard::topology::{NodeState, Topology};
+use shardforge_kv::txn::source::TxnSource;
 
 /// Interval of the progress reports.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// Time in which a removed node answers a call for its own removal.
 const LAST_ANSWERS: Duration = Duration::from_millis(500);
 
-/// Stops the node. The answer is followed by [`Effect::Halt`].
+/// Stops the node. The answer is followed by `Effect::Halt`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Drain;
 
@@ -82,7 +84,7 @@ fn begin(shared: &Shared) -> bool {
         instance.refuse(SqlError::new(sqlstate::ADMIN_SHUTDOWN, message));
         instance.stop_sessions();
     }
-    shared.outbox.push(Effect::ServiceChanged(false));
+    publish::service(shared, false);
     // The node may halt before its next heartbeat. With its last report, the others would hand their shards back to it.
     if shared.membership.borrow().cluster.is_some() {
         monitor::send_report(shared);
@@ -108,6 +110,11 @@ async fn drain(shared: &Rc<Shared>, on_progress: impl Fn(DrainProgress)) {
         }
         report(now, DrainProgress::Sessions(sessions));
         shared.step.sleep(Duration::from_millis(10)).await;
+    }
+    if shared.txns.borrow().is_some() {
+        // The audit records of the last sessions may still be in their cells. A stalled cell loses them.
+        let barrier = shared.cells.ask_all(async |_: Rc<TxnSource>| ());
+        let _ = shared.step.timeout(knob::broadcast_wait(), barrier).await;
     }
     let hosts = shared.all_hosts();
     let mut leaving: Vec<_> =

@@ -219,6 +219,16 @@ fn dispatch(
     Ok(host.replica.clone().serve(request))
 }
 
+/// Returns this node, and all from which a message has arrived recently.
+pub(in super::super) fn live_nodes(shared: &Shared) -> Vec<NodeId> {
+    let now = shared.step.now().mono;
+    let membership = shared.membership.borrow();
+    let lives =
+        |heard: Option<Mono>| heard.is_some_and(|at| now.since(at) < knob::node_silence_max());
+    let peers = membership.peers.iter().filter(|(_, peer)| lives(peer.heard));
+    peers.map(|(id, _)| *id).chain([shared.me()]).collect()
+}
+
 /// Sends requests to nodes.
 pub(in super::super) struct NodeCalls(pub(in super::super) Weak<Shared>);
 
@@ -276,13 +286,7 @@ impl ShardCalls for NodeCalls {
     }
 
     fn nodes(&self) -> Vec<NodeId> {
-        let Some(shared) = self.0.upgrade() else { return Vec::new() };
-        let now = shared.step.now().mono;
-        let membership = shared.membership.borrow();
-        let lives =
-            |heard: Option<Mono>| heard.is_some_and(|at| now.since(at) < knob::node_silence_max());
-        let peers = membership.peers.iter().filter(|(_, peer)| lives(peer.heard));
-        peers.map(|(id, _)| *id).chain([shared.me()]).collect()
+        self.0.upgrade().map(|shared| live_nodes(&shared)).unwrap_or_default()
     }
 
     fn is_single_node(&self) -> bool {

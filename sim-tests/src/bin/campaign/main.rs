@@ -61,7 +61,7 @@ struct Seeds {
     /// The number of seeds.
     #[arg(long = "seeds", default_value = "200")]
     count: NonZero<u32>,
-    /// The workloads, such as `light,splits`. Without it each seed draws them.
+    /// The workloads, such as `light,splits`. Without it each seed draws them, and `drawn,cells` adds one to those.
     #[arg(long, value_parser = case::workload_names)]
     extras: Option<String>,
     /// The number of processes. By default one for each core.

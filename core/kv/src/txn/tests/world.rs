@@ -13,6 +13,7 @@ use crate::replica::request::{LockMode, RequestBody, ShardRequest, ShardResponse
 use crate::replica::testing::{NODE, Sim, SimGroup, SimStore};
 use crate::shard::cache::ShardCache;
 use crate::shard::map::ShardMap;
+use crate::step::cells::CellLinks;
 use crate::txn::error::TxnError;
 use crate::txn::oracle::OracleClient;
 use crate::txn::ports::{CallError, ShardCalls};
@@ -188,7 +189,8 @@ impl World {
             hosts.push(Host { group, store, replica });
         }
         let config = TxnConfig { faults: faults.clone(), ..TxnConfig::default() };
-        let source = TxnSource::new(NODE, Incarnation(1), router, oracle, config);
+        let cells = (CellLinks::new(Default::default(), 1, sim.clock()), Default::default());
+        let source = TxnSource::new(NODE, Incarnation(1), router, oracle, config, cells);
         *calls.source.borrow_mut() = Rc::downgrade(&source);
         Self { sim, hosts, source, calls }
     }

@@ -102,7 +102,11 @@ fn is_visible(scan: &BlockScan, run: &PlanState) -> bool {
 
 /// Returns the estimated number of rows of the table.
 fn table_rows(scan: &BlockScan, services: &Services) -> usize {
-    services.statistics.current(scan.access.descriptor.oid).map_or(0, |known| known.rows as usize)
+    services
+        .common
+        .statistics
+        .current(scan.access.descriptor.oid)
+        .map_or(0, |known| known.rows as usize)
 }
 
 /// Whether this node should rather have some hashes in its column cache than get many rows of them for each statement.

@@ -60,7 +60,7 @@ enum ScanScope {
 /// Reads the blocks of a table, or those of some shards.
 pub(super) struct BlockScan {
     pub(super) needed: Rc<[bool]>,
-    pub(super) counters: Rc<ScanCounters>,
+    pub(super) counters: Arc<ScanCounters>,
     pub(super) access: Rc<TableAccess>,
     index_ref: IndexRef,
     decoder: Arc<RowDecoder>,
@@ -83,7 +83,8 @@ pub(super) struct BlockScan {
 fn scanned_hashes(scan: &TableScan, access: &TableAccess, run: &PlanState) -> Vec<HashRange> {
     let (txn, services) = (&run.context.open.txn, &run.context.services);
     let shards = txn.shard_hashes(access.rows());
-    let rows = services.statistics.current(scan.table.oid).map_or(0, |known| known.rows as usize);
+    let rows =
+        services.common.statistics.current(scan.table.oid).map_or(0, |known| known.rows as usize);
     if run.plan.needs_order
         || rows < shards.len() * services.analytic().block_rows / 2
         || txn.may_have_written(&access.span(IndexId(0)))
@@ -109,7 +110,7 @@ impl BlockScan {
     fn new(access: Rc<TableAccess>, needed: Rc<[bool]>, mut later: Vec<HashRange>) -> Self {
         Self {
             needed,
-            counters: Rc::default(),
+            counters: Arc::default(),
             index_ref: access.rows(),
             hashes: later.pop().unwrap_or(HashRange::ALL),
             rest: access.span(IndexId(0)),
@@ -134,9 +135,9 @@ impl BlockScan {
             || context.open.is_new(table.id);
         let cache = (!is_private).then(|| {
             let parts = later.iter().map(|hashes| (table.id, shape, *hashes));
-            (shape, context.services.columns.borrow_mut().begin_scan(parts, &scan.needed))
+            (shape, context.services.common.columns.lock().begin_scan(parts, &scan.needed))
         });
-        let counters = context.services.statistics.scans(table.oid);
+        let counters = context.services.common.statistics.scans(table.oid);
         counters.add(1, 0);
         Self { counters, cache, ..Self::new(access, scan.needed[..].into(), later) }
     }
@@ -152,7 +153,7 @@ impl BlockScan {
         let others = reader.txn.shard_hashes(body.index_ref).into_iter().map(|(_, own)| own);
         let others = others.filter(|own| !own.overlaps(body.hashes));
         let parts = others.chain([body.hashes]).map(|hashes| (table.id, shape, hashes));
-        let cache = Some((shape, reader.services.columns.borrow_mut().begin_scan(parts, needed)));
+        let cache = Some((shape, reader.services.common.columns.lock().begin_scan(parts, needed)));
         let whole = Self::new(Rc::new(TableAccess::new(table)), needed.into(), vec![body.hashes]);
         let rest = Span { start: body.from.clone(), end: whole.rest.end.clone() };
         (whole.rest.start <= rest.start).then_some(Self {
@@ -170,7 +171,7 @@ impl BlockScan {
         part.rest.start = from;
         Self {
             cache: self.cache,
-            counters: Rc::clone(&self.counters),
+            counters: Arc::clone(&self.counters),
             scope: ScanScope::Part,
             ..part
         }
@@ -193,7 +194,7 @@ impl BlockScan {
 
     /// Whether this node has a block with these hashes and the needed columns.
     pub(super) fn is_cached(&self, hashes: HashRange, services: &Services) -> bool {
-        let (cache, table) = (services.columns.borrow(), self.index_ref.table);
+        let (cache, table) = (services.common.columns.lock(), self.index_ref.table);
         let first = |shape| cache.block_from((table, shape, hashes), &self.rest.start);
         self.shape().and_then(first).is_some_and(|block| self.batch(&block).is_some())
     }
@@ -350,7 +351,7 @@ impl BlockScan {
     ) -> Vec<bool> {
         // Reading costs far more than decoding. So a block that is read for further columns gets all narrow ones.
         let takes_all = columns.iter().any(Option::is_some)
-            && services.columns.borrow().bytes < services.analytic().cache_bytes / 2;
+            && services.common.columns.lock().bytes < services.analytic().cache_bytes / 2;
         (0..columns.len())
             .map(|at| {
                 columns[at].is_none()
@@ -363,7 +364,7 @@ impl BlockScan {
     /// Reads the next block and starts to decode it. `next` is the first cached block of the rest.
     async fn read(
         &mut self,
-        next: Option<Rc<ColumnBlock>>,
+        next: Option<Arc<ColumnBlock>>,
         reader: ReadContext<'_>,
     ) -> Result<(Pending<'static, ColumnBlock>, bool), SqlError> {
         let outdated = next.as_deref().filter(|old| self.is_outdated(old, reader));
@@ -432,7 +433,7 @@ impl BlockScan {
         let batch = self.batch(&block);
         self.counters.add(0, block.rows);
         if let Some(cache) = place {
-            services.columns.borrow_mut().insert(cache, block, services.analytic().cache_bytes);
+            services.common.columns.lock().insert(cache, block, services.analytic().cache_bytes);
         }
         Ok(batch)
     }
@@ -464,7 +465,7 @@ impl BlockScan {
         while started.is_none() && self.has_rest() && batches.len() < blocks_max {
             reader.tick(4).await;
             let next = self.place().and_then(|(table, _)| {
-                reader.services.columns.borrow().block_from(table, &self.rest.start)
+                reader.services.common.columns.lock().block_from(table, &self.rest.start)
             });
             match next
                 .as_ref()

@@ -53,14 +53,9 @@ pub(super) struct MemoryShare {
 
 impl MemoryShare {
     fn set(&mut self, bytes: usize) {
-        for total in self
-            .context
-            .iter()
-            .flat_map(|context| [&context.reserved_bytes, &context.services.reserved_bytes])
-        {
-            total.set(total.get() - self.bytes + bytes);
-        }
         if let Some(context) = &self.context {
+            context.reserved_bytes.update(|total| total - self.bytes + bytes);
+            context.services.common.reserved_bytes.exchange(self.bytes, bytes);
             context.nesting.held.note_state(self.bytes, bytes);
         }
         self.bytes = bytes;
@@ -77,7 +72,8 @@ impl MemoryShare {
         }
         Ok(budget / GUARANTEED_SHARE < bytes
             && (budget < context.reserved_bytes.get()
-                || context.services.analytic().total_bytes < context.services.reserved_bytes.get()))
+                || context.services.analytic().total_bytes
+                    < context.services.common.reserved_bytes.get() as usize))
     }
 
     /// Adds bytes, unless the operator should spill them instead. Returns whether they were added.
@@ -111,12 +107,11 @@ pub(super) struct TemporaryFile {
 
 impl TemporaryFile {
     fn new(run: &PlanState) -> Rc<Self> {
-        let last = &run.context.services.temporary.last_file;
-        last.set(last.get() + 1);
-        run.context.first_file.update(|first| first.min(last.get()));
+        let number = run.context.services.common.temporary.last_file.add(1) + 1;
+        run.context.first_file.update(|first| first.min(number));
         Rc::new(Self {
             context: Rc::clone(&run.context),
-            number: last.get(),
+            number,
             pieces: Cell::new(0),
             bytes: Cell::new(0),
         })
@@ -125,7 +120,7 @@ impl TemporaryFile {
     async fn append(self: &Rc<Self>, batch: ColumnBatch) -> Result<KeptBatch, SqlError> {
         let ExecContext { services, temporary_bytes, removed_bytes, .. } = &*self.context;
         let (mut types, statement) = (Vec::new(), self.context.first_file.get());
-        while !services.temporary.may_grow(
+        while !services.common.temporary.may_grow(
             statement,
             services.clock.now().mono,
             &services.analytic(),
@@ -135,7 +130,8 @@ impl TemporaryFile {
         let (bytes, types) = services
             .compute(move || Ok((batch.encode(&mut types).map_err(file_error)?, types)))
             .await?;
-        [temporary_bytes, &self.bytes, &services.temporary.bytes]
+        services.common.temporary.bytes.exchange(0, bytes.len());
+        [temporary_bytes, &self.bytes]
             .iter()
             .for_each(|total| total.set(total.get() + bytes.len()));
         if services.analytic().disk_bytes < temporary_bytes.get() - removed_bytes.get() {
@@ -168,9 +164,9 @@ impl Drop for TemporaryFile {
         let ExecContext { services, temporary_bytes, removed_bytes, first_file, .. } =
             &*self.context;
         removed_bytes.update(|total| total + self.bytes.get());
-        services.temporary.bytes.update(|total| total - self.bytes.get());
+        services.common.temporary.bytes.exchange(self.bytes.get(), 0);
         if removed_bytes == temporary_bytes {
-            services.temporary.note_end(first_file.get());
+            services.common.temporary.note_end(first_file.get());
         }
         drop(services.config.node_services.work(WorkerRequest::Remove(self.number)));
     }
@@ -190,7 +186,10 @@ impl KeptBatch {
             Self::Stored(file, piece, types) => (file, piece, types),
         };
         let services = &file.context.services;
-        services.temporary.note_use(file.context.first_file.get(), services.clock.now().mono);
+        services
+            .common
+            .temporary
+            .note_use(file.context.first_file.get(), services.clock.now().mono);
         let bytes = services
             .config
             .node_services

@@ -1,0 +1,81 @@
+//! What the SQL servers of all cells of a node share. With it, no limit, number or statistic depends on the cell of a session.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::column_cache::ColumnCache;
+use super::file_space::FileSpace;
+use super::telemetry::NodeCounters;
+use super::vector_cache::VectorCache;
+use crate::store::numbers::Numbers;
+use shardforge_base::auth::origin::FailedLogins;
+use shardforge_base::id::CellId;
+use shardforge_base::sync::{SharedCounter, ShortLock};
+use shardforge_base::time::{Mono, Wall};
+use shardforge_planner::catalog::statistics::StatisticsCache;
+
+/// A session of any cell.
+pub(crate) struct ListedSession {
+    pub(crate) cell: CellId,
+    /// The role that has logged in.
+    pub(crate) role: u32,
+    pub(crate) database: String,
+    /// The OID of the object that it builds, and the number of rows that are done.
+    pub(crate) progress: (u32, i64),
+}
+
+/// The sessions of a node that have completed their start-up.
+#[derive(Default)]
+pub(crate) struct SessionList {
+    pub(crate) by_process: BTreeMap<u32, ListedSession>,
+    pub(crate) next_count: u32,
+    /// The ended process whose temporary objects are being dropped.
+    pub(crate) swept: Option<u32>,
+}
+
+impl SessionList {
+    pub(crate) fn count_in(&self, database: &str) -> usize {
+        self.by_process.values().filter(|own| own.database == database).count()
+    }
+}
+
+/// See the module.
+#[derive(Default)]
+pub struct CommonServices {
+    /// When the node has begun to serve SQL.
+    pub(crate) started: Wall,
+    pub(crate) sessions: ShortLock<SessionList>,
+    pub(crate) failed_logins: ShortLock<FailedLogins>,
+    /// The newest version of the catalog that a cell has loaded.
+    pub(super) catalog_version: ShortLock<u64>,
+    pub(crate) numbers: Numbers,
+    pub(super) rowids: SharedCounter,
+    /// The time in the last number of a transaction, in microseconds.
+    pub(super) numbered_at: ShortLock<i64>,
+    pub(crate) statistics: StatisticsCache,
+    pub(crate) counters: NodeCounters,
+    pub(crate) columns: ShortLock<ColumnCache>,
+    pub(crate) vectors: VectorCache,
+    /// Memory that operators which can spill have reserved, in bytes.
+    pub(crate) reserved_bytes: SharedCounter,
+    pub(crate) temporary: FileSpace,
+    /// The number of panics in statements, and the time of the last one.
+    pub panics: ShortLock<(u64, Mono)>,
+}
+
+impl CommonServices {
+    /// Creates the state of a node that begins to serve SQL.
+    pub fn new(started: Wall) -> Arc<Self> {
+        let new = Self { started, ..Self::default() };
+        // A restored table has row ids that a node of the same id and incarnation has drawn, at an earlier time.
+        new.rowids.set(started.unix_ms() << 18);
+        Arc::new(new)
+    }
+
+    /// Changes the progress that the views show for a session.
+    pub(crate) fn change_progress(&self, process: u32, change: impl FnOnce(&mut (u32, i64))) {
+        if let Some(own) = self.sessions.lock().by_process.get_mut(&process) {
+            change(&mut own.progress);
+        }
+    }
+}

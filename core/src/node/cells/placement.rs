@@ -1,0 +1,23 @@
+//! Chooses the cell of a new connection. The connection stays there.
+
+use shardforge_base::id::{CellId, STORAGE_CELL};
+
+/// Returns the cell for a new connection. `open` has the number of connections of each cell.
+///
+/// The storage cell takes `direct_max` connections, because they reach its replicas without a message. Each further one goes to the
+/// session cell with the fewest.
+pub fn place_connection(open: &[usize], direct_max: usize) -> CellId {
+    let emptiest = (1..open.len()).min_by_key(|cell| open[*cell]);
+    emptiest.filter(|_| direct_max <= open[0]).map_or(STORAGE_CELL, CellId)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_connections_stay_in_the_storage_cell() {
+        let cases = [(&[9][..], 0), (&[1, 0, 0], 2), (&[2, 1, 0], 2), (&[0, 3, 3], 0)];
+        assert_eq!(cases.map(|(open, most)| place_connection(open, most).0), [0, 0, 2, 1]);
+    }
+}

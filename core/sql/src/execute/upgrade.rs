@@ -11,6 +11,8 @@
 
 use std::rc::Rc;
 
+use futures_util::future::LocalBoxFuture;
+
 use super::planned::relation_for_binder;
 use crate::pg_catalog;
 use crate::store::load::load_catalog;
@@ -49,14 +51,16 @@ const ROUNDS_MAX: usize = limit::NESTING_MAX + 8;
 /// # Errors
 ///
 /// Those of the transaction. Another node may be upgrading the catalog, so call the function again.
-pub async fn upgrade_definitions(source: &Rc<TxnSource>) -> Result<(), TxnError> {
-    let txn = source.begin(TxnOptions::default());
-    txn.begin_statement().await?;
-    if upgrade::version(&txn).await? == Some(format::CATALOG.version.into()) {
-        return txn.rollback().await;
-    }
-    resolve_all(&txn).await?;
-    txn.commit().await.map(drop)
+pub fn upgrade_definitions(source: &Rc<TxnSource>) -> LocalBoxFuture<'_, Result<(), TxnError>> {
+    Box::pin(async move {
+        let txn = source.begin(TxnOptions::default());
+        txn.begin_statement().await?;
+        if upgrade::version(&txn).await? == Some(format::CATALOG.version.into()) {
+            return txn.rollback().await;
+        }
+        resolve_all(&txn).await?;
+        txn.commit().await.map(drop)
+    })
 }
 
 /// Resolves all texts of earlier programs that a transaction sees.

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
+
 use super::instance::{Entrance, Instance};
 use super::replies::NoClient;
 use super::run::Completion;
@@ -211,41 +213,43 @@ fn unfinished(catalog: &Catalog) -> Vec<Unfinished> {
 
 impl Instance {
     /// Continues builds without a session while this node leads the system shard. It never ends.
-    pub async fn resume_index_jobs(self: Rc<Self>) {
-        let (services, mut checked, mut tried) = (&self.services, None, BTreeSet::new());
-        // Each owner has one task, so its slow expression delays only its own builds.
-        let busy = Rc::new(RefCell::new(BTreeSet::new()));
-        loop {
-            services.clock.sleep(knob::build_check_every()).await;
-            let version = services.config.node_services.cluster_version();
-            let Some(catalog) = services.catalog.newest().filter(|own| {
-                checked != Some((own.version(), version)) && !services.source.is_oracle_remote()
-            }) else {
-                continue;
-            };
-            if ClusterVersion::PARTITIONS <= version {
-                self.upgrade_partitions(&catalog, &mut tried).await;
-            }
-            if ClusterVersion::ROW_TYPES <= version {
-                self.rebuild_outdated(&catalog, &mut tried);
-            }
-            let mut builds = unfinished(&catalog);
-            checked = builds.is_empty().then_some((catalog.version(), version));
-            while let Some(owner) = builds.first().map(|build| build.owner) {
-                let own: Vec<_> = builds.extract_if(.., |build| build.owner == owner).collect();
-                if !busy.borrow_mut().insert(owner) {
+    pub fn resume_index_jobs(self: Rc<Self>) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (services, mut checked, mut tried) = (&self.services, None, BTreeSet::new());
+            // Each owner has one task, so its slow expression delays only its own builds.
+            let busy = Rc::new(RefCell::new(BTreeSet::new()));
+            loop {
+                services.clock.sleep(knob::build_check_every()).await;
+                let version = services.config.node_services.cluster_version();
+                let Some(catalog) = services.catalog.newest().filter(|own| {
+                    checked != Some((own.version(), version)) && !services.source.is_oracle_remote()
+                }) else {
                     continue;
+                };
+                if ClusterVersion::PARTITIONS <= version {
+                    self.upgrade_partitions(&catalog, &mut tried).await;
                 }
-                let (instance, busy) = (Rc::clone(&self), Rc::clone(&busy));
-                services.clock.spawn_detached(async move {
-                    for build in own {
-                        // Ignore a failure. The next check finds the build again.
-                        let _ = instance.resume(build).await;
+                if ClusterVersion::ROW_TYPES <= version {
+                    self.rebuild_outdated(&catalog, &mut tried);
+                }
+                let mut builds = unfinished(&catalog);
+                checked = builds.is_empty().then_some((catalog.version(), version));
+                while let Some(owner) = builds.first().map(|build| build.owner) {
+                    let own: Vec<_> = builds.extract_if(.., |build| build.owner == owner).collect();
+                    if !busy.borrow_mut().insert(owner) {
+                        continue;
                     }
-                    busy.borrow_mut().remove(&owner);
-                });
+                    let (instance, busy) = (Rc::clone(&self), Rc::clone(&busy));
+                    services.clock.spawn_detached(async move {
+                        for build in own {
+                            // Ignore a failure. The next check finds the build again.
+                            let _ = instance.resume(build).await;
+                        }
+                        busy.borrow_mut().remove(&owner);
+                    });
+                }
             }
-        }
+        })
     }
 
     async fn resume(self: &Rc<Self>, build: Unfinished) -> Result<(), SqlError> {
@@ -355,7 +359,7 @@ impl Instance {
         });
         handle.request(ClientRequest::Query(sql));
         handle.request(ClientRequest::Terminate);
-        Box::pin(task).await;
+        task.await;
         Ok(())
     }
 }

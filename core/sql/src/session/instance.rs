@@ -2,8 +2,9 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::rc::Rc;
+
+use futures_util::future::LocalBoxFuture;
 
 use super::cache::PlanCache;
 use super::inbox::{Inbox, SessionHandle};
@@ -117,14 +118,16 @@ impl Instance {
     }
 
     /// Creates the session of a new client. Returns its handle and its task.
+    ///
+    /// The crate that polls a future compiles it. Without the box, the caller would compile all statements once more.
     pub fn connect(
         self: &Rc<Self>,
         entrance: Entrance,
         sink: Rc<dyn ReplySink>,
-    ) -> (SessionHandle, impl Future<Output = ()> + 'static) {
+    ) -> (SessionHandle, LocalBoxFuture<'static, ()>) {
         let handle = SessionHandle(Rc::new(Inbox::default()));
         let session = Session::new(Rc::clone(self), handle.clone(), sink);
-        (handle, session.run(Box::new(entrance)))
+        (handle, Box::pin(session.run(Box::new(entrance))))
     }
 
     /// Returns the sessions of this node, as far as they fit into a message.
@@ -265,7 +268,7 @@ impl Instance {
     }
 
     /// Returns the task that keeps the statistics of tables current. It never ends.
-    pub fn background_task(&self) -> impl Future<Output = ()> + use<> {
-        keep_statistics(Rc::clone(&self.services))
+    pub fn background_task(&self) -> LocalBoxFuture<'static, ()> {
+        Box::pin(keep_statistics(Rc::clone(&self.services)))
     }
 }

@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use futures_util::future::LocalBoxFuture;
+
 use super::scan::{BlockScan, CACHED_BLOCKS_MAX, shape_of};
 use crate::context::reader::ReadContext;
 use crate::context::services::Services;
@@ -46,18 +48,24 @@ impl Drop for PageInProgress<'_> {
 
 impl Services {
     /// Returns a page of a fragment, or `None` if the sender must read the rows. A panic ends only this request.
-    pub async fn serve_fragment(&self, body: &FragmentBody) -> Option<FragmentPage> {
-        let (leader, shard) = self.source.common_leader(body.index_ref, body.hashes)?;
-        if leader != self.config.node || knob::fragments_served_max() <= self.served_pages.get() {
-            return None;
-        }
-        self.served_pages.update(|count| count + 1);
-        let _counted = PageInProgress(self);
-        // The sender does not wait longer, and may have died.
-        let work = pin!(self.clock.timeout(knob::attempt_timeout(), page(self, body)));
-        let page = self.contained(work).await?.ok()??;
-        mark!(FragmentServed, shard);
-        Some(page)
+    pub fn serve_fragment<'a>(
+        &'a self,
+        body: &'a FragmentBody,
+    ) -> LocalBoxFuture<'a, Option<FragmentPage>> {
+        Box::pin(async move {
+            let (leader, shard) = self.source.common_leader(body.index_ref, body.hashes)?;
+            if leader != self.config.node || knob::fragments_served_max() <= self.served_pages.get()
+            {
+                return None;
+            }
+            self.served_pages.update(|count| count + 1);
+            let _counted = PageInProgress(self);
+            // The sender does not wait longer, and may have died.
+            let work = pin!(self.clock.timeout(knob::attempt_timeout(), page(self, body)));
+            let page = self.contained(work).await?.ok()??;
+            mark!(FragmentServed, shard);
+            Some(page)
+        })
     }
 }
 

@@ -8,10 +8,11 @@ use shardforge_core::sql::protocol::{ClientReply, ClientRequest};
 
 use crate::harness::{Client, World, row_texts};
 
-/// Runs a script as usual, with the paths of large tables, and in one of four cells with all writes spilled at once.
+/// Runs a script as usual, with the paths of large tables, and with all writes spilled at once, in one cell and in one of four.
 pub fn run(script: &str) {
     run_in(World::new(), script);
     run_in(World::analytic(1, 64 << 20, 2), script);
+    run_in(World::with(CoreConfig { spill_bytes: 1, ..CoreConfig::default() }), script);
     run_in(World::with(CoreConfig { spill_bytes: 1, cells: 4, ..CoreConfig::default() }), script);
 }
 

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Builds the simulator and runs a campaign: docs/simulation/campaigns.md.
 #
-#     scripts/campaign.sh [--probes | --trained] run | replay | bugs | mutants | scale [--help]
+#     scripts/campaign.sh [--probes | --trained] run | replay | bugs | mutants | scale | throughput [--help]
 #
 # --probes builds a copy of the sources that measures line coverage and contains the mutants.
 # --trained builds with profile-guided optimisation. It needs `rustup component add llvm-tools`.
-# PROFILE=dev builds faster and runs slower.
+# PROFILE=dev builds faster and runs slower. PROFILE=suite uses the build of scripts/test.sh.
 
 set -euo pipefail
 source "$(dirname -- "${BASH_SOURCE[0]}")/env.sh"
@@ -19,13 +19,8 @@ if [[ ${1:-} == --probes ]]; then
     git ls-files --cached --others --exclude-standard | cargo run --quiet --locked -p shardforge-instrument -- "$sources"
     export SHARDFORGE_PROBES=$sources/probes.tsv CARGO_TARGET_DIR=$sources/target
 fi
-targets=(-p sim-tests)
-if [[ $profile == dev ]]; then
-    # With a test among the targets, cargo chooses the features of scripts/test.sh, and reuses its crates.
-    targets=(--workspace --exclude shardforge-io-real --test purity)
-fi
 build() {
-    cargo build --locked --manifest-path "$sources/Cargo.toml" --profile "$profile" "${targets[@]}" --bin campaign "$@"
+    cargo build --locked --manifest-path "$sources/Cargo.toml" --profile "$profile" -p sim-tests --bin campaign "$@"
 }
 program=${profile/#dev/debug}/campaign
 # Unlike RUSTFLAGS, this key adds to the flags of .cargo/config.toml.
@@ -51,6 +46,8 @@ if [[ ${1:-} == --trained ]]; then
     [[ -f $counts ]] || train "$counts"
     CARGO_TARGET_DIR+=/trained
     build --config "$flags=['-Cprofile-use=$counts','-Cllvm-args=-no-pgo-warn-mismatch']"
+elif [[ $profile == suite && $sources == "$root" ]]; then
+    cargo_suite build --test purity --bin campaign
 else
     build
 fi

@@ -15,10 +15,6 @@ unset CARGO_ENCODED_RUSTFLAGS
 
 if [[ -n ${CI:-} && ${CI:-} != false && -z ${CARGO_TARGET_DIR:-} ]]; then
     CARGO_TARGET_DIR=$cache/target
-    # Each clone compiles our crates anew. Incremental compilation and line tables would only add to that.
-    export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
-    # Without link-time optimisation, functions are only inlined within a unit.
-    export CARGO_PROFILE_DEV_CODEGEN_UNITS=1
 fi
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target}
 
@@ -32,4 +28,17 @@ use_rocksdb_archive() {
     else
         printf '%s: continuing without the RocksDB archive\n' "${0##*/}" >&2
     fi
+}
+
+# The programs of scripts/test.sh.
+suite=$CARGO_TARGET_DIR/suite
+
+# Runs a command of cargo in the build of scripts/test.sh. Its targets must include a test, a benchmark or an example.
+# With another selection cargo enables other features of common crates, and compiles these crates and the core again.
+cargo_suite() {
+    use_rocksdb_archive
+    # The wrapper's path is part of the names of all results. With this link, another clone replaces them instead of adding its own.
+    mkdir -p -- "$suite"
+    ln -sf -- "$here/rustc-for-tests.sh" "$suite/wrapper"
+    RUSTC_WORKSPACE_WRAPPER=$suite/wrapper cargo "$1" --locked --profile suite --workspace "${@:2}"
 }

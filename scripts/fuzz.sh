@@ -49,9 +49,8 @@ if [[ $guided == yes ]]; then
     (cd fuzz && cargo build --locked --profile fuzz --target "$triple" --bins)
     programs=$CARGO_TARGET_DIR/$triple/fuzz
 else
-    # With these packages and any test, cargo selects the same features as for the stage `tests`.
-    cargo build --locked --workspace --exclude shardforge-io-real --test purity "${targets[@]/#/--bin=}"
-    programs=$CARGO_TARGET_DIR/debug
+    cargo_suite build --test purity "${targets[@]/#/--bin=}"
+    programs=$suite
 fi
 
 run() {

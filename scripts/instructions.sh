@@ -11,7 +11,5 @@ set -euo pipefail
 source "$(dirname -- "${BASH_SOURCE[0]}")/env.sh"
 cd -- "$root"
 
-# The server's package is selected too, so that cargo uses the core that it has compiled for the server.
-bench=(cargo bench --locked -p shardforge-io-real -p shardforge-benches --bench instructions)
-[[ ${1:-} != --no-run ]] || exec "${bench[@]}" --no-run
-exec "${bench[@]}" -- "$@"
+[[ ${1:-} == --no-run ]] || set -- -- "$@"
+cargo_suite bench --bench instructions "$@"

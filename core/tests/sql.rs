@@ -52,7 +52,7 @@ mod overrides;
 mod packets;
 #[path = "sql/padding.rs"]
 mod padding;
-#[cfg(debug_assertions)]
+#[cfg(feature = "planted")]
 #[path = "sql/panics.rs"]
 mod panics;
 #[path = "sql/plan_choice.rs"]

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the tests of the API port that need no download.
 set -euo pipefail
+source "$(dirname -- "${BASH_SOURCE[0]}")/../env.sh"
 
-# The packages of the stage `tests`, which has built the example already.
-cargo test --quiet --locked --workspace --exclude shardforge-io-real --no-run
-TRANSFERS_BIN=${CARGO_TARGET_DIR:-target}/debug/examples/transfers clients/api/run.py http hostile grpcio manager limits
+cargo_suite build --quiet --example transfers
+TRANSFERS_BIN=$suite/examples/transfers clients/api/run.py http hostile grpcio manager limits

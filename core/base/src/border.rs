@@ -127,26 +127,26 @@ pub enum PanicSite {
     Raft,
 }
 
-#[cfg(debug_assertions)]
+#[cfg(feature = "planted")]
 thread_local! {
     static PLANTED: Cell<Option<PanicSite>> = const { Cell::new(None) };
 }
 
 impl PanicSite {
-    /// Makes this thread panic when it next passes the site. A release build does not have this function.
-    #[cfg(debug_assertions)]
+    /// Makes this thread panic when it next passes the site.
+    #[cfg(feature = "planted")]
     pub fn plant(self) {
         PLANTED.set(Some(self));
     }
 
-    /// Marks the site. Does nothing in a release build.
+    /// Marks the site. Does nothing without the feature `planted`.
     ///
     /// # Panics
     ///
     /// If a test has planted a panic here.
     #[inline(always)]
     pub fn pass(self) {
-        #[cfg(debug_assertions)]
+        #[cfg(feature = "planted")]
         if PLANTED.get() == Some(self) {
             PLANTED.set(None);
             panic!("planted in {self:?}");

@@ -60,7 +60,7 @@ pub mod txn;
 #[cfg(feature = "planted")]
 pub use shardforge_base::probe;
 
-/// Asserts an invariant of a component's private state, in builds for the simulator. A server does not evaluate the condition.
+/// Asserts an invariant of a component's private state, in builds for tests. A released server does not evaluate the condition.
 #[macro_export]
 macro_rules! invariant {
     ($holds:expr, $what:literal) => {

@@ -59,7 +59,7 @@ impl std::fmt::Debug for Node {
     }
 }
 
-/// The effects of one input, in order. Debug builds panic if some are left when this is dropped.
+/// The effects of one input, in order. Builds for tests panic if some are left when this is dropped.
 #[must_use = "all effects must be performed, in order"]
 pub struct Effects<'a> {
     node: &'a mut Node,
@@ -81,7 +81,7 @@ impl Iterator for Effects<'_> {
 
 impl Drop for Effects<'_> {
     fn drop(&mut self) {
-        debug_assert!(
+        shardforge_kv::invariant!(
             self.node.shared.halted.get()
                 || self.node.shared.outbox.is_empty()
                 || std::thread::panicking(),

@@ -34,7 +34,7 @@ pub use exit::Exit;
 
 /// A distributed SQL database for PostgreSQL clients
 #[derive(Debug, Parser)]
-#[command(name = "shardforge", version)]
+#[command(name = "shardforge", version, term_width = 0)]
 pub struct Cli {
     #[command(subcommand)]
     command: Command,

@@ -279,7 +279,7 @@ impl Binder<'_> {
             exprs.push(value.expr);
         }
         self.detach(&mut exprs)?;
-        debug_assert!(fields.iter().all(|field| field.ty != DataType::Unknown));
+        assert!(fields.iter().all(|field| field.ty != DataType::Unknown));
         let (checks, first) = (std::mem::take(&mut self.target.checks), self.target.first);
         let reads_versions =
             self.level().named.iter().any(|own| own.0 == width) || !versions.is_empty();

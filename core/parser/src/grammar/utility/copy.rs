@@ -119,7 +119,7 @@ fn endpoint(cursor: &mut Cursor, wanted: &str) -> Result<(), SqlError> {
             Err(cursor.unsupported("COPY PROGRAM").hint("Use \\copy of psql."))
         }
         _ => {
-            debug_assert!(wanted == "stdin" || wanted == "stdout", "unknown endpoint {wanted}");
+            assert!(wanted == "stdin" || wanted == "stdout", "unknown endpoint {wanted}");
             Err(cursor.unexpected())
         }
     }

@@ -128,6 +128,24 @@ fn results_do_not_depend_on_workers_or_spilling() {
     assert_eq!(answers[0], answers[2]);
 }
 
+#[test]
+fn workers_share_a_hash_table_and_the_runs_of_a_sort() {
+    // Neither query fixes the order of rows with equal keys.
+    const QUERIES: [&str; 2] = [
+        "SELECT a.id, b.id FROM t a FULL JOIN t b ON a.k = b.k + 1 AND a.s = b.s",
+        "SELECT id FROM t ORDER BY s, k DESC",
+    ];
+    let [one, three, eight] = [1, 3, 8].map(|workers| {
+        let mut world = World::analytic(1, 64 << 20, workers);
+        let client = world.client();
+        let rows = "SELECT g id, nullif(g * 7 % 211, 5) k, (g % 3)::text s FROM generate_series(1, 2003) g";
+        world.query(&client, &format!("CREATE TABLE t AS {rows}; ANALYZE"));
+        QUERIES.map(|sql| world.query(&client, sql))
+    });
+    assert!(one.iter().all(|answer| 2_003 < answer.lines().count()), "{one:?}");
+    assert!(one == three && one == eight);
+}
+
 /// The rows of each query take 300 MB, which is more than `limit::QUERY_MEMORY_MAX` and the budget together.
 #[test]
 fn operators_handle_more_rows_than_fit_into_memory() {

@@ -1,15 +1,16 @@
-//! Hash join of batches: a table of the build side, which several workers probe at the same time.
+//! Hash join of batches: a table of the build side, which several workers build and probe at the same time.
 //!
 //! The keys are the last columns of both sides. The result does not contain them. A join without keys is a nested loop.
 
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use super::batch::{BatchBuilder, BatchColumn, ColumnBatch, VECTOR_ROWS};
 use super::column::Vector;
 use super::evaluate::Interruption;
 use super::fragment::StageRunner;
-use super::keys::{ABSENT, key_hashes};
+use super::keys::{ABSENT, key_hashes, range_hashes};
 use crate::expr::Expr;
 use shardforge_base::work;
 
@@ -61,11 +62,15 @@ pub struct JoinTable {
     rows: ColumnBatch,
     keys: Vec<Arc<Vector>>,
     /// The first row of each bucket.
-    heads: Vec<u32>,
+    heads: Vec<AtomicU32>,
     /// For each row a part of its hash, and the next row of its bucket.
-    links: Vec<(u32, u32)>,
+    links: Vec<(AtomicU32, AtomicU32)>,
     matched: Vec<AtomicBool>,
 }
+
+/// Rows of a [`JoinTable`] with a part of their hashes, in ascending order.
+#[derive(Clone, Debug, Default)]
+pub struct HashedRows(Vec<(u32, u32)>);
 
 /// A batch in the middle of a probe.
 #[derive(Debug)]
@@ -91,7 +96,15 @@ impl JoinTable {
     pub const ROW_OVERHEAD: usize = 16;
 
     /// Builds the table. Matches are returned in the order of `rows`.
-    pub fn new(spec: JoinSpec, mut rows: BatchBuilder) -> Self {
+    pub fn new(spec: JoinSpec, rows: BatchBuilder) -> Self {
+        let table = Self::unlinked(spec, rows);
+        table.link(table.hash(0..table.rows()));
+        table
+    }
+
+    /// Returns a table whose buckets are still empty. Workers fill them with [`Self::hash_part`] and [`Self::link_part`].
+    /// The result equals that of [`Self::new`].
+    pub fn unlinked(spec: JoinSpec, mut rows: BatchBuilder) -> Self {
         let len = rows.len;
         rows.append(&ColumnBatch {
             len: 1,
@@ -102,18 +115,48 @@ impl JoinTable {
         rows.columns.truncate(spec.widths.1);
         // In a small table most buckets are empty, so that a probe without a match ends early.
         let size = (16 * len).min(1 << 17).max(len + len / 2).next_power_of_two();
-        let (mut heads, mut links) = (vec![ABSENT; size], vec![(0, ABSENT); len]);
-        for (row, hash) in key_hashes(&keys, len).into_iter().enumerate().rev() {
-            if !keys.iter().any(|key| key.is_null(row)) {
-                links[row] = (
-                    hash as u32,
-                    std::mem::replace(&mut heads[hash as usize & (size - 1)], row as u32),
-                );
-            }
-        }
+        let heads = (0..size).map(|_| ABSENT.into()).collect();
+        let links = (0..len).map(|_| (0.into(), ABSENT.into())).collect();
         let matched =
             (0..spec.remainder.map_or(0, |_| len)).map(|_| AtomicBool::new(false)).collect();
         Self { spec, rows, keys, heads, links, matched }
+    }
+
+    /// Hashes one of `parts` ranges of the rows. Returns these rows for each of `parts` ranges of the buckets.
+    pub fn hash_part(&self, part: usize, parts: usize) -> Vec<HashedRows> {
+        let (mut lists, buckets) = (vec![HashedRows::default(); parts], self.heads.len());
+        for (row, hash) in self.hash(part * self.rows() / parts..(part + 1) * self.rows() / parts) {
+            let owner = ((hash as usize & (buckets - 1)) * parts) >> buckets.ilog2();
+            lists[owner].0.push((row, hash));
+        }
+        lists
+    }
+
+    /// Fills one range of the buckets. `lists` has its rows from each call of [`Self::hash_part`], in the order of the parts.
+    pub fn link_part(&self, lists: Vec<HashedRows>) {
+        self.link(lists.into_iter().flat_map(|list| list.0));
+    }
+
+    /// Stores and returns the hashes of the rows whose keys have no NULL.
+    fn hash(&self, rows: Range<usize>) -> impl DoubleEndedIterator<Item = (u32, u32)> {
+        let all = rows.clone().zip(range_hashes(&self.keys, rows));
+        all.filter(|(row, _)| !self.keys.iter().any(|key| key.is_null(*row))).map(|(row, hash)| {
+            self.links[row].0.store(hash as u32, Ordering::Relaxed);
+            (row as u32, hash as u32)
+        })
+    }
+
+    /// Puts rows into their buckets. No other thread may use these buckets.
+    fn link(&self, rows: impl DoubleEndedIterator<Item = (u32, u32)>) {
+        rows.rev().for_each(|(row, hash)| {
+            let head = &self.heads[hash as usize & (self.heads.len() - 1)];
+            let next = head.load(Ordering::Relaxed);
+            // Neighbouring rows belong to other threads. A needless write would take their cache line.
+            if next != ABSENT {
+                self.links[row as usize].1.store(next, Ordering::Relaxed);
+            }
+            head.store(row, Ordering::Relaxed);
+        });
     }
 
     pub(super) fn rows(&self) -> usize {
@@ -133,7 +176,7 @@ impl JoinTable {
         let (mut candidates, mut count, mask) =
             (vec![(0, 0, 0); batch.len], 0usize, self.heads.len() - 1);
         for (row, hash) in key_hashes(&keys, batch.len).into_iter().enumerate() {
-            let head = self.heads[hash as usize & mask];
+            let head = self.heads[hash as usize & mask].load(Ordering::Relaxed);
             candidates[count] = (row as u32, hash as u32, head);
             count = count.wrapping_add(usize::from(head != ABSENT));
         }
@@ -169,8 +212,8 @@ impl JoinTable {
                 }
                 steps += 1;
                 let build = next as usize;
-                next = self.links[build].1;
-                if self.links[build].0 != hash
+                next = self.links[build].1.load(Ordering::Relaxed);
+                if self.links[build].0.load(Ordering::Relaxed) != hash
                     || !state
                         .keys
                         .iter()

@@ -3,6 +3,7 @@
 //! Equal values have equal hashes in all representations of a vector.
 
 use std::hash::{Hash, Hasher};
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::batch::{BatchBuilder, ColumnBatch};
@@ -54,34 +55,43 @@ fn datum_code(value: &Datum) -> u64 {
 
 /// Returns a hash for each of `len` rows.
 pub(super) fn key_hashes(keys: &[Arc<Vector>], len: usize) -> Vec<u64> {
-    fn mix(hashes: &mut [u64], key: &Vector, code: impl Fn(usize) -> u64) {
-        for (row, hash) in hashes.iter_mut().enumerate() {
+    range_hashes(keys, 0..len)
+}
+
+/// Returns a hash for each of some rows.
+pub(super) fn range_hashes(keys: &[Arc<Vector>], rows: Range<usize>) -> Vec<u64> {
+    fn mix(hashes: &mut [u64], rows: Range<usize>, key: &Vector, code: impl Fn(usize) -> u64) {
+        for (row, hash) in rows.zip(hashes) {
             *hash = hash_code(*hash ^ if key.nulls.get(row) { NULL_CODE } else { code(row) });
         }
     }
+    let len = rows.len();
     let mut hashes = vec![0; len];
     work::charge(len as u64 / 8);
     for key in keys {
+        let rows = rows.clone();
         match &key.data {
             VectorData::Words(WordKind::Int4 | WordKind::Int8, words) => {
-                mix(&mut hashes, key, |row| words[row] as u64)
+                mix(&mut hashes, rows, key, |row| words[row] as u64)
             }
             VectorData::Words(kind, words) => {
-                mix(&mut hashes, key, |row| word_code(*kind, words[row]))
+                mix(&mut hashes, rows, key, |row| word_code(*kind, words[row]))
             }
             VectorData::Texts(ids, strings, _) if strings.count() < len => {
                 let codes: Vec<u64> = (0..strings.count() as u32)
                     .map(|id| stable_hash(strings.get(id).as_bytes()))
                     .collect();
-                mix(&mut hashes, key, |row| codes[ids[row] as usize]);
+                mix(&mut hashes, rows, key, |row| codes[ids[row] as usize]);
             }
             VectorData::Texts(ids, strings, _) => {
-                mix(&mut hashes, key, |row| stable_hash(strings.get(ids[row]).as_bytes()))
+                mix(&mut hashes, rows, key, |row| stable_hash(strings.get(ids[row]).as_bytes()))
             }
-            VectorData::Datums(values, _) => mix(&mut hashes, key, |row| datum_code(&values[row])),
+            VectorData::Datums(values, _) => {
+                mix(&mut hashes, rows, key, |row| datum_code(&values[row]))
+            }
             VectorData::Same(value) => {
                 let code = datum_code(value);
-                mix(&mut hashes, key, |_| code);
+                mix(&mut hashes, rows, key, |_| code);
             }
         }
     }

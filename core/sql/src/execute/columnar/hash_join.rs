@@ -25,6 +25,8 @@ use shardforge_value::vector::join::{JoinSpec, JoinTable, ProbeOutput};
 
 /// A part that is still too large after so many divisions consists of few keys.
 const LEVELS_MAX: u32 = 3;
+/// A worker builds a part of a table only if that has so many times the rows of a large job.
+const PART_FACTOR: usize = 16;
 /// The level of a join whose build side must not be divided.
 pub(super) const IN_MEMORY: u32 = u32::MAX;
 
@@ -129,9 +131,7 @@ pub(super) fn join_batches(
         }
         let (residual, needs_node) = (spec.residual.clone(), spec.needs_node);
         let has_remainder = spec.remainder.is_some();
-        let table = JobSize::of_builder(&rows)
-            .compute(run, move || Ok(Arc::new(JoinTable::new(spec, rows))))
-            .await?;
+        let table = built_table(spec, rows, run).await?;
         let stage = Stage::Probe(Arc::clone(&table), residual);
         probe = if needs_node {
             // The stages before and after it can still run on workers.
@@ -146,6 +146,40 @@ pub(super) fn join_batches(
         probe.memory.push(memory);
         Ok(probe)
     })
+}
+
+/// Builds a table. All workers share a large one.
+async fn built_table(
+    spec: JoinSpec,
+    rows: BatchBuilder,
+    run: &PlanState,
+) -> Result<Arc<JoinTable>, SqlError> {
+    let (services, size) = (&run.context.services, JobSize::of_builder(&rows));
+    let parts = size.rows / PART_FACTOR / services.analytic().large_rows.max(1);
+    let parts = parts.min(services.analytic().workers);
+    if parts <= 1 {
+        return size.compute(run, move || Ok(Arc::new(JoinTable::new(spec, rows)))).await;
+    }
+    let table = services.compute(move || Ok(Arc::new(JoinTable::unlinked(spec, rows)))).await?;
+    let hash = |part| {
+        let table = Arc::clone(&table);
+        services.compute(move || Ok(table.hash_part(part, parts)))
+    };
+    let mut by_buckets = vec![Vec::new(); parts];
+    for job in Vec::from_iter((0..parts).map(hash)) {
+        by_buckets.iter_mut().zip(job.await?).for_each(|(lists, list)| lists.push(list));
+    }
+    let link = |lists| {
+        let table = Arc::clone(&table);
+        services.compute(move || {
+            table.link_part(lists);
+            Ok(())
+        })
+    };
+    for job in Vec::from_iter(by_buckets.into_iter().map(link)) {
+        job.await?;
+    }
+    Ok(table)
 }
 
 /// Adapts a join to probe rows that have their number as a new first column, if they have one.

@@ -3,7 +3,7 @@
 //! A small job runs inline on the node's thread, so a short statement does not wait for a worker. The size limits the time
 //! of a kernel, but not that of an expression. So the node's thread uses the scalar evaluator, which can pause.
 
-use crate::execute::run::{BATCH_BYTES_MAX, PlanState, row_bytes};
+use crate::execute::run::{BATCH_BYTES_MAX, Pending, PlanState, row_bytes};
 use shardforge_base::error::SqlError;
 use shardforge_base::work;
 use shardforge_value::expr::Expr;
@@ -50,6 +50,18 @@ impl JobSize {
     /// Whether the job takes less time than the way to a worker and back.
     pub(super) fn is_tiny(self, run: &PlanState) -> bool {
         Self { rows: 8 * self.rows, bytes: 4 * self.bytes }.is_small(run)
+    }
+
+    /// As [`Self::compute`], but a worker begins before the result is awaited.
+    pub(super) fn start<T: Send + 'static>(
+        self,
+        run: &PlanState,
+        job: impl FnOnce() -> Result<T, SqlError> + Send + 'static,
+    ) -> Pending<'_, T> {
+        match self.is_small(run) {
+            true => Box::pin(self.compute(run, job)),
+            false => run.context.services.compute(job),
+        }
     }
 
     /// Runs a job of this size. It must not evaluate expressions.

@@ -1,4 +1,6 @@
-//! ORDER BY: an external merge sort. Runs stay in memory as long as the budget allows.
+//! ORDER BY: an external merge sort. All workers sort runs, which stay in memory as long as the budget allows.
+
+use std::collections::VecDeque;
 
 use super::job::JobSize;
 use super::pipeline::{BatchSource, Pipeline, column_exprs};
@@ -12,8 +14,8 @@ use shardforge_value::vector::batch::{BatchBuilder, ColumnBatch, VECTOR_ROWS};
 use shardforge_value::vector::fragment::Stage;
 use shardforge_value::vector::sort::{RunMerger, SortColumn, sort_batch};
 
-/// Limits of a run, so that sorting it does not occupy a worker for long.
-const RUN_ROWS: usize = 1 << 18;
+/// Limits of a run, so that sorting it does not occupy a worker for long: its rows to those of a large job, and its bytes.
+const RUN_FACTOR: usize = 128;
 const RUN_BYTES: usize = 16 << 20;
 /// Runs that are merged at a time.
 const FAN_IN: usize = 64;
@@ -107,6 +109,19 @@ pub(super) async fn collected(
         .await
 }
 
+/// Starts to sort a run that takes `bytes` of memory. The result is its pieces.
+fn start_run(
+    rows: ColumnBatch,
+    bytes: usize,
+    keys: Vec<SortColumn>,
+    wanted: usize,
+    run: &PlanState,
+) -> Pending<'_, Vec<ColumnBatch>> {
+    let piece_rows = VECTOR_ROWS.min(rows.len * piece_bytes(run) / bytes.max(1));
+    JobSize { rows: rows.len, bytes }
+        .start(run, move || Ok(sort_batch(&rows, &keys, wanted).pieces(piece_rows).collect()))
+}
+
 async fn sort_all(
     mut input: Pipeline,
     keys: Vec<SortColumn>,
@@ -120,12 +135,13 @@ async fn sort_all(
         MemoryShare::default(),
         0,
     );
-    let mut has_more = true;
+    let (mut has_more, mut sorting) = (true, VecDeque::new());
+    let limits = run.context.services.analytic();
     while has_more {
         let mut batches = input.gathered(run).await?.unwrap_or_default();
         has_more = !input.has_ended();
         // The only batch of an input needs no copy. It is tiny, or the end would not have been read.
-        if !has_more && runs.is_empty() && rows.rows() == 0 && batches.len() <= 1 {
+        if !has_more && runs.len() + sorting.len() == 0 && rows.rows() == 0 && batches.len() <= 1 {
             let (size, only) = (JobSize::of(&batches), batches.pop().unwrap_or_default());
             let sorted = size.compute(run, move || Ok(sort_batch(&only, &keys, wanted))).await?;
             let mut sorted = Pipeline::new(Spool::from([KeptBatch::InMemory(sorted)]));
@@ -145,19 +161,16 @@ async fn sort_all(
         }
         let bytes = rows.size_bytes() + 4 * rows.rows();
         let is_over = memory.resize(held + bytes, run)?;
-        if has_more && !is_over && bytes < RUN_BYTES && rows.rows() < RUN_ROWS {
+        if has_more && !is_over && bytes < RUN_BYTES && rows.rows() / RUN_FACTOR < limits.large_rows
+        {
             continue;
         }
-        let (all, keys, count) =
-            (std::mem::take(&mut rows).finish(), keys.clone(), piece_bytes(run));
-        let pieces: Vec<_> = JobSize { rows: all.len, bytes }
-            .compute(run, move || {
-                Ok(sort_batch(&all, &keys, wanted)
-                    .pieces(VECTOR_ROWS.min(all.len * count / bytes.max(1)))
-                    .collect())
-            })
-            .await?;
-        runs.push(pieces.into_iter().map(KeptBatch::InMemory).collect());
+        let all = std::mem::take(&mut rows).finish();
+        sorting.push_back(start_run(all, bytes, keys.clone(), wanted, run));
+        let running_max = if has_more && !is_over { limits.workers.saturating_sub(1) } else { 0 };
+        for job in sorting.drain(..sorting.len().saturating_sub(running_max)) {
+            runs.push(job.await?.into_iter().map(KeptBatch::InMemory).collect());
+        }
         held += bytes;
         if is_over {
             for spool in runs

@@ -109,7 +109,7 @@ impl Session {
                     return result;
                 }
             }
-            Lookup::Failed(key) => failed = Some(key),
+            Lookup::Failed(key) => failed = Some((key, self.last_catalog().version())),
             Lookup::Excluded => {}
         }
         let mut statements =
@@ -124,7 +124,10 @@ impl Session {
             let is_last = statements.peek().is_none();
             self.run_parsed(sql, parsed, several, is_last).await?;
         }
-        if let Some(key) = failed {
+        // With an older catalog, the reason may have been a table that was still missing.
+        if let Some((key, version)) = failed
+            && version == self.last_catalog().version()
+        {
             self.add_to_cache(key, None);
         }
         Ok(())

@@ -15,8 +15,9 @@ use bytes::Bytes;
 
 use super::effect::{Effect, LogLevel};
 use shardforge_base::border::PanicSite;
-use shardforge_base::id::{NodeId, SessionId, ShardId, Token};
+use shardforge_base::id::{NodeId, SYSTEM_SHARD, SessionId, ShardId, Token};
 use shardforge_base::map::FixedMap;
+use shardforge_kv::knob;
 use shardforge_kv::step::cells::CellLinks;
 use shardforge_kv::step::channel::oneshot;
 use shardforge_kv::storage::log::LogRecord;
@@ -45,6 +46,8 @@ struct Inner {
     waiters: FixedMap<Token, oneshot::Sender<StorageEvent>>,
     /// Set while the stores are congested: the tasks that wait for the end.
     congestion: Option<Vec<oneshot::Sender<()>>>,
+    /// Bytes of the entries that the system shard has applied since the congestion began.
+    system_bytes: usize,
 }
 
 impl Inner {
@@ -115,6 +118,9 @@ impl Outbox {
     /// Records whether the stores are congested. The end wakes the tasks that wait for it.
     pub(super) fn set_congested(&self, is_congested: bool) {
         let waiters = self.inner.borrow_mut().congestion.take();
+        if waiters.is_none() {
+            self.inner.borrow_mut().system_bytes = 0;
+        }
         if is_congested {
             self.inner.borrow_mut().congestion = Some(waiters.unwrap_or_default());
         }
@@ -125,9 +131,18 @@ impl Outbox {
         self.inner.borrow().congestion.is_some()
     }
 
-    /// Returns a receiver that completes when the stores are no longer congested. `None` if they are not.
-    pub(super) fn end_of_congestion(&self) -> Option<oneshot::Receiver<()>> {
+    /// Counts an entry that the system shard applies.
+    pub(super) fn add_system_bytes(&self, bytes: usize) {
+        self.inner.borrow_mut().system_bytes += bytes;
+    }
+
+    /// Returns a receiver that completes when the stores are no longer congested, or `None` if a shard may apply entries now.
+    /// The system shard has a reserve, because timestamps need its entries.
+    pub(super) fn end_of_congestion(&self, shard: ShardId) -> Option<oneshot::Receiver<()>> {
         let mut inner = self.inner.borrow_mut();
+        if shard == SYSTEM_SHARD && inner.system_bytes < knob::congested_system_bytes() {
+            return None;
+        }
         let waiters = inner.congestion.as_mut()?;
         let (sender, receiver) = oneshot::channel();
         waiters.push(sender);

@@ -94,13 +94,6 @@ fn three_nodes(changed: &[(&str, u32)]) -> (World, NodeId) {
     (world, leader)
 }
 
-/// Moves the leader of the data shard, and returns the new one. A congested leader of the system shard grants no timestamps.
-fn apart_from_oracle(world: &mut World, leader: NodeId) -> NodeId {
-    inject(world, Fault::HandOver(ShardId(1)));
-    world.run_for(SECOND / 2);
-    world.leader_of(ShardId(1)).filter(|own| *own != leader).unwrap()
-}
-
 fn terms(world: &World) -> Vec<u64> {
     let nodes = world.hosts().values().flat_map(|host| &host.node);
     nodes.flat_map(|node| node.raft_status()).map(|(_, status)| status.term).collect()
@@ -132,11 +125,49 @@ fn hundreds_of_clients_cause_no_election_and_do_not_delay_a_cheap_one() {
 }
 
 #[test]
+fn hundreds_of_waiters_send_few_more_messages_than_thirty() {
+    let messages = |clients, changed: &[(&str, u32)]| {
+        let (mut world, leader) = three_nodes(changed);
+        let holder = Puppet::at(&mut world, 1);
+        holder.run(&mut world, "CREATE TABLE hot (id int PRIMARY KEY); INSERT INTO hot VALUES (1)");
+        let sql = "SELECT FROM hot WHERE id = 1 FOR UPDATE";
+        holder.run(&mut world, &format!("BEGIN; {sql}"));
+        let gateway = world.ids().into_iter().find(|id| *id != leader).unwrap();
+        let answers = repeat(&mut world, gateway, clients, sql, SECOND);
+        world.run_for(SECOND);
+        let before = world.hosts()[&gateway].messages_sent.0;
+        world.run_for(2 * SECOND);
+        let sent = world.hosts()[&gateway].messages_sent.0 - before;
+        holder.run(&mut world, "COMMIT");
+        assert_eq!(finish(&mut world, &answers)[""].len(), clients as usize);
+        sent
+    };
+    let (few, many) = (messages(30, &[]), messages(300, &[]));
+    let unpaced = messages(300, &[("deadlock_reports_max", u32::MAX)]);
+    assert!(many < 2 * few && 5 * few < unpaced, "{few}, {many}, {unpaced}");
+}
+
+#[test]
+fn congested_stores_stop_timestamps_only_after_the_reserve_of_the_system_shard() {
+    for changed in [&[][..], &[("congested_system_bytes", 1)]] {
+        let (mut world, leader) = three_nodes(changed);
+        for id in world.ids() {
+            inject(&mut world, Fault::Degrade(id, Degradation::Congested(true)));
+        }
+        let reads =
+            repeat(&mut world, leader, 1, "SELECT count(*), pg_sleep(0.1) FROM t", 30 * SECOND);
+        world.run_for(25 * SECOND);
+        reads.take();
+        world.run_for(2 * SECOND);
+        assert_eq!(reads.borrow().contains_key(""), changed.is_empty(), "{reads:?}");
+    }
+}
+
+#[test]
 fn large_commits_wait_for_congested_stores_and_are_refused_without_doubt() {
     let large =
         "INSERT INTO t SELECT gen_random_uuid(), md5(g::text) FROM generate_series(1, 200) g";
     let (mut world, leader) = three_nodes(&[("write_window_bytes", 60_000)]);
-    let leader = apart_from_oracle(&mut world, leader);
     let congest = |world: &mut World, is_congested| {
         inject(world, Fault::Degrade(leader, Degradation::Congested(is_congested)));
     };
@@ -157,7 +188,6 @@ fn large_commits_wait_for_congested_stores_and_are_refused_without_doubt() {
 fn many_commits_share_several_entries() {
     let sql = "INSERT INTO t SELECT gen_random_uuid(), repeat(md5(g::text), 45) FROM generate_series(1, 100) g";
     let (mut world, leader) = three_nodes(&[]);
-    let leader = apart_from_oracle(&mut world, leader);
     let last_index = |world: &World| {
         let replicas = world.hosts()[&leader].node.as_ref().unwrap().raft_status();
         replicas[1].1.last_log.unwrap().index

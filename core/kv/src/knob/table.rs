@@ -235,6 +235,8 @@ knobs! {
     write_large_bytes: usize = 16 << 10, 1..=2_000;
     /// Bytes of a node's permits for commits. Those for batches have the same limit.
     write_window_bytes: usize = 16 << 20, 500..=20_000;
+    /// Bytes of entries that the system shard applies while the stores are congested.
+    congested_system_bytes: usize = 8 << 20, 1..=2_000;
     /// How long a permit counts.
     write_permit_time: Duration = 2_000, 10..=500;
     /// How long a commit waits for a permit.
@@ -279,6 +281,8 @@ knobs! {
     lock_slice: Duration = 1_000, 20..=1_000;
     /// How long a request waits if the transaction may be part of a deadlock over several shards.
     deadlock_report_every: Duration = 100, 10..=300;
+    /// The waits of a cell that are reported in that time. With more waits, each is reported less often.
+    deadlock_reports_max: u32 = 32, 8..=32;
     /// How long to wait for a shard that releases locks. If it does not answer, they are kept until the transaction ends.
     savepoint_release_time: Duration = 1_000, 1..=1_000;
     /// The time between two closed timestamps.

@@ -482,12 +482,17 @@ impl Replica {
         txn: TxnRef,
         keys: &[Key],
         mode: LockMode,
-        wait: Wait,
+        mut wait: Wait,
     ) -> Result<Vec<LockToken>, ReplicaError> {
         let mut order: Vec<usize> = (0..keys.len()).collect();
         order.sort_by_key(|at| &keys[*at]);
         let mut tokens = vec![LockToken::default(); keys.len()];
+        let end = self.ports.clock.now().mono + wait.duration();
         for at in order {
+            // All keys share one slice, so the answer comes before the caller's timeout.
+            if let Wait::Slice { slice_ms: left @ 1.. } = &mut wait {
+                *left = (end.since(self.ports.clock.now().mono).as_millis() as u32).max(1);
+            }
             tokens[at] = self.lock_key(term, txn, &keys[at], mode, wait).await?;
         }
         Ok(tokens)

@@ -265,7 +265,7 @@ impl AdvisoryLocks {
         let slices = Slices::new(wait, clock.now().mono);
         loop {
             let began = clock.now().mono;
-            let wait = slices.next(began, false);
+            let wait = slices.next(began, knob::lock_slice());
             let change = AdvisoryChange { key: key.clone(), mode, wait };
             match self.send(txn.as_ref(), Some(txn.id()), Some(change)).await? {
                 AdvisoryResult::Done => return Ok(()),

@@ -222,7 +222,7 @@ impl Router {
     }
 
     /// Whether a request may go to the wrong node. Short attempts at the only replica would just add to its load.
-    fn must_guess(&self, shard: ShardId) -> bool {
+    pub(super) fn must_guess(&self, shard: ShardId) -> bool {
         self.cache.leader(shard).is_none() && 1 < self.cache.replicas(shard).len()
     }
 

@@ -89,6 +89,8 @@ pub struct TxnSource {
     pub(super) advisory: AdvisorySessions,
     pub(super) read_times: ReadTimes,
     pub(super) lacks_majority: Cell<bool>,
+    /// The number of waits for locks that the system shard has a report of.
+    pub(super) reported_waits: Cell<u32>,
     /// One for each `WindowKind`. All cells use those of the storage cell.
     pub(super) windows: [WriteWindow; 2],
     pub(super) router: Rc<Router>,
@@ -128,6 +130,7 @@ impl TxnSource {
             advisory: AdvisorySessions::default(),
             read_times: ReadTimes::default(),
             lacks_majority: Cell::new(false),
+            reported_waits: Cell::new(0),
             windows: [(); 2].map(|()| WriteWindow::new(router.clock().clone())),
             router,
             oracle,

@@ -12,7 +12,7 @@ use super::source::TxnSource;
 use super::successors::rerouted;
 use super::transaction::{CHANGED_SINCE_SNAPSHOT, Locked, Phase, Transaction, unexpected};
 use super::types::{CommandNumber, Found, GetRequest, Isolation, LockWait, ReadMark};
-use super::waits::Slices;
+use super::waits::{ReportedWait, Slices};
 use crate::mvcc::version;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{
@@ -492,17 +492,17 @@ impl Transaction {
         }
         let clock = self.source.router.clock().clone();
         let slices = Slices::new(wait, clock.now().mono);
-        let mut is_reported = false;
+        let mut reported = None;
         let _waiting = (lock != LockMode::None).then(|| self.begin_wait(shard));
         let result = loop {
-            let wait = slices.next(clock.now().mono, shard != SYSTEM_SHARD);
+            let wait = slices.next(clock.now().mono, self.slice_max(shard, reported.is_some()));
             let deadline = self.source.deadline();
             let sent = self.source.router.send(shard, body(wait), Repeat::Freely, deadline).await;
             match sent {
                 Ok(response) => break Ok(response),
                 Err(SendError::Refused(ReplicaError::StillWaiting)) => {
                     if shard != SYSTEM_SHARD {
-                        is_reported = true;
+                        reported = Some(ReportedWait::new(&self.source.reported_waits));
                         Box::pin(self.report_wait(shard)).await?;
                     }
                 }
@@ -513,7 +513,7 @@ impl Transaction {
                 }
             }
         };
-        if is_reported {
+        if reported.is_some() {
             Box::pin(self.name_blockers(Vec::new())).await?;
         }
         result

@@ -359,7 +359,7 @@ impl Transaction {
                 != ShardResponse::Users(Vec::new())
             {
                 let _waiting = self.begin_wait(shard);
-                let wait = slices.next(clock.now().mono, true);
+                let wait = slices.next(clock.now().mono, knob::deadlock_report_every());
                 clock.sleep(wait.duration()).await;
                 if !matches!(wait, Wait::Slice { .. }) {
                     return Err(TxnError::LockTimeout);

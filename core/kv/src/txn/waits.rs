@@ -4,7 +4,9 @@
 //! requests. After each of them it reports its wait to the leader of the system shard, which finds the cycles that involve
 //! several shards. Such a cycle may contain transactions whose locks are all in one shard, so these report too.
 
+use std::cell::Cell;
 use std::pin::pin;
+use std::time::Duration;
 
 use futures_util::future::{Either, select};
 
@@ -47,10 +49,8 @@ impl Slices {
         Self { wait, deadline }
     }
 
-    /// Returns how long the next request waits. `is_reported` means that a report follows it.
-    pub(super) fn next(&self, now: Mono, is_reported: bool) -> Wait {
-        let slice_max =
-            if is_reported { knob::deadlock_report_every() } else { knob::lock_slice() };
+    /// Returns how long the next request waits.
+    pub(super) fn next(&self, now: Mono, slice_max: Duration) -> Wait {
         let slice_ms = Wait::slice_ms(slice_max.min(self.deadline.since(now)));
         match self.wait {
             LockWait::No => Wait::No,
@@ -69,11 +69,41 @@ impl Drop for LockWaiting<'_> {
     }
 }
 
+/// Counts a wait among the reported ones of its cell until the value is dropped.
+pub(super) struct ReportedWait<'a>(&'a Cell<u32>);
+
+impl<'a> ReportedWait<'a> {
+    pub(super) fn new(count: &'a Cell<u32>) -> Self {
+        count.update(|count| count + 1);
+        Self(count)
+    }
+}
+
+impl Drop for ReportedWait<'_> {
+    fn drop(&mut self) {
+        self.0.update(|count| count - 1);
+    }
+}
+
 impl Transaction {
     /// Marks the transaction as waiting for a lock.
     pub(super) fn begin_wait(&self, shard: ShardId) -> LockWaiting<'_> {
         self.waits_since.set(Some((self.source.router.clock().now().wall, shard)));
         LockWaiting(self)
+    }
+
+    /// Returns the longest time that one request waits for a lock of a shard. Each report costs three requests, so hundreds of
+    /// waiters would otherwise take the node's time from the holders of their locks.
+    pub(super) fn slice_max(&self, shard: ShardId, is_reported: bool) -> Duration {
+        if shard == SYSTEM_SHARD {
+            return knob::lock_slice();
+        }
+        // The first report finds most deadlocks. A request to a guessed leader has a short timeout.
+        if !is_reported || self.source.router.must_guess(shard) {
+            return knob::deadlock_report_every();
+        }
+        let factor = self.source.reported_waits.get().div_ceil(knob::deadlock_reports_max());
+        knob::lock_slice().min(knob::deadlock_report_every() * factor)
     }
 
     /// Sets what ends the waits of the commit for locks. Only a single statement has such waits.

@@ -11,7 +11,7 @@ use super::snapshot;
 use super::store::OutboxStore;
 use crate::node::scrub::Scrubber;
 use shardforge_base::buggify::Faults;
-use shardforge_base::id::ShardId;
+use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::HashRange;
 use shardforge_kv::raft::ports::OpenSnapshot;
 use shardforge_kv::raft::{
@@ -68,7 +68,7 @@ impl StateMachine for ShardMachine {
     }
 
     fn busy(&self) -> Option<oneshot::Receiver<()>> {
-        self.store.outbox.end_of_congestion()
+        self.store.outbox.end_of_congestion(self.shard)
     }
 
     fn open_snapshot(&self) -> LocalBoxFuture<'_, Result<OpenSnapshot, SnapshotError>> {
@@ -91,6 +91,11 @@ impl ShardMachine {
     pub(in super::super) fn write(&self, entries: &[ApplyEntry]) -> Vec<ApplyAnswer> {
         let (batches, answers) = self.machine.apply(entries);
         self.store.outbox.inspect(|it| it.applied(&self.machine, entries, &answers));
+        for entry in entries.iter().filter(|_| self.shard == SYSTEM_SHARD) {
+            if let ApplyPayload::Command(bytes) = &entry.payload {
+                self.store.outbox.add_system_bytes(bytes.len());
+            }
+        }
         for batch in batches.into_iter().filter(|batch| !batch.is_empty()) {
             if batch
                 .ops

@@ -8,7 +8,7 @@ use shardforge_core::base::time::Mono;
 use shardforge_io_sim::{ClientScript, Next, Outcome};
 
 use crate::finding::{Checker, Violation};
-use crate::retry::{retry, wait};
+use crate::retry::{LIVENESS_BOUND, retry, wait};
 use crate::simulator::Simulator;
 use crate::workload::bank::ACCOUNTS;
 
@@ -42,9 +42,10 @@ pub fn check(world: &mut impl Simulator) -> Result<(), Violation> {
         &["lists", "accounts", "slots"].map(|table| format!("SELECT 1 FROM {table} FOR UPDATE")),
     )?;
     let mut outcomes = ring(world);
-    // A split on a slow store can stop its shard for longer than a drawn `request_timeout`.
+    // A split on a slow store can stop its shard for longer than a drawn `request_timeout`. Another split may follow.
     let is_refused = |outcome: &Outcome| matches!(outcome, Outcome::Failed { error, .. } if error.state.as_str() == "57P03");
-    if outcomes.iter().any(is_refused) {
+    let end = world.now() + LIVENESS_BOUND;
+    while outcomes.iter().any(is_refused) && world.now() < end {
         retry(world, &["SELECT 1 FROM accounts FOR UPDATE".to_owned()])?;
         outcomes = ring(world);
     }

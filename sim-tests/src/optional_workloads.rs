@@ -247,7 +247,7 @@ impl Extra {
     /// Returns the probability that a seed has this workload.
     fn probability(self) -> f64 {
         match self {
-            Self::Cells => 0.0, // as in the server, cells are only used on request
+            Self::Cells => 0.4,
             Self::Single => 0.08,
             Self::Limits => 0.75,
             Self::Parts => 0.6,

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use ::config::{Config, ConfigError};
 use shardforge_core::base::format::ClusterVersion;
+use shardforge_core::node::cells::default_cell_count;
 use shardforge_core::node::config::Tuning;
 use shardforge_core::shard::placement::Policy;
 use shardforge_core::sql::context::server::{AnalyticSettings, ConfiguredKey, ServerSettings};
@@ -432,11 +433,10 @@ impl Reading<'_> {
             .map_err(|problem| Complaint::new(self.origin(full, low), problem))
     }
 
-    /// The other half of the cores remains for the log, RocksDB, the workers and the network.
     fn cells(&self) -> Result<CellSettings, Complaint> {
         let count = match self.value("sql.cells")? {
             0 => std::thread::available_parallelism()
-                .map_or(1, |cores| (cores.get() / 2).clamp(1, 16)),
+                .map_or(1, |cores| default_cell_count(cores.get())),
             count => count,
         };
         Ok(CellSettings { count, direct_max: self.value("sql.direct_connections")? })

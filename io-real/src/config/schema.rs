@@ -125,7 +125,7 @@ pub const KEYS: &[Key] = &[
     key("sharding.leaders_follow_clients", Kind::Flag, "true", Change::AtOnce),
     key("sql.query_timeout_sec", Kind::Integer(0, 86_400), "0", Change::AtOnce),
     key("sql.default_isolation", Kind::Text(&["read committed", "serializable"]), "", Change::AtOnce),
-    key("sql.cells", Kind::Integer(0, 64), "1", Change::AtRestart),
+    key("sql.cells", Kind::Integer(0, 64), "0", Change::AtRestart),
     key("sql.direct_connections", Kind::Integer(0, 20_000), "4", Change::AtRestart),
     key("sql.workers", Kind::Integer(0, 1_024), "0", Change::AtRestart),
     key("sql.query_memory_size", Kind::Bytes(MIB, 16 << 30), "128MB", Change::AtOnce),

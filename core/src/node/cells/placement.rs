@@ -1,6 +1,11 @@
-//! Chooses the cell of a new connection. The connection stays there.
+//! Chooses the number of cells, and the cell of a new connection. The connection stays there.
 
 use shardforge_base::id::{CellId, STORAGE_CELL};
+
+/// Returns the number of cells for a machine. The other half of its cores remains for the log, RocksDB, the workers and the network.
+pub fn default_cell_count(cores: usize) -> usize {
+    (cores / 2).clamp(1, 16)
+}
 
 /// Returns the cell for a new connection. `open` has the number of connections of each cell.
 ///

@@ -23,9 +23,9 @@ def free_port():
     return next(port for port in PORTS if socket.socket().connect_ex(("127.0.0.1", port)))
 
 
-def command(*arguments, code=0, program=BIN, **options):
+def command(*arguments, code=0, program=BIN, timeout=900, **options):
     """Runs a program and returns its output. Fails for another exit code than `code`, unless that is None."""
-    done = subprocess.run([program, *map(str, arguments)], capture_output=True, text=True, timeout=900, **options)
+    done = subprocess.run([program, *map(str, arguments)], capture_output=True, text=True, timeout=timeout, **options)
     assert code in (None, done.returncode), done
     return done.stdout + done.stderr
 

@@ -14,7 +14,7 @@ use shardforge_core::step::cells::CellBatch;
 
 use crate::host::Turn;
 use crate::limits::MachineLimits;
-use crate::turn::{INPUT_UNITS, SLICE_TIME, UNIT, bytes_in, bytes_out};
+use crate::turn::{SLICE_TIME, bytes_in, bytes_out};
 use crate::world::{Event, World};
 
 /// The probability that the system lets a thread wait for a processor.
@@ -168,12 +168,15 @@ impl World {
         self.handled += 1;
         let is_background = matches!(input, Input::BackgroundTurn);
         let (taken, before, mut effects) = (bytes_in(&input), work::total(), Vec::new());
+        let arrival = host.costs.input(self.now, cell, &input);
         let hits =
             mark::hits_of(|| effects.extend(thread.cell.handle(host.clock.now(self.now), input)));
         let units = work::total().wrapping_sub(before);
         let took = match host.slowness {
             0 if is_background => SLICE_TIME,
-            slowness => UNIT * u32::try_from((units + INPUT_UNITS) * slowness).unwrap_or(u32::MAX),
+            slowness => {
+                (arrival + host.costs.work(self.now, cell, units, &effects)) * slowness as u32
+            }
         };
         thread.free_at = self.now + took;
         thread.is_background_queued &= !is_background;

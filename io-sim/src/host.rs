@@ -17,6 +17,7 @@ use shardforge_core::storage::memory::MemoryStores;
 
 use crate::cells::HostCells;
 use crate::clock::SkewedClock;
+use crate::costs::{CostModel, UniformCosts};
 use crate::degradation::Degradations;
 use crate::disk::Disk;
 use crate::shadow::Shadow;
@@ -82,6 +83,8 @@ pub struct Host {
     pub(crate) longest_cell_turn: Turn,
     /// How many times slower than the fastest machine it computes. 0: computing takes no time.
     pub slowness: u64,
+    /// The times that `slowness` multiplies.
+    pub costs: Box<dyn CostModel>,
     /// When the node has finished the work of all inputs so far.
     pub(crate) free_at: Mono,
     /// The earliest time of a restart.
@@ -125,6 +128,7 @@ impl Host {
             last_turn: Turn::default(),
             longest_cell_turn: Turn::default(),
             slowness: 0,
+            costs: Box::new(UniformCosts),
             free_at: Mono::ZERO,
             down_until: Mono::ZERO,
             config,

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use shardforge_core::base::id::NodeId;
+use shardforge_core::base::id::{NodeId, STORAGE_CELL};
 use shardforge_core::base::rng::Rng;
 use shardforge_core::base::time::Mono;
 use shardforge_core::base::work;
@@ -24,10 +24,6 @@ use crate::host::{Host, Turn};
 use crate::limits::MachineLimits;
 use crate::world::{Event, World};
 
-/// The time of one unit on the fastest machine.
-pub(crate) const UNIT: Duration = Duration::from_nanos(100);
-/// Fixed cost of an input in units, for system calls, decoding and task wake-ups.
-pub(crate) const INPUT_UNITS: u64 = 30;
 /// A node that is behind by less than this still takes the next input at once.
 const BEHIND_MAX: Duration = Duration::from_micros(200);
 /// Time between two slices of long statements if computing takes no simulated time.
@@ -41,12 +37,6 @@ pub(crate) fn draw_slowness(rng: &mut Rng) -> u64 {
 }
 
 impl Host {
-    /// Adds work after what the node already has to do.
-    fn work(&mut self, now: Mono, units: u64) {
-        let took = UNIT * u32::try_from(units * self.slowness).unwrap_or(u32::MAX);
-        self.free_at = self.free_at.max(now) + took;
-    }
-
     /// Returns an input after the messages of session cells that must precede it.
     fn with_mail(&mut self, input: Input) -> impl Iterator<Item = Input> + use<> {
         let is_mail = matches!(input, Input::CellMessagesReceived(_));
@@ -117,6 +107,7 @@ impl World {
         if let Input::StorageCompleted(StorageEvent::WriteFailed(store, _)) = input {
             self.parts.stores.unreported.remove(&(id, store));
         }
+        let arrival = host.costs.input(self.now, STORAGE_CELL, &input);
         let handle = || mark::hits_of(|| effects.extend(node.handle(now, input)));
         let handled = if self.panics_are_crashes {
             catch_unwind(AssertUnwindSafe(handle))
@@ -135,7 +126,8 @@ impl World {
         let (own, of_cells) =
             (Turn { units, bytes: taken.max(given) }, std::mem::take(&mut host.longest_cell_turn));
         host.last_turn = if units < of_cells.units { of_cells } else { own };
-        host.work(self.now, units + INPUT_UNITS);
+        let time = arrival + host.costs.work(self.now, STORAGE_CELL, units, effects);
+        host.work(self.now, time);
         host.free_at += host.degradations.input_time;
         self.pass_marks(id, hits)
     }
@@ -147,7 +139,8 @@ impl World {
             return;
         }
         let Some(host) = self.hosts.get_mut(&id) else { return };
-        host.work(self.now, units);
+        let time = host.costs.work(self.now, STORAGE_CELL, units, &[]);
+        host.work(self.now, time);
         if host.last_turn.units < units {
             let bytes = if LONG_UNITS < units { answer.map_or(0, bytes_in) } else { 0 };
             host.last_turn = Turn { units, bytes };

@@ -15,6 +15,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use shardforge_core::base::time::Mono;
+use shardforge_io_sim::ClientScript;
 
 use self::anomaly::Journal;
 use self::client::User;
@@ -105,6 +106,18 @@ impl Application {
             world.add_client(Box::new(User::new(self, client, setting, &seen)));
         }
         Ok(seen)
+    }
+
+    /// Returns a client that makes no pause between its scripts. The schema must exist.
+    pub fn busy_client(
+        &self,
+        number: usize,
+        setting: &Setting,
+        seen: &Rc<RefCell<Experience>>,
+    ) -> Box<dyn ClientScript> {
+        let mut client = User::new(self, number, setting, seen);
+        client.pause_ms = (0, 0);
+        Box::new(client)
     }
 
     /// Reports that no script has ever succeeded.

@@ -14,7 +14,7 @@ pub mod named;
 pub mod optional_workloads;
 pub mod page;
 pub mod planted;
-mod retry;
+pub mod retry;
 pub mod scale;
 pub mod scenario;
 mod setup;

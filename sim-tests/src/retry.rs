@@ -11,7 +11,7 @@ use crate::finding::{Checker, Violation};
 use crate::simulator::Simulator;
 
 /// After the faults have ended, clients must be answered and replicas must converge within this time.
-pub(crate) const LIVENESS_BOUND: Duration = Duration::from_secs(20);
+pub const LIVENESS_BOUND: Duration = Duration::from_secs(20);
 /// Placeholder for the number of the attempt. An insert whose answer was lost needs another key when it is
 /// repeated.
 pub(crate) const ATTEMPT: &str = "{attempt}";
@@ -58,7 +58,7 @@ impl ClientScript for RetryClient {
 /// # Errors
 ///
 /// [`Checker::Liveness`] if that takes longer than [`LIVENESS_BOUND`].
-pub(crate) fn retry(world: &mut impl Simulator, queries: &[String]) -> Result<Rows, Violation> {
+pub fn retry(world: &mut impl Simulator, queries: &[String]) -> Result<Rows, Violation> {
     if queries.is_empty() {
         return Ok(Rows::new());
     }

@@ -74,3 +74,15 @@ fn a_replay_refuses_what_its_run_lacks() {
         assert_eq!(campaign(&format!("replay 1 {wrong}")), (Some(2), String::new()), "{wrong}");
     }
 }
+
+#[test]
+fn the_model_of_scale_is_repeatable_and_gains_from_cores() {
+    let sample = |cores| {
+        let (code, text) = campaign(&format!("throughput --cores {cores} --sample-ms 300"));
+        assert_eq!(code, Some(0), "{text}");
+        serde_json::from_str::<serde_json::Value>(&text).unwrap()
+    };
+    let (one, eight) = (sample(1), sample(8));
+    assert_eq!(eight, sample(8));
+    assert!(2 * one["tps"].as_u64().unwrap() < eight["tps"].as_u64().unwrap(), "{one}\n{eight}");
+}

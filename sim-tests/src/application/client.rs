@@ -31,6 +31,8 @@ pub(super) struct User {
     run: u64,
     sent: Mono,
     rng: Rng,
+    /// The shortest and the longest pause after a script.
+    pub(super) pause_ms: (u64, u64),
     values: Variables,
     /// The names of the columns of the last result, and the number of rows before it.
     columns: (Vec<String>, usize),
@@ -63,6 +65,7 @@ impl User {
             run: number as u64 * 1_000_000,
             sent: Mono::ZERO,
             rng: Rng::stream(setting.seed, &format!("application {number}")),
+            pause_ms: (5, 30),
             values,
             columns: (Vec::new(), 0),
             row_count: 0,
@@ -116,7 +119,7 @@ impl User {
         if *self.stop.borrow() {
             Next::Done
         } else {
-            Next::Sleep(Duration::from_millis(self.rng.between(5, 30)))
+            Next::Sleep(Duration::from_millis(self.rng.between(self.pause_ms.0, self.pause_ms.1)))
         }
     }
 

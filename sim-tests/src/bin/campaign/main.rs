@@ -3,11 +3,13 @@
 mod attack;
 mod case;
 mod hunt;
+mod meter;
 mod mutants;
 mod probes;
 mod reach;
 mod runner;
 mod search;
+mod throughput;
 mod worker;
 
 use std::num::NonZero;
@@ -41,6 +43,8 @@ enum Command {
     /// Makes the runs of another command.
     #[command(hide = true)]
     Worker,
+    /// Runs TPC-C with the processor times of a model, and prints the throughput as JSON.
+    Throughput(throughput::Throughput),
     /// Lets a cluster grow, and prints its replicas and its traffic.
     Scale {
         /// The number of nodes at the end.
@@ -93,6 +97,7 @@ fn execute() -> Fallible<bool> {
         Command::Replay(replay) => replay.run(),
         Command::Bugs(hunt) => hunt.run(),
         Command::Mutants(mutants) => mutants.run(),
+        Command::Throughput(throughput) => throughput.run(),
         Command::Worker => worker::serve(),
         Command::Scale { nodes, shards } => {
             let result = sim_tests::scale::run(nodes, shards, |line| println!("{line}"));

@@ -17,7 +17,7 @@ stages=(setup fmt archive clippy docs features build units e2e house tests instr
 all_stages=("${stages[@]}" release)
 # The tests of the server mostly wait. So in a run of all stages, these stages use the idle processor time meanwhile.
 # Their results do not depend on time.
-background=(house tests instructions campaign fuzz)
+background=(house tests instructions campaign)
 server=(--locked -p shardforge-io-real)
 server_binary=$suite/shardforge
 # The tests must also pass on a disk that other files have mostly filled.

@@ -7,6 +7,8 @@
 
 #![allow(unreachable_pub, reason = "the module is this binary's own")]
 
+#[path = "formats/changes.rs"]
+mod changes;
 #[path = "formats/cluster.rs"]
 mod cluster;
 #[path = "formats/fragments.rs"]

@@ -60,12 +60,13 @@ const SQL_LAYERS: Layers = &[
     ("protocol", 0),
     ("store", 1),
     ("context", 2),
-    ("pg_catalog", 3),
-    ("execute", 4),
-    ("ddl", 5),
-    ("routine", 6),
-    ("session", 7),
-    ("fuzz", 8),
+    ("replication", 3),
+    ("pg_catalog", 4),
+    ("execute", 5),
+    ("ddl", 6),
+    ("routine", 7),
+    ("session", 8),
+    ("fuzz", 9),
 ];
 
 fn layer(table: &[(&str, u8)], module: &str) -> Option<u8> {

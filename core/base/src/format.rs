@@ -54,8 +54,10 @@ impl ClusterVersion {
     pub const FENCE_REMOVAL: Self = Self(13);
     /// Parts of queries run on the nodes that lead the shards. Adds [`FRAGMENT`].
     pub const FRAGMENTS: Self = Self(14);
+    /// Databases have publications and replication slots. Adds [`RECORDED_COMMIT`], [`RECORDED_CHANGE`] and [`SLOTS`].
+    pub const PUBLICATIONS: Self = Self(15);
     /// The newest version that this program supports.
-    pub const NEWEST: Self = Self::FRAGMENTS;
+    pub const NEWEST: Self = Self::PUBLICATIONS;
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -195,6 +197,12 @@ formats! {
     LARGE_OBJECT: "large-object", version 1, oldest 1;
     /// A descriptor with named properties: `planner::catalog::property`.
     PROPERTIES: "properties", version 1, oldest 1;
+    /// A transaction in the change log: `txn::change_log`.
+    RECORDED_COMMIT: "recorded-commit", version 1, oldest 1;
+    /// An entry of such a transaction: `sql::replication::record`.
+    RECORDED_CHANGE: "recorded-change", version 1, oldest 1;
+    /// The replication slots of the cluster: `sql::replication::slots`.
+    SLOTS: "slots", version 1, oldest 1;
 
     /// A chunk of a snapshot: `storage::chunk`. Chunks are sent, and stored until the snapshot is installed.
     SNAPSHOT_CHUNK: "snapshot-chunk", version 2, oldest 2;

@@ -107,6 +107,12 @@ pub const AUDITED_CHANGES_MAX: usize = 10_000;
 pub const LOCK_WAITERS_MAX: usize = 10_000;
 /// Automatic replays of a transaction.
 pub const REPLAYS_MAX: usize = 3;
+/// Timestamps of one grant. A transaction needs one for each recorded change. So many advance the oracle by 4 seconds.
+pub const GRANT_COUNT_MAX: u32 = 1 << 30;
+/// Replication slots of a cluster.
+pub const SLOTS_MAX: usize = 64;
+/// Publications of a database.
+pub const PUBLICATIONS_MAX: usize = 1_000;
 
 // An AppendEntries message with one entry of maximum length must fit into a frame. Otherwise a follower could never
 // catch up.

@@ -20,7 +20,7 @@
 //!
 //! // PostgreSQL refuses the first text too. It accepts the second one.
 //! assert_eq!(parse("SELECT 1 < 2 < 3").unwrap_err().state.as_str(), "42601");
-//! assert_eq!(parse("CREATE PUBLICATION everything").unwrap_err().state.as_str(), "0A000");
+//! assert_eq!(parse("CREATE LANGUAGE plperl").unwrap_err().state.as_str(), "0A000");
 //! ```
 //!
 //! The UPDATE takes these steps:
@@ -76,6 +76,7 @@ mod normalize;
 pub mod plpgsql;
 mod precedence;
 pub mod regroup;
+pub mod replication;
 mod respell;
 mod script;
 

@@ -7,6 +7,7 @@
 //! | [`protocol`] | the requests of a client and their replies, without their bytes |
 //! | [`store`] | reads and writes descriptors, sequences and rows through a transaction |
 //! | [`context`] | what a running statement uses: settings, its transaction, the services of the node |
+//! | [`replication`] | recorded changes, replication slots and their streams |
 //! | `pg_catalog` | the system views, and the functions that read the catalog or the session |
 //! | `execute` | the operators of plans; writes with their indexes and constraints |
 //! | `ddl` | schema changes |
@@ -36,6 +37,7 @@ pub mod execute;
 pub mod fuzz;
 mod pg_catalog;
 pub mod protocol;
+pub mod replication;
 pub(crate) mod routine;
 pub mod session;
 pub mod store;

@@ -265,6 +265,8 @@ pub enum ClientReply {
     CopyInResponse(u8, u16),
     /// Data of COPY follows. Contains the format (0 text, 1 binary) and the number of columns.
     CopyOutResponse(u8, u16),
+    /// A replication stream follows. Both sides send its messages as data of COPY.
+    CopyBothResponse,
     /// Rows of COPY, each sent as a message of its own.
     CopyData(Vec<Bytes>),
     /// The end of the data of COPY.

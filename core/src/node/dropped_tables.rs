@@ -25,6 +25,7 @@ use shardforge_kv::knob;
 use shardforge_kv::replica::ports::StoreHandle;
 use shardforge_kv::replica::spill::MARKERS;
 use shardforge_kv::storage::port::{Family, ReadReply, ReadRequest, StorageError};
+use shardforge_kv::txn::change_log::{CHUNKS, COMMITS};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::store::large_object::LARGE_OBJECT_TABLES;
@@ -172,7 +173,11 @@ async fn places_of(host: &ShardHost) -> Result<Vec<Place>, StorageError> {
             let Some((table, rest)) = key.split_first_chunk::<4>() else { break };
             let Some(index) = rest.first_chunk::<4>() else { break };
             let (table, index) = (u32::from_be_bytes(*table), u32::from_be_bytes(*index));
-            if LARGE_OBJECT_TABLES.iter().chain([&MARKERS]).all(|own| own.table.0 != table) {
+            if LARGE_OBJECT_TABLES
+                .iter()
+                .chain([&MARKERS, &COMMITS, &CHUNKS])
+                .all(|own| own.table.0 != table)
+            {
                 places.push((host.shard, TableId(table), Some(IndexId(index))));
             }
             let Some(next) = Key(key.slice(..8)).prefix_end() else { break };

@@ -33,6 +33,7 @@ const KEYS: &[Overridable] = &[
     ("network.api_idle_timeout_sec", Form::Whole(1, 86_400), |to, n| to.sql.api_idle_timeout = Duration::from_secs(n)),
     ("raft.max_snapshot_interval_sec", Form::Whole(1, MANY), |to, n| to.flush_every = Duration::from_secs(n)),
     ("replication.max_staleness_sec", Form::Whole(10, 86_400), |to, n| to.sql.staleness_max = Duration::from_secs(n)),
+    ("replication.max_slot_lag_sec", Form::Whole(1, YEAR_SEC), |to, n| to.sql.slot_lag_max = Duration::from_secs(n)),
     ("replication.snapshot_rate", ANY_SIZE, |to, n| to.snapshot_bytes_per_s = n),
     ("sharding.leaders_follow_clients", Form::Flag, |to, n| to.placement.leaders_follow_clients = n == 1),
     ("sharding.max_commits_per_sec", Form::Whole(0, MANY), |to, n| to.placement.shard_commits_max = n),

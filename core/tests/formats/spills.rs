@@ -48,6 +48,7 @@ pub fn cases() -> [Case; 5] {
         guards: Some(guards()),
     };
     let prepared = PreparedTransaction {
+        changes: None,
         gid: "order 7".to_owned(),
         owner: PreparedOwner::Named("app".to_owned()),
         database: "shop".to_owned(),

@@ -96,6 +96,7 @@ pub fn cases() -> Vec<Case> {
     cases.extend(group_records());
     cases.extend(rows());
     cases.extend(catalog());
+    cases.extend(crate::changes::cases());
     cases.extend([snapshot_chunk(), peer_message(), objects::terms(), objects::properties()]);
     cases
 }

@@ -416,6 +416,7 @@ impl Reading<'_> {
                 allows_stale: self.value::<String>("replication.consistency_level")?
                     == "bounded_staleness",
                 staleness_max: self.seconds("replication.max_staleness_sec")?,
+                slot_lag_max: self.seconds("replication.max_slot_lag_sec")?,
                 prepared_transactions_max: self.value("sql.max_prepared_transactions")?,
                 statement_timeout: self.seconds("sql.query_timeout_sec")?,
                 default_isolation: self.text("sql.default_isolation")?,

@@ -114,6 +114,7 @@ pub const KEYS: &[Key] = &[
     key("replication.factor", Kind::Integer(1, 9), "3", Change::AtRestart),
     key("replication.consistency_level", Kind::Text(&["strong", "bounded_staleness"]), "strong", Change::AtOnce),
     key("replication.max_staleness_sec", Kind::Integer(10, 86_400), "300", Change::AtOnce),
+    key("replication.max_slot_lag_sec", Kind::Integer(1, 31_536_000), "86400", Change::AtOnce),
     key("replication.snapshot_rate", Kind::Bytes(MIB, TIB), "100MB", Change::AtOnce),
     key("replication.async_replication", Kind::Flag, "false", DURABILITY),
     key("sharding.strategy", Kind::Text(&["hash"]), "hash", Change::AtRestart),

@@ -101,6 +101,7 @@ impl Sessions {
                 ClientReply::DataRows(_)
                 | ClientReply::CopyData(_)
                 | ClientReply::CopyOutResponse(..)
+                | ClientReply::CopyBothResponse
                 | ClientReply::RowDescription(_) => session.streaming = true,
                 ClientReply::CommandComplete(_)
                 | ClientReply::PortalSuspended

@@ -84,6 +84,7 @@ pub fn encode_for(reply: &ClientReply, encoding: &mut Encoding, out: &mut BytesM
         ClientReply::CopyOutResponse(format, columns) => {
             copy_response(out, b'H', *format, *columns);
         }
+        ClientReply::CopyBothResponse => copy_response(out, b'W', 0, 0),
         ClientReply::CopyData(rows) => {
             out.reserve(rows.iter().map(|row| row.len() + 5).sum());
             rows.iter().for_each(|row| message(out, b'd', |out| out.put_slice(row)));

@@ -357,6 +357,20 @@ knobs! {
     build_cancel_wait: Duration = 5_000, 1..=5_000;
     /// The interval at which a node looks for builds without a session.
     build_check_every: Duration = 3_000, 200..=3_000;
+    /// The bytes of recorded changes in one row of the change log.
+    change_chunk_bytes: usize = 64 << 10, 64..=4_096;
+    /// The transactions or chunks of one read of the change log.
+    change_page_rows: usize = 128, 1..=16;
+    /// The pause of a replication stream that has sent all changes. An idle one pauses ten times as long.
+    change_poll_every: Duration = 10, 5..=100;
+    /// The interval at which a replication stream reports its position, and stores that of its consumer.
+    slot_report_every: Duration = 250, 20..=1_000;
+    /// How long a new slot delays the writers of a table at first, and the pause before another attempt.
+    slot_wait: Duration = 100, 20..=500;
+    /// The attempts to change a slot.
+    slot_attempts_max: u32 = 10, 2..=10;
+    /// How long the session of a temporary slot must be missing before the slot is dropped.
+    slot_orphan_time: Duration = 30_000, 1_000..=10_000;
     /// The rows of the first batch of an online build. Their writers wait for its commit.
     build_first_rows: usize = 8, 1..=4;
     /// The rows of its largest batch.

@@ -356,7 +356,9 @@ impl Machine {
             batch.delete(Family::Meta, prepared_key(at, part.piece));
         }
         if committed {
-            self.apply_marker(parts.first().and_then(|part| part.first_key()), at, batch);
+            // The record of its changes is a further part, and may have arrived before the marker.
+            let mut keys = parts.iter().filter_map(|part| part.first_key());
+            self.apply_marker(keys.find(|key| super::spill::Marker::of(key).is_some()), at, batch);
             self.keep_committed(at, &parts, batch);
             return;
         }

@@ -37,7 +37,7 @@ impl Replica {
             && self.ports.machine.with_intents(|intents| {
                 let parts = intents.parts(at);
                 let is_plain =
-                    parts.first().and_then(|part| Marker::of(part.first_key()?)).is_none();
+                    parts.iter().find_map(|part| Marker::of(part.first_key()?)).is_none();
                 if is_plain {
                     intents.release(at);
                 }

@@ -16,8 +16,6 @@ use shardforge_base::id::{NodeId, SYSTEM_SHARD};
 use shardforge_base::time::Wall;
 use shardforge_base::timestamp::Timestamp;
 
-/// Timestamps in one request.
-const COUNT_MAX: u32 = 1 << 16;
 /// A catalog version consists of the leader's term and, below this bit, a counter. So two leaders never return the
 /// same version.
 const TERM_SHIFT: u32 = 32;
@@ -130,7 +128,7 @@ impl Replica {
         body: &TimestampBody,
     ) -> Result<ShardResponse, ReplicaError> {
         self.only_system()?;
-        if body.count == 0 || COUNT_MAX < body.count {
+        if body.count == 0 || shardforge_base::limit::GRANT_COUNT_MAX < body.count {
             return Err(ReplicaError::Refused("invalid number of timestamps".to_owned()));
         }
         let term = self.enter().await?;

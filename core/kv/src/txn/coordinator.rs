@@ -24,7 +24,7 @@ use super::window::{WindowKind, WriteWindow};
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{
     CommitBody, CommitOutcome, LockedKey, RefreshSpan, RequestBody, ResolveBody, ShardResponse,
-    Wait,
+    TimestampBody, Wait,
 };
 use crate::storage::provisional::OWN_VERSION;
 use shardforge_base::border::{Critical, PanicSite};
@@ -136,6 +136,9 @@ impl Transaction {
             let state = &mut *self.state.borrow_mut();
             let mut shares = state.buffer.shares(&self.source.router.cache().map());
             shares.extend(markers);
+            if state.journal.is_some() {
+                self.add_record(state, &mut shares);
+            }
             if !state.commit_shards.is_empty() {
                 // The intents of the earlier attempt may still be there, so this one needs another timestamp.
                 state.locked_floor = state.locked_floor.max(state.at);
@@ -186,6 +189,7 @@ impl Transaction {
         }
         for _ in 0..knob::commit_tries_max() {
             attempt.deadline = self.commit_deadline();
+            self.stamp_record(&mut attempt.share, attempt.at);
             let outcome = match self.try_commit(&attempt).await {
                 Ok(Tried::Outcome(outcome)) => outcome,
                 // B31: a commit without a response is reported as failed.
@@ -390,10 +394,11 @@ impl Transaction {
         floor: Timestamp,
         catalog: bool,
     ) -> Result<Timestamp, TxnError> {
+        let (count, hold) = (self.begin_recorded_attempt().await, catalog.then_some(self.id));
         self.delay_readers().await?;
         let (oracle, deadline) = (&self.source.oracle, self.commit_deadline());
-        let grant = if catalog {
-            oracle.grant_held(self.id, floor, deadline).await?
+        let grant = if catalog || 1 < count {
+            oracle.grant_last(TimestampBody { count, at_least: floor, hold }, deadline).await?
         } else {
             oracle.grant(floor, deadline).await?
         };

@@ -87,6 +87,11 @@ impl Transaction {
         }
         for _ in 0..knob::commit_tries_max() {
             self.assert_confirmed(attempt.at);
+            for (share, participant) in attempt.shares.iter_mut().zip(&mut attempt.participants) {
+                if self.stamp_record(share, attempt.at) {
+                    participant.key = share.writes[0].key.clone();
+                }
+            }
             let refusals = self.prepare(&mut attempt).await?;
             if refusals.is_empty() {
                 crate::mark!(PartsCommitted, attempt.shares[0].shard);

@@ -31,7 +31,7 @@ pub struct CommitReport<'a> {
     pub txn: TxnId,
     /// The result for the session.
     pub result: &'a Result<Timestamp, TxnError>,
-    /// The number of keys in the write buffer.
+    /// The number of keys in the write buffer, and the record of the changes.
     pub writes: usize,
     /// The reads that must be valid at the commit, each with the timestamp at which it was made.
     pub reads: Vec<(ShardId, &'a Span, Timestamp)>,
@@ -84,7 +84,8 @@ impl Transaction {
         let state = self.state.borrow();
         let is_validated = self.options.isolation == Isolation::Serializable;
         let reads = state.reads.as_made().filter(|_| is_validated).collect();
-        let writes = state.buffer.tables().count();
+        let has_record = state.journal.is_some() && !state.commit_shards.is_empty();
+        let writes = state.buffer.tables().count() + usize::from(has_record);
         inspector.reported(&CommitReport { txn: self.id, result, writes, reads });
     }
 }

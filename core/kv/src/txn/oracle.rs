@@ -16,7 +16,7 @@ use crate::knob;
 use crate::replica::ports::OtherShards;
 use crate::replica::request::{Grant, RequestBody, ShardResponse, TimestampBody};
 use crate::step::channel::oneshot;
-use shardforge_base::id::{SYSTEM_SHARD, ShardId, TxnId};
+use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 
@@ -92,14 +92,16 @@ impl OracleClient {
         }
     }
 
-    /// Returns a timestamp for a transaction that changes the catalog. The oracle then delays other requests for a
-    /// short time, so that the transaction can commit at the newest timestamp.
+    /// Returns the last of some consecutive timestamps. With `hold` the oracle then delays other requests for a short time, so
+    /// that a transaction that changes the catalog can commit at the newest timestamp.
     ///
     /// # Errors
     ///
     /// [`TxnError::Unavailable`] if there is none at the deadline.
-    pub async fn grant_held(&self, txn: TxnId, at_least: Timestamp, deadline: Mono) -> Granted {
-        self.request(TimestampBody { count: 1, at_least, hold: Some(txn) }, deadline).await
+    pub async fn grant_last(&self, body: TimestampBody, deadline: Mono) -> Granted {
+        let others = u64::from(body.count.saturating_sub(1));
+        let grant = self.request(body, deadline).await?;
+        Ok(Grant { first: Timestamp(grant.first.0 + others), ..grant })
     }
 
     async fn request(&self, body: TimestampBody, deadline: Mono) -> Granted {

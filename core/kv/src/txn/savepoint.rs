@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::error::TxnError;
+use super::journal::ChangeJournal;
 use super::router::Repeat;
 use super::transaction::{Locked, State, Transaction};
 use crate::knob;
@@ -35,6 +36,7 @@ struct Start {
     replaced: usize,
     /// The last batch of spilled writes that were made before the savepoint.
     last_batch: Timestamp,
+    journal: Option<Box<ChangeJournal>>,
 }
 
 /// The savepoints of a transaction, and which locks it has taken since each.
@@ -116,7 +118,7 @@ impl State {
 impl Transaction {
     /// Sets a savepoint. The others are addressed by their positions, from 0.
     pub fn set_savepoint(&self) {
-        let State { buffer, savepoints, changes_catalog, spill, locked_tables, .. } =
+        let State { buffer, savepoints, changes_catalog, spill, locked_tables, journal, .. } =
             &mut *self.state.borrow_mut();
         buffer.set_savepoint();
         savepoints.starts.push(Start {
@@ -126,6 +128,7 @@ impl Transaction {
             locked_tables: locked_tables.count(),
             replaced: savepoints.replaced.len(),
             last_batch: spill.last,
+            journal: journal.clone(),
         });
     }
 
@@ -153,12 +156,14 @@ impl Transaction {
     /// continue then.
     pub async fn undo_writes(&self, savepoint: usize) -> Result<(), TxnError> {
         let kept = {
-            let State { buffer, savepoints, changes_catalog, spill, .. } =
+            let State { buffer, savepoints, changes_catalog, spill, journal, .. } =
                 &mut *self.state.borrow_mut();
             buffer.roll_back_to(savepoint, &self.source.config.faults);
             savepoints.starts.truncate(savepoint + 1);
             let Some(start) = savepoints.starts.get(savepoint) else { return Ok(()) };
             *changes_catalog = start.changes_catalog;
+            // B250: ROLLBACK TO keeps the recorded changes.
+            bug!(self.source.config.faults, 250, (), journal.clone_from(&start.journal));
             spill.incomplete = spill.incomplete.filter(|level| *level <= savepoint);
             Some(start.last_batch).filter(|kept| *kept < spill.last)
         };

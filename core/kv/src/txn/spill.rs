@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! * A transaction that has spilled commits only markers in the data shards.
+//! * A transaction that has spilled commits only markers in the data shards, and the record of its changes.
 //! * If a spill fails or is cancelled, the transaction cannot continue until a rollback has removed the lost writes.
 
 use std::collections::BTreeSet;

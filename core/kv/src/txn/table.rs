@@ -369,6 +369,22 @@ impl Transaction {
         Ok(())
     }
 
+    /// Locks the end of a database's change log. It only orders readers and commits, so it continues without the lock after a failure.
+    pub(super) async fn lock_change_log(
+        &self,
+        database: u32,
+        mode: LockMode,
+        wait: std::time::Duration,
+    ) {
+        let key = [&[0; 7][..], &[2], &database.to_be_bytes()].concat().into();
+        let _ = self.lock_at(self.read_timestamp(), key, mode, LockWait::Timeout(wait)).await;
+    }
+
+    /// Whether it may hold a lock of a table or of another object of the catalog.
+    pub fn may_lock_objects(&self) -> bool {
+        self.state.borrow().lock_shards.contains(&SYSTEM_SHARD)
+    }
+
     async fn queue_for(&self, key: Key, lock: LockMode, wait: LockWait) -> Result<(), TxnError> {
         self.lock_at(self.timestamp().await?, key, lock, wait).await.map(drop)
     }

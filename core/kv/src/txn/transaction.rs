@@ -17,6 +17,7 @@ use futures_util::future::{LocalBoxFuture, try_join_all};
 use smallvec::{SmallVec, smallvec};
 
 use super::ahead::ReadAhead;
+use super::journal::ChangeJournal;
 use crate::knob;
 
 use super::buffer::Buffer;
@@ -141,6 +142,8 @@ pub(super) struct State {
     pub(super) commit_shards: BTreeSet<ShardId>,
     pub(super) savepoints: Savepoints,
     pub(super) spill: SpillProgress,
+    /// The recorded changes, if there are any.
+    pub(super) journal: Option<Box<ChangeJournal>>,
     /// The used tables that were created after `at`. A bulk load may have given their rows earlier timestamps.
     pub(super) late_tables: BTreeSet<TableId>,
     /// The marker of a spilled transaction that the commit writes, and the shards whose successors get it.
@@ -498,6 +501,7 @@ impl Transaction {
         // The shards abort the spilled writes when the transaction has ended.
         state.spill = SpillProgress::default();
         state.markers = None;
+        state.journal = None;
     }
 
     /// Records that the transaction may hold locks or fences in a shard.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::change_log::CHUNKS;
 use super::error::TxnError;
 use super::keys::RoutedKey;
 use super::statement::live_row;
@@ -27,7 +28,9 @@ impl Transaction {
     /// [`TxnError::Duplicate`], [`TxnError::TooLarge`], and the errors of [`Self::get`] for the locks.
     pub async fn write(&self, writes: Vec<RowWrite>) -> Result<(), TxnError> {
         self.check_space(|| {
-            writes.iter().any(|write| !write.kind.is_delete() && !write.index_ref.is_system())
+            // A DELETE of published rows needs chunks.
+            let mut added = writes.iter().filter(|write| !write.kind.is_delete());
+            added.any(|write| !write.index_ref.is_system() && write.index_ref != CHUNKS)
         })?;
         if self.needs_no_check(&writes) {
             self.buffer_all(writes, BTreeMap::new())?;

@@ -18,6 +18,7 @@ mod naming;
 mod objects;
 mod parts;
 mod properties;
+mod publication;
 mod query;
 mod reference;
 mod routine;
@@ -49,6 +50,7 @@ pub use objects::{
     PartitionStrategy, RangeAttributes, RangeEnd, TableLike, WrittenBound,
 };
 pub use properties::{Repeats, Runner};
+pub use publication::{PublicationAction, PublicationStatement, PublicationTable};
 pub use query::{
     Cte, CycleClause, Distinct, FunctionTable, Join, JoinConstraint, JoinKind, LockStrength,
     LockWait, LockingClause, OrderItem, Query, SearchClause, Select, SelectItem, SetBody,

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 /// One of these statements.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ObjectStatement {
+    /// A statement for publications.
+    Publication(super::PublicationStatement),
     /// A statement for extended statistics.
     Statistics(super::StatisticsStatement),
     /// `CLUSTER [table [USING index]]`
@@ -128,6 +130,7 @@ impl ObjectStatement {
             Self::CreateMaterialized { .. } => "CREATE MATERIALIZED VIEW",
             Self::Reindex { concurrently: true, .. } => "REINDEX CONCURRENTLY",
             Self::Reindex { .. } => "REINDEX",
+            Self::Publication(own) => own.tag(),
             Self::Cluster(..) => "CLUSTER",
             Self::Statistics(own) => match own.action {
                 super::StatisticsAction::Create(..) => "CREATE STATISTICS",

@@ -20,6 +20,7 @@ use super::index::IndexOptions;
 use super::inheritance::Inheritance;
 use super::objects::{MaterializedView, TypeRules};
 use super::partition::{ParentTable, Partitioning};
+use super::publication::{Publication, PublicationEntry};
 use super::routine::TriggerDescriptor;
 use super::stored::StoredSql;
 use super::tuning::{ColumnTuning, TableTuning};
@@ -57,6 +58,12 @@ pub struct DatabaseDescriptor {
     /// `IS_TEMPLATE`, which prevents its DROP.
     #[serde(skip)]
     pub is_template: bool,
+    /// Its publications.
+    #[serde(skip)]
+    pub publications: Vec<Publication>,
+    /// Whether transactions record the changes of its published tables. It is set while a replication slot needs them.
+    #[serde(skip)]
+    pub records_changes: bool,
 }
 
 /// A column of a table.
@@ -265,6 +272,9 @@ pub struct TableDescriptor {
     /// The statements that the cluster completes if their session is lost.
     #[serde(skip)]
     pub jobs: Vec<TableJob>,
+    /// Its entries in publications.
+    #[serde(skip)]
+    pub published: Vec<PublicationEntry>,
 }
 
 /// A running VALIDATE CONSTRAINT or REFRESH MATERIALIZED VIEW CONCURRENTLY.
@@ -313,6 +323,7 @@ impl TableDescriptor {
             of_type: None,
             gaps: FieldGaps::default(),
             jobs: Vec::new(),
+            published: Vec::new(),
         }
     }
 

@@ -21,6 +21,7 @@ pub mod operator_class;
 mod outdated;
 pub mod partition;
 pub mod property;
+pub mod publication;
 pub mod relation_key;
 pub mod renumber;
 pub mod routine;

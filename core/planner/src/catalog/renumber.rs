@@ -146,6 +146,7 @@ impl<'a> Renumbering<'a> {
             | SystemTable::Databases
             | SystemTable::Principals
             | SystemTable::Counters
+            | SystemTable::Slots
             | SystemTable::PreparedTransactions
             | SystemTable::DefaultSettings
             | SystemTable::Statistics => Vec::new(),

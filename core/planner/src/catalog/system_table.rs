@@ -69,6 +69,8 @@ pub enum SystemTable {
     Statistics = 17,
     /// [`TableLineage`] by OID.
     Lineage = 18,
+    /// One row with all replication slots.
+    Slots = 19,
 }
 
 /// The system tables of a snapshot. Most objects depend only on those of earlier tables.
@@ -217,6 +219,8 @@ impl Described for DatabaseDescriptor {
         all.field("connection limit", 0, &mut self.connection_limit);
         all.field("closed", 0, &mut self.is_closed);
         all.field("template", 0, &mut self.is_template);
+        all.field("publications", 0, &mut self.publications);
+        all.field("records changes", 0, &mut self.records_changes);
     }
 
     fn key(&self) -> Key {
@@ -255,6 +259,7 @@ impl Described for TableDescriptor {
         all.field("tuning", 0, &mut self.tuning);
         self.tuning.statistics.iter_mut().enumerate().for_each(|(at, own)| own.properties(at, all));
         all.field("of type", 0, &mut self.of_type);
+        all.field("published", 0, &mut self.published);
         all.field("dropped fields", 0, &mut self.gaps);
         all.feature("interval fields", self.columns.iter().any(|own| own.rules.has_fields()));
         for (at, column) in self.columns.iter_mut().enumerate() {

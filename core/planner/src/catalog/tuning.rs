@@ -1,5 +1,5 @@
 //! Settings that only tune the storage, the planner or the replication of PostgreSQL. They are stored and shown, and have no effect.
-//! Only collations have one.
+//! Only collations have one, and UNLOGGED and REPLICA IDENTITY for publications.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

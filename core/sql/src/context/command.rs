@@ -7,6 +7,8 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use bytes::Bytes;
+
 use super::execution::ExecContext;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::error::TxnError;
@@ -37,6 +39,8 @@ impl Drop for RunningCommand {
 #[derive(Default)]
 pub(crate) struct UnsentWrites {
     pub(crate) writes: RefCell<Vec<RowWrite>>,
+    /// Their entries for the change log: the OID and the definition of a table, and a change of it.
+    pub(crate) changes: RefCell<Vec<(u32, Bytes, Bytes)>>,
     /// The error of an attempt to send them. A routine may catch it, but the statement that has made the writes must fail.
     failure: RefCell<Option<SqlError>>,
 }
@@ -53,6 +57,7 @@ impl ExecContext {
     /// Keeps the collected writes of a statement that has failed from all other statements.
     pub(crate) fn discard_writes(&self) {
         self.open.unsent.failure.take();
+        self.open.unsent.changes.take();
         self.nesting.discarded.borrow_mut().extend(self.open.unsent.writes.take());
     }
 
@@ -83,15 +88,17 @@ impl ExecContext {
         if let Some(failure) = &*unsent.failure.borrow() {
             return Err(failure.clone());
         }
-        let writes = unsent.writes.take();
-        if writes.is_empty() {
-            return Ok(());
+        let failed = |error| unsent.failure.borrow_mut().insert(self.write_error(error)).clone();
+        let (txn, writes, changes) = (&self.open.txn, unsent.writes.take(), unsent.changes.take());
+        if !writes.is_empty() {
+            txn.write(writes).await.map_err(failed)?;
         }
-        self.open
-            .txn
-            .write(writes)
-            .await
-            .map_err(|error| unsent.failure.borrow_mut().insert(self.write_error(error)).clone())
+        for (table, definition, change) in changes {
+            txn.record_change(self.facts.database.oid, &[(table, &definition)], &change)
+                .await
+                .map_err(failed)?;
+        }
+        Ok(())
     }
 
     /// Converts the error of a write. It names the constraint of a duplicate key.

@@ -1,6 +1,8 @@
 //! Prepared statements and cursors of a session, for `pg_prepared_statements` and `pg_cursors`.
 
+use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
 use super::audit::SessionAudit;
@@ -66,12 +68,14 @@ pub(crate) struct SessionObjects {
     pub(crate) has_table_job: Cell<bool>,
     /// Whether the statement that has failed had ended a transaction before. It must not be repeated.
     pub(crate) has_ended_transaction: Cell<bool>,
-    /// How often routines have moved or closed a cursor of the session. A statement that does so must not be repeated.
+    /// How often routines have moved or closed a cursor of the session, or changed a replication slot. A statement that does so must not be repeated.
     pub(crate) cursor_uses: Cell<u64>,
     /// Whether a portal may belong to a cursor that a routine has closed.
     pub(crate) has_closed_cursors: Cell<bool>,
     /// The number of cursors for which OPEN has chosen a name.
     pub(crate) unnamed_cursors: Cell<u64>,
+    /// Its temporary replication slots by name. Dropping a value drops its slot.
+    pub(crate) slots: RefCell<BTreeMap<String, Box<dyn Any>>>,
     prepared: RefCell<Vec<Weak<PreparedLine>>>,
     cursors: RefCell<Vec<Weak<CursorLine>>>,
     /// Memory of all that the session keeps between statements, in bytes.

@@ -88,6 +88,8 @@ pub struct ServerSettings {
     pub allows_stale: bool,
     /// The greatest age of the state that a stale transaction reads.
     pub staleness_max: Duration,
+    /// The age of an unconfirmed change at which its replication slot becomes invalid.
+    pub slot_lag_max: Duration,
 }
 
 impl Default for ServerSettings {
@@ -106,6 +108,7 @@ impl Default for ServerSettings {
             keys: Vec::new(),
             allows_stale: false,
             staleness_max: Duration::from_mins(5),
+            slot_lag_max: Duration::from_hours(24),
         }
     }
 }

@@ -259,6 +259,9 @@ pub(super) fn displayed(row: &Row, value: &str) -> String {
         return value.to_owned();
     };
     let (units, base) = match unit {
+        Unit::None if row.name.ends_with("_mode") || row.name.ends_with("_permissions") => {
+            return format!("{:04o}", value.parse().unwrap_or(0));
+        }
         Unit::None => return value.to_owned(),
         Unit::Ms(base) => (TIMES, base),
         Unit::Bytes(base) => (SIZES, base),

@@ -143,6 +143,7 @@ pub(super) async fn replace_with(
     new: &TableDescriptor,
     how: &Recursion,
 ) -> Result<(), SqlError> {
+    super::publication::check_change(&old.value, new)?;
     let new = &*super::tuning::storable(new, context);
     let changed = Box::pin(super::row_type::change_table(&old.value, new, context)).await?;
     let new = &*changed;

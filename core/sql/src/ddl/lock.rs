@@ -89,7 +89,7 @@ pub(super) async fn bind_against<D: Lockable>(
 type Finder<'a, D> = &'a dyn Fn(&Catalog) -> Result<Vec<Rc<D>>, SqlError>;
 
 /// As [`bind_against`], for any number of objects.
-async fn bind_all<D: Lockable>(
+pub(super) async fn bind_all<D: Lockable>(
     context: &ExecContext,
     from: Option<TableUse>,
     find: Finder<'_, D>,

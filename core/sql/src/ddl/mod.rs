@@ -54,6 +54,7 @@ mod partition_bound;
 mod partition_rules;
 mod permit;
 mod policy;
+mod publication;
 mod range;
 mod reindex;
 mod rename;

@@ -79,6 +79,7 @@ pub(super) async fn reassign(
     let (catalog, here) = (context.open.catalog().await?, context.facts.database.oid);
     let (from, owner) = (owners(from, context, &catalog)?, names::role(context, &catalog, to)?.oid);
     Box::pin(sweep(here, Sweep::Reassign(&from, owner), context)).await?;
+    Box::pin(super::publication::reassign(&from, Some(owner), context)).await?;
     Box::pin(super::statistics::reassign(&from, owner, context)).await?;
     let others = catalog
         .databases()
@@ -116,6 +117,7 @@ pub(super) async fn remove(
     let (catalog, here) = (context.open.catalog().await?, context.facts.database.oid);
     let roles = owners(roles, context, &catalog)?;
     Box::pin(sweep(here, Sweep::DropOwned(&roles), context)).await?;
+    Box::pin(super::publication::reassign(&roles, None, context)).await?;
     for own in catalog.security.protections.values().filter(|own| {
         [here, own.of.1].contains(&own.of.0) && roles.iter().any(|role| mentions(own, *role))
     }) {
@@ -188,6 +190,9 @@ pub(super) fn check_unused(catalog: &Catalog, role: &Principal) -> Result<(), Sq
     let owned = owned.chain(statistics.map(|(table, own)| {
         format!("owner of statistics object {}.{}", own.schema_in(table, catalog), own.name)
     }));
+    let publications =
+        catalog.databases().flat_map(|own| &own.publications).filter(|own| own.owner == role.oid);
+    let owned = owned.chain(publications.map(|own| format!("owner of publication {}", own.name)));
     refuse_drop(role, &Vec::from_iter(owned.chain(granted).take(100)))
 }
 

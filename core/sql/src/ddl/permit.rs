@@ -178,6 +178,9 @@ impl Permit<'_> {
             ObjectStatement::SetDefault { .. } => {
                 self.attribute(|_| false, "alter settings globally")
             }
+            ObjectStatement::Publication(own) => {
+                super::publication::authorize(own, self.catalog, self.context)
+            }
             ObjectStatement::AlterSystem(_) => self.attribute(|_| false, "run ALTER SYSTEM"),
             ObjectStatement::Do(_)
             | ObjectStatement::DropAbsent(_)

@@ -95,6 +95,9 @@ pub(super) async fn copy(
     let (at, mut map) = (txn.read_timestamp(), Renumbering::new(&old, (template.oid, new.oid)));
     let mut tables =
         Vec::from_iter(old.tables(template.oid).filter(|own| !is_temporary(&own.schema)));
+    if !template.publications.is_empty() {
+        map.refuse("a publication");
+    }
     for table in &tables {
         context.tick(1).await;
         check_partitioning(table, &mut map)?;

@@ -59,6 +59,7 @@ pub(super) async fn truncate(
         }
         context.open.catalog_changed();
     }
+    crate::execute::capture::truncation(&all, cascade, restart_identity, context).await?;
     fire(&all, 0, context).await
 }
 

@@ -14,7 +14,7 @@ use super::operator::collect;
 use super::run::{BATCH_BYTES_MAX, PlanState, row_bytes};
 use super::stored_row::lock_rows;
 use super::write::TableWriter;
-use super::{conflict, trigger};
+use super::{capture, conflict, trigger};
 use crate::context::execution::ExecContext;
 use crate::store::table_access::TableAccess;
 use shardforge_base::auth::privilege;
@@ -282,6 +282,9 @@ pub(super) async fn change(
     let mut counted = None;
     if let Some(actual) = run.plan.actual_of(root) {
         counted = Some(Box::new((actual, Box::pin(Stopwatch::start(actual, &run.context)).await)));
+    }
+    if capture::may_publish(&run.context) {
+        capture::check_statement(root, &run.context)?;
     }
     let table = root.target().filter(|table| trigger::has_any(table, &run.context));
     if let Some(table) = table {

@@ -41,7 +41,16 @@ impl ExpandOp {
                 let message = format!("function with OID {} does not exist", id.0);
                 SqlError::new(sqlstate::UNDEFINED_FUNCTION, message)
             })?;
-            all.push(Some(run.with(|context| functions::call_set(def, &args, context))?));
+            let waiting =
+                super::waiting::implementation(def.oid).filter(|_| !def.columns.is_empty());
+            all.push(Some(
+                match waiting.filter(|_| !def.strict || !args.iter().any(Datum::is_null)) {
+                    Some(own) => {
+                        def.rows_of(&Box::pin(own.call(def.name, args, 0, &run.context)).await?)
+                    }
+                    None => run.with(|context| functions::call_set(def, &args, context))?,
+                },
+            ));
         }
         Ok(all)
     }

@@ -9,6 +9,7 @@
 pub(crate) mod blind;
 mod build;
 mod bulk;
+pub(crate) mod capture;
 pub(crate) mod columnar;
 mod conflict;
 pub(crate) mod constraint_modes;

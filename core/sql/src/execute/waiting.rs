@@ -8,6 +8,7 @@ use crate::context::execution::ExecContext;
 use crate::context::large_object_calls;
 use crate::context::routines::Maintenance;
 use crate::context::sequence::{self, SequenceCall};
+use crate::replication::functions::{self as slots, SlotCall};
 use shardforge_base::error::SqlError;
 use shardforge_kv::txn::advisory::AdvisoryKind;
 use shardforge_value::datum::{Datum, Row};
@@ -28,6 +29,7 @@ pub(crate) enum WaitingCall {
     LargeObject,
     Sequence(SequenceCall),
     Advisory(AdvisoryCall),
+    Slot(SlotCall),
     Maintenance(Maintenance),
 }
 
@@ -58,6 +60,11 @@ pub(crate) fn implementation(oid: u32) -> Option<WaitingCall> {
         3090 | 3094 => WaitingCall::Advisory(AdvisoryCall::Lock(transaction(true))),
         3091 | 3095 => WaitingCall::Advisory(AdvisoryCall::TryLock(transaction(false))),
         3092 | 3096 => WaitingCall::Advisory(AdvisoryCall::TryLock(transaction(true))),
+        2849 | 2852 | 3330 => WaitingCall::Slot(SlotCall::Position),
+        3780 => WaitingCall::Slot(SlotCall::Drop),
+        3783 | 3785 => WaitingCall::Slot(SlotCall::Read { confirms: oid == 3783 }),
+        3786 => WaitingCall::Slot(SlotCall::Create),
+        3878 => WaitingCall::Slot(SlotCall::Advance),
         2096 => WaitingCall::Maintenance(Maintenance::Interrupt { terminates: true }),
         2171 => WaitingCall::Maintenance(Maintenance::Interrupt { terminates: false }),
         2274 => WaitingCall::Maintenance(Maintenance::ResetCounters),
@@ -107,6 +114,7 @@ impl WaitingCall {
                 let name = name.to_owned();
                 context.services.compute(move || pgp_convert(&name, &args, &mut rng)).await
             }
+            Self::Slot(call) => Box::pin(slots::perform(call, &args, context)).await,
             Self::Sleep => Ok(sleep(&args, context).await),
             Self::Sequence(call) => sequence::perform(context, call, &args).await,
             Self::Advisory(call) => Box::pin(advisory::perform(context, call, &args)).await,

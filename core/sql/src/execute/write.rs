@@ -8,6 +8,7 @@ pub(crate) mod encode;
 mod entries;
 mod large;
 mod load;
+mod publish;
 mod routing;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -317,8 +318,8 @@ impl<'a> TableWriter<'a> {
         if self.refers {
             self.context.references.borrow_mut().add(&self.access.descriptor, row, None);
         }
+        self.publish(None, Some(row)).await?;
         self.insert_unchecked(row).await?;
-
         self.fire_after(TriggerKind::INSERT, None, row).await
     }
 
@@ -377,6 +378,7 @@ impl<'a> TableWriter<'a> {
         }
         self.capture(TriggerKind::UPDATE, [Some(&old.values), Some(new)])?;
         self.check_unchanged(old, "updated").await?;
+        self.publish(Some(old), Some(new)).await?;
         self.note_replaced(old, Some((&self.access.descriptor, new)))?;
         if self.refers {
             self.context.references.borrow_mut().add(
@@ -439,7 +441,7 @@ impl<'a> TableWriter<'a> {
     /// Deletes a row whose BEFORE triggers have fired.
     async fn remove(&mut self, old: &OldRow, kind: WriteKind) -> Result<bool, SqlError> {
         self.check_unchanged(old, "deleted").await?;
-
+        self.publish(Some(old), None).await?;
         let hash = self.access.hash_of(&old.values, &old.key)?;
         let (index_ref, tag) = (self.access.rows(), self.tags[0]);
 

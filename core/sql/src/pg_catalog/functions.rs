@@ -9,7 +9,7 @@ use super::privileges::Inquired::*;
 use super::tuning::{statistics_are_visible, statistics_expressions, statistics_text};
 use super::{
     activity, comments, counters, definition, description, names, paths, privileges, properties,
-    references, routines, server, signatures, statistics, telemetry, views,
+    publications, references, routines, server, signatures, statistics, telemetry, views,
 };
 use crate::context::execution::ExecContext;
 use crate::context::{address, current_row};
@@ -72,6 +72,8 @@ implementations! {
     txid_current_snapshot(2944) => unsupported(_);
     txid_status(3360) => unsupported(_);
     pg_export_snapshot(3809) => server::export_snapshot();
+    pg_get_publication_tables(6119) => publications::tables(_);
+    pg_get_replica_identity_index(6120) => publications::identity_index(_);
     pg_notify(3036) => server::notify(_, _);
     pg_listening_channels(3035) => server::listening_channels();
     pg_ls_waldir(3354) => telemetry::log_segments();

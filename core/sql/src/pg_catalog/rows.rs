@@ -123,6 +123,8 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "pg_matviews") => relations::materialized_views(source).await,
         (_, "pg_db_role_setting") => cluster::default_settings(source),
         (_, "pg_stats") => column_statistics(source).await?,
+        (_, name) if name.starts_with("pg_publication") => super::publications::rows(source).await,
+        (_, "pg_replication_slots") => super::publications::slots(source).await?,
         (_, "pg_cursors") => session::cursors(source),
         (_, "pg_prepared_statements") => session::prepared_statements(source),
         (_, "pg_prepared_xacts") => session::prepared_transactions(source).await?,

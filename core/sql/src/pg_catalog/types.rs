@@ -56,7 +56,7 @@ pub(crate) fn layout(ty: &DataType) -> (&'static str, &'static str, u32) {
 }
 
 /// Returns the OID and the modifier of a type with its domain or precision.
-pub(super) fn declared(ty: &DataType, rules: TypeRules) -> (u32, i32) {
+pub(crate) fn declared(ty: &DataType, rules: TypeRules) -> (u32, i32) {
     rules
         .domain
         .map_or((ty.oid(), rules.precision.map_or(ty.typmod(), |own| own.typmod(ty))), |domain| {

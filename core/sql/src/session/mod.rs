@@ -25,6 +25,7 @@ pub mod ports;
 mod prepared;
 mod procedure;
 mod replay;
+mod replication;
 mod replies;
 mod retry;
 mod run;

@@ -101,6 +101,8 @@ pub(crate) struct Session {
     pub(super) listener: Rc<Listener>,
     pub(super) objects: Rc<SessionObjects>,
     pub(super) observed: Observation,
+    /// Set for a connection with `replication=database`.
+    pub(super) replication: Option<Box<super::replication::ReplicationState>>,
     info: RefCell<Option<Rc<SessionInfo>>>,
 }
 
@@ -146,6 +148,7 @@ impl Session {
             listener: Rc::default(),
             objects: Rc::default(),
             observed: Observation::default(),
+            replication: None,
             info: RefCell::default(),
         }
     }
@@ -174,6 +177,7 @@ impl Session {
             self.replies.push(ClientReply::Fatal(error));
         }
         self.portals.clear();
+        self.objects.slots.take();
         self.transactions.abort(&services, Block::Idle).await;
         if self.temporary.in_use() {
             // Ignore a failure. The next session with this process number removes the tables.
@@ -288,6 +292,9 @@ impl Session {
             _ => is_batched(&request),
         };
         match request {
+            ClientRequest::Query(sql) if self.replication.is_some() => {
+                Box::pin(self.replication_query(&sql)).await
+            }
             ClientRequest::Query(sql) => self.simple_query(&sql).await,
             ClientRequest::Parse { name, sql, parameter_types } => {
                 let result = self.parse(name, sql, parameter_types).await;

@@ -168,8 +168,7 @@ impl Session {
         for (name, value) in parameters {
             match name.as_str() {
                 "options" => self.settings.start_up_options(value, authority)?,
-                "replication" if matches!(value.as_str(), "false" | "off" | "no" | "0") => {}
-                "replication" => return Err(SqlError::unsupported("replication protocol")),
+                "replication" => self.choose_replication(value)?,
                 // The protocol requires that unknown protocol extensions are ignored.
                 name if name.starts_with("_pq_.") => {}
                 name => self.settings.start_up_by(name, value, authority)?,

@@ -54,6 +54,7 @@ impl Session {
                 owner: PreparedOwner::Role(self.role().oid),
                 database: self.database.name.clone(),
                 prepared_us: self.services.clock.now().wall.0,
+                changes: open.txn.detach_changes().await?,
                 txn: open.txn.detach().await?,
             };
             rows::insert_described(&open.txn, &prepared).await.map_err(|error| match error {
@@ -133,6 +134,9 @@ impl Session {
             return Err(context.denied("permission denied to finish prepared transaction"));
         }
         rows::delete(&open.txn, &locked).await?;
+        if let Some(changes) = locked.value.changes.filter(|_| commit) {
+            open.txn.adopt_changes(changes);
+        }
         open.txn.finish_detached(locked.value.txn.clone(), commit);
         Ok(())
     }

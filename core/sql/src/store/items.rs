@@ -155,13 +155,7 @@ impl Definition {
             Self::Role(own) => return role_items(own, names),
             Self::Table(own) => return table_items(own, names, stays),
             Self::Protection(own) => return policy_items(own, names),
-            Self::Database(own) => {
-                let item = names.item("database", own.oid, &[&own.name], Some(own.owner));
-                Some(
-                    item.value("connection limit", &own.connection_limit)
-                        .value("closed", &own.is_closed),
-                )
-            }
+            Self::Database(own) => return database_items(own, names),
             Self::Schema(own) => {
                 Some(names.item("schema", own.database, &[&own.name], Some(own.owner)))
             }
@@ -210,6 +204,25 @@ impl Definition {
     }
 }
 
+fn database_items(database: &DatabaseDescriptor, names: &ItemNames<'_>) -> Items {
+    let whole = names
+        .item("database", database.oid, &[&database.name], Some(database.owner))
+        .value("connection limit", &database.connection_limit)
+        .value("closed", &database.is_closed);
+    let publications = database.publications.iter().map(|own| {
+        let item = names.item("publication", database.oid, &[&own.name], Some(own.owner)).flag(
+            own.has_all_tables,
+            "ALL TABLES",
+            "LISTED TABLES",
+        );
+        (
+            ("publication", own.oid, 0),
+            item.value("schemas", &own.schemas).value("options", &(own.actions, own.is_via_root)),
+        )
+    });
+    publications.chain([(("", 0, 0), whole)]).collect()
+}
+
 fn role_items(role: &Principal, names: &ItemNames<'_>) -> Items {
     let (name, options) = (quote_ident(&role.name), &role.options);
     let whole = Item::named(format!("role {name}"), name, None)
@@ -253,6 +266,7 @@ fn table_items(table: &TableDescriptor, names: &ItemNames<'_>, with_parts: bool)
     let whole = names
         .item(word, table.database, &[&table.schema, &table.name], Some(table.owner))
         .value("storage", &table.id)
+        .value("publications", &table.published)
         .value("parents", &table.inheritance.parents)
         .value("settings", &(&table.tuning, table.of_type))
         .value("checks of foreign keys", &table.skips_references)

@@ -21,10 +21,11 @@ use shardforge_planner::catalog::objects::DefaultSetting;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::system_table::{Described, SystemTable};
 
-/// All tables and indexes that a backup contains, in the order of their keys. Prepared transactions are left out.
+/// All tables and indexes that a backup contains, in the order of their keys. Prepared transactions and replication slots are left out.
 pub(crate) fn exported_places(catalog: &Catalog) -> Vec<IndexRef> {
-    let system =
-        (1..SYSTEM_TABLES_END).filter(|id| *id != SystemTable::PreparedTransactions as u32);
+    let system = (1..SYSTEM_TABLES_END).filter(|id| {
+        ![SystemTable::PreparedTransactions as u32, SystemTable::Slots as u32].contains(id)
+    });
     let mut places: Vec<_> =
         system.map(|id| IndexRef { table: TableId(id), version: 1, index: IndexId(0) }).collect();
     for table in catalog.databases().flat_map(|database| catalog.tables(database.oid)) {

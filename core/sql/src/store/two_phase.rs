@@ -6,7 +6,9 @@ use shardforge_base::auth::principal::Principal;
 use shardforge_base::codec::{CodecError, from_postcard, split_version};
 use shardforge_base::format::{self, Format};
 use shardforge_base::key::Key;
+use shardforge_kv::txn::change_log::ChangeSummary;
 use shardforge_kv::txn::detached::DetachedTxn;
+use shardforge_planner::catalog::property::PropertyVisitor;
 use shardforge_planner::catalog::system_table::{Described, SystemTable};
 
 /// A transaction that waits for COMMIT PREPARED or ROLLBACK PREPARED.
@@ -22,6 +24,9 @@ pub struct PreparedTransaction {
     pub prepared_us: i64,
     /// Where its rows and locks are.
     pub txn: DetachedTxn,
+    /// What it has recorded for the change log.
+    #[serde(skip)]
+    pub changes: Option<ChangeSummary>,
 }
 
 /// The role that has prepared a transaction.
@@ -56,11 +61,22 @@ impl Described for PreparedTransaction {
         Self::key_of(&self.gid)
     }
 
+    fn properties(&mut self, all: &mut PropertyVisitor) {
+        all.field("changes", 0, &mut self.changes);
+    }
+
     fn decode_fields(row: &[u8]) -> Result<Self, CodecError> {
         match split_version(Self::FORMAT, row)? {
-            (1, fields) => from_postcard(fields).map(|(gid, name, database, prepared_us, txn)| {
-                Self { gid, owner: PreparedOwner::Named(name), database, prepared_us, txn }
-            }),
+            (1, fields) => {
+                from_postcard(fields).map(|(gid, name, database, prepared_us, txn)| Self {
+                    gid,
+                    owner: PreparedOwner::Named(name),
+                    database,
+                    prepared_us,
+                    txn,
+                    changes: None,
+                })
+            }
             (_, fields) => from_postcard(fields),
         }
     }

@@ -81,9 +81,8 @@ functions!(
         number.mul(&Numeric::from(1_i128 << (10 * power)))?.to_integer("bigint").map(Datum::Int8)
     }
 
-    /// A node has no single position in its log, no standby, and no ids of transactions that wrap around.
+    /// A node has no standby, and no ids of transactions that wrap around.
     #[sql(1181 age(XID) -> INT4, Stable)]
-    #[sql(2849 pg_current_wal_lsn() -> PG_LSN, Volatile)]
     #[sql(3820 pg_last_wal_receive_lsn() -> PG_LSN, Volatile)]
     #[sql(3821 pg_last_wal_replay_lsn() -> PG_LSN, Volatile)]
     #[sql(3830 pg_last_xact_replay_timestamp() -> TIMESTAMPTZ, Volatile)]
@@ -179,8 +178,19 @@ declarations! {
     #[sql(14602 shardforge_check_table(REGCLASS) -> TEXT_ARRAY, Volatile)]
     #[sql(14600 shardforge_export(BYTEA) -> BYTEA, Volatile)]
     #[sql(14601 shardforge_import(BYTEA) -> INT8, Volatile)]
+    #[sql(2849 pg_current_wal_lsn() -> PG_LSN, Volatile)]
+    #[sql(2852 pg_current_wal_insert_lsn() -> PG_LSN, Volatile)]
+    #[sql(3330 pg_current_wal_flush_lsn() -> PG_LSN, Volatile)]
+    #[sql(3780 pg_drop_replication_slot(NAME) -> VOID, Volatile)]
+    #[sql(6120 pg_get_replica_identity_index(REGCLASS) -> REGCLASS, Stable)]
     => Implementation::Session;
 
     #[sql(3354 pg_ls_waldir() -> RECORD {name: TEXT, size: INT8, modification: TIMESTAMPTZ}, Volatile)]
+    #[sql(3786 pg_create_logical_replication_slot(NAME, NAME, BOOL, BOOL) -> RECORD {slot_name: NAME, lsn: PG_LSN}, Volatile,
+        names(&["slot_name", "plugin", "temporary", "twophase"]), defaults(&["false", "false"]))]
+    #[sql(3878 pg_replication_slot_advance(NAME, PG_LSN) -> RECORD {slot_name: NAME, end_lsn: PG_LSN}, Volatile)]
+    #[sql(3783 pg_logical_slot_get_binary_changes(NAME, PG_LSN, INT4, TEXT_ARRAY) -> RECORD {lsn: PG_LSN, xid: XID, data: BYTEA}, Volatile, lax, variadic)]
+    #[sql(3785 pg_logical_slot_peek_binary_changes(NAME, PG_LSN, INT4, TEXT_ARRAY) -> RECORD {lsn: PG_LSN, xid: XID, data: BYTEA}, Volatile, lax, variadic)]
+    #[sql(6119 pg_get_publication_tables(TEXT) -> RECORD {relid: OID, attrs: INT2VECTOR, qual: TEXT}, Stable)]
     => Implementation::SessionSet;
 }

@@ -371,15 +371,22 @@ pub fn call_set(
         Implementation::SessionSet => {
             let all =
                 context.catalog()?.call(Arguments { function: def, values: args, context })?;
-            let values = if all.is_null() { &[] } else { all.listed() };
-            let rows = values.chunks(def.columns.len().max(1)).map(|row| Ok(row.to_vec()));
-            Ok(Box::new(Vec::from_iter(rows).into_iter()))
+            Ok(def.rows_of(&all))
         }
         Implementation::Set(rows) => {
             work::charge_bytes(args.iter().map(value_bytes).sum());
             rows(def, args, context)
         }
         _ => Ok(Box::new(std::iter::once(Ok(vec![call(def, args, context)?])))),
+    }
+}
+
+impl FunctionDef {
+    /// Divides the array that a set-returning function of the session has returned into rows.
+    pub fn rows_of(&self, all: &Datum) -> SetRows {
+        let values = if all.is_null() { &[] } else { all.listed() };
+        let rows = values.chunks(self.columns.len().max(1)).map(|row| Ok(row.to_vec()));
+        Box::new(Vec::from_iter(rows).into_iter())
     }
 }
 

@@ -5,12 +5,10 @@ use crate::cursor::Cursor;
 use shardforge_base::error::SqlError;
 
 const FOREIGN_DATA: &str = "Load the data with COPY or with `shardforge import`.";
-const REPLICATION: &str =
-    "The cluster replicates all tables. Use `shardforge export` to copy them to another system.";
 const ORDER: &str = "Use an index on an expression.";
 
 /// For each kind: the tag of its DROP statement, and the hint for the other statements.
-const KINDS: [(&str, &str); 17] = [
+const KINDS: [(&str, &str); 16] = [
     ("DROP ACCESS METHOD", "Use a built-in access method."),
     ("DROP CONVERSION", "Use the encoding UTF8."),
     ("DROP EVENT TRIGGER", "The audit log records schema changes."),
@@ -19,10 +17,9 @@ const KINDS: [(&str, &str); 17] = [
     ("DROP LANGUAGE", "Use SQL or PL/pgSQL."),
     ("DROP OPERATOR CLASS", ORDER),
     ("DROP OPERATOR FAMILY", ORDER),
-    ("DROP PUBLICATION", REPLICATION),
     ("DROP RULE", "Use a view or a trigger."),
     ("DROP SERVER", FOREIGN_DATA),
-    ("DROP SUBSCRIPTION", REPLICATION),
+    ("DROP SUBSCRIPTION", FOREIGN_DATA),
     ("DROP TABLESPACE", "The cluster places all data itself."),
     ("DROP TEXT SEARCH PARSER", "Use the default parser."),
     ("DROP TEXT SEARCH TEMPLATE", "Use a built-in template."),

@@ -12,6 +12,7 @@ mod like;
 mod linguistic;
 mod object;
 mod partition;
+mod publication;
 mod reference;
 mod role;
 mod routine;

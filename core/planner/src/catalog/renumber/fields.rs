@@ -64,7 +64,7 @@ fields! {
     TableDescriptor: define(oid) storage(id) database(database) role(owner) columns(columns)
         follow(indexes, checks, dropped, foreign_keys, triggers, materialized, partitioning, parent)
         follow(inheritance, members, tuning, of_type, jobs),
-        keep(version, schema, name, hidden_rowid, shard_key, next_index, skips_references, gaps);
+        keep(version, schema, name, hidden_rowid, shard_key, next_index, skips_references, gaps, published);
     ColumnDescriptor: follow(ty, default, rules, tuning),
         keep(id, name, nullable, generated, missing, repeats_default);
     ColumnTuning: follow(collation), keep(parameters, statistics, storage, compression);

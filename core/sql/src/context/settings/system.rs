@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::{Scope, Settings, Values};
 use crate::context::server::ServerSettings;
@@ -87,5 +88,12 @@ impl Settings {
             });
         }
         Ok(())
+    }
+}
+
+impl super::SettingsView {
+    /// Returns the value of a parameter whose unit is a millisecond.
+    pub(crate) fn duration(&self, name: &str) -> Duration {
+        Duration::from_millis(find(name).and_then(|at| self.value(at).parse().ok()).unwrap_or(0))
     }
 }

@@ -147,6 +147,7 @@ impl TableWriter<'_> {
         let table = &self.access.descriptor;
         (self.is_bulk || self.refusals.is_some())
             && !self.refers
+            && !crate::execute::capture::may_record(table, self.context)
             && !self.drops_padding()
             && !self.refuses_bounds()
             && BatchEncoder::supports(table)

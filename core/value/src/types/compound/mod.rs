@@ -8,7 +8,7 @@ pub(crate) mod ltree;
 pub(crate) mod multirange;
 pub(crate) mod network;
 mod order;
-pub(crate) mod position;
+pub mod position;
 pub mod range;
 pub mod range_type;
 pub(crate) mod simple;

@@ -7,13 +7,13 @@ use crate::types::type_table::oid;
 use shardforge_base::error::SqlError;
 
 /// Creates a value. Its parts are the upper and the lower 32 bits.
-pub(crate) fn datum(ty: u32, position: u64) -> Datum {
+pub fn datum(ty: u32, position: u64) -> Datum {
     let parts = [position >> 32, position & 0xffff_ffff];
     Compound::datum(ty, parts.map(|part| Datum::Int8(part.cast_signed())).into())
 }
 
 /// Returns the position of a value.
-pub(crate) fn of(value: &Compound) -> u64 {
+pub fn of(value: &Compound) -> u64 {
     value.number(0).cast_unsigned() << 32 | value.number(1).cast_unsigned()
 }
 

@@ -1,0 +1,134 @@
+//! The SQL functions of replication slots. As in PostgreSQL, a rollback does not undo them.
+
+use super::creation;
+use super::slots::{self, SlotHold};
+use super::stream::ChangeStream;
+use crate::context::execution::ExecContext;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::timestamp::Timestamp;
+use shardforge_value::datum::Datum;
+use shardforge_value::types::DataType;
+use shardforge_value::types::compound::position;
+use shardforge_value::types::type_table::oid::PG_LSN;
+
+/// A function of replication slots.
+#[derive(Clone, Copy)]
+pub(crate) enum SlotCall {
+    Position,
+    Create,
+    Drop,
+    Advance,
+    Read { confirms: bool },
+}
+
+/// Returns a position as a `pg_lsn`.
+pub(crate) fn lsn(at: Timestamp) -> Datum {
+    position::datum(PG_LSN, at.0)
+}
+
+fn timestamp(lsn: &Datum) -> Result<Timestamp, SqlError> {
+    Ok(Timestamp(position::of(lsn.get()?)))
+}
+
+/// Returns the result of a call. Rows are returned as one array of their values.
+pub(crate) async fn perform(
+    call: SlotCall,
+    args: &[Datum],
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    context.begin_unrepeatable_wait().await;
+    if !matches!(call, SlotCall::Position | SlotCall::Read { confirms: false }) {
+        context.facts.objects.cursor_uses.update(|count| count + 1);
+    }
+    let name = args.first().and_then(Datum::as_str).unwrap_or_default();
+    let values = match call {
+        SlotCall::Position if context.open.txn.is_stale() => {
+            return Ok(lsn(context.open.txn.read_timestamp()));
+        }
+        SlotCall::Position => {
+            return Ok(lsn(slots::begin(&context.services).await?.read_timestamp()));
+        }
+        SlotCall::Drop => {
+            return creation::remove(context, name, false).await.map(|()| Datum::text(""));
+        }
+        SlotCall::Create if args[3].get()? => return Err(creation::two_phase()),
+        SlotCall::Create => {
+            let snapshot =
+                creation::create(context, [name, args[1].get()?], args[2].get()?).await?;
+            vec![Datum::text(name), lsn(snapshot.read_timestamp())]
+        }
+        SlotCall::Advance => {
+            let (hold, to) =
+                (SlotHold::acquire(context, "advance", name, false).await?, timestamp(&args[1])?);
+            let reached = hold.confirm(to).await?;
+            hold.release(false).await?;
+            if to < reached {
+                return Err(SqlError::new(
+                    sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                    "cannot move a replication slot backwards",
+                ));
+            }
+            vec![Datum::text(name), lsn(reached)]
+        }
+        SlotCall::Read { confirms } => read(name, args, confirms, context).await?,
+    };
+    Ok(Datum::array(DataType::Unknown, values))
+}
+
+async fn read(
+    slot: &str,
+    args: &[Datum],
+    confirms: bool,
+    context: &ExecContext,
+) -> Result<Vec<Datum>, SqlError> {
+    let words = match &args[3..] {
+        [Datum::Array(all)] => &all.items[..],
+        all => all,
+    };
+    let option = |pair: &[Datum]| {
+        Some((pair[0].as_str()?.to_owned(), Some(pair.get(1)?.as_str()?.to_owned())))
+    };
+    let options = words.chunks(2).map(option).collect::<Option<_>>();
+    let options = options.ok_or_else(|| {
+        SqlError::new(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            "options must be pairs of a name and a value",
+        )
+    })?;
+    let mut stream = ChangeStream::open(context, slot, Timestamp::ZERO, &options).await?;
+    let now = slots::begin(&context.services).await?.read_timestamp();
+    let up_to = if args[1].is_null() { now } else { timestamp(&args[1])?.min(now) };
+    let rows_max =
+        args[2].as_i64().filter(|count| 0 < *count).map_or(usize::MAX, |count| count as usize);
+    let (mut messages, mut has_more, before) = (Vec::new(), true, context.memory_bytes());
+    while (messages.len() < rows_max || stream.is_in_transaction())
+        && (has_more || !stream.needs_fetch())
+    {
+        if stream.needs_fetch() {
+            has_more = stream.fetch(context.facts.database.oid, up_to).await?;
+        }
+        let first = messages.len();
+        stream.step(context, &mut messages).await?;
+        let position = messages.last().map(|last| last.position).unwrap_or_default();
+        for own in &mut messages[first..] {
+            own.position = position;
+            context.charge(own.bytes.len() + 256)?;
+        }
+    }
+    if confirms {
+        stream.hold.confirm(stream.resolved()).await?;
+    }
+    // An error now would lose the confirmed changes.
+    let _ = stream.hold.release(false).await;
+    context.release_to(before);
+    Ok(messages
+        .into_iter()
+        .flat_map(|own| {
+            [
+                lsn(own.position),
+                Datum::Oid(own.transaction),
+                Datum::Bytea(own.bytes.to_vec().into()),
+            ]
+        })
+        .collect())
+}

@@ -1,0 +1,11 @@
+//! Logical replication as a publisher: the recorded changes, the slots, and the streams of their consumers.
+//!
+//! `execute::capture` records the changes, and `session::replication` has the protocol. See `docs/decisions/1110-change-log.md`.
+
+pub(crate) mod creation;
+pub(crate) mod functions;
+pub(crate) mod pgoutput;
+pub mod record;
+pub mod slots;
+pub(crate) mod stream;
+pub(crate) mod upkeep;

@@ -94,6 +94,8 @@ pub enum Extra {
     Single,
     /// No clients of its own. Each node has two to four cells.
     Cells,
+    /// A consumer of a replication slot.
+    Changes,
 }
 
 /// The extra workloads and faults of a run.
@@ -199,6 +201,7 @@ impl Extra {
         Self::Definitions,
         Self::Single,
         Self::Cells,
+        Self::Changes,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -237,6 +240,7 @@ impl Extra {
             Self::Templates => Some("templates"),
             Self::Definitions => Some("printed definitions"),
             Self::Cells => Some("session cells"),
+            Self::Changes => Some("recorded changes"),
             Self::Single => Some("one node"),
             Self::Limits => Some("limits"),
             Self::Parts => Some("faults of parts"),
@@ -257,7 +261,12 @@ impl Extra {
             Self::Splits | Self::Spills | Self::Archive => 0.3,
             Self::Schema | Self::Topology | Self::TwoPhase | Self::Analytics => 0.2,
             Self::Numbers | Self::Locks | Self::Notify | Self::References | Self::Stale => 0.12,
-            Self::Large | Self::Heavy | Self::Routines | Self::Api | Self::Online => 0.1,
+            Self::Large
+            | Self::Heavy
+            | Self::Routines
+            | Self::Api
+            | Self::Online
+            | Self::Changes => 0.1,
             Self::Backups | Self::Dependents | Self::Operators | Self::Partitions => 0.07,
             Self::Heap | Self::Savepoints | Self::Upserts | Self::Roles => 0.05,
             Self::Light | Self::Tpcc | Self::Vectors | Self::Blobs => 0.05,

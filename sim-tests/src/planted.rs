@@ -189,6 +189,9 @@ pub const BUGS: &[Bug] = &[
     bug(242, "the horizon of a node misses its last cell"),
     bug(243, "a schema change does not wait for the transactions of session cells"),
     bug(244, "the report of a node omits the advisory locks of session cells"),
+    bug(250, "ROLLBACK TO keeps the recorded changes"),
+    bug(251, "a recorded transaction has the position of its snapshot"),
+    bug(252, "a new slot does not wait for the writers that do not record"),
 ];
 
 #[cfg(test)]

@@ -105,7 +105,7 @@ fn add_extras(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut Fault
         // An old version lacks the objects of these workloads.
         let is_new = [Extra::Routines, Extra::Partitions, Extra::Vectors, Extra::Blobs]
             .iter()
-            .chain(&[Extra::Stamps, Extra::Templates, Extra::Definitions])
+            .chain(&[Extra::Stamps, Extra::Templates, Extra::Definitions, Extra::Changes])
             .any(|own| extras.contains(own))
             || extras.contains(&Extra::Dependents)
                 && crate::workload::dependents::has_new_kind(run.seed);

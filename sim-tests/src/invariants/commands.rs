@@ -299,7 +299,7 @@ impl Model {
             shard.decide(&keys, at, Fate::Aborted);
             shard.delete(&keys, at);
         }
-        let mut spills = shard.spills.iter_mut().take_while(|_| keys.is_empty());
+        let mut spills = shard.spills.iter_mut();
         let marker = spills
             .find_map(|(owner, spill)| Some((*owner, spill.marker.take_if(|it| it.0 == at)?.1)));
         match marker.filter(|_| is_committed) {

@@ -15,6 +15,7 @@ use crate::history::{History, Look, Span, TxnOutcome};
 use crate::retry::{ATTEMPT, retry};
 use crate::scenario::id;
 use crate::workload::backups::BackupsClient;
+use crate::workload::changes;
 use crate::workload::{analytics, api, blobs, bulk, large, notify, orphans, partitions};
 use crate::workload::{
     definitions, references, routines, savepoints, schema, stamps, tpcc, upserts, vectors,
@@ -75,6 +76,7 @@ impl Extra {
                 judge.hear(history.backup.as_ref().map_or(Ok(()), BackupsClient::check))
             }
             Self::Blobs => check_audits(judge, world, history, blobs::AUDITS.map(String::from)),
+            Self::Changes => check_audits(judge, world, history, changes::AUDITS.map(String::from)),
             Self::Partitions => {
                 check_audits(judge, world, history, partitions::AUDITS.map(String::from))
             }

@@ -13,6 +13,7 @@ use crate::scenario::CLIENTS;
 use crate::workload::analytics::AnalyticsClient;
 use crate::workload::backups::BackupsClient;
 use crate::workload::bulk::{self, BulkClient};
+use crate::workload::changes;
 use crate::workload::dependents::DependentsClient;
 use crate::workload::driver::{Driver, Work};
 use crate::workload::heavy::{self, HeavyComputeClient, HeavyReadClient};
@@ -143,6 +144,7 @@ impl Extra {
             Self::Upserts => upserts::schema(),
             Self::References => [references::schema(), orphans::schema()].concat(),
             Self::Blobs => blobs::schema(),
+            Self::Changes => changes::schema(),
             Self::Routines => routines::schema(),
             Self::Partitions => partitions::schema(),
             Self::Tpcc => tpcc::schema(),
@@ -222,6 +224,7 @@ impl Extra {
                 (first..first + 5).map(client).chain(slow).collect()
             }
             Self::Blobs => setting.scripted(first, blobs::transaction),
+            Self::Changes => setting.scripted(first, changes::transaction),
             Self::Partitions => setting.scripted(first, partitions::transaction),
             Self::Stamps => setting.scripted(first, stamps::transaction),
             Self::Definitions => setting.scripted(first, definitions::transaction),

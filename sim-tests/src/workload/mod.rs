@@ -6,6 +6,7 @@ pub mod backups;
 pub mod bank;
 pub mod blobs;
 pub mod bulk;
+pub mod changes;
 pub mod definitions;
 pub mod dependents;
 pub mod driver;

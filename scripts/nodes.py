@@ -1,13 +1,16 @@
 """Gets real nodes from scripts/launcher.sh and sends them SQL, for the suites in Python. SHARDFORGE_BIN names the program."""
 
 import contextlib
+import glob
 import itertools
 import json
 import os
 import pathlib
 import runpy
+import shutil
 import socket
 import subprocess
+import tempfile
 import threading
 import time
 
@@ -117,3 +120,24 @@ def cluster(count, settings="", before=lambda node: None):
         for node in nodes:
             node.ready()
         yield nodes
+
+
+@contextlib.contextmanager
+def postgres_server(options):
+    """Yields the port of a new PostgreSQL server. Its log is printed if the block fails."""
+    programs = os.environ.get("POSTGRES_BIN") or next(iter(glob.glob("/usr/lib/postgresql/15/bin") + glob.glob("/usr/lib/postgresql/*/bin")))
+    with tempfile.TemporaryDirectory() as folder:
+        owner, port = {"cwd": folder}, free_port()
+        if os.getuid() == 0:
+            shutil.chown(folder, "postgres")
+            owner["user"] = "postgres"
+        command("-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8", program=f"{programs}/initdb", **owner)
+        options += f" -p {port} -k {folder} -c listen_addresses=127.0.0.1"
+        command("-D", "data", "-l", "log", "-o", options, "-w", "start", program=f"{programs}/pg_ctl", **owner)
+        try:
+            yield port
+        except Exception:
+            print(pathlib.Path(folder, "log").read_text()[-2000:])
+            raise
+        finally:
+            command("-D", "data", "-m", "immediate", "stop", program=f"{programs}/pg_ctl", **owner)

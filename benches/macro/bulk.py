@@ -8,9 +8,7 @@ conversion. The exit code is 1 if a median ratio is above 1.
 
 import argparse
 import contextlib
-import glob
 import os
-import shutil
 import statistics
 import subprocess
 import sys
@@ -19,7 +17,7 @@ import time
 
 import adbc_driver_postgresql.dbapi as adbc
 import polars as pl
-from nodes import cluster, command, free_port
+from nodes import cluster, command, postgres_server
 from shardforge_bulk import Client
 
 TABLE = "create table sales (id bigint primary key, shop int, amount float8, sold timestamp, is_paid bool, note text)"
@@ -36,19 +34,8 @@ def sales(rows):
 @contextlib.contextmanager
 def postgres():
     """Yields the URL of a new server."""
-    programs = os.environ.get("POSTGRES_BIN") or next(iter(glob.glob("/usr/lib/postgresql/15/bin") + glob.glob("/usr/lib/postgresql/*/bin")))
-    with tempfile.TemporaryDirectory() as folder:
-        owner, port = {"cwd": folder}, free_port()
-        if os.getuid() == 0:
-            shutil.chown(folder, "postgres")
-            owner["user"] = "postgres"
-        command("-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8", program=f"{programs}/initdb", **owner)
-        options = f"-p {port} -k {folder} -c listen_addresses=127.0.0.1 -c shared_buffers=1GB -c max_wal_size=4GB -c checkpoint_timeout=15min"
-        command("-D", "data", "-l", "log", "-o", options, "-w", "start", program=f"{programs}/pg_ctl", **owner)
-        try:
-            yield f"postgresql://postgres@127.0.0.1:{port}/postgres"
-        finally:
-            command("-D", "data", "-m", "immediate", "stop", program=f"{programs}/pg_ctl", **owner)
+    with postgres_server("-c shared_buffers=1GB -c max_wal_size=4GB -c checkpoint_timeout=15min") as port:
+        yield f"postgresql://postgres@127.0.0.1:{port}/postgres"
 
 
 def psql(url, sql, **streams):

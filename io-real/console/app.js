@@ -8,6 +8,7 @@ import { Editor } from "./pages/editor.js";
 import { Login } from "./pages/login.js";
 import { Nodes } from "./pages/nodes.js";
 import { Overview } from "./pages/overview.js";
+import { Replication } from "./pages/replication.js";
 import { Schema } from "./pages/schema.js";
 import { Sessions } from "./pages/sessions.js";
 import { Settings } from "./pages/settings.js";
@@ -20,6 +21,7 @@ const PAGES = [
   ["shards", "Shards", Shards],
   ["statements", "Statements", Statements],
   ["sessions", "Sessions", Sessions],
+  ["replication", "Replication", Replication],
   ["schema", "Schema", Schema],
   ["sql", "SQL", Editor],
   ["settings", "Settings", Settings],

@@ -56,6 +56,7 @@ const ICONS = {
   shards: "M4 4h6v6H4zM14 4h6v6h-6zM4 14h6v6H4zM14 14h6v6h-6z",
   statements: "M4 6h16M4 12h11M4 18h6",
   sessions: "M4 8h15l-4-4M20 16H5l4 4",
+  replication: "M9 9h11v11H9zM5 15H4V4h11v1",
   schema: "M4 5h16v14H4zM4 10h16M10 10v9",
   sql: "M5 7l5 5-5 5M13 17h6",
   settings: "M4 7h8M16 7h4M4 17h4M12 17h8M14 4v6M10 14v6",

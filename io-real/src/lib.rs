@@ -10,7 +10,7 @@
 //! Without the feature `rocksdb` the crate contains only the network code. Simulations run it over a simulated
 //! network.
 
-// Only `rocks::encrypted` may use it.
+// Only `rocks::encrypted` and `rocks::recent` may use it.
 #![deny(unsafe_code)]
 
 pub mod api;
@@ -39,7 +39,11 @@ pub mod shell;
 mod stream;
 pub mod tcp;
 pub mod telemetry;
+#[cfg(feature = "rocksdb")]
+mod temporary;
 #[cfg(test)]
 mod testing;
+#[cfg(feature = "rocksdb")]
+mod upstream;
 #[cfg(feature = "rocksdb")]
 mod workers;

@@ -18,6 +18,7 @@ use shardforge_core::storage::compute::WorkerRequest;
 use shardforge_core::storage::port::{StorageError, StorageEvent};
 
 use crate::security::encryption::KeyRing;
+use crate::upstream::Upstreams;
 
 const NICENESS: i32 = 10;
 
@@ -100,6 +101,7 @@ pub(crate) struct WorkerPool {
     report: Report,
     space: Arc<TemporarySpace>,
     files: BTreeMap<u64, Arc<Mutex<PieceFile>>>,
+    upstreams: Upstreams,
 }
 
 fn serve((jobs, arrived): &JobQueue) {
@@ -157,6 +159,7 @@ impl WorkerPool {
             report,
             space: Arc::new(TemporarySpace { directory, key: KeyRing::temporary() }),
             files: BTreeMap::new(),
+            upstreams: Upstreams::default(),
         })
     }
 
@@ -170,6 +173,12 @@ impl WorkerPool {
         // The job owns a removed file, because closing a large one takes long.
         let file = match &request {
             WorkerRequest::Compute(_) => None,
+            WorkerRequest::Upstream(number, call) => {
+                let report = Arc::clone(&self.report);
+                return self.upstreams.perform(*number, call.clone(), move |result| {
+                    report(StorageEvent::Worked(token, result))
+                });
+            }
             WorkerRequest::Append(number, _) | WorkerRequest::Read(number, _) => {
                 Some(Arc::clone(self.files.entry(*number).or_default()))
             }
@@ -196,6 +205,7 @@ impl WorkerPool {
 
     /// Drops the waiting jobs, and waits for the running ones.
     pub(crate) fn close(&mut self) {
+        self.upstreams = Upstreams::default();
         *locked(&self.queue.0) = self.threads.iter().map(|_| None).collect();
         self.queue.1.notify_all();
         self.threads.drain(..).for_each(|thread| drop(thread.join()));

@@ -94,7 +94,7 @@ pub enum Extra {
     Single,
     /// No clients of its own. Each node has two to four cells.
     Cells,
-    /// A consumer of a replication slot.
+    /// A consumer of a replication slot, a subscription, and a continuous backup.
     Changes,
 }
 
@@ -145,6 +145,7 @@ impl Extras {
                     Extra::ALL.iter().copied().filter(is_drawn).collect();
                 if drawn.contains(&Extra::Large) {
                     drawn.remove(&Extra::Backups);
+                    drawn.remove(&Extra::Changes);
                 }
                 if drawn.contains(&Extra::Topology) {
                     drawn.remove(&Extra::Single);

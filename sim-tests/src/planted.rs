@@ -192,6 +192,10 @@ pub const BUGS: &[Bug] = &[
     bug(250, "ROLLBACK TO keeps the recorded changes"),
     bug(251, "a recorded transaction has the position of its snapshot"),
     bug(252, "a new slot does not wait for the writers that do not record"),
+    bug(253, "a read of changes for a backup does not exclude later commits below it"),
+    bug(254, "a backup of changes lacks the rows that a load has written before its predecessor"),
+    bug(255, "a new worker of a subscription begins at the position of the slot"),
+    bug(256, "a subscription applies the changes that its first copy contains"),
 ];
 
 #[cfg(test)]

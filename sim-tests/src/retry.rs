@@ -25,6 +25,7 @@ struct Progress {
 
 /// A client that runs queries in order, repeats each until it succeeds, and keeps the rows of the last one.
 struct RetryClient {
+    database: &'static str,
     queries: Vec<String>,
     at: usize,
     attempt: u64,
@@ -32,6 +33,10 @@ struct RetryClient {
 }
 
 impl ClientScript for RetryClient {
+    fn database(&self) -> String {
+        self.database.to_owned()
+    }
+
     fn next(&mut self, _: Mono, outcome: Outcome) -> Next {
         match outcome {
             Outcome::Done { rows, .. } => {
@@ -59,11 +64,21 @@ impl ClientScript for RetryClient {
 ///
 /// [`Checker::Liveness`] if that takes longer than [`LIVENESS_BOUND`].
 pub fn retry(world: &mut impl Simulator, queries: &[String]) -> Result<Rows, Violation> {
+    retry_in(world, "postgres", queries)
+}
+
+/// As [`retry`], in another database.
+pub(crate) fn retry_in(
+    world: &mut impl Simulator,
+    database: &'static str,
+    queries: &[String],
+) -> Result<Rows, Violation> {
     if queries.is_empty() {
         return Ok(Rows::new());
     }
     let progress = Rc::new(RefCell::new(Progress::default()));
     let script = RetryClient {
+        database,
         queries: queries.to_vec(),
         at: 0,
         attempt: 0,

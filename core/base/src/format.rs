@@ -203,6 +203,8 @@ formats! {
     RECORDED_CHANGE: "recorded-change", version 1, oldest 1;
     /// The replication slots of the cluster: `sql::replication::slots`.
     SLOTS: "slots", version 1, oldest 1;
+    /// The position of a subscription: `sql::replication::subscriber::progress`.
+    SUBSCRIPTION: "subscription", version 1, oldest 1;
 
     /// A chunk of a snapshot: `storage::chunk`. Chunks are sent, and stored until the snapshot is installed.
     SNAPSHOT_CHUNK: "snapshot-chunk", version 2, oldest 2;

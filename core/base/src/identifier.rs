@@ -10,3 +10,8 @@ pub fn quote_ident(name: &str) -> String {
         && SqlKeyword::of(name).is_none_or(|word| word.category == KeywordCategory::Unreserved);
     if plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
 }
+
+/// Returns a string constant whose meaning does not depend on `standard_conforming_strings`.
+pub fn escape_literal(text: &str) -> String {
+    format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''"))
+}

@@ -39,6 +39,7 @@ pub mod border;
 pub mod budget;
 pub mod buggify;
 pub mod codec;
+pub mod conninfo;
 pub mod error;
 pub mod escape;
 pub mod format;

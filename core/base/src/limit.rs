@@ -111,6 +111,10 @@ pub const REPLAYS_MAX: usize = 3;
 pub const GRANT_COUNT_MAX: u32 = 1 << 30;
 /// Replication slots of a cluster.
 pub const SLOTS_MAX: usize = 64;
+/// Subscriptions of a database.
+pub const SUBSCRIPTIONS_MAX: usize = 32;
+/// Bytes of a publisher's message, and of its answer to a query.
+pub const UPSTREAM_BYTES_MAX: usize = 64 << 20;
 /// Publications of a database.
 pub const PUBLICATIONS_MAX: usize = 1_000;
 

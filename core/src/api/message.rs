@@ -8,6 +8,7 @@ use super::bulk::{ApiLoad, RowFormat};
 use shardforge_base::auth::origin::ClientOrigin;
 use shardforge_base::auth::token::Credential;
 use shardforge_base::error::{SqlError, SqlState};
+use shardforge_base::identifier::escape_literal;
 use shardforge_base::trace::TraceParent;
 use shardforge_sql::protocol::{DataRows, FieldDescription, NoticeSeverity};
 
@@ -115,7 +116,7 @@ impl ApiStatement {
 
     /// Creates a statement that ends with a string literal.
     pub fn with_literal(start: &str, text: &str) -> Self {
-        Self::plain(format!("{start} E'{}'", text.replace('\\', r"\\").replace('\'', "''")))
+        Self::plain(format!("{start} {}", escape_literal(text)))
     }
 }
 

@@ -12,7 +12,6 @@
 pub mod budget;
 pub mod bulk;
 mod call;
-mod dialogue;
 pub mod message;
 mod parked;
 pub(crate) mod server;

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::dialogue::Dialogue;
 use super::message::UNKNOWN_ID;
 use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_base::time::Mono;
 use shardforge_sql::context::services::Services;
+use shardforge_sql::session::dialogue::Dialogue;
 
 const SWEEP_EVERY: Duration = Duration::from_millis(500);
 

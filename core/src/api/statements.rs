@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::call::RunningCall;
-use super::dialogue::Dialogue;
 use super::message::{ApiEvent, ApiResult, ApiStatement};
 use super::server::cancelled;
 use super::transfer::joined;
@@ -16,6 +15,7 @@ use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::time::Mono;
 use shardforge_sql::protocol::{ClientReply, ClientRequest};
+use shardforge_sql::session::dialogue::Dialogue;
 
 /// The results of a call that is not streamed.
 const RESULT_BYTES_MAX: usize = 16 << 20;

@@ -9,13 +9,13 @@ use bytes::Bytes;
 
 use super::bulk::{ApiLoad, LoadPiece, PIECE_BYTES_MAX, RowFormat, is_exported_binary};
 use super::call::{Performed, RunningCall};
-use super::dialogue::Dialogue;
 use super::message::{ApiEvent, ApiResult, ApiStatement};
 use super::server::CallControl;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::bind::deparse::split_name;
 use shardforge_sql::protocol::{ClientRequest, DataRows, FieldDescription};
 use shardforge_sql::session::SessionHandle;
+use shardforge_sql::session::dialogue::Dialogue;
 
 const PIECES_AHEAD: usize = 4;
 

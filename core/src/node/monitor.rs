@@ -227,6 +227,10 @@ fn examine_peers(shared: &Shared, topology: &Topology, problems: &mut Problems) 
 
 fn examine_statements(shared: &Shared, problems: &mut Problems) {
     let Some(instance) = &*shared.instance.borrow() else { return };
+    let alarms = instance.services.replication_alarms.borrow();
+    if !alarms.is_empty() {
+        problems.insert(Problem::Replication, alarms[..alarms.len().min(5)].join("; "));
+    }
     let (count, last) = instance.services.common.panics.get();
     if 0 < count && shared.step.now().mono.since(last) < PANIC_ALARM {
         let context =

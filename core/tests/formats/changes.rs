@@ -13,6 +13,7 @@ use shardforge_core::sql::replication::record::{
     RecordedTable, RecordedType,
 };
 use shardforge_core::sql::replication::slots::{ReplicationSlot, ReplicationSlots, SlotPhase};
+use shardforge_core::sql::replication::subscriber::progress::SubscriptionProgress;
 use shardforge_core::txn::change_log::ChangeSummary;
 use shardforge_core::value::datum::Datum;
 use shardforge_core::value::types::DataType;
@@ -48,7 +49,7 @@ fn table() -> RecordedTable {
     }
 }
 
-pub fn cases() -> [Case; 3] {
+pub fn cases() -> [Case; 4] {
     let summary = ChangeSummary {
         database: 5,
         txn: TxnId { number: 9, ..TxnId::default() },
@@ -71,6 +72,21 @@ pub fn cases() -> [Case; 3] {
             format::RECORDED_CHANGE,
             [RecordedEntry::Table(table()), row, RecordedEntry::Truncate(vec![16_400], 2)],
         ),
+        described(SubscriptionProgress {
+            oid: 16_500,
+            revision: 2,
+            turn: 3,
+            position: 4,
+            times: Some([5, 6]),
+            uncopied: [7].into(),
+            copied: [(8, 9)].into(),
+            copied_rows: 10,
+            missing_rows: 11,
+            error_counts: [12, 13],
+            error: Some("23505".into()),
+            failed_at: 14,
+            failures: 15,
+        }),
         described(ReplicationSlots([("search".to_owned(), slot)].into())),
     ]
 }

@@ -32,6 +32,7 @@ const FILES: &[(&str, &str)] = embedded![
     "pages/login.js",
     "pages/nodes.js",
     "pages/overview.js",
+    "pages/replication.js",
     "pages/schema.js",
     "pages/sessions.js",
     "pages/settings.js",

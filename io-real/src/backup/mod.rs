@@ -1,13 +1,15 @@
 //! Backups of all databases, in a folder or an S3 bucket.
 //!
-//! A backup is a client of the cluster: one read-only transaction exports the stored rows in key order. An incremental
-//! backup compares them with the previous backup and stores the differences.
+//! A backup is a client of the cluster. One read-only transaction exports the stored rows, or their versions since the previous backup.
 //!
 //! - [`target`]: the files and their checksums
+//! - [`timeline`]: the backups that lead to a point in time
 //! - [`transfer`]: backup and restore
 //!
-//! `docs/decisions/0260-backups.md` has the reasons.
+//! `docs/decisions/0260-backups.md` and `docs/decisions/1120-continuous-backups.md` have the reasons.
 
 pub mod place;
+mod state;
 pub mod target;
+pub mod timeline;
 pub mod transfer;

@@ -58,7 +58,9 @@ pub(super) fn open(place: &str, may_create: bool) -> Fallible<Arc<dyn ObjectStor
         let first = if is_missing { ", or begin with `shardforge backup full`" } else { "" };
         format!("cannot use the folder {place}, because {reason}: check the path{first}")
     })?;
-    Ok(Arc::new(LocalFileSystem::new_with_prefix(place)?.with_fsync(true)))
+    Ok(Arc::new(
+        LocalFileSystem::new_with_prefix(place)?.with_fsync(true).with_automatic_cleanup(true),
+    ))
 }
 
 fn bucket(path: &str) -> Fallible<Arc<dyn ObjectStore>> {

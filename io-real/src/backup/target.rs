@@ -3,6 +3,7 @@
 //! ```text
 //! TARGET/full/NAME/          NAME is the time of the snapshot, so names sort by age
 //! TARGET/incremental/NAME/
+//! TARGET/changes/NAME/       a segment of a continuous backup
 //!     00000000.rows          a block of rows (`shardforge_core::txn::export`), compressed with LZ4
 //!     manifest               a line with the SHA-256 of the rest, then JSON
 //! ```
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::{ObjectStore, ObjectStoreExt};
 use shardforge_core::base::format::DATA_DIRECTORY;
+use shardforge_core::base::timestamp::Timestamp;
 use shardforge_core::txn::export::block_rows;
 
 use super::place;
@@ -33,7 +35,7 @@ const FILE_BYTES_MAX: usize = 128 << 20;
 /// Describes one backup.
 #[derive(Clone, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Manifest {
-    /// `full/NAME` or `incremental/NAME`.
+    /// `full/NAME`, `incremental/NAME` or `changes/NAME`.
     pub folder: String,
     /// The folder of the backup that this one continues.
     pub base: Option<String>,
@@ -41,12 +43,41 @@ pub struct Manifest {
     pub format: u8,
     /// The argument of `SET TRANSACTION SNAPSHOT` for the same state.
     pub snapshot: String,
-    /// Rows and index entries of the whole state.
+    /// Set if its blocks have changes: the timestamp after which they begin.
+    pub after: Option<Timestamp>,
+    /// The `system_identifier` of its cluster.
+    pub cluster: Option<i64>,
+    /// Rows and index entries of the whole state, or the number of changes.
     pub rows: u64,
     /// Size of this backup's blocks.
     pub bytes: u64,
     /// SHA-256 of each block's file.
     pub blocks: Vec<String>,
+}
+
+/// The bit in the `format` of a backup of changes. Earlier programs refuse it.
+pub(super) const HAS_CHANGES: u8 = 0x80;
+
+impl Manifest {
+    /// Returns the timestamp of its state.
+    pub fn at(&self) -> Timestamp {
+        Timestamp(u64::from_str_radix(&self.snapshot, 16).unwrap_or(0))
+    }
+}
+
+/// Returns the time of a timestamp.
+pub fn time_of(at: Timestamp) -> jiff::Timestamp {
+    jiff::Timestamp::from_millisecond(at.unix_ms().cast_signed()).unwrap_or_default()
+}
+
+/// Returns the name of the backup at a timestamp.
+pub(super) fn name_of(at: Timestamp) -> String {
+    format!("{}-{:06}", time_of(at).strftime("%Y%m%dT%H%M%S%.3fZ"), at.logical())
+}
+
+/// Returns the name in `KIND/NAME`.
+pub(super) fn name_in(folder: &str) -> &str {
+    folder.trim_end_matches('/').rsplit('/').next().unwrap_or_default()
 }
 
 /// A place for backups.
@@ -61,6 +92,38 @@ impl Target {
     pub fn open(place: &str, may_create: bool, key_file: Option<&Path>) -> Fallible<Self> {
         let keys = key_file.map(KeyRing::read).transpose()?.map(Arc::new);
         Ok(Self { store: place::open(place, may_create)?, keys })
+    }
+
+    /// Opens a folder whose files get the same keys.
+    pub(super) fn beside(&self, folder: &Path) -> Fallible<Self> {
+        Ok(Self { store: place::open(&folder.to_string_lossy(), false)?, keys: self.keys.clone() })
+    }
+
+    /// Returns the folders of some kinds, oldest first. Some may be unfinished.
+    pub async fn folders(&self, kinds: &[&str]) -> Fallible<Vec<String>> {
+        let mut all = Vec::new();
+        for kind in kinds {
+            all.extend(
+                self.store
+                    .list_with_delimiter(Some(&(*kind).into()))
+                    .await?
+                    .common_prefixes
+                    .iter()
+                    .map(ToString::to_string),
+            );
+        }
+        all.sort_by(|one, other| name_in(one).cmp(name_in(other)));
+        Ok(all)
+    }
+
+    /// Removes a backup, beginning with its manifest.
+    pub(super) async fn remove(&self, folder: &str) -> Fallible<()> {
+        let mut files = self.store.list_with_delimiter(Some(&folder.into())).await?.objects;
+        files.sort_by_key(|own| own.location.filename() != Some("manifest"));
+        for file in files {
+            self.store.delete(&file.location).await?;
+        }
+        Ok(())
     }
 
     async fn read(&self, path: &str) -> Fallible<Bytes> {
@@ -128,31 +191,25 @@ impl Target {
         Ok(())
     }
 
-    async fn manifest(&self, folder: &str) -> Fallible<Manifest> {
+    pub(super) async fn manifest(&self, folder: &str) -> Fallible<Manifest> {
         let file = self.read(&format!("{folder}/manifest")).await?;
         let parts = str::from_utf8(&file).ok().and_then(|text| text.split_once('\n'));
         let Some((_, json)) = parts.filter(|(sum, json)| *sum == sha256(json.as_bytes())) else {
             return Err(format!("{folder}/manifest is damaged: its checksum does not match").into());
         };
         let manifest: Manifest = serde_json::from_str(json)?;
-        if manifest.folder != folder || !DATA_DIRECTORY.supports(manifest.format) {
+        if manifest.folder != folder || !DATA_DIRECTORY.supports(manifest.format & !HAS_CHANGES) {
             return Err(format!("{folder} was renamed, or written by a newer version").into());
         }
         Ok(manifest)
     }
 
     async fn find(&self, name: Option<&str>) -> Fallible<String> {
-        let mut folders = Vec::new();
-        for kind in ["full", "incremental"] {
-            folders
-                .extend(self.store.list_with_delimiter(Some(&kind.into())).await?.common_prefixes);
-        }
-        folders.sort_by(|one, other| other.filename().cmp(&one.filename()));
-        for folder in folders.iter().filter(|folder| {
-            name.is_none_or(|name| {
-                folder.filename() == name.trim_end_matches('/').rsplit('/').next()
-            })
-        }) {
+        let mut folders = self.folders(&["full", "incremental"]).await?;
+        folders.reverse();
+        for folder in
+            folders.iter().filter(|own| name.is_none_or(|name| name_in(own) == name_in(name)))
+        {
             if self.has(folder.as_ref()).await? {
                 return Ok(folder.to_string());
             }

@@ -1,140 +1,126 @@
 //! Moves rows between a cluster and a [`Target`].
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
 use shardforge_core::base::format::DATA_DIRECTORY;
 use shardforge_core::base::timestamp::Timestamp;
+use shardforge_core::sql::replication::subscriber::link::show_lsn;
+use shardforge_core::sql::store::history::LiveRows;
 use shardforge_core::txn::export::{BlockWriter, block_rows};
-use tokio::task::JoinHandle;
 use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
 
-use super::target::{CHAIN_MAX, FILES_AT_ONCE, Manifest, Target};
+use super::state::{Output, State};
+use super::target::{HAS_CHANGES, Manifest, Target, name_of};
+use super::timeline::Point;
 use crate::security::Fallible;
 
-type Pair = (Bytes, Bytes);
-
-/// The state of a chain of backups, row by row. A newer backup overrides an older one.
-struct State<'a> {
-    target: &'a Target,
-    /// Each backup, newest first, with the number of its next block and the unread rows of the last.
-    inputs: Vec<(&'a Manifest, usize, VecDeque<Pair>)>,
-}
-
-impl<'a> State<'a> {
-    fn of(target: &'a Target, chain: &'a [Manifest]) -> Self {
-        Self {
-            target,
-            inputs: chain.iter().map(|manifest| (manifest, 0, VecDeque::new())).collect(),
-        }
-    }
-
-    async fn next(&mut self) -> Fallible<Option<Pair>> {
-        loop {
-            for (manifest, number, rows) in &mut self.inputs {
-                while rows.is_empty() && *number < manifest.blocks.len() {
-                    *rows = Box::pin(self.target.block(manifest, *number)).await?.into();
-                    *number += 1;
-                }
-            }
-            let unread =
-                self.inputs.iter_mut().map(|(.., rows)| rows).filter(|rows| !rows.is_empty());
-            let Some((key, value)) =
-                unread.min_by(|one, other| one[0].0.cmp(&other[0].0)).and_then(VecDeque::pop_front)
-            else {
-                return Ok(None);
-            };
-            for (.., rows) in &mut self.inputs {
-                rows.pop_front_if(|(older, _)| *older == key);
-            }
-            if !value.is_empty() {
-                return Ok(Some((key, value)));
-            }
-        }
-    }
-}
-
-struct Output<'a> {
-    target: &'a Target,
-    manifest: Manifest,
-    block: BlockWriter,
-    uploads: VecDeque<JoinHandle<Fallible<(String, u64)>>>,
-}
-
-impl Output<'_> {
-    async fn push(&mut self, key: &[u8], value: &[u8]) -> Fallible<()> {
-        self.block.push([key, &[]], value);
-        if self.block.is_full() {
-            self.end_block(FILES_AT_ONCE).await?;
-        }
-        Ok(())
-    }
-
-    async fn end_block(&mut self, uploads_max: usize) -> Fallible<()> {
-        let (number, block) =
-            (self.manifest.blocks.len() + self.uploads.len(), std::mem::take(&mut self.block).0);
-        self.uploads.push_back(tokio::spawn(self.target.clone().put_block(
-            self.manifest.folder.clone(),
-            number,
-            block,
-        )));
-        while uploads_max < self.uploads.len()
-            && let Some(upload) = self.uploads.pop_front()
-        {
-            let (sum, bytes) = upload.await??;
-            self.manifest.blocks.push(sum);
-            self.manifest.bytes += bytes;
-        }
-        Ok(())
-    }
-}
-
-async fn export(client: &Client, after: &[u8]) -> Fallible<Vec<Pair>> {
-    let row = client
-        .query_typed_one(
-            "SELECT shardforge_export($1)",
-            &[(&after, tokio_postgres::types::Type::BYTEA)],
-        )
-        .await?;
+/// Returns the rows after a key, or with a timestamp the changes since then.
+async fn export(
+    client: &Client,
+    since: Option<Timestamp>,
+    last: &[u8],
+) -> Fallible<Vec<(Bytes, Bytes)>> {
+    let sql = since.map_or("SELECT shardforge_export($1)".to_owned(), |at| {
+        format!("SELECT shardforge_export_changes('{}', $1)", show_lsn(at.0))
+    });
+    let row = client.query_typed_one(&sql, &[(&last, tokio_postgres::types::Type::BYTEA)]).await?;
     Ok(row
         .try_get::<_, Option<Vec<u8>>>(0)?
         .map_or(Ok(Vec::new()), |block| block_rows(&block.into()))?)
 }
 
-/// Writes a backup of the cluster's state. It is incremental unless `base` is empty.
-pub async fn backup(client: &Client, target: &Target, base: &[Manifest]) -> Fallible<Manifest> {
-    if CHAIN_MAX <= base.len() {
-        return Err(format!("{CHAIN_MAX} backups continue each other: take a full backup").into());
-    }
+/// Begins the transaction of a backup, and returns its manifest without blocks.
+async fn begin(
+    client: &Client,
+    target: &Target,
+    kind: &str,
+    base: Option<&Manifest>,
+) -> Fallible<Manifest> {
+    let cluster = match client
+        .query_typed_one("SELECT system_identifier FROM pg_control_system()", &[])
+        .await
+    {
+        Err(error) if error.code() == Some(&SqlState::UNDEFINED_FUNCTION) => None, // an earlier version
+        row => row?.try_get(0)?,
+    };
     client.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
-    let snapshot: String =
-        client.query_one("SELECT pg_export_snapshot()", &[]).await?.try_get(0)?;
-    let at = Timestamp(u64::from_str_radix(&snapshot, 16)?);
-    if let Some(newer) = base.first().filter(|base| snapshot <= base.snapshot) {
-        return Err(format!("{} already has this state or a later one", newer.folder).into());
-    }
-    let time = jiff::Timestamp::from_millisecond(at.unix_ms().cast_signed())?
-        .strftime("%Y%m%dT%H%M%S%.3fZ");
-    let folder = format!(
-        "{}/{time}-{:06}",
-        if base.is_empty() { "full" } else { "incremental" },
-        at.logical()
-    );
-    // Two stale backups can have the same timestamp.
-    if target.has(&folder).await? {
-        return Err(format!("{folder} already has this state").into());
-    }
-    let manifest = Manifest {
-        folder,
-        base: base.first().map(|base| base.folder.clone()),
+    let snapshot = client.query_typed_one("SELECT pg_export_snapshot()", &[]).await?.try_get(0)?;
+    let mut manifest = Manifest {
+        base: base.map(|own| own.folder.clone()),
         format: DATA_DIRECTORY.version,
         snapshot,
+        cluster,
         ..Manifest::default()
     };
-    let mut output =
-        Output { target, manifest, block: BlockWriter::default(), uploads: VecDeque::new() };
-    let mut before = State::of(target, base);
-    let (mut old, mut rows) = (before.next().await?, export(client, &[]).await?);
+    manifest.folder = format!("{kind}/{}", name_of(manifest.at()));
+    if let Some(newer) = base.filter(|base| manifest.at() <= base.at()) {
+        return Err(format!("{} already has this state or a later one", newer.folder).into());
+    }
+    // Two stale backups can have the same timestamp.
+    if target.has(&manifest.folder).await? {
+        return Err(format!("{} already has this state", manifest.folder).into());
+    }
+    Ok(manifest)
+}
+
+/// Writes the blocks with the changes since a backup, and returns their manifest without storing it. Returns `None` if the cluster does not have them.
+pub async fn changes(
+    client: &Client,
+    target: &Target,
+    kind: &str,
+    base: &Manifest,
+) -> Fallible<Option<Manifest>> {
+    let (begun, after) = (begin(client, target, kind, Some(base)).await?, Some(base.at()));
+    let mut output = Output::new(
+        target,
+        Manifest { after, format: begun.format | HAS_CHANGES, ..begun.clone() },
+    );
+    let is_complete = async {
+        if begun.cluster.is_none() || begun.cluster != base.cluster {
+            return Ok(false);
+        }
+        let mut rows = export(client, after, &[]).await?;
+        while let Some((last, _)) = rows.last() {
+            let write = async {
+                tokio::task::yield_now().await; // sends the next request
+                for (key, value) in &rows {
+                    output.push(key, value).await?;
+                }
+                output.manifest.rows += rows.len() as u64;
+                Ok(())
+            };
+            (rows, ()) = tokio::try_join!(export(client, after, last), write)?;
+        }
+        Fallible::Ok(true)
+    }
+    .await;
+    let manifest = output.finish().await?;
+    if !matches!(is_complete, Ok(true)) {
+        target.remove(&manifest.folder).await?;
+    }
+    client.batch_execute("ROLLBACK").await?;
+    match is_complete {
+        Err(error)
+            if error
+                .downcast_ref()
+                .and_then(tokio_postgres::Error::code)
+                .is_some_and(|own| ["72000", "0A000"].contains(&own.code())) =>
+        {
+            Ok(None)
+        }
+        other => Ok(other?.then_some(manifest)),
+    }
+}
+
+/// Reads all rows of the cluster, and writes a backup of those that differ from `base`. It is a full one if that is empty.
+pub async fn backup(client: &Client, target: &Target, base: &[Manifest]) -> Fallible<Manifest> {
+    let mut before = State::of(target, base, Timestamp::MAX, None).await?;
+    let mut output = Output::new(
+        target,
+        begin(client, target, if base.is_empty() { "full" } else { "incremental" }, base.first())
+            .await?,
+    );
+    let (mut old, mut rows) = (before.next().await?, export(client, None, &[]).await?);
     while let Some((last, _)) = rows.last() {
         let compare = async {
             tokio::task::yield_now().await; // sends the next request
@@ -156,24 +142,29 @@ pub async fn backup(client: &Client, target: &Target, base: &[Manifest]) -> Fall
             }
             Ok(())
         };
-        (rows, ()) = tokio::try_join!(export(client, last), compare)?;
+        (rows, ()) = tokio::try_join!(export(client, None, last), compare)?;
     }
     while let Some((key, _)) = old {
         output.push(&key, &[]).await?;
         old = before.next().await?;
     }
     client.batch_execute("COMMIT").await?;
-    output.end_block(0).await?;
-    target.put_manifest(&output.manifest).await?;
-    Ok(output.manifest)
+    let manifest = output.finish().await?;
+    target.put_manifest(&manifest).await.map(|()| manifest)
 }
 
-/// Verifies a chain of backups and loads it in one transaction.
-pub async fn restore(client: &Client, target: &Target, chain: &[Manifest]) -> Fallible<()> {
-    target.verify(chain).await?;
+/// Loads a state in one transaction. With `part`, the other tables are empty.
+pub async fn restore(
+    client: &Client,
+    target: &Target,
+    Point { chain, up_to }: &Point,
+    part: Option<LiveRows>,
+) -> Fallible<()> {
+    let counted = chain.first().filter(|own| own.after.is_none() && part.is_none());
     let import = client.prepare("SELECT shardforge_import($1)").await?;
     client.batch_execute("BEGIN ISOLATION LEVEL SERIALIZABLE").await?;
-    let (mut state, mut rows) = (State::of(target, chain), 0);
+    let (mut state, mut rows) =
+        (State::of(target, chain, *up_to, Some(part.unwrap_or_default())).await?, 0);
     loop {
         let mut block = BlockWriter::default();
         while !block.is_full()
@@ -187,7 +178,7 @@ pub async fn restore(client: &Client, target: &Target, chain: &[Manifest]) -> Fa
             break;
         }
     }
-    if chain.first().is_none_or(|newest| newest.rows != rows) {
+    if counted.is_some_and(|newest| newest.rows != rows) {
         return Err("the backup does not have the rows that its manifest counts".into());
     }
     Ok(client.batch_execute("COMMIT").await?)

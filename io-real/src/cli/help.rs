@@ -13,7 +13,7 @@ const EXIT_CODES: &str = "Exit codes:
   0   success
   1   error, such as a node that cannot be reached or a wrong password
   2   invalid command line
-  3   a statement has failed (sql), or a problem was found (status, check, sim)
+  3   a statement has failed (sql), or a problem was found (status, check, sim, migrate, restore)
   73  the data directory cannot be used
   74  an I/O error has stopped the node
   77  the cluster has removed the node, or refuses it
@@ -56,10 +56,26 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         &[
             "backup full backups",
             "backup incremental backups",
+            "backup continuous backups --keep 14d",
             "backup full s3://bucket/shop --url postgresql://postgres@db1:5432 --certs certs",
         ],
     ),
-    ("restore", &["restore backups", "restore backups --data new-data"]),
+    (
+        "restore",
+        &[
+            "restore backups",
+            "restore backups --data new-data",
+            "restore backups --as-of '2027-01-02 03:04:05+00' -d shop --table orders --as orders_before",
+        ],
+    ),
+    (
+        "migrate",
+        &[
+            "migrate postgresql://postgres@old/shop --check",
+            "migrate postgresql://postgres@old/shop",
+            "migrate postgresql://postgres@old/shop --cutover --way-back postgresql://postgres@db1,db2,db3/shop",
+        ],
+    ),
     ("verify", &["verify backups", "verify backups --key-file keys"]),
     ("check", &["check", "check --url postgresql://postgres@db1:5432 --certs certs"]),
     (

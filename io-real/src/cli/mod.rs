@@ -1,7 +1,9 @@
 //! The command line: one file for each group of commands. See `docs/OPERATIONS.md`.
 
+mod backup;
 mod data;
 mod demo;
+mod dump;
 mod endpoint;
 mod exit;
 mod explain;
@@ -11,12 +13,15 @@ mod import;
 mod listen;
 mod local;
 mod members;
+mod migrate;
 mod number;
 mod offline;
 mod operator;
 mod parquet_file;
 mod reach;
 mod recover;
+mod restore;
+mod scratch;
 mod secure;
 mod service;
 mod sim;
@@ -65,11 +70,13 @@ enum Command {
     #[command(subcommand)]
     Recover(recover::RecoverCommand),
     /// Copy all databases to a folder or an S3 bucket, while clients work
-    Backup(data::Backup),
-    /// Load a backup into a new cluster
-    Restore(data::Restore),
+    Backup(backup::Backup),
+    /// Load a backup into a new cluster, or one of its databases or tables into any cluster
+    Restore(restore::Restore),
     /// Read a backup and check its checksums
-    Verify(data::Verify),
+    Verify(restore::Verify),
+    /// Move a running PostgreSQL database into the cluster
+    Migrate(migrate::Migrate),
     /// Verify and compare all replicas, and compare each index with its table
     Check(data::Check),
     /// Write a table or the result of a query to a CSV, Parquet or Arrow file
@@ -166,7 +173,7 @@ enum Format {
     Json,
 }
 
-/// Parses a time: `30s`, `500ms`, `2m`, or a number of seconds.
+/// Parses a time: `30s`, `500ms`, `2m`, `3h`, `7d`, or a number of seconds.
 fn duration(text: &str) -> Result<Duration, String> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let number: u64 = text[..digits].parse().map_err(|_| format!("{text:?} is not a time"))?;
@@ -174,6 +181,8 @@ fn duration(text: &str) -> Result<Duration, String> {
         "ms" => Some(number),
         "" | "s" => number.checked_mul(1_000),
         "m" => number.checked_mul(60_000),
+        "h" => number.checked_mul(3_600_000),
+        "d" => number.checked_mul(86_400_000),
         _ => None,
     };
     ms.map(Duration::from_millis).ok_or_else(|| format!("{text:?} is not a time such as 30s"))
@@ -196,6 +205,7 @@ pub fn run() -> Exit {
         Command::Backup(flags) => flags.run(),
         Command::Restore(flags) => flags.run(),
         Command::Verify(flags) => flags.run(),
+        Command::Migrate(flags) => flags.run(),
         Command::Check(flags) => flags.run(),
         Command::Export(flags) => transfer::reported(flags.run()),
         Command::Import(flags) => transfer::reported(flags.run()),
@@ -247,7 +257,7 @@ mod tests {
         assert_eq!(duration("30s"), Ok(Duration::from_secs(30)));
         assert_eq!(duration("250ms"), Ok(Duration::from_millis(250)));
         assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
-        for wrong in ["", "s", "3h", "-1s", "99999999999999999999s", "18446744073709551615m"] {
+        for wrong in ["", "s", "3w", "-1s", "99999999999999999999s", "18446744073709551615m"] {
             assert!(duration(wrong).is_err(), "{wrong}");
         }
     }

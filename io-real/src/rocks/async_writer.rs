@@ -317,6 +317,7 @@ fn family_of(request: &ReadRequest) -> Family {
         | ReadRequest::Scan { family, .. }
         | ReadRequest::VersionsAt { family, .. }
         | ReadRequest::ScanVersions { family, .. }
+        | ReadRequest::History { family, .. }
         | ReadRequest::ChangedIn { family, .. } => *family,
         ReadRequest::Filtered(read) => family_of(&read.request),
         ReadRequest::Block { .. } => Family::Data,
@@ -327,7 +328,7 @@ fn family_of(request: &ReadRequest) -> Family {
 fn reaches(request: &ReadRequest, keys: &Span) -> bool {
     match request {
         ReadRequest::Filtered(read) => reaches(&read.request, keys),
-        ReadRequest::Get { .. } | ReadRequest::Scan { .. } => true,
+        ReadRequest::Get { .. } | ReadRequest::History { .. } | ReadRequest::Scan { .. } => true,
         ReadRequest::VersionsAt { keys: wanted, .. } => wanted.iter().any(|key| keys.contains(key)),
         ReadRequest::ScanVersions { span, .. }
         | ReadRequest::Block { span, .. }
@@ -343,7 +344,9 @@ fn asks_for(request: &ReadRequest, family: Family, physical: &[u8]) -> bool {
         && match request {
             ReadRequest::Filtered(read) => asks_for(&read.request, family, physical),
             ReadRequest::Get { key, .. } => key == physical,
-            ReadRequest::Scan { span, .. } => span.contains(physical),
+            ReadRequest::History { span, .. } | ReadRequest::Scan { span, .. } => {
+                span.contains(physical)
+            }
             ReadRequest::VersionsAt { keys, .. } => keys.iter().any(|key| key == logical()),
             ReadRequest::ScanVersions { span, .. }
             | ReadRequest::Block { span, .. }

@@ -161,7 +161,8 @@ fn plain_question(rng: &mut Rng) -> ReadRequest {
     let span = Span { start: a.min(b), end };
     let at = Timestamp(rng.between(0, 42));
     let rows_max = rng.between(1, 5) as usize;
-    match rng.below(6) {
+    match rng.below(7) {
+        6 => ReadRequest::History { family, span, after: Timestamp(rng.between(0, 42)), up_to: at },
         0 => ReadRequest::Get { family: Family::Lock, key: key(rng).into() },
         1 => ReadRequest::Scan { family: Family::Lock, span, rows_max, bytes_max: 300 },
         2 => {

@@ -22,6 +22,7 @@ mod encrypted;
 mod ingest;
 mod memtables;
 mod options;
+mod recent;
 mod snapshot;
 mod store;
 mod stores;

@@ -179,6 +179,7 @@ impl Shared {
         options.set_level_zero_slowdown_writes_trigger(40);
         options.set_level_zero_stop_writes_trigger(80);
         if versioned {
+            super::recent::record_newest(&mut options);
             // Compact files that consist of deletions of old row versions.
             options.add_compact_on_deletion_collector_factory(1_000, 500, 0.3);
             options.set_prefix_extractor(SliceTransform::create(

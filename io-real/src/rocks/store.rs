@@ -11,11 +11,13 @@ use rocksdb::{
 };
 use shardforge_core::base::id::ShardId;
 use shardforge_core::base::limit;
+use shardforge_core::base::timestamp::Timestamp;
 use shardforge_core::storage::port::{Family, StorageError, WriteBatch, WriteOp};
 use shardforge_core::storage::versioned::{Cursor, Readable};
 
 use super::memtables::Memtables;
 use super::options::{Shared, family_name};
+use super::recent::RecentCursor;
 
 /// A key greater than all keys of a family.
 pub(super) fn past_all_keys() -> Vec<u8> {
@@ -255,6 +257,10 @@ impl Readable for RocksStore {
         options.fill_cache(self.fills_cache);
         let inner = handle.map(|handle| self.db.raw_iterator_cf_opt(handle, options));
         RocksCursor { id: self.id, inner }
+    }
+
+    fn recent_cursor(&self, family: Family, after: Timestamp) -> impl Cursor {
+        RecentCursor::new(self.id, &self.db, self.family(family).ok(), after)
     }
 
     fn point_cursor(&self, family: Family) -> RocksCursor<'_> {

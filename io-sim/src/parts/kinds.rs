@@ -111,6 +111,7 @@ impl PeerMessageKind {
             | RequestBody::WriteTimes(..)
             | RequestBody::WrittenKeys(..)
             | RequestBody::WrittenSince(..)
+            | RequestBody::History(_)
             | RequestBody::CatalogWrites { .. } => Self::Refresh,
             RequestBody::Commit(..) => Self::Commit,
             RequestBody::Resolve(..) => Self::Resolve,

@@ -15,8 +15,8 @@ use crate::history::{History, Look, Span, TxnOutcome};
 use crate::retry::{ATTEMPT, retry};
 use crate::scenario::id;
 use crate::workload::backups::BackupsClient;
-use crate::workload::changes;
 use crate::workload::{analytics, api, blobs, bulk, large, notify, orphans, partitions};
+use crate::workload::{changes, subscriber};
 use crate::workload::{
     definitions, references, routines, savepoints, schema, stamps, tpcc, upserts, vectors,
 };
@@ -76,7 +76,8 @@ impl Extra {
                 judge.hear(history.backup.as_ref().map_or(Ok(()), BackupsClient::check))
             }
             Self::Blobs => check_audits(judge, world, history, blobs::AUDITS.map(String::from)),
-            Self::Changes => check_audits(judge, world, history, changes::AUDITS.map(String::from)),
+            Self::Changes => check_audits(judge, world, history, changes::AUDITS.map(String::from))
+                .and_then(|()| judge.hear(subscriber::check(world))),
             Self::Partitions => {
                 check_audits(judge, world, history, partitions::AUDITS.map(String::from))
             }

@@ -224,7 +224,9 @@ impl Extra {
                 (first..first + 5).map(client).chain(slow).collect()
             }
             Self::Blobs => setting.scripted(first, blobs::transaction),
-            Self::Changes => setting.scripted(first, changes::transaction),
+            Self::Changes => {
+                changes::clients(setting.scripted(first, changes::transaction), setting)
+            }
             Self::Partitions => setting.scripted(first, partitions::transaction),
             Self::Stamps => setting.scripted(first, stamps::transaction),
             Self::Definitions => setting.scripted(first, definitions::transaction),

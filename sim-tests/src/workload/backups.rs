@@ -26,7 +26,15 @@ pub struct BackupsClient {
     rows: Vec<(Bytes, Bytes)>,
 }
 
-fn hex(bytes: &[u8]) -> String {
+/// Returns the rows of an exported block, or `None` after the last one.
+pub(super) fn exported(rows: &Rows) -> Option<Vec<(Bytes, Bytes)>> {
+    let text = rows[0][0].as_ref()?;
+    let block =
+        (2..text.len()).step_by(2).filter_map(|at| u8::from_str_radix(&text[at..at + 2], 16).ok());
+    Some(block_rows(&block.collect()).expect("the block is valid"))
+}
+
+pub(super) fn hex(bytes: &[u8]) -> String {
     bytes
         .iter()
         .flat_map(|byte| [byte >> 4, byte & 15])
@@ -44,13 +52,7 @@ impl Work for BackupsClient {
         match number {
             0 => return Some(format!("SET TRANSACTION READ ONLY; {DIGEST}")),
             1 => self.digest = rows.clone(),
-            _ => {
-                let text = rows[0][0].as_ref()?;
-                let block = (2..text.len())
-                    .step_by(2)
-                    .filter_map(|at| u8::from_str_radix(&text[at..at + 2], 16).ok());
-                self.rows.extend(block_rows(&block.collect()).expect("the block is valid"));
-            }
+            _ => self.rows.extend(exported(rows)?),
         }
         Some(format!(
             "SELECT shardforge_export('\\x{}')",

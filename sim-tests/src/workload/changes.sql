@@ -1,6 +1,8 @@
 CREATE TABLE feed (id int PRIMARY KEY, word text, pad text);
 ALTER TABLE feed REPLICA IDENTITY FULL;
 CREATE PUBLICATION feed FOR TABLE feed;
+CREATE TABLE feed_log (word int8);
+CREATE PUBLICATION feed_log FOR TABLE feed_log;
 CREATE TABLE feed_copies (lsn pg_lsn, words text[]);
 
 -- Applies the changes since the last copy up to its own snapshot. Returns what is wrong.

@@ -371,6 +371,20 @@ knobs! {
     slot_attempts_max: u32 = 10, 2..=10;
     /// How long the session of a temporary slot must be missing before the slot is dropped.
     slot_orphan_time: Duration = 30_000, 1_000..=10_000;
+    /// The interval at which a subscription stores its position, and at which missing workers are started.
+    subscription_report_every: Duration = 500, 100..=1_000;
+    /// The pause of a subscription after an error.
+    subscription_retry_pause: Duration = 2_000, 100..=2_000;
+    /// How long the publisher of a stream may send nothing.
+    subscription_silence_max: Duration = 60_000, 5_000..=10_000;
+    /// The changes after which a subscription commits at the end of the publisher's transaction.
+    apply_batch_changes: usize = 4_000, 1..=50;
+    /// The bytes of changes or rows that a subscription sends to its session before it waits for the answers.
+    apply_window_bytes: usize = 256 << 10, 100..=10_000;
+    /// The prepared statements of that session.
+    apply_statements_max: usize = 400, 1..=8;
+    /// The tables that a subscription copies at the same time.
+    subscription_copies_max: usize = 4, 1..=4;
     /// The rows of the first batch of an online build. Their writers wait for its commit.
     build_first_rows: usize = 8, 1..=4;
     /// The rows of its largest batch.

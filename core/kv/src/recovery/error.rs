@@ -81,6 +81,8 @@ pub enum Problem {
     Indivisible(ShardId),
     /// The link to this node uses gRPC although QUIC is configured.
     Fallback(NodeId),
+    /// A replication slot lags, or a subscription has stopped.
+    Replication,
 }
 
 /// What a node does about a problem.
@@ -120,7 +122,9 @@ impl DatabaseError {
             | Problem::Indivisible(_)
             | Problem::Diverged(_) => ErrorFamily::Storage,
             Problem::Slow | Problem::UnfitLeader(_) | Problem::NoQuorum => ErrorFamily::Consensus,
-            Problem::Unreachable(_) | Problem::Fallback(_) => ErrorFamily::Network,
+            Problem::Unreachable(_) | Problem::Fallback(_) | Problem::Replication => {
+                ErrorFamily::Network
+            }
             Problem::InvalidConfiguration => ErrorFamily::Configuration,
             Problem::StatementPanic => ErrorFamily::Query,
         }
@@ -139,6 +143,7 @@ impl DatabaseError {
             | Problem::Unreachable(_)
             | Problem::Fallback(_)
             | Problem::NoQuorum
+            | Problem::Replication
             | Problem::Indivisible(_)
             | Problem::StatementPanic
             | Problem::InvalidConfiguration => RecoveryStrategy::Wait,

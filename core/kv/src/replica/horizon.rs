@@ -101,7 +101,20 @@ impl Replica {
     /// Records a node's report and returns the resulting horizon. For the system shard.
     pub(super) async fn horizon(&self, body: &HorizonBody) -> Result<ShardResponse, ReplicaError> {
         self.only_system()?;
-        self.enter().await?;
+        let term = self.enter().await?;
+        let before = self.reported_horizon(body)?.unused;
+        // This comes second. Until the row is written, the report for its transaction keeps the versions.
+        let kept = self.kept_history(term).await?.min(before);
+        // A node that counted as dead may have returned meanwhile.
+        let Horizon { granted, unused, expired } = self.reported_horizon(body)?;
+        Ok(ShardResponse::Horizon(Horizon {
+            granted,
+            unused: unused.min(kept),
+            expired: expired.min(kept),
+        }))
+    }
+
+    fn reported_horizon(&self, body: &HorizonBody) -> Result<Horizon, ReplicaError> {
         let (now, nodes) = (self.ports.clock.now(), self.gateways());
         let leader = &mut *self.leader.borrow_mut();
         let Some(oracle) = &mut leader.oracle else { return Err(ReplicaError::NotReady) };
@@ -123,7 +136,7 @@ impl Replica {
         let unused = lowest(nodes.iter().map(of)).unwrap_or_default().min(granted);
         let ttl_ms = u64::try_from(self.config.versions_ttl.as_millis()).unwrap_or(u64::MAX);
         let kept_from = Timestamp::from_unix_ms(oracle.physical_ms(now).saturating_sub(ttl_ms));
-        Ok(ShardResponse::Horizon(Horizon { granted, unused, expired: unused.min(kept_from) }))
+        Ok(Horizon { granted, unused, expired: unused.min(kept_from) })
     }
 
     /// Raises the threshold of a shard that this replica leads, if old versions can be removed then. Does nothing at a

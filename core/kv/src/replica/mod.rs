@@ -35,6 +35,7 @@ pub mod error;
 mod fence;
 pub mod gc;
 pub mod handover;
+pub mod history;
 pub mod horizon;
 mod inspection;
 pub mod intent;

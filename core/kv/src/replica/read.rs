@@ -227,7 +227,7 @@ impl Replica {
 
     /// Returns the newest versions of keys, from the cache or from the store. Cached versions are used only if none
     /// is above `at`.
-    async fn newest_of_keys(
+    pub(super) async fn newest_of_keys(
         &self,
         term: u64,
         family: Family,

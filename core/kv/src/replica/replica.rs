@@ -255,6 +255,7 @@ impl Replica {
             RequestBody::WrittenSince(own) => {
                 Box::pin(self.written_keys(&own.0, Some(own.1))).await
             }
+            RequestBody::History(body) => Box::pin(self.history(body)).await,
             RequestBody::WriteTimes(body) => Box::pin(self.write_times(body)).await,
             RequestBody::Commit(body) => self.commit(body).await,
             RequestBody::Spill(body) => Box::pin(self.spill(body)).await,

@@ -19,6 +19,7 @@ use shardforge_base::timestamp::Timestamp;
 
 mod commit;
 mod fragment;
+mod history;
 mod lock;
 
 pub use commit::{
@@ -26,6 +27,7 @@ pub use commit::{
     SettleBody, ShardWrite, SpillBody,
 };
 pub use fragment::{FragmentBody, FragmentPage};
+pub use history::HistoryBody;
 pub use lock::{LockMode, LockToken, TableUse, Wait};
 
 /// A request to a shard.
@@ -216,6 +218,8 @@ pub enum RequestBody {
     WrittenSince(Box<(ScanBody, Timestamp)>),
     /// Runs a part of a query. The node serves this request, not a shard. Needs cluster version 14.
     Fragment(Box<FragmentBody>),
+    /// Reads the versions that were committed between two timestamps. Needs cluster version 15. Response: `Rows`, with stored keys.
+    History(Box<HistoryBody>),
 }
 
 /// The reads that a follower serves.

@@ -1,8 +1,9 @@
-//! Work that the core hands to other threads: pure computations, and temporary files.
+//! Work that the core hands to other threads: pure computations, temporary files, and connections to publishers.
 
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use shardforge_base::conninfo::ConnectionInfo;
 
 type Computation = Box<dyn FnOnce() + Send>;
 
@@ -71,4 +72,19 @@ pub enum WorkerRequest {
     Read(u64, usize),
     /// Removes a file.
     Remove(u64),
+    /// Uses the connection to a publisher that has this number.
+    Upstream(u64, UpstreamCall),
+}
+
+/// An operation on a connection in PostgreSQL's protocol. Only `Receive` waits, and it also reports the errors of the others.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum UpstreamCall {
+    /// Begins to connect and to log in.
+    Open(ConnectionInfo),
+    /// Sends bytes.
+    Send(Bytes),
+    /// Returns the next bytes after AuthenticationOk.
+    Receive,
+    /// Ends the connection.
+    Close,
 }

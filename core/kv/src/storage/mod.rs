@@ -5,6 +5,7 @@
 pub mod chunk;
 pub mod compute;
 pub mod garbage;
+mod history;
 pub mod log;
 pub mod memory;
 pub mod packed;

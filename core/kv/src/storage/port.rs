@@ -152,6 +152,17 @@ pub enum ReadRequest {
         /// Stop after this many keys.
         versions_max: usize,
     },
+    /// Reads all versions that were committed in (`after`, `up_to`]. Reply: `VersionRows`, with stored keys and commit timestamps.
+    History {
+        /// `Data` or `Index`.
+        family: Family,
+        /// Stored keys, which include the timestamp.
+        span: Span,
+        /// Lower end of the range of timestamps, excluded.
+        after: Timestamp,
+        /// Upper end of the range of timestamps, included.
+        up_to: Timestamp,
+    },
     /// Reads versions of a table that contains provisional ones. Reply: `Filtered`.
     Filtered(Box<FilteredRead>),
     /// Like a forward `ScanVersions` of `Data`, on another thread. It may also see later writes. Reply: `Block`.

@@ -116,6 +116,12 @@ pub(super) fn answer(
             })?;
             ReadReply::Changed { found, resume }
         }
+        ReadRequest::History { family, span, after, up_to } => {
+            let pending =
+                read.states.range(..*up_to).filter(|own| matches!(own.1, BatchState::Pending(_)));
+            filter.skipped.extend(pending.map(|own| *own.0));
+            super::history::scan(store, (*family, span), [*after, *up_to], &read.states)?
+        }
         other => versioned::answer(store, other)?, // reads no versions
     };
     Ok(ReadReply::Filtered { reply: Box::new(reply), skipped: filter.skipped })

@@ -69,6 +69,11 @@ pub trait Readable {
         self.cursor(family)
     }
 
+    /// Returns a cursor that is exact for the versions stored above a timestamp. It may omit others, or find removed ones.
+    fn recent_cursor(&self, family: Family, _after: Timestamp) -> impl Cursor {
+        self.cursor(family)
+    }
+
     /// Returns the value of a key, or `None` if it does not exist.
     ///
     /// # Errors
@@ -86,6 +91,9 @@ pub fn answer(store: &impl Readable, request: &ReadRequest) -> Result<ReadReply,
     match request {
         ReadRequest::Block { span, at, rows_max } => {
             scan_block(&mut store.cursor(Family::Data), span, *at, *rows_max)
+        }
+        ReadRequest::History { family, span, after, up_to } => {
+            super::history::scan(store, (*family, span), [*after, *up_to], &Default::default())
         }
         ReadRequest::Filtered(read) => super::provisional::answer(store, read),
         ReadRequest::Get { family, key } => store.get(*family, key).map(ReadReply::Value),

@@ -5,6 +5,10 @@
 //! A block is a version byte and a sequence of keys and values, each after its length (varint). A key is the shard of `init`
 //! (4 bytes, big-endian) and the key of a row or an index entry. So splits and merges change no key. A value is a version (`mvcc::version`). In an
 //! incremental backup an empty value marks a deleted row. Keys ascend within a block and from block to block.
+//!
+//! A block of changes has all versions of a row. A key ends with the stored timestamp, and a value begins with that of the commit.
+
+use std::fmt::Debug;
 
 use bytes::Bytes;
 
@@ -15,16 +19,19 @@ use super::transaction::{Transaction, unexpected};
 use super::types::LockWait;
 use crate::knob;
 use crate::mvcc::version;
-use crate::replica::request::StoredVersion;
-use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse};
+use crate::replica::request::{
+    HistoryBody, LockMode, RequestBody, ScanBody, ShardResponse, StoredVersion, Wait,
+};
 use crate::storage::garbage::belongs_to;
 use shardforge_base::codec::{CodecError, Reader, put_blob, put_varint, split_version};
-use shardforge_base::id::SYSTEM_SHARD;
-use shardforge_base::id::ShardId;
+use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::{HashRange, Key, Span};
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_base::{format, limit};
+
+/// Rows in key order, and the rest of their span.
+type Page = (Vec<(Key, StoredVersion)>, Option<Span>);
 
 /// Builds a block.
 #[derive(Debug)]
@@ -62,7 +69,7 @@ pub fn block_rows(block: &Bytes) -> Result<Vec<(Bytes, Bytes)>, CodecError> {
         (Reader::new(split_version(format::BACKUP_BLOCK, block)?.1), Vec::new());
     while !reader.is_empty() {
         let (key, value) =
-            (reader.blob(limit::KEY_BYTES_MAX + 4)?, reader.blob(limit::ENTRY_BYTES_MAX)?);
+            (reader.blob(limit::KEY_BYTES_MAX + 12)?, reader.blob(limit::ENTRY_BYTES_MAX)?);
         if key.len() < 12 {
             return Err(CodecError::Malformed("key has no shard, table and index"));
         }
@@ -91,7 +98,7 @@ impl Transaction {
                 let mut left = Some(span);
                 while let Some(span) = left.filter(|span| !span.is_empty()) {
                     let (rows, resume) =
-                        rerouted(async || self.stored_rows(shard, index_ref, &span).await).await?;
+                        rerouted(async || self.newest_rows(shard, index_ref, &span).await).await?;
                     for (key, found) in
                         rows.iter().filter(|(_, found)| !version::is_tombstone(&found.value))
                     {
@@ -109,14 +116,13 @@ impl Transaction {
     }
 
     /// Returns the first rows of a span with the hashes of a shard, in key order, and the rest of the span.
-    async fn stored_rows(
+    async fn newest_rows(
         &self,
         shard: ShardId,
         index_ref: IndexRef,
         span: &Span,
-    ) -> Result<(Vec<(Key, StoredVersion)>, Option<Span>), TxnError> {
+    ) -> Result<Page, TxnError> {
         let (at, txn, shards) = (self.timestamp().await?, self.as_ref(), self.successors([&shard]));
-        let hashes = self.source.router.cache().map().hashes(shard).unwrap_or(HashRange::ALL);
         let (lock, rows_max) = (LockMode::None, (1_024 / shards.len() as u32).max(16));
         let body = |wait| {
             RequestBody::Scan(ScanBody {
@@ -131,9 +137,36 @@ impl Transaction {
                 wait,
             })
         };
+        self.merged_rows(shard, body).await
+    }
+
+    /// Returns the first versions of a request with the hashes of a shard of `init`, and reduces its span to the rest.
+    ///
+    /// # Errors
+    ///
+    /// Those of a read.
+    pub async fn history(
+        &self,
+        shard: ShardId,
+        body: &mut HistoryBody,
+    ) -> Result<Vec<(Key, StoredVersion)>, TxnError> {
+        let request = |_| RequestBody::History(Box::new(body.clone()));
+        let (rows, rest) = rerouted(async || self.merged_rows(shard, request).await).await?;
+        body.span.start = rest.map_or_else(|| body.span.end.clone(), |rest| rest.start);
+        self.source.router.clock().pause().await;
+        Ok(rows)
+    }
+
+    /// Sends a read to the successors of a shard, and merges their rows.
+    async fn merged_rows(
+        &self,
+        shard: ShardId,
+        body: impl Fn(Wait) -> RequestBody + Copy,
+    ) -> Result<Page, TxnError> {
+        let hashes = self.source.router.cache().map().hashes(shard).unwrap_or(HashRange::ALL);
         let (mut all, mut rest) = (Vec::new(), None);
-        for shard in shards {
-            let response = self.ask_waiting(shard, lock, LockWait::Forever, body).await?;
+        for shard in self.successors([&shard]) {
+            let response = self.ask_waiting(shard, LockMode::None, LockWait::Forever, body).await?;
             let ShardResponse::Rows { rows, resume, .. } = response else {
                 return Err(unexpected(&response));
             };

@@ -25,6 +25,7 @@ mod routine;
 mod security;
 mod sql_cursor;
 mod statement;
+mod subscription;
 mod tuning;
 mod window;
 
@@ -72,5 +73,6 @@ pub use statement::{
     Overriding, Prepare, ReturnedVersion, Returning, Setting, SettingScope, Statement,
     TransactionModes, Update, Vacuum,
 };
+pub use subscription::{SubscriptionAction, SubscriptionStatement};
 pub use tuning::{ColumnSetting, StatisticsAction, StatisticsStatement, TableSetting};
 pub use window::{FrameBound, FrameExclusion, FrameUnit, Window, WindowFrame};

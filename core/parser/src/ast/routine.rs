@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 pub enum ObjectStatement {
     /// A statement for publications.
     Publication(super::PublicationStatement),
+    /// A statement for subscriptions.
+    Subscription(super::SubscriptionStatement),
     /// A statement for extended statistics.
     Statistics(super::StatisticsStatement),
     /// `CLUSTER [table [USING index]]`
@@ -131,6 +133,7 @@ impl ObjectStatement {
             Self::Reindex { concurrently: true, .. } => "REINDEX CONCURRENTLY",
             Self::Reindex { .. } => "REINDEX",
             Self::Publication(own) => own.tag(),
+            Self::Subscription(own) => own.tag(),
             Self::Cluster(..) => "CLUSTER",
             Self::Statistics(own) => match own.action {
                 super::StatisticsAction::Create(..) => "CREATE STATISTICS",

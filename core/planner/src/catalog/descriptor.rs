@@ -23,6 +23,7 @@ use super::partition::{ParentTable, Partitioning};
 use super::publication::{Publication, PublicationEntry};
 use super::routine::TriggerDescriptor;
 use super::stored::StoredSql;
+use super::subscription::Subscription;
 use super::tuning::{ColumnTuning, TableTuning};
 use shardforge_base::error::{SqlError, SqlState};
 use shardforge_base::id::{IndexId, TableId};
@@ -64,6 +65,9 @@ pub struct DatabaseDescriptor {
     /// Whether transactions record the changes of its published tables. It is set while a replication slot needs them.
     #[serde(skip)]
     pub records_changes: bool,
+    /// Its subscriptions.
+    #[serde(skip)]
+    pub subscriptions: Vec<Subscription>,
 }
 
 /// A column of a table.

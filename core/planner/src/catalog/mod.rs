@@ -31,6 +31,7 @@ pub mod snapshot;
 pub mod standard_domains;
 pub mod statistics;
 pub mod stored;
+pub mod subscription;
 pub mod system_table;
 pub mod system_views;
 pub mod text_search;

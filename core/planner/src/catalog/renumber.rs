@@ -147,6 +147,7 @@ impl<'a> Renumbering<'a> {
             | SystemTable::Principals
             | SystemTable::Counters
             | SystemTable::Slots
+            | SystemTable::Subscriptions
             | SystemTable::PreparedTransactions
             | SystemTable::DefaultSettings
             | SystemTable::Statistics => Vec::new(),

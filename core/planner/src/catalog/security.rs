@@ -45,7 +45,7 @@ const PREDEFINED_ROLES: &[(u32, &str)] = &[
 ];
 
 /// The built-in functions that PUBLIC may not call, each with the role that may.
-const RESTRICTED_FUNCTIONS: [(&str, u32); 8] = [
+const RESTRICTED_FUNCTIONS: [(&str, u32); 9] = [
     ("pg_ls_waldir", MONITOR),
     ("pg_reload_conf", privilege::OWNER),
     ("pg_stat_reset", privilege::OWNER),
@@ -53,6 +53,7 @@ const RESTRICTED_FUNCTIONS: [(&str, u32); 8] = [
     ("shardforge_check_replicas", privilege::OWNER),
     ("shardforge_check_table", privilege::OWNER),
     ("shardforge_export", privilege::OWNER),
+    ("shardforge_export_changes", privilege::OWNER),
     ("shardforge_import", privilege::OWNER),
 ];
 

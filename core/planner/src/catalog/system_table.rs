@@ -69,8 +69,10 @@ pub enum SystemTable {
     Statistics = 17,
     /// [`TableLineage`] by OID.
     Lineage = 18,
-    /// One row with all replication slots.
+    /// One row with all replication slots, and one with the oldest position of those of backups.
     Slots = 19,
+    /// The positions of subscriptions, by OID.
+    Subscriptions = 20,
 }
 
 /// The system tables of a snapshot. Most objects depend only on those of earlier tables.
@@ -220,6 +222,7 @@ impl Described for DatabaseDescriptor {
         all.field("closed", 0, &mut self.is_closed);
         all.field("template", 0, &mut self.is_template);
         all.field("publications", 0, &mut self.publications);
+        all.field("subscriptions", 0, &mut self.subscriptions);
         all.field("records changes", 0, &mut self.records_changes);
     }
 

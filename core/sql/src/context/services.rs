@@ -1,13 +1,13 @@
 //! Services that all statements of a cell share: transactions, clock, catalog cache and the list of
 //! clients.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll};
 
 use futures_util::future::LocalBoxFuture;
 
@@ -16,6 +16,7 @@ use super::common::CommonServices;
 use super::routines::Routines;
 use super::server::{AnalyticSettings, KeyOverrides, NodeServices, ServerSettings, key_overrides};
 use super::telemetry::Telemetry;
+use crate::protocol::{ClientReply, ClientRequest};
 use crate::store::cache::CatalogCache;
 use shardforge_base::auth::origin::TlsRule;
 use shardforge_base::border::{self, PanicSite};
@@ -94,6 +95,10 @@ pub struct Services {
     pub telemetry: Telemetry,
     /// The pages of fragments that it is computing for other nodes.
     pub(crate) served_pages: Cell<usize>,
+    /// A sentence for each lagging slot and each stopped subscription, if this node leads the system shard.
+    pub replication_alarms: RefCell<Vec<String>>,
+    /// Opens sessions in this cell.
+    pub(crate) opener: OnceCell<SessionOpener>,
 }
 
 impl Services {
@@ -127,6 +132,8 @@ impl Services {
             overrides: RefCell::default(),
             telemetry: Telemetry::default(),
             served_pages: Cell::new(0),
+            replication_alarms: RefCell::default(),
+            opener: OnceCell::new(),
             rng: RefCell::new(rng),
             clients: RefCell::default(),
         }
@@ -277,3 +284,14 @@ pub(crate) trait SessionSignal: std::fmt::Debug {
     /// Cancels the running statement. With `terminate`, the session then ends with 57P01.
     fn interrupt(&self, terminate: bool);
 }
+
+/// The client's end of a session, in this node or at another server. Dropping it ends the session.
+pub(crate) trait SessionLink {
+    fn request(&self, request: ClientRequest);
+    /// Returns the next reply, or `None` after the end of the session.
+    fn poll_next(&mut self, task: &mut Context<'_>) -> Poll<Option<ClientReply>>;
+}
+
+/// Starts a session of the role with an OID, in a database and with start-up parameters.
+pub(crate) type SessionOpener =
+    Box<dyn Fn(u32, &str, &[(&str, &str)]) -> Result<Box<dyn SessionLink>, SqlError>>;

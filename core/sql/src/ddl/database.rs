@@ -202,6 +202,7 @@ pub(super) async fn drop(
         }
         return Err(SqlError::new(sqlstate::INVALID_CATALOG_NAME, message));
     };
+    super::subscription::check_none(&locked.value)?;
     check_no_prepared(context, &locked.value.name).await?;
     Box::pin(sweep(locked.value.oid, Sweep::DropDatabase, context)).await?;
     let catalog = context.open.catalog().await?;

@@ -10,7 +10,7 @@ use super::{
     routine, schema, sequence, table_as, trigger, truncate, view,
 };
 use super::{define, hold};
-use super::{names, partition, publication};
+use super::{names, partition, publication, subscription};
 use crate::context::execution::ExecContext;
 use crate::execute::planned::PlanFacts;
 use crate::execute::run::Pending;
@@ -272,6 +272,7 @@ async fn object(
         }
         ObjectStatement::AlterSystem(own) => super::system::alter(own.as_ref(), context).await?,
         ObjectStatement::Publication(own) => Box::pin(publication::run(own, context)).await?,
+        ObjectStatement::Subscription(own) => Box::pin(subscription::run(own, context)).await?,
         ObjectStatement::MoveAll(_, owners) => check_roles(owners, context).await?,
         ObjectStatement::CreateRange(name, own) => super::range::create(name, own, context).await?,
         ObjectStatement::Statistics(own) => super::statistics::run(own, context).await?,

@@ -12,6 +12,7 @@ use crate::context::execution::ExecContext;
 use crate::context::routines::Maintenance;
 use crate::context::telemetry::DatabaseCounters;
 use crate::execute::constraints;
+use crate::store::large_object::LARGE_OBJECT_TABLES;
 use crate::store::restore;
 use crate::store::table_access::TableAccess;
 use shardforge_base::auth::audit::AuditRecord;
@@ -144,6 +145,10 @@ async fn import(block: &Bytes, context: &ExecContext) -> Result<i64, SqlError> {
                 restore::reserve_numbers(&context.services.source, row).await?
             }
             true => restore::restore_row(txn, row).await?,
+            // A backup of changes finds loaded rows only by their new descriptor.
+            false if LARGE_OBJECT_TABLES.contains(&row.index_ref) => {
+                restore::restore_row(txn, row).await?
+            }
             false => rows.push(row),
         }
         context.tick(1).await;

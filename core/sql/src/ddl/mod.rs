@@ -67,6 +67,7 @@ mod sample;
 mod schema;
 mod sequence;
 mod statistics;
+mod subscription;
 mod system;
 mod table_as;
 pub(crate) mod table_job;

@@ -80,6 +80,7 @@ pub(super) async fn reassign(
     let (from, owner) = (owners(from, context, &catalog)?, names::role(context, &catalog, to)?.oid);
     Box::pin(sweep(here, Sweep::Reassign(&from, owner), context)).await?;
     Box::pin(super::publication::reassign(&from, Some(owner), context)).await?;
+    Box::pin(super::subscription::reassign(&from, owner, context)).await?;
     Box::pin(super::statistics::reassign(&from, owner, context)).await?;
     let others = catalog
         .databases()
@@ -193,6 +194,9 @@ pub(super) fn check_unused(catalog: &Catalog, role: &Principal) -> Result<(), Sq
     let publications =
         catalog.databases().flat_map(|own| &own.publications).filter(|own| own.owner == role.oid);
     let owned = owned.chain(publications.map(|own| format!("owner of publication {}", own.name)));
+    let subscriptions =
+        catalog.databases().flat_map(|own| &own.subscriptions).filter(|own| own.owner == role.oid);
+    let owned = owned.chain(subscriptions.map(|own| format!("owner of subscription {}", own.name)));
     refuse_drop(role, &Vec::from_iter(owned.chain(granted).take(100)))
 }
 

@@ -181,6 +181,7 @@ impl Permit<'_> {
             ObjectStatement::Publication(own) => {
                 super::publication::authorize(own, self.catalog, self.context)
             }
+            ObjectStatement::Subscription(_) => self.attribute(|_| false, "manage subscriptions"),
             ObjectStatement::AlterSystem(_) => self.attribute(|_| false, "run ALTER SYSTEM"),
             ObjectStatement::Do(_)
             | ObjectStatement::DropAbsent(_)

@@ -168,7 +168,7 @@ pub(super) async fn reassign(
 }
 
 /// Waits for the transactions that create tables or change publications.
-async fn lock_database(
+pub(super) async fn lock_database(
     context: &ExecContext,
 ) -> Result<rows::Locked<DatabaseDescriptor>, SqlError> {
     let locked =

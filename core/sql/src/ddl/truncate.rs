@@ -93,6 +93,14 @@ async fn fire(tables: &[u32], timing: u8, context: &ExecContext) -> Result<(), S
         .filter_map(|oid| catalog.table_by_oid(*oid))
         .filter(|table| !table.triggers.is_empty())
     {
+        if context.nesting.has_fixed_role && context.nesting.call.is_none() {
+            // A subscription truncates the tables of several owners with one statement.
+            let mut owners = Box::new(context.as_owner(&catalog, table.owner));
+            owners.nesting.is_read_only = false;
+            fire_statement(table, timing, &[(TriggerKind::TRUNCATE, &[])], &owners).await?;
+            fire_queued(&owners).await?;
+            continue;
+        }
         fire_statement(table, timing, &[(TriggerKind::TRUNCATE, &[])], context).await?;
         context.nesting.tables.borrow_mut().pop();
     }

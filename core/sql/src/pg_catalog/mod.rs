@@ -37,6 +37,7 @@ mod server;
 mod session;
 mod signatures;
 mod statistics;
+mod subscriptions;
 mod system;
 mod telemetry;
 mod topology;

@@ -4,19 +4,20 @@ use std::rc::Rc;
 
 use super::definition::over_table;
 use super::functions::Outcome;
+use super::line::Line;
 use super::rows::Source;
+use crate::context::activity::SessionView;
 use crate::context::execution::ExecContext;
 use crate::replication::functions::lsn;
 use crate::replication::pgoutput::no_publication;
-use crate::replication::slots::{self, ReplicationSlots, SlotPhase};
+use crate::replication::slots::{self, ReplicationSlot, ReplicationSlots, SlotPhase};
 use shardforge_base::error::SqlError;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::publication::{
     PUBLISHED_ACTIONS, Publication, PublicationEntry, Publishing,
 };
 use shardforge_planner::catalog::snapshot::Catalog;
-use shardforge_value::datum::Datum;
-use shardforge_value::datum::Row;
+use shardforge_value::datum::{Datum, Row};
 use shardforge_value::types::DataType;
 
 /// Returns the tables under whose names a publication has changes.
@@ -128,7 +129,7 @@ pub(super) fn identity_index(context: &ExecContext, oid: u32) -> Outcome {
         .map_or(Datum::Null, |own| Datum::Oid(own.oid)))
 }
 
-/// `pg_replication_slots`. It shows the present state in each transaction but a stale one.
+/// `pg_replication_slots` and `pg_stat_replication`. They show the present state in each transaction but a stale one.
 pub(super) async fn slots(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
     let (services, txn) = (&source.context.services, &source.context.open.txn);
     let fresh = if txn.is_stale() { None } else { Some(slots::begin(services).await?) };
@@ -139,17 +140,27 @@ pub(super) async fn slots(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         Vec::new()
     };
     let lines = all.iter().filter_map(|(name, own)| {
-        let database = source.catalog.databases().find(|database| database.oid == own.database)?;
+        if source.view.name == "pg_stat_replication" {
+            return Some(sender(
+                source,
+                own,
+                own.session(&sessions).filter(|own| own.query.starts_with("START_REPLICATION"))?,
+            ));
+        }
+        let line = match own.database {
+            0 => source.line().text("slot_type", "physical").set("datoid", Datum::Null),
+            oid => source
+                .line()
+                .text("plugin", "pgoutput")
+                .text("slot_type", "logical")
+                .oid("datoid", oid)
+                .text("database", &source.catalog.databases().find(|own| own.oid == oid)?.name),
+        };
         let position_unless =
             |phase| if own.phase == phase { Datum::Null } else { lsn(own.confirmed) };
         let process = own.session(&sessions).map(|own| Datum::Int4(own.process.cast_signed()));
-        let line = source
-            .line()
+        let line = line
             .text("slot_name", name)
-            .text("plugin", "pgoutput")
-            .text("slot_type", "logical")
-            .oid("datoid", own.database)
-            .text("database", &database.name)
             .bool("temporary", own.is_temporary)
             .bool("active", process.is_some())
             .set("active_pid", process.unwrap_or(Datum::Null))
@@ -164,4 +175,26 @@ pub(super) async fn slots(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         )
     });
     Ok(lines.collect())
+}
+
+/// Returns a row of `pg_stat_replication`. It has only what other views show to all roles.
+fn sender(source: &Source<'_>, slot: &ReplicationSlot, session: &SessionView) -> Row {
+    let role = source
+        .catalog
+        .security
+        .roles
+        .get(&session.role)
+        .map_or(Datum::Null, |own| Datum::text(&own.name));
+    let line = Line::nulls(source.view)
+        .int4("pid", session.process.cast_signed())
+        .oid("usesysid", session.role)
+        .set("usename", role)
+        .text("application_name", &session.application)
+        .text("state", "streaming")
+        .int4("sync_priority", 0)
+        .text("sync_state", "async");
+    ["write_lsn", "flush_lsn", "replay_lsn"]
+        .into_iter()
+        .fold(line, |line, name| line.set(name, lsn(slot.confirmed)))
+        .done()
 }

@@ -7,8 +7,8 @@ use super::line::Line;
 use super::statistics::column_statistics;
 use super::views::{View, view};
 use super::{
-    activity, cluster, comments, counters, fixed, information, references, relations, security,
-    session, types,
+    activity, cluster, comments, counters, fixed, information, publications, references, relations,
+    security, session, types,
 };
 use crate::context::execution::ExecContext;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -102,6 +102,7 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "pg_stat_database") => super::telemetry::databases(source),
         (_, "pg_stat_progress_create_index") => activity::index_builds(source),
         (_, "shardforge_vector_indexes") => super::vectors::graphs(source),
+        (_, name) if name.contains("_subscription") => super::subscriptions::rows(source).await?,
         (_, "shardforge_jobs") => activity::table_jobs(source),
         (_, "pg_locks") => activity::locks(source).await,
         (_, name) if name.starts_with("shardforge_") => super::topology::rows(source),
@@ -123,8 +124,8 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "pg_matviews") => relations::materialized_views(source).await,
         (_, "pg_db_role_setting") => cluster::default_settings(source),
         (_, "pg_stats") => column_statistics(source).await?,
-        (_, name) if name.starts_with("pg_publication") => super::publications::rows(source).await,
-        (_, "pg_replication_slots") => super::publications::slots(source).await?,
+        (_, name) if name.starts_with("pg_publication") => publications::rows(source).await,
+        (_, "pg_replication_slots" | "pg_stat_replication") => publications::slots(source).await?,
         (_, "pg_cursors") => session::cursors(source),
         (_, "pg_prepared_statements") => session::prepared_statements(source),
         (_, "pg_prepared_xacts") => session::prepared_transactions(source).await?,

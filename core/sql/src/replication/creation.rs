@@ -85,6 +85,47 @@ pub(crate) async fn create(
     Ok(snapshot)
 }
 
+/// Creates a slot that keeps the old row versions of all databases. Returns its position.
+pub(super) async fn create_for_backup(
+    context: &ExecContext,
+    name: &str,
+) -> Result<Timestamp, SqlError> {
+    context.authorize_built_in("shardforge_export_changes")?;
+    slots::authorize(context, "create", name)?;
+    check(context, name, "pgoutput")?;
+    let turn = context.services.random();
+    let slot = |confirmed| ReplicationSlot {
+        database: 0,
+        confirmed,
+        phase: SlotPhase::Ready,
+        is_temporary: false,
+        holder: None,
+        turn,
+    };
+    ReplicationSlots::edit(&context.services, |all, now| add(all, name, slot(now)).map(|_| now))
+        .await
+}
+
+/// Fails with 0A000 while a node may lack replication.
+pub(crate) fn check_version(context: &ExecContext, what: &str) -> Result<(), SqlError> {
+    if context.services.config.node_services.cluster_version() < ClusterVersion::PUBLICATIONS {
+        return Err(SqlError::unsupported(format!("{what} before cluster version 15"))
+            .hint("Run `shardforge cluster finalize`."));
+    }
+    Ok(())
+}
+
+/// Fails with 42602 unless a slot can have this name.
+pub(crate) fn check_name(name: &str) -> Result<(), SqlError> {
+    if (1..64).contains(&name.len())
+        && name.bytes().all(|own| matches!(own, b'a'..=b'z' | b'0'..=b'9' | b'_'))
+    {
+        return Ok(());
+    }
+    Err(SqlError::new(sqlstate::INVALID_NAME, format!("invalid replication slot name \"{name}\""))
+        .hint("Use 1 to 63 lower case letters, digits and underscores."))
+}
+
 /// Drops a slot. With `waits` it waits for the session that uses it.
 pub(crate) async fn remove(context: &ExecContext, name: &str, waits: bool) -> Result<(), SqlError> {
     SlotHold::acquire(context, "drop", name, waits).await?.release(true).await?;
@@ -100,20 +141,10 @@ pub(crate) fn two_phase() -> SqlError {
 
 fn check(context: &ExecContext, name: &str, plugin: &str) -> Result<(), SqlError> {
     let open = &context.open;
-    if !(1..64).contains(&name.len())
-        || !name.bytes().all(|own| matches!(own, b'a'..=b'z' | b'0'..=b'9' | b'_'))
-    {
-        Err(SqlError::new(
-            sqlstate::INVALID_NAME,
-            format!("invalid replication slot name \"{name}\""),
-        )
-        .hint("Use 1 to 63 lower case letters, digits and underscores."))
-    } else if plugin != "pgoutput" {
+    check_version(context, "a replication slot")?;
+    check_name(name)?;
+    if plugin != "pgoutput" {
         Err(SqlError::unsupported(format!("the output plugin \"{plugin}\"")).hint("Use pgoutput."))
-    } else if context.services.config.node_services.cluster_version() < ClusterVersion::PUBLICATIONS
-    {
-        Err(SqlError::unsupported("a replication slot before cluster version 15")
-            .hint("Run `shardforge cluster finalize`."))
     } else if open.txn.has_writes()
         || open.txn.may_lock_objects()
         || open.txn.table_uses().iter().any(|own| own.1 == TableUse::Write)

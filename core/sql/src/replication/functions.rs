@@ -4,7 +4,11 @@ use super::creation;
 use super::slots::{self, SlotHold};
 use super::stream::ChangeStream;
 use crate::context::execution::ExecContext;
+use crate::context::services::Services;
+use crate::store::history;
+use shardforge_base::auth::audit::AuditRecord;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::map::stable_hash;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
@@ -16,6 +20,9 @@ use shardforge_value::types::type_table::oid::PG_LSN;
 pub(crate) enum SlotCall {
     Position,
     Create,
+    CreateForBackup,
+    Export,
+    System,
     Drop,
     Advance,
     Read { confirms: bool },
@@ -37,7 +44,13 @@ pub(crate) async fn perform(
     context: &ExecContext,
 ) -> Result<Datum, SqlError> {
     context.begin_unrepeatable_wait().await;
-    if !matches!(call, SlotCall::Position | SlotCall::Read { confirms: false }) {
+    if !matches!(
+        call,
+        SlotCall::Position
+            | SlotCall::System
+            | SlotCall::Export
+            | SlotCall::Read { confirms: false }
+    ) {
         context.facts.objects.cursor_uses.update(|count| count + 1);
     }
     let name = args.first().and_then(Datum::as_str).unwrap_or_default();
@@ -47,6 +60,16 @@ pub(crate) async fn perform(
         }
         SlotCall::Position => {
             return Ok(lsn(slots::begin(&context.services).await?.read_timestamp()));
+        }
+        SlotCall::Export => return export(timestamp(&args[0])?, args[1].get()?, context).await,
+        SlotCall::System => vec![
+            Datum::Null,
+            Datum::Null,
+            Datum::Int8(system_identifier(&context.services).into()),
+            Datum::Null,
+        ],
+        SlotCall::CreateForBackup => {
+            vec![Datum::text(name), lsn(creation::create_for_backup(context, name).await?)]
         }
         SlotCall::Drop => {
             return creation::remove(context, name, false).await.map(|()| Datum::text(""));
@@ -73,6 +96,32 @@ pub(crate) async fn perform(
         SlotCall::Read { confirms } => read(name, args, confirms, context).await?,
     };
     Ok(Datum::array(DataType::Unknown, values))
+}
+
+/// Returns a number that differs between clusters.
+pub(crate) fn system_identifier(services: &Services) -> u32 {
+    stable_hash(&services.config.cluster_secret.to_be_bytes()) as u32
+}
+
+async fn export(after: Timestamp, last: &[u8], context: &ExecContext) -> Result<Datum, SqlError> {
+    context.authorize_built_in("shardforge_export_changes")?;
+    creation::check_version(context, "a backup of changes")?;
+    let services = &context.services;
+    let block = history::export(
+        (&services.source, &services.config.faults),
+        (&context.open.txn, &*context.catalog()?),
+        after,
+        last,
+    )
+    .await?;
+    if block.is_empty() {
+        return Ok(Datum::Null);
+    }
+    context.audit(
+        "backup",
+        AuditRecord { detail: "one block of changes".to_owned(), ..AuditRecord::default() },
+    );
+    Ok(Datum::Bytea(block.0.into()))
 }
 
 async fn read(

@@ -1,4 +1,4 @@
-//! Logical replication as a publisher: the recorded changes, the slots, and the streams of their consumers.
+//! Logical replication: the recorded changes, the slots, the streams of their consumers, and subscriptions.
 //!
 //! `execute::capture` records the changes, and `session::replication` has the protocol. See `docs/decisions/1110-change-log.md`.
 
@@ -8,4 +8,5 @@ pub(crate) mod pgoutput;
 pub mod record;
 pub mod slots;
 pub(crate) mod stream;
+pub mod subscriber;
 pub(crate) mod upkeep;

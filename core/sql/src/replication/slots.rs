@@ -21,11 +21,12 @@ use shardforge_base::key::Key;
 use shardforge_base::time::Wall;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::knob;
+use shardforge_kv::replica::history::KEPT_HISTORY;
+use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{Isolation, LockWait, TxnOptions};
-use shardforge_planner::catalog::system_table::Described;
-use shardforge_planner::catalog::system_table::SystemTable;
+use shardforge_planner::catalog::system_table::{Described, SystemTable};
 
 /// The phase of a slot.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -41,7 +42,7 @@ pub enum SlotPhase {
 /// A replication slot.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ReplicationSlot {
-    /// The OID of its database.
+    /// The OID of its database. It is 0 for the slot of a backup, which keeps the old row versions of all databases.
     pub database: u32,
     /// Its consumer has all transactions up to this position.
     pub confirmed: Timestamp,
@@ -89,7 +90,7 @@ pub(crate) async fn begin(services: &Services) -> Result<Transaction, TxnError> 
 
 impl ReplicationSlots {
     pub(crate) async fn read(txn: &Transaction) -> Result<Self, TxnError> {
-        Ok(rows::load_all(txn).await?.pop().unwrap_or_default())
+        Ok(rows::find(txn, Self::default().key(), LockMode::None).await?.unwrap_or_default())
     }
 
     /// Returns the slots that need the changes of a database.
@@ -109,7 +110,17 @@ impl ReplicationSlots {
         )
         .await?;
         let mut new = old.as_ref().map(|own| (*own.value).clone()).unwrap_or_default();
+        let kept = |all: &Self| all.valid_in(0).map(|own| own.confirmed.0.to_be_bytes()).min();
+        let before = kept(&new);
         let result = edit(&mut new, txn.begin_statement().await?)?;
+        match kept(&new) {
+            same if same == before => {}
+            Some(at) => {
+                rows::put(txn, Self::TABLE, KEPT_HISTORY, at.to_vec().into(), LockWait::Forever)
+                    .await?
+            }
+            None => drop(rows::remove(txn, Self::TABLE, KEPT_HISTORY, LockWait::Forever).await?),
+        }
         match old {
             Some(old) => rows::replace(txn, &old, &new).await?,
             None => rows::insert_described(txn, &new).await?,
@@ -211,6 +222,9 @@ impl SlotHold {
                 .0
                 .remove(name)
                 .ok_or_else(missing)?;
+            if seen.database == 0 {
+                context.authorize_built_in("shardforge_export_changes")?;
+            }
             process = seen.holder.map_or(0, |own| own.0);
             if ![None, me].contains(&seen.holder)
                 && seen.session(&services.all_sessions().await).is_some()

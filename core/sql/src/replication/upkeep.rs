@@ -7,7 +7,9 @@ use std::rc::Rc;
 
 use super::creation::set_recording;
 use super::slots::{self, ReplicationSlots, SlotPhase};
+use super::subscriber::progress;
 use crate::context::services::Services;
+use crate::store::rows;
 use shardforge_base::error::SqlError;
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
@@ -26,16 +28,13 @@ pub(crate) struct SlotUpkeep {
 }
 
 impl SlotUpkeep {
-    /// Starts a round, unless one is running or no database records. A running round has taken the state.
+    /// Starts a round, unless one is running. A running round has taken the state.
     pub(crate) fn start(shared: &Rc<RefCell<Option<Self>>>, services: &Rc<Services>) {
-        let records = services
-            .catalog
-            .newest()
-            .is_some_and(|all| all.databases().any(|own| own.records_changes));
-        let is_due = |own: &mut Self| {
-            (records || !own.trimmed.is_empty()) && !services.source.is_oracle_remote()
-        };
-        let Some(mut state) = shared.borrow_mut().take_if(is_due) else { return };
+        if services.source.is_oracle_remote() {
+            services.replication_alarms.take();
+            return;
+        }
+        let Some(mut state) = shared.take() else { return };
         let (shared, own) = (Rc::clone(shared), Rc::clone(services));
         services.clock.spawn_detached(async move {
             // After a failure, the next round continues.
@@ -45,21 +44,31 @@ impl SlotUpkeep {
     }
 
     async fn round(&mut self, services: &Services) -> Result<(), SqlError> {
-        let (catalog, all, now) = {
+        let (catalog, all, progress, now) = {
             let txn = slots::begin(services).await?;
             (
                 services.catalog.of(&txn).await?,
                 ReplicationSlots::read(&txn).await?,
+                rows::load_all(&txn).await?,
                 txn.read_timestamp(),
             )
         };
         let recording = || catalog.databases().filter(|own| own.records_changes);
-        for database in recording().map(|own| own.oid).chain(all.0.values().map(|own| own.database))
+        for database in recording()
+            .map(|own| own.oid)
+            .chain(all.0.values().map(|own| own.database))
+            .filter(|oid| *oid != 0)
         {
             self.trimmed.entry(database).or_default();
         }
         self.drop_orphans(services, &catalog, &all).await?;
-        invalidate_lagging(services, &all, now).await?;
+        services.replication_alarms.replace(
+            [
+                check_lag(services, &all, now).await?,
+                progress::check(services, &catalog, progress).await?,
+            ]
+            .concat(),
+        );
         for (database, trimmed) in &mut self.trimmed {
             // A later slot begins after `now`.
             let needed = all.valid_in(*database).map(|own| own.confirmed).fold(now, Ord::min);
@@ -102,7 +111,9 @@ impl SlotUpkeep {
                 .orphans
                 .get(&slot.turn)
                 .is_some_and(|since| knob::slot_orphan_time() <= now.since(*since));
-            if is_orphan || catalog.databases().all(|own| own.oid != slot.database) {
+            if is_orphan
+                || slot.database != 0 && catalog.databases().all(|own| own.oid != slot.database)
+            {
                 ReplicationSlots::edit(services, |all, _| {
                     Ok((all.0.get(name) == Some(slot)).then(|| all.0.remove(name)))
                 })
@@ -113,32 +124,49 @@ impl SlotUpkeep {
     }
 }
 
-/// Marks the slots as lost that have not confirmed an old change.
-async fn invalidate_lagging(
+/// Marks the slots as lost that have not confirmed an old change. Returns an alarm for each that has used half of its time.
+async fn check_lag(
     services: &Services,
     all: &ReplicationSlots,
     now: Timestamp,
-) -> Result<(), SqlError> {
+) -> Result<Vec<String>, SqlError> {
     let lag_ms = services.server.borrow().slot_lag_max.as_millis() as u64;
-    let oldest = Timestamp::from_unix_ms(now.unix_ms().saturating_sub(lag_ms));
-    for (name, slot) in
-        all.0.iter().filter(|(_, own)| own.phase == SlotPhase::Ready && own.confirmed < oldest)
-    {
-        let (old, _) = slots::begin(services)
-            .await?
-            .recorded_commits(slot.database, [slot.confirmed, oldest])
-            .await?;
-        let Some(last) = old.last() else { continue };
-        let lose = |all: &mut ReplicationSlots, _| {
-            Ok(all
+    let [oldest, late] =
+        [lag_ms, lag_ms / 2].map(|ms| Timestamp::from_unix_ms(now.unix_ms().saturating_sub(ms)));
+    let mut alarms = Vec::new();
+    for (name, slot) in &all.0 {
+        let first = match slot.phase {
+            SlotPhase::Lost => {
+                alarms.push(format!(
+                    "replication slot {name} is lost: drop it, and let its consumer begin anew"
+                ));
+                None
+            }
+            SlotPhase::Starting => None,
+            SlotPhase::Ready if late <= slot.confirmed => None,
+            SlotPhase::Ready if slot.database == 0 => Some(slot.confirmed.next()),
+            SlotPhase::Ready => slots::begin(services)
+                .await?
+                .recorded_commits(slot.database, [slot.confirmed, late])
+                .await?
                 .0
-                .get_mut(name)
-                .filter(|own| own.confirmed < last.at)
-                .map(|own| own.phase = SlotPhase::Lost))
+                .first()
+                .map(|own| own.at),
         };
-        ReplicationSlots::edit(services, lose).await?;
+        let Some(first) = first else { continue };
+        alarms.push(format!("replication slot {name} has used half of replication.max_slot_lag_sec: start its consumer, or drop it"));
+        if first <= oldest {
+            let lose = |all: &mut ReplicationSlots, _| {
+                Ok(all
+                    .0
+                    .get_mut(name)
+                    .filter(|own| own.confirmed < first)
+                    .map(|own| own.phase = SlotPhase::Lost))
+            };
+            ReplicationSlots::edit(services, lose).await?;
+        }
     }
-    Ok(())
+    Ok(alarms)
 }
 
 /// Removes the first transactions between two positions. Returns the position that it has reached.

@@ -8,9 +8,9 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 
 use super::instance::{Entrance, Instance};
+use super::login::Identified;
 use super::replies::NoClient;
-use super::run::Completion;
-use super::run::Request;
+use super::run::{Completion, Request};
 use super::session::Session;
 use super::transaction::Block;
 use crate::context::execution::ExecContext;
@@ -19,9 +19,10 @@ use crate::context::temporary::is_temporary;
 use crate::ddl::index_job::{IndexJob, give_up};
 use crate::ddl::table_job;
 use crate::protocol::ClientRequest;
+use crate::replication::subscriber::worker;
 use crate::replication::upkeep::SlotUpkeep;
 use shardforge_base::auth::principal::SUPERUSER_OID;
-use shardforge_base::error::SqlError;
+use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::identifier::quote_ident;
 use shardforge_base::time::Wall;
@@ -213,12 +214,13 @@ fn unfinished(catalog: &Catalog) -> Vec<Unfinished> {
 }
 
 impl Instance {
-    /// Continues builds without a session and maintains the replication slots, while this node leads the system shard. It never ends.
+    /// Continues builds without a session and maintains slots and subscriptions, while this node leads the system shard. It never ends.
     pub fn resume_index_jobs(self: Rc<Self>) -> LocalBoxFuture<'static, ()> {
         Box::pin(async move {
             let (services, mut checked, mut tried) = (&self.services, None, BTreeSet::new());
             // Each owner has one task, so its slow expression delays only its own builds.
             let busy = Rc::new(RefCell::new(BTreeSet::new()));
+            services.clock.spawn_detached(worker::supervise(Rc::clone(services)));
             let slots = Rc::new(RefCell::new(Some(SlotUpkeep::default())));
             loop {
                 services.clock.sleep(knob::build_check_every()).await;
@@ -334,35 +336,50 @@ impl Instance {
         database: String,
         sql: String,
     ) -> Result<(), SqlError> {
+        let (mut caller, startup) = self.job_login(
+            role.unwrap_or(SUPERUSER_OID),
+            &database,
+            &[("application_name", "schema change")],
+        )?;
+        caller.refuses_routines = role.is_none();
+        let (handle, task) = self.connect(Entrance::Call(caller), Rc::new(NoClient));
+        handle.request(startup);
+        handle.request(ClientRequest::Query(sql));
+        handle.request(ClientRequest::Terminate);
+        task.await;
+        Ok(())
+    }
+
+    /// Returns the caller and the first message for a session in which the node works for a role.
+    pub(super) fn job_login(
+        &self,
+        role: u32,
+        database: &str,
+        settings: &[(&str, &str)],
+    ) -> Result<(Identified, ClientRequest), SqlError> {
         let mut caller = self.identify_node()?;
         caller.is_node = false; // so that operators see the session, and can cancel it
         caller.is_job = true;
-        caller.refuses_routines = role.is_none();
-        let role = role.unwrap_or(SUPERUSER_OID);
-        let Some(principal) =
-            caller.state.catalog.principals().find(|own| own.oid == role).cloned()
-        else {
-            return Ok(());
-        };
-        caller.principal = principal;
-        let user = caller.principal.name.clone();
-        let settings = [
+        let principal = caller.state.catalog.principals().find(|own| own.oid == role).cloned();
+        caller.principal = principal
+            .ok_or_else(|| SqlError::new(sqlstate::UNDEFINED_OBJECT, "the role was dropped"))?;
+        let usual = [
             ("statement_timeout", "0"),
             ("lock_timeout", "0"),
             ("transaction_timeout", "0"),
             ("default_transaction_read_only", "off"),
             ("default_transaction_isolation", "read committed"),
-            ("application_name", "schema change"),
         ];
-        let (handle, task) = self.connect(Entrance::Call(caller), Rc::new(NoClient));
-        handle.request(ClientRequest::Startup {
-            user,
-            database,
-            parameters: settings.map(|(name, value)| (name.into(), value.into())).into(),
-        });
-        handle.request(ClientRequest::Query(sql));
-        handle.request(ClientRequest::Terminate);
-        task.await;
-        Ok(())
+        let parameters = usual
+            .iter()
+            .chain(settings)
+            .map(|&(name, value)| (name.into(), value.into()))
+            .collect();
+        let startup = ClientRequest::Startup {
+            user: caller.principal.name.clone(),
+            database: database.to_owned(),
+            parameters,
+        };
+        Ok((caller, startup))
     }
 }

@@ -9,6 +9,7 @@ mod copy;
 mod cursor;
 mod declared;
 mod describe;
+pub mod dialogue;
 mod extended;
 mod fast_path;
 mod function_call;

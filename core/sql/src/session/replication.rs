@@ -23,10 +23,11 @@ use crate::context::wire::moment_micros;
 use crate::context::wire::{Encoder, Formats};
 use crate::protocol::{ClientReply, ClientRequest};
 use crate::replication::creation;
+use crate::replication::functions::system_identifier;
 use crate::replication::pgoutput::flag;
 use crate::replication::stream::ChangeStream;
+use crate::replication::subscriber::link::show_lsn;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::map::stable_hash;
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::knob;
@@ -63,13 +64,13 @@ struct Sender {
 }
 
 fn shown(at: Timestamp) -> Datum {
-    Datum::text(&format!("{:X}/{:X}", at.0 >> 32, at.0 as u32))
+    Datum::text(&show_lsn(at.0))
 }
 
 impl Session {
     /// Applies the start-up parameter `replication`.
     pub(super) fn choose_replication(&mut self, value: &str) -> Result<(), SqlError> {
-        if value != "database" || self.is_of_call {
+        if value != "database" || self.is_of_call && !self.is_job {
             return if parse_bool(value)? {
                 Err(shardforge_parser::replication::physical())
             } else {
@@ -130,7 +131,7 @@ impl Session {
         let context = self.detached_context().await?;
         let tag = match command {
             ReplicationCommand::Identify => {
-                let system = stable_hash(&self.services.config.cluster_secret.to_be_bytes()) as u32;
+                let system = system_identifier(&self.services);
                 let row = [
                     Datum::text(&system.to_string()),
                     Datum::Int4(1),

@@ -188,7 +188,7 @@ impl Session {
         parameters: &Rc<[Datum]>,
     ) -> Rc<ExecContext> {
         let wait = self.lock_wait();
-        Rc::new(ExecContext::new(
+        let mut context = ExecContext::new(
             Rc::clone(&self.services),
             Rc::clone(open),
             Rc::clone(parameters),
@@ -210,7 +210,10 @@ impl Session {
                 refuses_routines: self.refuses_routines,
                 wait,
             },
-        ))
+        );
+        // A subscription runs the code of several roles in the session of a superuser.
+        context.nesting.has_fixed_role = self.is_job;
+        Rc::new(context)
     }
 
     async fn run_planned(
@@ -314,7 +317,9 @@ impl Session {
         self.send_notices(context);
         for change in context.take_setting_changes() {
             // The transaction of a single statement can still fail, too.
-            self.apply_setting(&change, true)?;
+            if !self.is_job {
+                self.apply_setting(&change, true)?;
+            }
         }
         Ok(())
     }

@@ -220,7 +220,14 @@ fn database_items(database: &DatabaseDescriptor, names: &ItemNames<'_>) -> Items
             item.value("schemas", &own.schemas).value("options", &(own.actions, own.is_via_root)),
         )
     });
-    publications.chain([(("", 0, 0), whole)]).collect()
+    let subscriptions = database.subscriptions.iter().map(|own| {
+        let item = names.item("subscription", database.oid, &[&own.name], Some(own.owner));
+        (
+            ("subscription", own.oid, 0),
+            item.flag(own.is_enabled, "ENABLE", "DISABLE").value("definition", &own.revision),
+        )
+    });
+    publications.chain(subscriptions).chain([(("", 0, 0), whole)]).collect()
 }
 
 fn role_items(role: &Principal, names: &ItemNames<'_>) -> Items {

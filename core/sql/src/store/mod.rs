@@ -7,6 +7,7 @@
 pub mod bootstrap;
 pub mod cache;
 pub(crate) mod difference;
+pub mod history;
 mod included;
 pub(crate) mod items;
 pub mod large_object;

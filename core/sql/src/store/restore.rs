@@ -16,7 +16,7 @@ use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::source::TxnSource;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{BulkRow, LockWait, RowWrite, TxnOptions, WriteKind};
-use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
+use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, FIRST_USER_OID};
 use shardforge_planner::catalog::objects::DefaultSetting;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::system_table::{Described, SystemTable};
@@ -67,13 +67,21 @@ pub(crate) async fn reserve_numbers(
     Ok(())
 }
 
-/// Writes a row of a system table. The first superuser keeps the password of this cluster.
+/// Writes a row of a system table or of a large object. The first superuser keeps the password of this cluster.
 pub(crate) async fn restore_row(
     txn: &Transaction,
-    BulkRow { index_ref, hash, key, row }: BulkRow,
+    BulkRow { index_ref, hash, key, mut row }: BulkRow,
 ) -> Result<(), TxnError> {
     if key == Principal::superuser(None).key() {
         return Ok(());
+    }
+    if index_ref.table == SystemTable::Databases.index_ref().table {
+        // The original cluster may still use their slots.
+        let mut database = DatabaseDescriptor::decode(&row).map_err(rows::corrupted)?;
+        for own in &mut database.subscriptions {
+            (own.is_enabled, own.slot) = (false, None);
+        }
+        row = if database.subscriptions.is_empty() { row } else { database.encode() };
     }
     txn.changes_catalog();
     txn.write(vec![RowWrite {

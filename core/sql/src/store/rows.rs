@@ -8,6 +8,7 @@ use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
 use shardforge_base::routing::Route;
 use shardforge_base::timestamp::Timestamp;
+use shardforge_kv::knob;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::edits::RowEdit;
 use shardforge_kv::txn::error::TxnError;
@@ -77,6 +78,22 @@ pub async fn get(
         wait: lock.unwrap_or(LockWait::No),
     };
     Ok(txn.get(request).await?.into_iter().next().flatten())
+}
+
+/// Reads one descriptor. It waits for a lock as long as for a request.
+pub(crate) async fn find<D: Described>(
+    txn: &Transaction,
+    key: Key,
+    lock: LockMode,
+) -> Result<Option<D>, TxnError> {
+    let (index_ref, route, wait) =
+        (D::TABLE.index_ref(), Route::All, LockWait::Timeout(knob::request_timeout()));
+    let found = txn
+        .get(GetRequest { index_ref, route, keys: vec![key], lock, wait })
+        .await?
+        .pop()
+        .flatten();
+    found.map(|own| D::decode(&own.row).map_err(corrupted)).transpose()
 }
 
 /// Locks a row or its absence against changes by other transactions.
@@ -220,7 +237,7 @@ async fn edit(
     Ok(())
 }
 
-pub(super) async fn write(
+pub(crate) async fn write(
     txn: &Transaction,
     table: SystemTable,
     key: Key,

@@ -178,6 +178,8 @@ declarations! {
     #[sql(14602 shardforge_check_table(REGCLASS) -> TEXT_ARRAY, Volatile)]
     #[sql(14600 shardforge_export(BYTEA) -> BYTEA, Volatile)]
     #[sql(14601 shardforge_import(BYTEA) -> INT8, Volatile)]
+    #[sql(14605 shardforge_export_changes(PG_LSN, BYTEA) -> BYTEA, Volatile)]
+    #[sql(14606 shardforge_subscription_advance(BYTEA) -> VOID, Volatile)]
     #[sql(2849 pg_current_wal_lsn() -> PG_LSN, Volatile)]
     #[sql(2852 pg_current_wal_insert_lsn() -> PG_LSN, Volatile)]
     #[sql(3330 pg_current_wal_flush_lsn() -> PG_LSN, Volatile)]
@@ -188,6 +190,8 @@ declarations! {
     #[sql(3354 pg_ls_waldir() -> RECORD {name: TEXT, size: INT8, modification: TIMESTAMPTZ}, Volatile)]
     #[sql(3786 pg_create_logical_replication_slot(NAME, NAME, BOOL, BOOL) -> RECORD {slot_name: NAME, lsn: PG_LSN}, Volatile,
         names(&["slot_name", "plugin", "temporary", "twophase"]), defaults(&["false", "false"]))]
+    #[sql(14607 shardforge_create_backup_slot(NAME) -> RECORD {slot_name: NAME, lsn: PG_LSN}, Volatile)]
+    #[sql(3441 pg_control_system() -> RECORD {pg_control_version: INT4, catalog_version_no: INT4, system_identifier: INT8, pg_control_last_modified: TIMESTAMPTZ}, Volatile)]
     #[sql(3878 pg_replication_slot_advance(NAME, PG_LSN) -> RECORD {slot_name: NAME, end_lsn: PG_LSN}, Volatile)]
     #[sql(3783 pg_logical_slot_get_binary_changes(NAME, PG_LSN, INT4, TEXT_ARRAY) -> RECORD {lsn: PG_LSN, xid: XID, data: BYTEA}, Volatile, lax, variadic)]
     #[sql(3785 pg_logical_slot_peek_binary_changes(NAME, PG_LSN, INT4, TEXT_ARRAY) -> RECORD {lsn: PG_LSN, xid: XID, data: BYTEA}, Volatile, lax, variadic)]

@@ -13,12 +13,12 @@ use rustix::process::{Pid, Signal, getppid, kill_process, set_parent_process_dea
 use shardforge_core::node::admin::{ClusterStatus, GetStatus, Init};
 use tokio::runtime::Handle;
 
-use super::folder::Folder;
 use crate::peer::admin::operator;
 use crate::security::Fallible;
 use crate::security::certificates::{OPERATOR, create_authority};
 use crate::security::tls::{Tls, TlsFiles};
 use crate::tcp::Tcp;
+use crate::temporary::Folder;
 
 /// The most nodes of a demo.
 pub(super) const NODES_MAX: usize = 9;
@@ -98,7 +98,7 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Starts three nodes that belong to no cluster yet.
     pub(super) fn start(runtime: Handle) -> Fallible<Self> {
-        let folder = Folder::create()?;
+        let folder = Folder::create("demo")?;
         let certificates = folder.path().join("certs");
         create_authority(&certificates)?;
         let network = Tcp(Some(Tls::load(TlsFiles::of(&certificates, OPERATOR))?));

@@ -8,7 +8,6 @@
 mod actions;
 mod cluster;
 mod command;
-mod folder;
 mod load;
 
 pub(super) use cluster::end_with_demo;

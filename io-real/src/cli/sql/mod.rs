@@ -18,7 +18,7 @@ mod describe;
 mod input;
 mod render;
 mod shell;
-mod split;
+pub(super) mod split;
 mod wire;
 
 pub(super) use command::Sql;

@@ -6,7 +6,7 @@
 
 /// What ends within a line.
 #[derive(Debug, Eq, PartialEq)]
-pub(super) enum Piece {
+pub(in crate::cli) enum Piece {
     /// With its semicolon.
     Statement(String),
     /// The rest of the line after the backslash.
@@ -27,7 +27,7 @@ enum Mode {
 
 /// The statement that is not complete yet.
 #[derive(Debug, Default)]
-pub(super) struct Splitter {
+pub(in crate::cli) struct Splitter {
     text: String,
     mode: Mode,
     /// Whether the text has more than comments.
@@ -37,6 +37,8 @@ pub(super) struct Splitter {
     words: Vec<String>,
     /// Open `BEGIN` and `CASE` in the body of a routine.
     blocks: usize,
+    /// Whether the last token was `BEGIN`. That word can be a name too.
+    follows_begin: bool,
 }
 
 fn is_word_part(c: char) -> bool {
@@ -57,7 +59,7 @@ fn dollar_tag(text: &str) -> Option<&str> {
 
 impl Splitter {
     /// Whether no statement or comment has begun.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::cli) fn is_empty(&self) -> bool {
         !self.has_code && self.mode == Mode::Code
     }
 
@@ -85,7 +87,7 @@ impl Splitter {
     }
 
     /// Adds a line with its line break, and returns what it completes.
-    pub(super) fn feed(&mut self, mut line: &str) -> Vec<Piece> {
+    pub(in crate::cli) fn feed(&mut self, mut line: &str) -> Vec<Piece> {
         let mut pieces = Vec::new();
         while !line.is_empty() {
             if self.mode == Mode::Code {
@@ -145,6 +147,7 @@ impl Splitter {
             return 2;
         }
         self.has_code = true;
+        let follows_begin = std::mem::take(&mut self.follows_begin);
         if text.starts_with("E'") || text.starts_with("e'") {
             self.mode = Mode::Quoted { quote: '\'', escapes: true };
             return 2;
@@ -153,7 +156,7 @@ impl Splitter {
             return tag.len();
         } else if is_word_part(first) && !first.is_ascii_digit() {
             let length = text.find(|c| !is_word_part(c) && c != '$').unwrap_or(text.len());
-            self.count(&text[..length]);
+            self.count(&text[..length], follows_begin);
             return length;
         }
         match first {
@@ -166,7 +169,7 @@ impl Splitter {
     }
 
     /// Follows the blocks of `CREATE FUNCTION … BEGIN ATOMIC … END`, whose semicolons end nothing.
-    fn count(&mut self, word: &str) {
+    fn count(&mut self, word: &str, follows_begin: bool) {
         if self.words.len() < 4 {
             self.words.push(word.to_ascii_lowercase());
         }
@@ -180,7 +183,8 @@ impl Splitter {
             return;
         }
         let is = |keyword| word.eq_ignore_ascii_case(keyword);
-        if is("begin") || (is("case") && 0 < self.blocks) {
+        self.follows_begin = is("begin");
+        if (follows_begin && is("atomic") && self.blocks == 0) || (is("case") && 0 < self.blocks) {
             self.blocks += 1;
         } else if is("end") {
             self.blocks = self.blocks.saturating_sub(1);

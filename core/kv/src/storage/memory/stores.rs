@@ -214,6 +214,11 @@ impl MemoryStores {
                     .cloned()
                     .ok_or(StorageError::Missing);
             }
+            WorkerRequest::Upstream(..) => {
+                return Err(StorageError::Io(
+                    "a simulated node reaches no other server".to_owned(),
+                ));
+            }
             WorkerRequest::Remove(file) => drop(self.temporary.remove(&file)),
         }
         Ok(Bytes::new())

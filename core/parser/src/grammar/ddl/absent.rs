@@ -8,7 +8,7 @@ const FOREIGN_DATA: &str = "Load the data with COPY or with `shardforge import`.
 const ORDER: &str = "Use an index on an expression.";
 
 /// For each kind: the tag of its DROP statement, and the hint for the other statements.
-const KINDS: [(&str, &str); 16] = [
+const KINDS: [(&str, &str); 15] = [
     ("DROP ACCESS METHOD", "Use a built-in access method."),
     ("DROP CONVERSION", "Use the encoding UTF8."),
     ("DROP EVENT TRIGGER", "The audit log records schema changes."),
@@ -19,7 +19,6 @@ const KINDS: [(&str, &str); 16] = [
     ("DROP OPERATOR FAMILY", ORDER),
     ("DROP RULE", "Use a view or a trigger."),
     ("DROP SERVER", FOREIGN_DATA),
-    ("DROP SUBSCRIPTION", FOREIGN_DATA),
     ("DROP TABLESPACE", "The cluster places all data itself."),
     ("DROP TEXT SEARCH PARSER", "Use the default parser."),
     ("DROP TEXT SEARCH TEMPLATE", "Use a built-in template."),

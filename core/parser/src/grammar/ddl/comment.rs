@@ -6,7 +6,7 @@ use crate::error::unsupported;
 use shardforge_base::error::SqlError;
 
 /// Objects of PostgreSQL that are not supported.
-const OTHERS: &[&str] = &["large", "publication", "text"];
+const OTHERS: &[&str] = &["large", "publication", "subscription", "text"];
 
 /// Parses the rest of `COMMENT ON object IS text`.
 pub(super) fn comment(cursor: &mut Cursor) -> Result<Statement, SqlError> {

@@ -20,6 +20,7 @@ mod security;
 mod sequence;
 mod statement;
 mod statistics;
+mod subscription;
 mod table_as;
 mod trigger;
 mod tuning;

@@ -13,6 +13,8 @@ pub(crate) fn statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         Ok(Statement::Object(Box::new(statement)))
     } else if let Some(statement) = super::security::statement(cursor)? {
         Ok(Statement::Object(Box::new(ObjectStatement::Security(statement))))
+    } else if let Some(statement) = super::subscription::statement(cursor)? {
+        Ok(Statement::Object(Box::new(ObjectStatement::Subscription(statement))))
     } else if let Some(statement) = super::publication::statement(cursor)? {
         Ok(Statement::Object(Box::new(ObjectStatement::Publication(statement))))
     } else if let Some(statement) = super::statistics::statement(cursor)? {

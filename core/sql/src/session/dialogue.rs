@@ -3,17 +3,19 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::task::{Context, Poll};
 
 use futures_util::future::LocalBoxFuture;
 use futures_util::task::AtomicWaker;
 
-use shardforge_sql::protocol::{ClientReply, ClientRequest};
-use shardforge_sql::session::SessionHandle;
-use shardforge_sql::session::instance::{Entrance, Instance};
-use shardforge_sql::session::login::Identified;
-use shardforge_sql::session::ports::{ReplySink, UNSENT_BYTES_MAX};
+use super::inbox::SessionHandle;
+use super::instance::{Entrance, Instance};
+use super::login::Identified;
+use super::ports::{ReplySink, UNSENT_BYTES_MAX};
+use crate::context::services::{SessionLink, SessionOpener};
+use crate::protocol::{ClientReply, ClientRequest};
+use shardforge_base::error::{SqlError, sqlstate};
 
 /// The replies that no call has taken yet.
 #[derive(Default)]
@@ -58,16 +60,16 @@ impl ReplySink for Sink {
 }
 
 /// A session. Dropping this ends it, and rolls its transaction back.
-pub(super) struct Dialogue {
-    pub(super) handle: SessionHandle,
+pub struct Dialogue {
+    pub handle: SessionHandle,
     /// The process number, after the start-up.
-    pub(super) process: Cell<u32>,
+    pub process: Cell<u32>,
     mailbox: Rc<Mailbox>,
 }
 
 impl Dialogue {
     /// Creates a session that waits for its start-up message.
-    pub(super) fn open(instance: &Rc<Instance>, caller: Identified) -> Self {
+    pub fn open(instance: &Rc<Instance>, caller: Identified) -> Self {
         let mailbox = Rc::new(Mailbox::default());
         let sink = Rc::new(Sink(Rc::clone(&mailbox)));
         let (handle, task) = instance.connect(Entrance::Call(caller), sink);
@@ -75,16 +77,16 @@ impl Dialogue {
         Self { handle, process: Cell::new(0), mailbox }
     }
 
-    pub(super) fn send(&self, requests: impl IntoIterator<Item = ClientRequest>) {
+    pub fn send(&self, requests: impl IntoIterator<Item = ClientRequest>) {
         requests.into_iter().for_each(|request| self.handle.request(request));
     }
 
-    pub(super) fn has_ended(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         self.mailbox.is_closed.get()
     }
 
     /// Returns the next reply, or `None` after the end of the session.
-    pub(super) fn poll_reply(&self, task: &Context<'_>) -> Poll<Option<ClientReply>> {
+    pub fn poll_reply(&self, task: &Context<'_>) -> Poll<Option<ClientReply>> {
         let mailbox = &self.mailbox;
         let reply = mailbox.replies.borrow_mut().pop_front();
         match &reply {
@@ -106,4 +108,27 @@ impl Drop for Dialogue {
         self.mailbox.writer.wake();
         self.handle.disconnected();
     }
+}
+
+impl SessionLink for Dialogue {
+    fn request(&self, request: ClientRequest) {
+        self.handle.request(request);
+    }
+
+    fn poll_next(&mut self, task: &mut Context<'_>) -> Poll<Option<ClientReply>> {
+        self.poll_reply(task)
+    }
+}
+
+/// Returns the function with which subscriptions open their sessions.
+pub(super) fn opener(instance: Weak<Instance>) -> SessionOpener {
+    Box::new(move |role, database, settings| {
+        let instance = instance
+            .upgrade()
+            .ok_or_else(|| SqlError::new(sqlstate::ADMIN_SHUTDOWN, "the node has stopped"))?;
+        let (caller, startup) = instance.job_login(role, database, settings)?;
+        let dialogue = Dialogue::open(&instance, caller);
+        dialogue.send([startup]);
+        Ok(Box::new(dialogue))
+    })
 }

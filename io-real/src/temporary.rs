@@ -1,6 +1,6 @@
-//! The temporary folder of a demo, and the process that removes it.
+//! The temporary folder of a command, and the process that removes it.
 //!
-//! That process reads a pipe until its end. The demo and all nodes hold the other side, and never write to it. So the
+//! That process reads a pipe until its end. The command and its nodes hold the other side, and never write to it. So the
 //! pipe ends when the last of them has ended, also after `kill -9`.
 
 use std::fs::{self, DirBuilder};
@@ -17,7 +17,7 @@ const CLEANER: &str = r#"trap '' HUP INT TERM; read -r _; command -p rm -rf -- "
 
 /// A folder that only its owner can read. Dropping it waits until all holders of [`Self::hold`] have ended and the
 /// folder is removed.
-pub(super) struct Folder {
+pub(crate) struct Folder {
     path: PathBuf,
     pipe: Option<PipeWriter>,
     cleaner: Child,
@@ -25,11 +25,11 @@ pub(super) struct Folder {
 
 impl Folder {
     /// Creates a folder in `TMPDIR`. Fails if that is not writable.
-    pub(super) fn create() -> Fallible<Self> {
+    pub(crate) fn create(command: &str) -> Fallible<Self> {
         let mut random = [0; 4];
         scram::random(&mut random);
         let parent = std::path::absolute(std::env::temp_dir()).unwrap_or_else(|_| "/tmp".into());
-        let path = parent.join(format!("shardforge-demo-{:08x}", u32::from_be_bytes(random)));
+        let path = parent.join(format!("shardforge-{command}-{:08x}", u32::from_be_bytes(random)));
         DirBuilder::new().mode(0o700).create(&path).map_err(|_| {
             format!("cannot create a folder in {}: set TMPDIR to a writable one", parent.display())
         })?;
@@ -37,17 +37,17 @@ impl Folder {
             Ok((pipe, cleaner)) => Ok(Self { path, pipe: Some(pipe), cleaner }),
             Err(_) => {
                 let _ = fs::remove_dir(&path);
-                Err("cannot run /bin/sh, which removes the files of the demo at its end".into())
+                Err("cannot run /bin/sh, which removes the temporary files at the end".into())
             }
         }
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Returns a descriptor that keeps the folder as long as it is open.
-    pub(super) fn hold(&self) -> io::Result<PipeWriter> {
+    pub(crate) fn hold(&self) -> io::Result<PipeWriter> {
         self.pipe.as_ref().ok_or(io::ErrorKind::BrokenPipe)?.try_clone()
     }
 }
@@ -60,7 +60,7 @@ fn start_cleaner(path: &Path) -> io::Result<(PipeWriter, Child)> {
         .stdin(reader)
         .stdout(Stdio::null())
         .stderr(Stdio::null())
-        // Signals to the demo's process group must not reach it.
+        // Signals to the command's process group must not reach it.
         .process_group(0)
         .spawn()?;
     Ok((writer, cleaner))

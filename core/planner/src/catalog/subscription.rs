@@ -1,0 +1,38 @@
+//! The definition of a subscription. Its position is not a part of the catalog.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// A subscription. The descriptor of its database contains it.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct Subscription {
+    /// Its OID.
+    pub oid: u32,
+    /// Its name.
+    pub name: String,
+    /// The role that applies the changes.
+    pub owner: u32,
+    /// Counts its changes, from 1. A worker of an earlier revision cannot commit.
+    pub revision: u64,
+    /// The connection string, which may contain a password.
+    pub connection: String,
+    /// The publications.
+    pub publications: Vec<String>,
+    /// The slot at the publisher.
+    pub slot: Option<String>,
+    /// Whether it runs.
+    pub is_enabled: bool,
+    /// Whether the stream has values in binary form.
+    pub is_binary: bool,
+    /// Whether its owner writes the rows, and not the owner of each table.
+    pub runs_as_owner: bool,
+    /// `disable_on_error`
+    pub disables_on_error: bool,
+    /// The commit position of a transaction that is not applied, or 0.
+    pub skip_lsn: u64,
+    /// The position from which on no commit is applied, or 0.
+    pub stop_lsn: u64,
+    /// The OIDs of its tables, each with the revision that has requested its first copy, or 0.
+    pub tables: BTreeMap<u32, u64>,
+}

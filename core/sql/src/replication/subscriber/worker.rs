@@ -1,0 +1,119 @@
+//! Starts a worker for each enabled subscription at the leader of the system shard, and records their errors.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::rc::Rc;
+
+use futures_util::future::select;
+
+use super::link::Link;
+use super::progress::{SubscriptionProgress, Worker};
+use super::{apply, copy};
+use crate::context::services::Services;
+use crate::replication::slots;
+use shardforge_base::error::SqlError;
+use shardforge_base::identifier::quote_ident;
+use shardforge_kv::knob;
+use shardforge_planner::catalog::snapshot::Catalog;
+
+/// Starts the missing workers. Never ends.
+pub(crate) async fn supervise(services: Rc<Services>) {
+    let running = Rc::new(RefCell::new(BTreeSet::new()));
+    loop {
+        services.clock.sleep(knob::subscription_report_every()).await;
+        let has_any = services
+            .catalog
+            .newest()
+            .is_some_and(|all| all.databases().any(|own| !own.subscriptions.is_empty()));
+        if !has_any || services.source.is_oracle_remote() {
+            continue;
+        }
+        let Some(Ok(catalog)) =
+            services.contained(pin!(services.catalog.refresh(&services.source))).await
+        else {
+            continue;
+        };
+        for database in catalog.databases() {
+            for own in database
+                .subscriptions
+                .iter()
+                .filter(|own| own.is_enabled && running.borrow_mut().insert(own.oid))
+            {
+                let (worker, running) =
+                    (Worker::new(&services, database, own), Rc::clone(&running));
+                services.clock.spawn_detached(async move {
+                    worker
+                        .services
+                        .contained(pin!(select(
+                            Box::pin(worker.run()),
+                            Box::pin(worker.outdated())
+                        )))
+                        .await;
+                    running.borrow_mut().remove(&worker.subscription.oid);
+                });
+            }
+        }
+    }
+}
+
+impl Worker {
+    /// Completes when the node does not lead any more, or the definition has changed.
+    async fn outdated(&self) {
+        let is_current = |all: Rc<Catalog>| {
+            all.databases().flat_map(|own| &own.subscriptions).any(|own| {
+                (own.oid, own.revision) == (self.subscription.oid, self.subscription.revision)
+            })
+        };
+        while !self.services.source.is_oracle_remote()
+            && self.services.catalog.newest().is_none_or(is_current)
+        {
+            self.services.clock.sleep(knob::subscription_report_every() / 4).await;
+        }
+    }
+
+    async fn run(&self) -> Result<(), SqlError> {
+        let (services, own, turn) = (&self.services, &self.subscription, self.services.random());
+        let first = self.progress.take().adapted(own);
+        let take =
+            |old: SubscriptionProgress| Some(SubscriptionProgress { turn, ..old.adapted(own) });
+        self.progress.replace(
+            slots::commit(services, async |txn| first.edit(txn, &self.database, take).await)
+                .await?,
+        );
+        let (kind, error) = match Box::pin(copy::run(self)).await {
+            Ok(()) => (0, Box::pin(apply::run(self)).await),
+            Err(error) => (1, error),
+        };
+        // Another attempt may succeed, or names the transaction that fails.
+        let failures = self.progress.borrow().failures.saturating_add(1);
+        let is_reported = 3 < failures || !["40", "57"].contains(&&error.state.as_str()[..2]);
+        let record = |mut old: SubscriptionProgress| {
+            (old.failed_at, old.failures) =
+                (self.progress.borrow().failed_at, failures.max(old.failures + 1));
+            if is_reported {
+                (old.error, old.error_counts[kind]) =
+                    (Some(described(&error)), old.error_counts[kind] + 1);
+            }
+            (old.turn == turn).then_some(old)
+        };
+        slots::commit(services, async |txn| first.edit(txn, &self.database, record).await).await?;
+        if is_reported && own.disables_on_error {
+            Link::inside(services, own.owner, &self.database.name, &[])
+                .await?
+                .query(format!("ALTER SUBSCRIPTION {} DISABLE", quote_ident(&own.name)))
+                .await?;
+        } else if is_reported {
+            services.clock.sleep(knob::subscription_retry_pause()).await;
+        }
+        Ok(())
+    }
+}
+
+fn described(error: &SqlError) -> String {
+    let parts = [("DETAIL", &error.detail), ("CONTEXT", &error.context), ("HINT", &error.hint)];
+    let further = String::from_iter(
+        parts.iter().filter_map(|(name, text)| Some(format!("\n{name}: {:.1000}", text.as_ref()?))),
+    );
+    format!("{}: {:.1000}{further}", error.state.as_str(), error.message).replace('\0', "")
+}

@@ -7,7 +7,7 @@ import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { chromium } from "playwright-core";
 
-export const PAGES = ["overview", "nodes", "shards", "statements", "sessions", "schema", "sql", "settings"];
+export const PAGES = ["overview", "nodes", "shards", "statements", "sessions", "replication", "schema", "sql", "settings"];
 const WAIT_MS = 60_000;
 
 process.on("SIGTERM", () => process.exit(1));

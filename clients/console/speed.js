@@ -8,7 +8,7 @@ import { promisify } from "node:util";
 import { browser, cluster, PAGES, submitLogin, until } from "./rig.js";
 
 const { TABLES = 1_000, SHARDS = 200, ROUNDS = 3, SECONDS_EACH = 10 } = process.env;
-const USABLE = { overview: ".plot canvas", nodes: ".node", shards: ".strip span", statements: "td", sessions: ".toolbar", schema: "td", sql: "textarea", settings: "td" };
+const USABLE = { overview: ".plot canvas", nodes: ".node", shards: ".strip span", statements: "td", sessions: ".toolbar", replication: ".empty", schema: "td", sql: "textarea", settings: "td" };
 const POLLING = ["overview", "statements", "sessions"];
 const median = (values) => values.toSorted((a, b) => a - b)[values.length >> 1];
 

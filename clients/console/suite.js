@@ -11,7 +11,7 @@ const MARKUP = "<b id=planted>x</b>";
 /** A text that each page has only with its data. */
 const CONTENT = {
   overview: "Load on n1", nodes: "3 of 3 answer", shards: "catalog", statements: "count(*) from fruit",
-  sessions: "With idle sessions", schema: "owned by postgres", sql: "select", settings: "cluster.name",
+  sessions: "With idle sessions", replication: "There is no subscription", schema: "owned by postgres", sql: "select", settings: "cluster.name",
 };
 
 const [{ nodes, password, url, post, sql }, [page, close]] = await Promise.all([cluster(3, SETTINGS), browser()]);

@@ -1,11 +1,15 @@
 #!/usr/bin/env python3
 """Compares the messages of pgoutput with PostgreSQL's, and lets real consumers follow three nodes through kills and a split.
 
-    SHARDFORGE_BIN=… clients/replication/run.py [messages] [first_slot] [lag] [consumers]
+    SHARDFORGE_BIN=… clients/replication/run.py [messages] [first_slot] [lag] [consumers] [restarts]
+
+`restarts` runs only on request. It needs Java and Node.js, and downloads 200 MB.
 """
 
+import json
 import pathlib
 import re
+import signal
 import subprocess
 import sys
 import tempfile
@@ -14,6 +18,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 sys.dont_write_bytecode = True
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path.append(str(HERE.parents[1] / "scripts"))
+from consumers import debezium_command, node_command
 from nodes import Connection, cluster, command, postgres_server, until
 
 SETTINGS = "sharding.initial_shard_count = 2\nsql.max_prepared_transactions = 4\n"
@@ -79,6 +84,9 @@ def lag(_):
         node.sql("select pg_create_logical_replication_slot('idle', 'pgoutput'), pg_create_logical_replication_slot('brief', 'pgoutput', true)")
         until(lambda: node.sql("select slot_name, wal_status from pg_replication_slots order by 1") == "idle|reserved\ns|lost")
         assert changes(node.connect(), "peek", "p", False) == ["ERROR: 55000"]
+        node.sql("alter system set replication.max_slot_lag_sec = 14")
+        node.sql("select pg_reload_conf(); insert into t values (2)")
+        until(lambda: re.search("idle has used half.* s is lost", node.sql("table shardforge_alarms")))
 
 
 def consumers(port):
@@ -113,6 +121,61 @@ def consumers(port):
         assert "ERROR" not in subscriber.answer("drop subscription copy")
         receive("--drop-slot")
         assert nodes[0].sql("select count(*) from pg_replication_slots") == "0"
+
+
+def restarts(port):
+    """Kills four consumers in the middle of each COPY, and then a node."""
+    table, rows, running = "create table items (id int primary key, note text)", 30_000, {}
+    with cluster(3, SETTINGS) as nodes, tempfile.TemporaryDirectory() as folder:
+        url, ports = "postgresql://postgres@" + ",".join(f"127.0.0.1:{node.port}" for node in nodes) + "/postgres", ",".join(str(node.port) for node in nodes)
+        files = {"debezium": pathlib.Path(folder, "d/changes.jsonl"), "node": pathlib.Path(folder, "n/changes.jsonl"), "file": pathlib.Path(folder, "f")}
+        commands = {"debezium": [*debezium_command(), ports, f"{folder}/d"], "node": [*node_command(), ports, f"{folder}/n"]}
+        commands["file"] = ["pg_recvlogical", "-d", url, "-S", "file", "--start", "-n", "-s1", "-F1", "-f", files["file"], "-o", "proto_version=1", "-o", "publication_names=p"]
+        nodes[0].sql(f"{table}; create publication p for table items")
+        nodes[0].sql("select pg_create_logical_replication_slot(s, 'pgoutput') from unnest('{node,file}'::name[]) s")
+        subscriber = Connection("postgres", port)
+        subscriber.answer(table)
+        subscriber.answer(f"create subscription items connection '{url}' publication p")
+
+        def received(name):
+            if name not in running or running[name].poll() is not None:
+                running[name] = subprocess.Popen(commands[name])
+            return files[name].read_bytes() if files[name].exists() else b""
+
+        try:
+            nodes[0].sql("insert into items values (-1, '<-1>')")
+            until(lambda: all([b"<-1>" in received(name) for name in files]))
+            for turn, node in enumerate(nodes):
+                ids = range(turn * rows, (turn + 1) * rows)
+                for process in running.values():
+                    process.send_signal(signal.SIGSTOP)
+                # The subscriber waits for this row.
+                subscriber.answer(f"begin; insert into items values ({ids[999]})")
+                assert node.connect().answer("copy items from stdin", "\n".join(f"{n}\t<{n}>" for n in ids)) == f"COPY {rows}\n"
+                until(lambda: subscriber.answer("select pg_terminate_backend(pid) from pg_locks where not granted"))
+                subscriber.answer("rollback")
+                for name in files:
+                    running[name].send_signal(signal.SIGCONT)
+                    until(lambda: b"<%d>" % ids[999] in received(name))
+                    running[name].kill()
+                    running[name].wait()
+                    print(name, "was killed", "after" if b"<%d>" % ids[-1] in received(name) else "within", "the COPY", flush=True)
+                if turn < 2:
+                    command("shard", "split", turn + 1, "--peer-addr", node.peer)
+                node.stop(9)
+                node.start()
+                [own.ready() for own in nodes]
+                node.sql(f"delete from items where id = {turn}; update items set note = 'end {turn}' where id = -1")
+                until(lambda: all([b"end %d" % turn in received(name) for name in files]))
+            expected = nodes[0].sql("table items order by id")
+            until(lambda: subscriber.answer("table items order by id").strip() == expected)
+            assert len(set(re.findall(rb"<\d+>", received("file")))) == 3 * rows
+            for name in ["debezium", "node"]:
+                copy = {own["id"]: own["row"] for own in map(json.loads, received(name).splitlines())}
+                assert "\n".join(f"{key}|{row['note']}" for key, row in sorted(copy.items()) if row) == expected, name
+        finally:
+            for process in running.values():
+                process.kill()
 
 
 with postgres_server("-c wal_level=logical -c max_prepared_transactions=4 -c wal_retrieve_retry_interval=500 -c fsync=off") as peer:

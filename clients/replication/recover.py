@@ -1,0 +1,98 @@
+#!/usr/bin/env python3
+"""Restores a table, a database and a cluster from a continuous backup of three nodes, and damages that backup.
+
+    SHARDFORGE_BIN=… clients/replication/recover.py [points] [retention]
+"""
+
+import contextlib
+import pathlib
+import subprocess
+import sys
+import tempfile
+import time
+
+sys.dont_write_bytecode = True
+HERE = pathlib.Path(__file__).resolve().parent
+sys.path.append(str(HERE.parents[1] / "scripts"))
+from nodes import BIN, cluster, command, until
+
+SCHEMA = """create function begin() returns int return 1; create role clerk; create table customers (id int primary key); insert into customers values (1);
+    create table orders (id serial primary key, customer int default 1 references customers, note text check (note <> '')); create index on orders (customer);
+    grant select on orders to clerk; alter table orders enable row level security; create policy few on orders using (id < 3)"""
+DIGEST = "select count(*), md5(string_agg(o::text, '' order by id)) from {} o"
+
+
+@contextlib.contextmanager
+def continuous(folder, nodes, *flags):
+    url = "postgresql://postgres@" + ",".join(f"127.0.0.1:{node.port}" for node in nodes)
+    with subprocess.Popen([BIN, "backup", "continuous", folder, "--url", url, "--every", "300ms", *flags], stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert any("follows" in line for line in process.stdout)
+            yield
+        finally:
+            process.terminate()
+        assert process.wait() == 0
+
+
+def points(folder):
+    with cluster(3, "sharding.initial_shard_count = 2\nstorage.gc_ttl_sec = 1\n") as nodes, cluster(1) as [new]:
+        sql = lambda text, database="shop": nodes[0].sql(text, database)
+        restore = lambda at, *flags, node=nodes[1], code=0: command("restore", folder, "--url", node.url, "--as-of", at, *flags, code=code)
+        sql("create database shop", "postgres")
+        with continuous(folder, nodes):
+            sql(SCHEMA)
+            for node in nodes:
+                sql("insert into orders (note) select repeat(g::text, case g when 1 then 20000 else 1 end) from generate_series(1, 1000) g")
+                node.stop(9)
+                node.start()
+                [own.ready() for own in nodes]
+            command("shard", "split", 1, "--peer-addr", nodes[0].peer)
+        # The slot keeps these changes while no command runs.
+        sql("delete from orders where id % 7 = 0; alter table orders add total int default 5")
+        expected = sql(DIGEST.format("orders"))
+        time.sleep(2)
+        before = sql("select now() - interval '1 s'; drop table orders").splitlines()[0]
+        sql("vacuum")
+        with continuous(folder, nodes):
+            sql("create table later as select 1")
+        assert command("verify", folder).count("from=") == 1
+        restore(before, "-d", "shop", "--table", "orders")
+        assert "--as" in restore(before, "-d", "shop", "--table", "orders", code=1)
+        restore(before, "-d", "shop", "--table", "public.orders", "--as", "old")
+        restore(before, "-d", "shop", "--as", "earlier")
+        restore(before, node=new)
+        for node, database, table in [(nodes[2], "shop", "orders"), (nodes[2], "shop", "old"), (nodes[2], "earlier", "orders"), (new, "shop", "orders")]:
+            assert node.sql(DIGEST.format(table), database) == expected
+            assert node.sql(f"insert into {table} default values; set role clerk; select count(*) from {table}", database).endswith("\n2")
+            assert "23503" in node.ask(f"insert into {table} (customer) values (2)", database)
+        assert "42P01" in new.ask("table later", "shop") and "problems=0" in command("check", "--url", new.url)
+        assert "last time that can be restored" in restore("2100-01-01T00:00Z", code=1)
+        block = sorted(folder.glob("changes/*/00000000.rows"))[1]
+        block.write_bytes(block.read_bytes() + b"x")
+        assert "is damaged" in command("verify", folder, code=1)
+        block.with_name("manifest").unlink()
+        assert "are missing" in command("verify", folder, code=1)
+        restore(restore(before, code=1).split()[-1], "-d", "shop", "--as", "reachable")
+
+
+def retention(folder):
+    with cluster(1, "storage.gc_ttl_sec = 1\n") as [node], cluster(1) as [new]:
+        node.sql("create table t (id int primary key) partition by list (id); create table part partition of t default; insert into t select generate_series(1, 100)")
+        with continuous(folder, [node], "--full-every", "1s", "--keep", "1s"):
+            [first] = folder.glob("full/*")
+            until(lambda: not first.exists())
+        node.sql("delete from t where id < 10")
+        assert "all rows are compared" not in command("backup", "incremental", folder, "--url", node.url)
+        node.sql("select pg_drop_replication_slot('backup'); delete from t where id < 20")
+        node.sql("vacuum")
+        assert "all rows are compared" in command("backup", "incremental", folder, "--url", node.url)
+        command("restore", folder, "--url", new.url)
+        node.sql("drop table part")
+        command("restore", folder, "--url", node.url, "--table", "part")
+        assert new.sql(DIGEST.format("t")) == node.sql(DIGEST.format("t"))
+
+
+for test in sys.argv[1:] or ["points", "retention"]:
+    with tempfile.TemporaryDirectory() as place:
+        globals()[test](pathlib.Path(place))
+    print(f"{test}: ok", flush=True)

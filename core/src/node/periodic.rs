@@ -10,6 +10,7 @@ use super::shared::Shared;
 use super::{budgets, fences, join, leaders, monitor, moves, topology};
 use super::{closing, merge, oversize, quiet, split, undersize};
 use shardforge_kv::knob;
+use shardforge_sql::replication::subscriber::worker::check_subscriptions;
 
 /// Starts the tasks. They run until the node halts.
 pub(super) fn start(shared: &Rc<Shared>) {
@@ -58,6 +59,7 @@ async fn send_heartbeats(shared: Rc<Shared>) {
             merge::check(&shared);
             moves::check(&shared);
             leaders::check(&shared);
+            shared.instance.borrow().iter().for_each(|own| check_subscriptions(&own.services));
         }
         shared.step.sleep(knob::health_every()).await;
     }

@@ -344,9 +344,8 @@ fn asks_for(request: &ReadRequest, family: Family, physical: &[u8]) -> bool {
         && match request {
             ReadRequest::Filtered(read) => asks_for(&read.request, family, physical),
             ReadRequest::Get { key, .. } => key == physical,
-            ReadRequest::History { span, .. } | ReadRequest::Scan { span, .. } => {
-                span.contains(physical)
-            }
+            ReadRequest::History { .. } => true,
+            ReadRequest::Scan { span, .. } => span.contains(physical),
             ReadRequest::VersionsAt { keys, .. } => keys.iter().any(|key| key == logical()),
             ReadRequest::ScanVersions { span, .. }
             | ReadRequest::Block { span, .. }

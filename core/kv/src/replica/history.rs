@@ -46,12 +46,18 @@ impl Replica {
 
     /// Returns the timestamp of [`KEPT_HISTORY`], or the highest one without that row.
     pub(super) async fn kept_history(&self, term: u64) -> Result<Timestamp, ReplicaError> {
+        let commits = self.ports.machine.commits();
+        if let Some((_, kept)) = self.leader.borrow().reports.kept.filter(|own| own.0 == commits) {
+            return Ok(kept);
+        }
         let found = self
             .newest_of_keys(term, Family::Data, &[KEPT_HISTORY], Timestamp::MAX)
             .await?
             .pop()
             .flatten();
         let bytes = found.and_then(|own| version::split(&own.value).ok()?.1.try_into().ok());
-        Ok(bytes.map(u64::from_be_bytes).map_or(Timestamp::MAX, Timestamp))
+        let kept = bytes.map(u64::from_be_bytes).map_or(Timestamp::MAX, Timestamp);
+        self.leader.borrow_mut().reports.kept = Some((commits, kept));
+        Ok(kept)
     }
 }

@@ -44,6 +44,8 @@ enum Reported {
 pub(super) struct Reports {
     since: Option<Mono>,
     by_node: BTreeMap<NodeId, Timestamp>,
+    /// The number of applied commits when the position of the backups was read, and that position.
+    pub(super) kept: Option<(u64, Timestamp)>,
 }
 
 impl Reports {

@@ -97,6 +97,8 @@ pub struct Services {
     pub(crate) served_pages: Cell<usize>,
     /// A sentence for each lagging slot and each stopped subscription, if this node leads the system shard.
     pub replication_alarms: RefCell<Vec<String>>,
+    /// Whether a task starts the workers of subscriptions.
+    pub(crate) is_supervising: Cell<bool>,
     /// Opens sessions in this cell.
     pub(crate) opener: OnceCell<SessionOpener>,
 }
@@ -134,6 +136,7 @@ impl Services {
             served_pages: Cell::new(0),
             replication_alarms: RefCell::default(),
             opener: OnceCell::new(),
+            is_supervising: Cell::new(false),
             rng: RefCell::new(rng),
             clients: RefCell::default(),
         }

@@ -19,7 +19,6 @@ use crate::context::temporary::is_temporary;
 use crate::ddl::index_job::{IndexJob, give_up};
 use crate::ddl::table_job;
 use crate::protocol::ClientRequest;
-use crate::replication::subscriber::worker;
 use crate::replication::upkeep::SlotUpkeep;
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -214,13 +213,13 @@ fn unfinished(catalog: &Catalog) -> Vec<Unfinished> {
 }
 
 impl Instance {
-    /// Continues builds without a session and maintains slots and subscriptions, while this node leads the system shard. It never ends.
+    /// Continues builds without a session and maintains the replication slots, while this node leads the system shard. It never ends.
     pub fn resume_index_jobs(self: Rc<Self>) -> LocalBoxFuture<'static, ()> {
         Box::pin(async move {
             let (services, mut checked, mut tried) = (&self.services, None, BTreeSet::new());
             // Each owner has one task, so its slow expression delays only its own builds.
             let busy = Rc::new(RefCell::new(BTreeSet::new()));
-            services.clock.spawn_detached(worker::supervise(Rc::clone(services)));
+
             let slots = Rc::new(RefCell::new(Some(SlotUpkeep::default())));
             loop {
                 services.clock.sleep(knob::build_check_every()).await;

@@ -12,7 +12,7 @@ use crate::support::{
     Text, items, logged, prepared, refuses_to_start, scale, sleep_ms, wait_serving,
 };
 
-const VERSION: u32 = 14;
+const VERSION: u32 = 15;
 /// The last version without merges.
 const OLD_VERSION: u32 = 3;
 const SETTINGS: &str = "cluster.dead_after_sec = 5";

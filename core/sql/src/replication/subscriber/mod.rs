@@ -6,4 +6,4 @@ pub mod link;
 pub(crate) mod mapping;
 pub mod progress;
 mod remote;
-pub(crate) mod worker;
+pub mod worker;

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 use futures_util::future::select;
 
@@ -17,16 +18,32 @@ use shardforge_base::identifier::quote_ident;
 use shardforge_kv::knob;
 use shardforge_planner::catalog::snapshot::Catalog;
 
-/// Starts the missing workers. Never ends.
-pub(crate) async fn supervise(services: Rc<Services>) {
-    let running = Rc::new(RefCell::new(BTreeSet::new()));
-    loop {
-        services.clock.sleep(knob::subscription_report_every()).await;
-        let has_any = services
+fn has_work(services: &Services) -> bool {
+    !services.source.is_oracle_remote()
+        && services
             .catalog
             .newest()
-            .is_some_and(|all| all.databases().any(|own| !own.subscriptions.is_empty()));
-        if !has_any || services.source.is_oracle_remote() {
+            .is_some_and(|all| all.databases().any(|own| !own.subscriptions.is_empty()))
+}
+
+/// Starts the supervisor of the workers if it is needed and not running. Call it regularly.
+pub fn check_subscriptions(services: &Rc<Services>) {
+    if has_work(services) && !services.is_supervising.replace(true) {
+        services.clock.spawn_detached(supervise(Rc::clone(services)));
+    }
+}
+
+async fn supervise(services: Rc<Services>) {
+    let (running, mut pause) = (Rc::new(RefCell::new(BTreeSet::new())), Duration::ZERO);
+    loop {
+        services
+            .clock
+            .sleep(std::mem::replace(&mut pause, knob::subscription_report_every()))
+            .await;
+        if !has_work(&services) {
+            if running.borrow().is_empty() {
+                return services.is_supervising.set(false);
+            }
             continue;
         }
         let Some(Ok(catalog)) =

@@ -113,6 +113,10 @@ impl ReplicationSlots {
         let kept = |all: &Self| all.valid_in(0).map(|own| own.confirmed.0.to_be_bytes()).min();
         let before = kept(&new);
         let result = edit(&mut new, txn.begin_statement().await?)?;
+        if !new.0.is_empty() && old.as_ref().is_none_or(|own| own.value.0.is_empty()) {
+            // This starts the upkeep.
+            txn.changes_catalog();
+        }
         match kept(&new) {
             same if same == before => {}
             Some(at) => {

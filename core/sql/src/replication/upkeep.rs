@@ -11,6 +11,7 @@ use super::subscriber::progress;
 use crate::context::services::Services;
 use crate::store::rows;
 use shardforge_base::error::SqlError;
+use shardforge_base::format::ClusterVersion;
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::knob;
@@ -25,16 +26,25 @@ pub(crate) struct SlotUpkeep {
     trimmed: BTreeMap<u32, Timestamp>,
     /// Since when the session of a slot is missing, by the slot's turn.
     orphans: BTreeMap<u64, Mono>,
+    /// A version of the catalog at which there was no slot and no subscription. The first of either changes the version.
+    idle_at: Option<u64>,
 }
 
 impl SlotUpkeep {
-    /// Starts a round, unless one is running. A running round has taken the state.
+    /// Starts a round, unless one is running or there is no work. A running round has taken the state.
     pub(crate) fn start(shared: &Rc<RefCell<Option<Self>>>, services: &Rc<Services>) {
         if services.source.is_oracle_remote() {
             services.replication_alarms.take();
             return;
         }
-        let Some(mut state) = shared.take() else { return };
+        let version = services.catalog.newest().map(|own| own.version());
+        let is_possible =
+            ClusterVersion::PUBLICATIONS <= services.config.node_services.cluster_version();
+        let Some(mut state) =
+            shared.borrow_mut().take_if(|own| is_possible && own.idle_at != version)
+        else {
+            return;
+        };
         let (shared, own) = (Rc::clone(shared), Rc::clone(services));
         services.clock.spawn_detached(async move {
             // After a failure, the next round continues.
@@ -77,6 +87,9 @@ impl SlotUpkeep {
             }
         }
         self.trimmed.retain(|oid, _| recording().any(|own| own.oid == *oid));
+        let is_idle = all.0.is_empty()
+            && catalog.databases().all(|own| !own.records_changes && own.subscriptions.is_empty());
+        self.idle_at = is_idle.then(|| catalog.version());
         for database in recording().filter(|own| all.valid_in(own.oid).next().is_none()) {
             let txn = slots::begin(services).await?;
             set_recording(&txn, database, false, LockWait::No).await?;

@@ -241,7 +241,9 @@ impl Binder<'_> {
         scope.set_origin(ColumnOrigin::Version(marker + 1));
         let level = self.level();
         for column in scope.columns {
-            if let Some(at) = column.index.checked_sub(COMPUTED_BASE) {
+            if let Some(at) = column.index.checked_sub(COMPUTED_BASE)
+                && column.index < ScopeColumn::NOWHERE
+            {
                 level.computed[at] = only_if(Expr::Column(marker), level.computed[at].clone());
             }
             level.scope.columns.push(ScopeColumn {

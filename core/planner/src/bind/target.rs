@@ -2,7 +2,7 @@
 
 use super::binder::{Binder, COMPUTED_BASE};
 use super::names::Relation;
-use super::scope::Scope;
+use super::scope::{ColumnOrigin, Scope, ScopeColumn};
 use super::table::relation_scope;
 use crate::catalog::descriptor::TableDescriptor;
 use crate::catalog::objects::ViewDescriptor;
@@ -100,6 +100,14 @@ impl Binder<'_> {
         let mut scope =
             relation_scope(&relation, alias.map_or(name, |alias| &alias.text), alias.is_none());
         super::from::shift(&mut scope, first);
+        if scope.columns.is_empty() && matches!(relation, Relation::Table(_)) {
+            let entry = ScopeColumn::of_empty(alias.map_or(name, |alias| &alias.text));
+            scope.columns.push(ScopeColumn {
+                table_oid: table.oid,
+                origin: ColumnOrigin::Row,
+                ..entry
+            });
+        }
         for (column, mut value) in scope
             .columns
             .iter_mut()

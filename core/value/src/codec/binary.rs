@@ -288,6 +288,11 @@ fn read_numeric(reader: &mut Reader<'_>) -> Result<Numeric, SqlError> {
     number.trunc(i32::from(dscale))
 }
 
+/// Only built-in types have the same OID in all servers.
+fn is_other_type(oid: u32, expected: &DataType) -> bool {
+    oid != expected.oid() && oid.max(expected.oid()) < 10_000
+}
+
 fn read_array(element: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlError> {
     let dimensions = i32::from_be_bytes(fixed(reader)?);
     let flags = i32::from_be_bytes(fixed(reader)?);
@@ -295,10 +300,7 @@ fn read_array(element: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlE
     if flags != 0 && flags != 1 {
         return Err(bad("invalid array flags"));
     }
-    // An element that is an array has a domain, and clients send the OID of that.
-    let is_domain =
-        matches!(element, DataType::Array(_)) && crate::types::enums::USER_TYPES_START <= oid;
-    if oid != element.oid() && !is_domain {
+    if is_other_type(oid, element) {
         let message = format!("wrong element type {oid} in binary array");
         return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
     }
@@ -349,9 +351,9 @@ fn read_record(ty: &Arc<RowType>, reader: &mut Reader<'_>) -> Result<Datum, SqlE
         return Err(bad("wrong number of columns"));
     }
     let mut size = InputSize::default();
-    let field = |ty: &DataType| match u32::from_be_bytes(fixed(reader)?) == ty.oid() {
-        true => size.counted(read_sized(ty, reader)?),
-        false => Err(bad("wrong data type of a column")),
+    let field = |ty: &DataType| match is_other_type(u32::from_be_bytes(fixed(reader)?), ty) {
+        false => size.counted(read_sized(ty, reader)?),
+        true => Err(bad("wrong data type of a column")),
     };
     Ok(Record::datum(ty, ty.types().map(field).collect::<Result<_, _>>()?))
 }

@@ -37,6 +37,8 @@ type Extended = (Rc<[String]>, Rc<[String]>);
 #[derive(Debug, Default)]
 pub(crate) struct TemporaryObjects {
     process: Cell<u32>,
+    /// Set if the session runs the code of several roles. A temporary object of one could replace a table for another.
+    pub(crate) is_forbidden: Cell<bool>,
     /// Whether the session has created a temporary object.
     in_use: Cell<bool>,
     path: RefCell<Option<Extended>>,

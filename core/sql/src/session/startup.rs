@@ -72,6 +72,7 @@ impl Session {
     ) -> Flow {
         self.is_of_call = matches!(entrance, Entrance::Call(_));
         self.is_job = matches!(entrance, Entrance::Call(caller) if caller.is_job);
+        self.temporary.is_forbidden.set(self.is_job);
         self.refuses_routines =
             matches!(entrance, Entrance::Call(caller) if caller.refuses_routines);
         self.observed.is_hidden = matches!(entrance, Entrance::Call(caller) if caller.is_node);

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use crate::error::{SqlError, sqlstate};
 
-const KEYS: &str = "host, port, dbname, user, password, options, application_name, connect_timeout, sslmode, sslrootcert, sslcert, sslkey";
+const KEYS: &str = "host, port, dbname, user, password, options, application_name, connect_timeout, sslmode, sslrootcert, sslcert, sslkey, \
+    channel_binding, target_session_attrs, keepalives, keepalives_idle, keepalives_interval, keepalives_count";
 
 /// The settings of a connection to another server.
 #[derive(Clone, Default, Eq, PartialEq)]

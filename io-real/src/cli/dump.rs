@@ -16,21 +16,17 @@ use super::data::{last_row, texts};
 use super::explain::sentence;
 use super::sql::split::{Piece, Splitter};
 use crate::security::Fallible;
-use crate::upstream::first_host;
+use crate::upstream::{for_client, log_in};
 
 const PIECE_BYTES: usize = 256 << 10;
 
 /// Opens a session at another server.
 pub(super) async fn connect(info: &ConnectionInfo) -> Fallible<Client> {
-    let (mut config, user) = (Config::new(), info.get("user").unwrap_or("postgres"));
-    config
-        .user(user)
-        .dbname(info.get("dbname").unwrap_or(user))
-        .options(info.get("options").unwrap_or_default())
-        .ssl_mode(SslMode::Disable);
-    info.get("password").map(|own| config.password(own));
-    let (client, connection) =
-        first_host(info, async |stream| Ok(config.connect_raw(stream, NoTls).await?)).await?;
+    let (client, connection) = Config::new()
+        .user("")
+        .ssl_mode(SslMode::Disable)
+        .connect_raw(for_client(log_in(info).await?), NoTls)
+        .await?;
     tokio::spawn(connection);
     with_settings(client).await
 }
@@ -199,7 +195,7 @@ pub(super) fn with_setting(statement: &str, setting: &str) -> String {
     format!("{statement} SET {} = {values}", quote_ident(name))
 }
 
-/// Gives a database the owner, the privileges and the settings of the database of a session. If it is missing, it is created with the same locale.
+/// Gives a database the owner, the comment, the privileges and the settings of the database of a session. If it is missing, it is created with the same locale.
 /// Returns a sentence for each that fails.
 pub(super) async fn create_database(
     source: &Client,
@@ -217,6 +213,7 @@ pub(super) async fn create_database(
     let queries = format!(
         "{own} SELECT format('REVOKE ALL ON DATABASE %s FROM PUBLIC', {new}) FROM d WHERE datacl IS NOT NULL; \
         {own} SELECT format('ALTER DATABASE %s OWNER TO %s', {new}, datdba::regrole) FROM d; \
+        {own} SELECT format('COMMENT ON DATABASE %s IS %L', {new}, c) FROM d, shobj_description(d.oid, 'pg_database') c WHERE c IS NOT NULL; \
         {own} SELECT format('GRANT %s ON DATABASE %s TO %s%s', privilege_type, {new}, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END, \
             CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END) FROM d, aclexplode(datacl); \
         {own} SELECT format('ALTER %sDATABASE %s', 'ROLE ' || nullif(setrole, 0)::regrole || ' IN ', {new}), s FROM d JOIN pg_db_role_setting ON setdatabase = d.oid, unnest(setconfig) s"

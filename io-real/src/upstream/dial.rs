@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ring::digest;
 use rustix::net::sockopt;
 use rustls::DigitallySignedStruct;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -21,22 +22,25 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+use x509_parser::prelude::{X509Certificate, parse_x509_certificate};
 
 use crate::security::Fallible;
 
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
-const KEEP_ALIVE: Duration = Duration::from_secs(10);
+
+/// A connection, and the hash of the server's certificate for channel binding.
+pub(super) type Dialed = (Box<dyn Socket>, Option<Vec<u8>>);
+
+fn number(info: &ConnectionInfo, key: &str, default: u16) -> Result<u16, String> {
+    info.get(key).map_or(Ok(default), str::parse).map_err(|_| format!("{key} is no number"))
+}
 
 /// Returns the result of the first host at which a login succeeds, or else the reason of each.
-pub(crate) async fn first_host<T>(
+pub(super) async fn first_host<T>(
     info: &ConnectionInfo,
-    log_in: impl AsyncFn(Box<dyn Socket>) -> Fallible<T>,
+    log_in: impl AsyncFn(Dialed) -> Fallible<T>,
 ) -> Fallible<T> {
-    let seconds: u16 = info
-        .get("connect_timeout")
-        .unwrap_or("10")
-        .parse()
-        .map_err(|_| "connect_timeout is no number of seconds")?;
+    let seconds = number(info, "connect_timeout", 10)?;
     let limit = Duration::from_secs(if seconds == 0 { u16::MAX } else { seconds }.into());
     let (ports, mut reasons) =
         (info.get("port").unwrap_or_default().split(',').cycle(), Vec::new());
@@ -59,7 +63,7 @@ pub(crate) async fn first_host<T>(
     Err(reasons.join("; ").into())
 }
 
-async fn dial(info: &ConnectionInfo, host: &str, port: u16) -> Fallible<Box<dyn Socket>> {
+async fn dial(info: &ConnectionInfo, host: &str, port: u16) -> Fallible<Dialed> {
     let mode = info.get("sslmode").unwrap_or(if info.get("sslrootcert") == Some("system") {
         "verify-full"
     } else {
@@ -68,26 +72,51 @@ async fn dial(info: &ConnectionInfo, host: &str, port: u16) -> Fallible<Box<dyn 
     if !["disable", "allow", "prefer", "require", "verify-ca", "verify-full"].contains(&mode) {
         return Err("sslmode is invalid".into());
     } else if host.starts_with('/') {
-        return Ok(Box::new(UnixStream::connect(format!("{host}/.s.PGSQL.{port}")).await?));
+        return Ok((Box::new(UnixStream::connect(format!("{host}/.s.PGSQL.{port}")).await?), None));
     }
     let mut stream = TcpStream::connect((host, port)).await?;
     stream.set_nodelay(true)?;
-    sockopt::set_socket_keepalive(&stream, true)?;
-    sockopt::set_tcp_keepidle(&stream, KEEP_ALIVE)?;
-    sockopt::set_tcp_keepintvl(&stream, KEEP_ALIVE)?;
+    let probe = |key| number(info, key, 0).map(|own| if own == 0 { 10 } else { own });
+    sockopt::set_socket_keepalive(&stream, number(info, "keepalives", 1)? != 0)?;
+    sockopt::set_tcp_keepidle(&stream, Duration::from_secs(probe("keepalives_idle")?.into()))?;
+    sockopt::set_tcp_keepintvl(&stream, Duration::from_secs(probe("keepalives_interval")?.into()))?;
+    sockopt::set_tcp_keepcnt(&stream, probe("keepalives_count")?.into())?;
     if mode == "disable" {
-        return Ok(Box::new(stream));
+        return Ok((Box::new(stream), None));
     }
     stream.write_all(&SSL_REQUEST).await?;
     match (stream.read_u8().await?, mode) {
-        (b'S', _) => Ok(Box::new(
-            TlsConnector::from(Arc::new(tls_settings(info, mode)?))
+        (b'S', _) => {
+            let stream = TlsConnector::from(Arc::new(tls_settings(info, mode)?))
                 .connect(ServerName::try_from(host.to_owned())?, stream)
-                .await?,
-        )),
-        (b'N', "allow" | "prefer") => Ok(Box::new(stream)),
+                .await?;
+            let hash =
+                stream.get_ref().1.peer_certificates().and_then(|all| end_point(all.first()?));
+            Ok((Box::new(stream), hash))
+        }
+        (b'N', "allow" | "prefer") => Ok((Box::new(stream), None)),
         _ => Err("the server does not offer TLS".into()),
     }
+}
+
+/// Hashes a certificate with the function of its signature, or with SHA-256 if that is weaker (RFC 5929).
+fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
+    let (_, parsed) = parse_x509_certificate(certificate).ok()?;
+    // The OIDs of RSA and of ECDSA with each function.
+    let function = match &*parsed.signature_algorithm.algorithm.to_id_string() {
+        "1.2.840.113549.1.1.5" | "1.2.840.113549.1.1.11" | "1.2.840.10045.4.3.2" => &digest::SHA256,
+        "1.2.840.113549.1.1.12" | "1.2.840.10045.4.3.3" => &digest::SHA384,
+        "1.2.840.113549.1.1.13" | "1.2.840.10045.4.3.4" => &digest::SHA512,
+        _ => return None,
+    };
+    Some(digest::digest(function, certificate).as_ref().to_vec())
+}
+
+/// Whether a certificate has no alternative names, and this common name.
+fn has_only_name(own: &X509Certificate<'_>, name: &str) -> bool {
+    let common = own.subject().iter_common_name().next().and_then(|own| own.as_str().ok());
+    matches!(own.subject_alternative_name(), Ok(None))
+        && common.is_some_and(|own| own.eq_ignore_ascii_case(name))
 }
 
 fn tls_settings(info: &ConnectionInfo, mode: &str) -> Fallible<rustls::ClientConfig> {
@@ -139,15 +168,14 @@ impl ServerCertVerifier for ModeVerifier {
     ) -> Result<ServerCertVerified, rustls::Error> {
         if let Some(trusted) = &self.trusted {
             // The library refuses a server's certificate that is its own authority.
-            let is_valid = |(_, parsed): (_, x509_parser::certificate::X509Certificate<'_>)| {
-                parsed.validity().is_valid()
-            };
-            let is_listed = trusted.contains(own)
-                && x509_parser::parse_x509_certificate(own).is_ok_and(is_valid);
+            let listed = parse_x509_certificate(own)
+                .ok()
+                .map(|own| own.1)
+                .filter(|parsed| trusted.contains(own) && parsed.validity().is_valid());
             let (own, mut roots) =
                 (ParsedCertificate::try_from(own)?, rustls::RootCertStore::empty());
             roots.add_parsable_certificates(trusted.clone());
-            if !is_listed {
+            if listed.is_none() {
                 verify_server_cert_signed_by_trust_anchor(
                     &own,
                     &roots,
@@ -156,7 +184,8 @@ impl ServerCertVerifier for ModeVerifier {
                     self.algorithms.all,
                 )?;
             }
-            if self.checks_name {
+            // The library checks the name constraints of an authority only for alternative names. So a common name counts only in a listed certificate.
+            if self.checks_name && !listed.is_some_and(|own| has_only_name(&own, &name.to_str())) {
                 verify_server_name(&own, name)?;
             }
         }

@@ -1,8 +1,10 @@
-//! The login of a replication connection. `tokio_postgres` cannot send the parameter `replication`.
+//! The login at another server. `tokio_postgres` cannot send the parameter `replication`.
 
 use bytes::BytesMut;
 use postgres_protocol::authentication::md5_hash;
-use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
+use postgres_protocol::authentication::sasl::{
+    ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256,
+};
 use postgres_protocol::message::frontend;
 use shardforge_client::Socket;
 use shardforge_core::base::conninfo::ConnectionInfo;
@@ -12,6 +14,8 @@ use super::dial::first_host;
 use crate::security::Fallible;
 
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
+/// AuthenticationOk and ReadyForQuery.
+pub(super) const READY: &[u8] = b"R\0\0\0\x08\0\0\0\0Z\0\0\0\x05I";
 
 /// Reads one small message, and no byte after it. Returns its type and its body. Fails for an ErrorResponse.
 pub(crate) async fn read_message(stream: &mut dyn Socket) -> Fallible<(u8, Vec<u8>)> {
@@ -31,13 +35,53 @@ pub(crate) async fn read_message(stream: &mut dyn Socket) -> Fallible<(u8, Vec<u
     Ok((kind, body))
 }
 
-/// Returns a connection after AuthenticationOk.
+/// Returns a connection that accepts a command.
 pub(crate) async fn log_in(info: &ConnectionInfo) -> Fallible<Box<dyn Socket>> {
-    first_host(info, async |mut stream| authenticate(info, &mut stream).await.map(|()| stream))
-        .await
+    first_host(info, async |(mut stream, hash)| {
+        authenticate(info, &mut stream, hash).await?;
+        check_session(info, &mut stream).await.map(|()| stream)
+    })
+    .await
 }
 
-async fn authenticate(info: &ConnectionInfo, stream: &mut dyn Socket) -> Fallible<()> {
+/// Returns a stream on which a client continues a connection after its own start-up message, which is dropped.
+pub(crate) fn for_client(mut server: Box<dyn Socket>) -> impl Socket {
+    let (theirs, mut own) = tokio::io::duplex(MESSAGE_BYTES_MAX);
+    tokio::spawn(async move {
+        let length = own.read_u32().await? as usize;
+        own.read_exact(&mut vec![0; length - 4]).await?;
+        own.write_all(READY).await?;
+        tokio::io::copy_bidirectional(&mut own, &mut server).await
+    });
+    theirs
+}
+
+/// Waits for ReadyForQuery. Fails unless the server matches `target_session_attrs`.
+async fn check_session(info: &ConnectionInfo, stream: &mut dyn Socket) -> Fallible<()> {
+    let (mut is_standby, mut is_read_only) = (false, false);
+    while let (kind, body) = read_message(stream).await?
+        && kind != b'Z'
+    {
+        is_standby |= body == b"in_hot_standby\0on\0";
+        is_read_only |= is_standby || body == b"default_transaction_read_only\0on\0";
+    }
+    match (info.get("target_session_attrs").unwrap_or("any"), is_standby, is_read_only) {
+        ("any", ..) | ("primary", false, _) | ("standby", true, _) | ("read-write", _, false) | ("read-only", _, true) => Ok(()),
+        _ => Err("the server does not match target_session_attrs, whose values are any, primary, standby, read-write and read-only".into()),
+    }
+}
+
+async fn authenticate(
+    info: &ConnectionInfo,
+    stream: &mut dyn Socket,
+    hash: Option<Vec<u8>>,
+) -> Fallible<()> {
+    let (mut hash, mut needs_binding) = match info.get("channel_binding").unwrap_or("prefer") {
+        "disable" => (None, false),
+        "prefer" => (hash, false),
+        "require" => (hash, true),
+        _ => return Err("channel_binding is invalid".into()),
+    };
     let (user, mut out, mut scram) =
         (info.get("user").unwrap_or("postgres"), BytesMut::new(), None);
     let password = info.get("password").map(str::as_bytes).ok_or("the server needs a password");
@@ -54,17 +98,37 @@ async fn authenticate(info: &ConnectionInfo, stream: &mut dyn Socket) -> Fallibl
         let (kind, body) = read_message(stream).await?;
         match (kind, body.strip_prefix(&[0; 3]).unwrap_or_default(), &mut scram) {
             (b'N', ..) => {}
+            (b'R', [10, offers @ ..], None)
+                if hash.is_some()
+                    && offers
+                        .split(|own| *own == 0)
+                        .any(|own| own == SCRAM_SHA_256_PLUS.as_bytes()) =>
+            {
+                let binding = ChannelBinding::tls_server_end_point(hash.take().unwrap_or_default());
+                frontend::sasl_initial_response(
+                    SCRAM_SHA_256_PLUS,
+                    scram.insert(ScramSha256::new(password?, binding)).message(),
+                    &mut out,
+                )?;
+                needs_binding = false;
+            }
+            _ if needs_binding => return Err("the server does not offer channel binding".into()),
             (b'R', [0], None) => return Ok(()),
             (b'R', [3], None) => frontend::password_message(password?, &mut out)?,
             (b'R', [5, salt @ ..], None) => frontend::password_message(
                 md5_hash(user.as_bytes(), password?, salt.try_into()?).as_bytes(),
                 &mut out,
             )?,
-            (b'R', [10, ..], None) => frontend::sasl_initial_response(
-                SCRAM_SHA_256,
-                scram.insert(ScramSha256::new(password?, ChannelBinding::unsupported())).message(),
-                &mut out,
-            )?,
+            (b'R', [10, ..], None) => {
+                let binding = hash
+                    .take()
+                    .map_or_else(ChannelBinding::unsupported, |_| ChannelBinding::unrequested());
+                frontend::sasl_initial_response(
+                    SCRAM_SHA_256,
+                    scram.insert(ScramSha256::new(password?, binding)).message(),
+                    &mut out,
+                )?;
+            }
             (b'R', [11, data @ ..], Some(own)) => {
                 own.update(data).and_then(|()| frontend::sasl_response(own.message(), &mut out))?
             }

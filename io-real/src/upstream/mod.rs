@@ -4,6 +4,5 @@ mod dial;
 mod login;
 mod relay;
 
-pub(crate) use dial::first_host;
-pub(crate) use login::{log_in, read_message};
+pub(crate) use login::{for_client, log_in, read_message};
 pub(crate) use relay::Upstreams;

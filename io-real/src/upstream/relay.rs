@@ -11,7 +11,7 @@ use shardforge_core::storage::port::StorageError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
 
-use super::login::log_in;
+use super::login::{READY, log_in};
 use crate::security::Fallible;
 
 const CONNECTIONS_MAX: usize = 1_000;
@@ -98,7 +98,8 @@ async fn relay(
     mut unsent: mpsc::Receiver<Bytes>,
     (next, waiting): (&mut Option<Answer>, &mut mpsc::Receiver<Answer>),
 ) -> Fallible<()> {
-    let (mut reader, mut writer) = tokio::io::split(log_in(info).await?);
+    let (reader, mut writer) = tokio::io::split(log_in(info).await?);
+    let mut reader = READY.chain(reader);
     // After a failed write, the server's last message is still read.
     tokio::spawn(async move {
         while let Some(bytes) = unsent.recv().await

@@ -5,6 +5,7 @@ use shardforge_core::base::conninfo::ConnectionInfo;
 use shardforge_core::base::identifier::escape_literal;
 use tokio_postgres::Client;
 
+use super::cutover::is_read_only;
 use super::follow::{FORWARD, Migration, until_signal};
 use super::schema::{self, publish, tables};
 use crate::cli::data::{last_row, perform};
@@ -43,6 +44,24 @@ pub(in crate::cli) struct Migrate {
 
 const OBJECTS: &str = "SELECT count(*) FROM pg_class WHERE 16384 <= oid AND relnamespace::regnamespace::text !~ '^(pg_|information_schema$)'";
 
+fn unreachable_source(reason: &str) -> String {
+    let advice = if reason.contains("too many connections for database") {
+        "a cutover may have closed it; to complete or abort that, first run ALTER DATABASE ... CONNECTION LIMIT -1 in another database of the source"
+    } else {
+        "check its URL and SOURCE_PASSWORD"
+    };
+    format!("cannot connect to the source ({reason}): {advice}")
+}
+
+async fn has_slot(source: &Client, name: &str) -> Fallible<bool> {
+    Ok(last_row(
+        source,
+        &format!("SELECT 1 FROM pg_replication_slots WHERE slot_name = {}", escape_literal(name)),
+    )
+    .await?
+        != [""])
+}
+
 impl Migrate {
     pub(in crate::cli) fn run(self) -> Exit {
         perform(async {
@@ -52,9 +71,8 @@ impl Migrate {
             if let (None, Ok(password)) = (info.get("password"), std::env::var("SOURCE_PASSWORD")) {
                 info.set("password", &password);
             }
-            let source = connect(&info).await.map_err(|error| {
-                format!("cannot connect to the source ({error}): check its URL and SOURCE_PASSWORD")
-            })?;
+            let source =
+                connect(&info).await.map_err(|error| unreachable_source(&error.to_string()))?;
             let [own, slot] = last_row(&source, "SELECT datname, format('shardforge_%s_%s', system_identifier, oid) FROM pg_database, pg_control_system() WHERE datname = current_database()").await?;
             let name = self.database.as_deref().unwrap_or(&own);
             if self.check {
@@ -75,7 +93,17 @@ impl Migrate {
             )
             .await?;
             if used != slot {
-                if self.abort || !used.is_empty() {
+                if self.abort
+                    && used.is_empty()
+                    && !is_read_only(&source).await?
+                    && !has_slot(&source, &slot).await?
+                {
+                    source.batch_execute(&format!("DROP PUBLICATION IF EXISTS {FORWARD}")).await?;
+                    println!(
+                        "shardforge found no running migration: the source has no slot and no publication of one now"
+                    );
+                    return Ok(Exit::Ok);
+                } else if self.abort || !used.is_empty() {
                     return Err(format!(
                         "no migration from this source into the database {name} is running"
                     )
@@ -105,20 +133,19 @@ impl Migrate {
         if has_database(cluster, name).await? {
             let target = self.session(name).await?;
             if last_row(&target, OBJECTS).await? != ["0"] {
-                return Err(format!("the database {name} is not empty, and follows no source: drop it, or name a new one with --database").into());
+                let advice = if is_read_only(source).await? {
+                    "the source is read-only, as after a complete cutover"
+                } else {
+                    "name a new one with --database, or drop it if an interrupted or aborted migration has left it"
+                };
+                return Err(format!(
+                    "the database {name} is not empty, and follows no source: {advice}"
+                )
+                .into());
             }
             println!("note: the database {name} exists, so it keeps its own locale");
         }
-        if last_row(
-            source,
-            &format!(
-                "SELECT 1 FROM pg_replication_slots WHERE slot_name = {}",
-                escape_literal(slot)
-            ),
-        )
-        .await?
-            != [""]
-        {
+        if has_slot(source, slot).await? {
             return Err(format!("the source has the slot {slot} of another migration: end that one with --abort, or drop the slot").into());
         } else if !schema::check(info, source, self.skip_unsupported).await? {
             return Ok(false);
@@ -172,10 +199,23 @@ impl Migrate {
         if is_equal.is_err() {
             migration.resume("none").await?;
         }
-        if !(missing.is_empty() || self.skip_unsupported) || !is_equal? {
+        if !is_equal? {
             return Ok(fail(
                 Exit::Unhealthy,
                 "the copy differs from the source: correct it, or begin again after --abort",
+            ));
+        } else if !(missing.is_empty() || self.skip_unsupported) {
+            return Ok(fail(
+                Exit::Unhealthy,
+                "the copy lacks these objects: add them, or omit them with --skip-unsupported",
+            ));
+        } else if self.way_back.is_some()
+            && !schema::check_way_back(&migration.source).await?
+            && !self.skip_unsupported
+        {
+            return Ok(fail(
+                Exit::Unhealthy,
+                "give these tables a primary key on both sides, or accept that with --skip-unsupported",
             ));
         } else if self.cutover {
             let pause = migration.cut_over(self.way_back.as_deref(), &objects).await?;

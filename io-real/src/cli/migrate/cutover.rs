@@ -182,19 +182,22 @@ impl Migration {
     }
 
     pub(super) async fn abort(&self) -> Fallible<()> {
-        if last_row(
-            &self.source,
-            "SELECT reset_val FROM pg_settings WHERE name = 'default_transaction_read_only'",
-        )
-        .await?
-            == ["on"]
-        {
+        if is_read_only(&self.source).await? {
             set_access(&self.source, Some(-1)).await?;
         }
         self.remove_way_back().await?;
         self.target.batch_execute(&format!("DROP SUBSCRIPTION {FORWARD}")).await?;
         Ok(self.source.batch_execute(&format!("DROP PUBLICATION IF EXISTS {FORWARD}")).await?)
     }
+}
+
+pub(super) async fn is_read_only(source: &Client) -> Fallible<bool> {
+    Ok(last_row(
+        source,
+        "SELECT reset_val FROM pg_settings WHERE name = 'default_transaction_read_only'",
+    )
+    .await?
+        == ["on"])
 }
 
 /// Opens the database with a limit of connections. Without one it admits only superusers, and makes them read-only. Ends all earlier sessions.

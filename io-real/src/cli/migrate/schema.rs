@@ -12,7 +12,7 @@ use crate::cli::dump::{self, OnError, connect, with_setting};
 use crate::cli::explain::sentence;
 use crate::cli::scratch::Scratch;
 use crate::security::Fallible;
-use crate::upstream::{log_in, read_message};
+use crate::upstream::log_in;
 
 /// The relations of users.
 pub(super) const RELATIONS: &str = "pg_class c WHERE 16384 <= c.oid AND relnamespace::regnamespace::text !~ '^(pg_|information_schema$)'";
@@ -21,6 +21,9 @@ const LACKS_IDENTITY: &str = "relkind = 'r' AND relpersistence = 'p' AND relrepl
 
 /// The condition for a membership of PostgreSQL 16 that allows less than one of PostgreSQL 15.
 const IS_NARROW: &str = "coalesce(to_jsonb(m) ->> 'set_option' = 'false', false)";
+
+/// The condition for a membership in a predefined role that PostgreSQL 15 lacks.
+const IS_NEWER: &str = "pg_get_userbyid(roleid) IN ('pg_create_subscription', 'pg_use_reserved_connections', 'pg_maintain', 'pg_signal_autovacuum_worker')";
 
 /// Returns the tables, their columns, the indexes and the sequences, and whether there are large objects.
 pub(super) async fn inventory(client: &Client) -> Fallible<BTreeSet<String>> {
@@ -78,8 +81,9 @@ pub(super) async fn check(info: &ConnectionInfo, source: &Client, skips: bool) -
         SELECT 'unsupported', format('the rows of the unlogged table %s', c.oid::regclass) FROM {RELATIONS} AND relkind = 'r' AND relpersistence = 'u'; \
         SELECT 'unsupported', 'large objects, which PostgreSQL does not replicate' FROM pg_largeobject_metadata LIMIT 1; \
         SELECT 'note', format('%s is no member of %s in the cluster, where it would get more rights', member::regrole, roleid::regrole) FROM pg_auth_members m WHERE {IS_NARROW}; \
+        SELECT 'note', format('%s is no member of %s in the cluster, which lacks that role', member::regrole, roleid::regrole) FROM pg_auth_members WHERE {IS_NEWER}; \
         SELECT 'note', format('%s forces row-level security, so a superuser applies all changes and runs the checks of all tables', c.oid::regclass) FROM {RELATIONS} AND relforcerowsecurity; \
-        SELECT 'note', format('%s has no key, and gets REPLICA IDENTITY FULL in the source', c.oid::regclass) FROM {RELATIONS} AND {LACKS_IDENTITY}; \
+        SELECT 'note', format('%s has no replica identity, and gets REPLICA IDENTITY FULL in the source', c.oid::regclass) FROM {RELATIONS} AND {LACKS_IDENTITY}; \
         SELECT 'note', format('the role %I is copied without a password: set one before the cutover', rolname) FROM {} WHERE rolcanlogin AND rolname <> 'postgres' AND rolpassword !~ '^SCRAM-'",
         roles_view(source).await?
     );
@@ -113,14 +117,34 @@ pub(super) async fn check(info: &ConnectionInfo, source: &Client, skips: bool) -
     Ok(obstacles == 0 && (skips || unsupported == 0))
 }
 
-/// Opens a replication connection, and waits until it accepts a command.
+/// Prints each table in which the source could not apply an UPDATE or a DELETE. Returns whether there is none.
+pub(super) async fn check_way_back(source: &Client) -> Fallible<bool> {
+    let query = format!(
+        "SELECT c.oid::regclass FROM {RELATIONS} AND relkind = 'r' AND relreplident = 'f' \
+        AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate)"
+    );
+    let mut is_possible = true;
+    for [name] in texts(source, &query).await? {
+        if let Err(error) =
+            source.batch_execute(&format!("SELECT DISTINCT 1, * FROM ONLY {name} LIMIT 0")).await
+        {
+            let text = format!(
+                "an UPDATE or DELETE of {name} would stop the way back: {}",
+                sentence(&error)
+            );
+            println!("unsupported: {}", text.replace(char::is_control, " "));
+            is_possible = false;
+        }
+    }
+    Ok(is_possible)
+}
+
+/// Opens a replication connection.
 pub(super) async fn replication_session(info: &ConnectionInfo) -> Fallible<Box<dyn Socket>> {
     let mut info = info.clone();
     info.set("replication", "database");
     info.add_options(&EXCHANGE_SETTINGS);
-    let mut stream = log_in(&info).await?;
-    while read_message(&mut stream).await?.0 != b'Z' {}
-    Ok(stream)
+    log_in(&info).await
 }
 
 /// Gives each table without a key an identity. The application waits behind its lock for at most two seconds.
@@ -172,7 +196,7 @@ pub(super) async fn copy(
         "SELECT rolname, concat_ws(' ', 'CREATE ROLE', quote_ident(rolname), {words}, 'CONNECTION LIMIT', rolconnlimit, 'VALID UNTIL ' || quote_literal(rolvaliduntil), \
             'PASSWORD ' || quote_literal(substring(rolpassword FROM '^SCRAM-.*'))) FROM {}; \
         SELECT pg_get_userbyid(member), format('GRANT %s TO %s%s', roleid::regrole, member::regrole, CASE WHEN admin_option THEN ' WITH ADMIN OPTION' END) FROM pg_auth_members m \
-            WHERE NOT {IS_NARROW}; \
+            WHERE NOT {IS_NARROW} AND NOT {IS_NEWER}; \
         SELECT pg_get_userbyid(setrole), format('ALTER ROLE %s', setrole::regrole), s FROM pg_db_role_setting, unnest(setconfig) s WHERE setdatabase = 0 AND setrole <> 0",
         roles_view(source).await?
     );

@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Restores a table, a database and a cluster from a continuous backup of three nodes, and damages that backup.
 
-    SHARDFORGE_BIN=… clients/replication/recover.py [points] [retention]
+    SHARDFORGE_BIN=… clients/replication/recover.py [points] [retention] [pause]
 """
 
 import contextlib
+import os
 import pathlib
 import subprocess
 import sys
@@ -59,7 +60,13 @@ def points(folder):
         restore(before, "-d", "shop", "--table", "orders")
         assert "--as" in restore(before, "-d", "shop", "--table", "orders", code=1)
         restore(before, "-d", "shop", "--table", "public.orders", "--as", "old")
+        (killer := folder / "killer").write_text("#!/bin/sh\nkill -9 $PPID")
+        killer.chmod(0o700)
+        command("restore", folder, "--url", nodes[1].url, "-d", "shop", "--as", "earlier", env=os.environ | {"PG_DUMP": str(killer)}, code=-9)
+        assert "incomplete" in restore(before, "-d", "shop", "--as", "earlier", code=1)
+        sql("drop database earlier")
         restore(before, "-d", "shop", "--as", "earlier")
+        assert sql("select count(*) from pg_database where datconnlimit = 0") == "0"
         restore(before, node=new)
         for node, database, table in [(nodes[2], "shop", "orders"), (nodes[2], "shop", "old"), (nodes[2], "earlier", "orders"), (new, "shop", "orders")]:
             assert node.sql(DIGEST.format(table), database) == expected
@@ -78,7 +85,7 @@ def points(folder):
 def retention(folder):
     with cluster(1, "storage.gc_ttl_sec = 1\n") as [node], cluster(1) as [new]:
         node.sql("create table t (id int primary key) partition by list (id); create table part partition of t default; insert into t select generate_series(1, 100)")
-        with continuous(folder, [node], "--full-every", "1s", "--keep", "1s"):
+        with continuous(folder, [node], "--full-every", "1s", "--keep", "1s", "--slot", "backup"):
             [first] = folder.glob("full/*")
             until(lambda: not first.exists())
         node.sql("delete from t where id < 10")
@@ -92,7 +99,25 @@ def retention(folder):
         assert new.sql(DIGEST.format("t")) == node.sql(DIGEST.format("t"))
 
 
-for test in sys.argv[1:] or ["points", "retention"]:
+def pause(folder):
+    with cluster(1, "storage.gc_ttl_sec = 1\nreplication.max_slot_lag_sec = 10\n") as [node]:
+        with continuous(folder, [node]):
+            node.sql("create table t as select 1 as n")
+        until(lambda: "has used half" in node.sql("table shardforge_alarms"))
+        within = node.sql("select now(); update t set n = 2").splitlines()[0]
+        until(lambda: node.sql("select wal_status from pg_replication_slots") == "lost")
+        node.sql("vacuum")
+        with continuous(folder, [node]):
+            node.sql("update t set n = 3")
+        assert command("verify", folder, code=1).count("from=") == 2
+        last = command("restore", folder, "--url", node.url, "--table", "t", "--as", "old", "--as-of", within, code=1).split()[-1]
+        command("restore", folder, "--url", node.url, "--table", "t", "--as", "old", "--as-of", last)
+        assert node.sql("table old") == "1"
+        with continuous(folder / "second", [node]):
+            assert node.sql("select count(*) from pg_replication_slots") == "2"
+
+
+for test in sys.argv[1:] or ["points", "retention", "pause"]:
     with tempfile.TemporaryDirectory() as place:
         globals()[test](pathlib.Path(place))
     print(f"{test}: ok", flush=True)

@@ -18,7 +18,7 @@ use super::explain::causes;
 use super::reach::Reach;
 use crate::backup::target::{CHAIN_MAX, Manifest, Target, time_of};
 use crate::backup::transfer;
-use crate::security::Fallible;
+use crate::security::{Fallible, sha256};
 
 /// A continuous backup without changes records so often how far it reaches.
 const IDLE_SEGMENT_MS: u64 = 60_000;
@@ -61,7 +61,7 @@ pub(super) struct Backup {
     /// Reads a consistent state of some seconds ago. That also works without a majority.
     #[arg(long)]
     stale: bool,
-    /// A slot in which the cluster keeps its changes for the next backup [default: `backup` if continuous, else none]
+    /// A slot in which the cluster keeps its changes for the next backup [default: one for the target if continuous, else none]
     #[arg(long, value_name = "NAME", conflicts_with = "stale")]
     slot: Option<String>,
     /// How often a continuous backup stores the changes [default: 5s]
@@ -80,7 +80,7 @@ impl Backup {
         if self.extent == Extent::Continuous && self.stale {
             return fail(Exit::Usage, "a continuous backup cannot be --stale");
         } else if self.extent == Extent::Continuous {
-            self.slot.get_or_insert_with(|| "backup".to_owned());
+            self.slot.get_or_insert_with(|| slot_of(&self.target));
         } else if self.every.or(self.full_every).is_some() {
             return fail(Exit::Usage, "--every and --full-every need `backup continuous`");
         }
@@ -186,12 +186,17 @@ impl Backup {
         let (mut terminate, mut interrupt) =
             (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
         drop(client);
+        let mut attempts = 0_u64;
         let follow = async || {
+            attempts += 1;
             let client = self.cluster.connect(None).await?;
             self.create_slot(&client).await?;
             loop {
                 sleep(self.every.unwrap_or(Duration::from_secs(5))).await;
                 self.add_segment(&client, target, &mut last, false).await?;
+                if 1 < std::mem::replace(&mut attempts, 1) {
+                    eprintln!("shardforge: the backup follows the changes again");
+                }
             }
         };
         tokio::select! {
@@ -262,6 +267,13 @@ impl Backup {
         sleep(self.full_every.unwrap_or(Duration::from_hours(24)).saturating_sub(age)).await;
         self.once(&self.cluster.connect(None).await?, target, &[]).await.map(drop)
     }
+}
+
+/// Returns the default slot of a target. A shared slot would leave gaps in the slower backup.
+fn slot_of(target: &str) -> String {
+    let path = std::path::absolute(target).ok().filter(|_| !target.contains("://"));
+    let place = path.as_ref().map_or(target.into(), |own| own.to_string_lossy());
+    format!("backup_{:.8}", sha256(place.trim_end_matches('/').as_bytes()))
 }
 
 /// Runs work again and again, and prints its errors.

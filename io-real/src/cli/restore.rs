@@ -142,19 +142,33 @@ impl Restore {
     ) -> Fallible<Vec<String>> {
         let (cluster, name) =
             (self.cluster.connect(None).await?, self.new_name.as_deref().unwrap_or(database));
-        if dump::has_database(&cluster, name).await? {
+        let [limit] = last_row(
+            &cluster,
+            &format!(
+                "SELECT datconnlimit FROM pg_database WHERE datname = {}",
+                escape_literal(name)
+            ),
+        )
+        .await?;
+        if limit == "0" {
+            return Err(format!("the database {name} exists and is closed: if an interrupted restore has left it, it is incomplete, so drop it").into());
+        } else if !limit.is_empty() {
             return Err(format!("the database {name} exists: choose another name with --as").into());
         }
         let (scratch, old) = self.load(database, None, target, point).await?;
         let mut problems = dump::create_database(&old, &cluster, name).await?;
+        let set_limit = async |count: i32| {
+            cluster
+                .batch_execute(&format!(
+                    "ALTER DATABASE {} CONNECTION LIMIT {count}",
+                    quote_ident(name)
+                ))
+                .await
+        };
         let copy = async {
-            dump::copy(
-                &scratch.info(database)?,
-                &[],
-                &dump::with_settings(self.cluster.connect(Some(name)).await?).await?,
-                OnError::List(&mut problems),
-            )
-            .await
+            let client = dump::with_settings(self.cluster.connect(Some(name)).await?).await?;
+            set_limit(0).await?; // so that no application uses it before it is complete
+            dump::copy(&scratch.info(database)?, &[], &client, OnError::List(&mut problems)).await
         };
         if let Err(error) = copy.await {
             cluster
@@ -162,6 +176,7 @@ impl Restore {
                 .await?;
             return Err(error);
         }
+        set_limit(-1).await?;
         Ok(problems)
     }
 

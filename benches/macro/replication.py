@@ -4,6 +4,7 @@
     SHARDFORGE_BIN=… benches/macro/replication.py [stream] [consumer] [subscriber] [incremental]
 """
 
+import collections
 import pathlib
 import re
 import statistics
@@ -67,7 +68,7 @@ def stream(ours, theirs):
 def consumer(ours, _):
     load, pairs, delays = ["-n", "-Mprepared", "-c8", "-T6"], [], []
     rate = lambda: float(re.search(r"tps = (\S+)", pgbench(ours, *load))[1])
-    for last in [False] * ROUNDS + [True]:
+    for last in [False] * (2 * ROUNDS + 1) + [True]:
         alone = last or rate()
         sql(ours, SLOT)
         with subprocess.Popen(receiver(ours, "-f", "-" if last else "/dev/null"), stdout=subprocess.PIPE) as process:
@@ -88,22 +89,36 @@ def consumer(ours, _):
 
 
 def subscriber(_, source):
+    writes = {"TPC-B": lambda: pgbench(source, "-n", "-Mprepared", "-c8", "-t4000")}
+    writes["updates of distinct rows"] = lambda: sql(source, "update pgbench_accounts set abalance = abalance + 1 where aid % 13 = 0; update pgbench_branches set bbalance = bbalance + 1")
     with cluster(1) as [node], postgres_server("-c wal_retrieve_retry_interval=100") as peer:
-        copies, backlogs, ports, count = [], [], [node.port, peer], "select sum(bbalance) from pgbench_branches"
-        wait = lambda port, query, expected: until(lambda: time.sleep(0.05) or sql(port, query) == expected, 300)
-        for _ in range(ROUNDS):
-            copies.append([])
-            for port in ports:
-                pgbench(port, "-i", "-Idtp")
-                sql(port, f"create subscription s{port} connection '{url(source)}' publication p")
-                copies[-1].append(seconds(lambda: wait(port, "select bool_and(srsubstate in ('s', 'r')) from pg_subscription_rel", "t")))
-                sql(port, f"alter subscription s{port} disable")
-            pgbench(source, "-n", "-Mprepared", "-c8", "-t4000")
-            backlogs.append([seconds(lambda: (sql(port, f"alter subscription s{port} enable"), wait(port, count, sql(source, count)))) for port in ports])
+        pairs, ports, count = collections.defaultdict(list), [node.port, peer], "select sum(bbalance) from pgbench_branches"
+
+        def follow(port, query, expected):
+            sql(port, f"alter subscription s{port} enable")
+            taken = until(lambda: time.sleep(0.05) or sql(port, query) == expected, 300)
+            sql(port, f"alter subscription s{port} disable")
+            time.sleep(1)
+            return taken
+
+        def copy(port, has_index):
+            pgbench(port, "-i", "-Idtp")
+            if has_index:
+                sql(port, "create index on pgbench_accounts ((aid::int8 * 7919 % 100003))")
+            sql(port, f"create subscription s{port} connection '{url(source)}' publication p with (enabled = false)")
+            return follow(port, "select bool_and(srsubstate in ('s', 'r')) from pg_subscription_rel", "t")
+
+        # Updates leave the rows out of key order, as in a table that is in use.
+        writes["TPC-B"]()
+        for has_index in [False] * ROUNDS + [True] * ROUNDS:
+            pairs["first copy" + " with a scattered index" * has_index].append([copy(port, has_index) for port in ports])
+            for name, write in [] if has_index else writes.items():
+                write()
+                pairs[f"catch-up, {name}"].append([follow(port, count, sql(source, count)) for port in ports])
             for port in ports:
                 sql(port, f"drop subscription s{port}")
-        show("time of the first copy", copies)
-        show("time of the catch-up", backlogs)
+        for name, own in pairs.items():
+            show(f"time of the {name}", own)
 
 
 def incremental(ours, _):

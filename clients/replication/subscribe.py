@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Subscribes to PostgreSQL, and migrates it under pgbench. POSTGRES_BIN and PG_DUMP select another version.
 
-    SHARDFORGE_BIN=… clients/replication/subscribe.py [changes] [conflicts] [kills] [migration]
+    SHARDFORGE_BIN=… clients/replication/subscribe.py [changes] [conflicts] [observers] [other_keys] [temporary_objects] [disabling] [logins] [kills] [migration]
 """
 
 import pathlib
@@ -98,6 +98,105 @@ def conflicts(source):
         node.sql("drop subscription conflicts")
 
 
+def observers(source):
+    """Changes may be combined only where nothing observes them."""
+    tables = "create table plain (id int primary key, n int); create table watched (like plain including all); create table passed (like plain including all);"
+    source.sql(f"{tables} create publication p for all tables; insert into plain values (0, 0)")
+    with cluster(1) as [node]:
+        node.sql(f"""{tables} create table seen (id serial, what text); create publication onward for table passed;
+            create function note() returns trigger language plpgsql as $$ begin insert into public.seen (what) select new.n || '/' || sum(n) from public.plain; return new; end $$;
+            create trigger note after insert or update on watched for each row execute function note(); alter table watched enable replica trigger note""")
+        node.sql("select pg_create_logical_replication_slot('onward', 'pgoutput')")
+        source.subscribe(node, "copy_data = false")
+        for statement in ["insert into {0} values (1, 1);", "update {0} set n = 2; update {0} set n = 3;"]:
+            source.sql("".join(statement.format(table) for table in ["plain", "watched", "passed"]))
+        source.catch_up(node)
+        assert node.sql("select what from seen order by id").split() == ["1/1", "2/3", "3/3"]
+        messages = "pg_logical_slot_get_binary_changes('onward', null, null, 'proto_version', '1', 'publication_names', 'onward')"
+        assert node.sql(f"select count(*) from {messages} where get_byte(data, 0) = ascii('U')") == "2"
+        assert node.sql("select missing_rows from shardforge_subscriptions") == "2"
+        node.sql("insert into plain values (20)")
+        source.sql("insert into plain select generate_series(2, 100)")
+        until(lambda: "(id=20, n=NULL)" in node.sql("select error from shardforge_subscriptions"))
+        node.sql(f"drop subscription {source.name}")
+
+
+def other_keys(source):
+    source.sql("""create table rounded (n numeric, t timestamp, c char(5), v int, primary key (n, t, c)); create table merged (id int primary key, v int);
+        create table lists (a text[], b varbit, primary key (a, b)); insert into lists values ('{abcd}', '11'), ('{abc}', '111'), ('{a}', '10');
+        insert into rounded values (1.26, '2020-01-01', 'abcd', 0); create publication p for all tables""")
+    with cluster(1) as [node]:
+        node.sql("""create table rounded (n numeric(5, 1), t timestamp(0), c varchar(3), v int, primary key (n, t, c));
+            create table lists (a varchar(3)[], b bit(2), primary key (a, b)); insert into lists values ('{abc}', '11'), ('{a}', '10');
+            create table merged (id int, v int primary key); insert into merged values (1, 7)""")
+        source.subscribe(node, "copy_data = false")
+        source.sql("insert into rounded select g + 0.26, '2020-01-01 0:0:0.1', 'abc' from generate_series(1, 2) g; update rounded set v = 5; delete from rounded where 2 < n or c = 'abcd'")
+        source.sql("delete from lists")
+        source.sql("insert into merged values (1, 1); delete from merged")
+        until(lambda: "21000" in node.sql("select error from shardforge_subscriptions"))
+        assert node.sql("select n, v from rounded; table merged; table lists") == "1.3|5\n1|7\n{abc}|11"
+        node.sql("drop subscription other_keys")
+
+
+def temporary_objects(source):
+    source.sql("create table t (id int primary key); insert into t values (1); create publication p for all tables")
+    with cluster(1) as [node]:
+        node.sql("""create table t (id int primary key); create role clerk; alter table t owner to clerk;
+            create function f() returns trigger language plpgsql as 'begin create temp table own (); return new; end';
+            create trigger f after update on t for each row execute function f(); alter table t enable always trigger f""")
+        source.subscribe(node)
+        source.catch_up(node)
+        source.sql("update t set id = id")
+        until(lambda: "42501: cannot create temporary" in node.sql("select error from shardforge_subscriptions"))
+        node.sql("drop subscription temporary_objects")
+
+
+def disabling(source):
+    source.sql("create table t (n int8); create publication p for all tables")
+    with cluster(1) as [node]:
+        state = lambda: node.sql("select state, error from shardforge_subscriptions")
+        node.sql("create table t (n int)")
+        source.subscribe(node, "disable_on_error, binary, enabled = false")
+        flags = "-S disabling --start -f - -o proto_version=1 -o publication_names=p".split()
+        with subprocess.Popen(["pg_recvlogical", "-d", source.url, *flags]) as earlier_worker:
+            try:
+                until(lambda: source.sql("select active from pg_replication_slots where slot_name = 'disabling'") == "t")
+                node.sql("alter subscription disabling enable")
+                until(lambda: "55006" in state())
+            finally:
+                earlier_worker.kill()
+        source.sql("insert into t values (1)")
+        until(lambda: state().startswith("disabled"))
+        assert "binary = false" in state(), state()
+        node.sql("alter subscription disabling set (binary = false); alter subscription disabling enable")
+        until(lambda: node.sql("table t") == "1")
+        node.sql("drop subscription disabling")
+
+
+def logins(source):
+    data, methods = pathlib.Path(source.sql("show data_directory")), {"by_scram": "scram-sha-256", "by_md5": "md5", "by_text": "password", "by_cert": "cert"}
+    for name, subject in [("server", "localhost"), ("by_cert", "by_cert")]:
+        flags = f"req -x509 -newkey rsa:2048 -nodes -subj /CN={subject} -sha384 -keyout {name}.key -out {name}.crt"
+        command(*flags.split(), program="openssl", cwd=data, user=data.stat().st_uid)
+    rules = data / "pg_hba.conf"
+    rules.write_text("".join(f"hostssl all {role} all {method}\nhost all {role} all reject\n" for role, method in methods.items()) + rules.read_text())
+    source.sql("create publication p;" + "".join(f"create role {role} login replication password 'x'; set password_encryption = md5;" for role in methods))
+    for statement in ["alter system set ssl = on", "alter system set ssl_ca_file = 'by_cert.crt'", "select pg_reload_conf()"]:
+        source.sql(statement)
+    trusted, other = f"sslrootcert={data}/server.crt", f"sslrootcert={data}/by_cert.crt"
+    accepted = ["", "user=by_md5", "user=by_text sslmode=require", f"user=by_cert sslcert={data}/by_cert.crt sslkey={data}/by_cert.key"]
+    accepted += [f"sslmode=verify-ca {trusted}", f"host=localhost sslmode=verify-full {trusted}", f"host=127.0.0.1,127.0.0.1 port=1,{source.port}"]
+    accepted += ["channel_binding=require target_session_attrs=read-write keepalives_idle=30", "channel_binding=disable"]
+    refused = ["password=y", "user=by_cert", "sslmode=disable", f"sslmode=verify-full {trusted}", f"sslmode=require {other}", "host=localhost sslmode=verify-full"]
+    refused += ["user=by_text channel_binding=require", "user=postgres channel_binding=require", "target_session_attrs=standby"]
+    with cluster(1) as [node]:
+        for number, keys in enumerate(accepted + refused):
+            info = f"host=127.0.0.1 port={source.port} dbname=logins user=by_scram password=x {keys}"
+            command(info, "-wc", "select", program="psql", code=0 if keys in accepted else 2)
+            answer = node.ask(f"create subscription s{number} connection '{info}' publication p with (create_slot = false, enabled = false)")
+            assert ("CREATE SUBSCRIPTION" if keys in accepted else "08006") in answer, (keys, answer)
+
+
 def kills(source):
     command("-iq", source.url, program="pgbench")
     source.sql("create publication p for all tables")
@@ -126,6 +225,7 @@ def migration(source):
     command("-iq", "--foreign-keys", source.url, program="pgbench")
     source.sql("create role app login password 'x'; alter role app set search_path = a, public; alter database migration set work_mem = '5MB';"
                "create table notes (id serial primary key); alter table notes owner to app; insert into notes default values;"
+               "create table events (j json); comment on database migration is 'the shop';"
                "create materialized view counted as select count(*) from notes; create rule r as on delete to notes do instead nothing")
     with cluster(1, SETTINGS) as [node], source.load() as load:
         migrate = lambda *flags, code=0: command("migrate", source.url, "--url", node.url, *flags, code=code)
@@ -134,15 +234,22 @@ def migration(source):
             assert "unsupported: `CREATE RULE r" in (report := migrate(code=3)), report
             assert node.sql("select count(*) from pg_database where datname = 'migration'") == source.sql("select count(*) from pg_publication") == "0"
             source.sql("drop rule r on notes")
+            source.sql("create publication shardforge_migration")
+            assert "no running migration" in migrate("--abort") and source.sql("select count(*) from pg_publication") == "0"
             assert "differences=0" in migrate()
             sql("update notes set id = 9")
             assert '"notes" has another checksum' in migrate("--cutover", code=3)
             sql("update notes set id = 1")
+            assert "public.events would stop the way back" in migrate("--cutover", "--way-back", url, code=3)
+            source.sql("drop table events")
+            sql("drop table events")
             assert load.poll() is None
             print(migrate("--cutover", "--way-back", url).splitlines()[-1])
             assert load.wait(10) != 0
         finally:
             load.kill()
+        assert "complete cutover" in migrate("--cutover", code=1)
+        assert sql("select shobj_description(oid, 'pg_database') from pg_database where datname = 'migration'") == "the shop"
         assert sql(BANK) == source.sql(BANK)
         assert sql("insert into notes default values returning id; table counted; show work_mem") == "2\nINSERT 0 1\n1\n5MB"
         command("-n", "-t100", url, program="pgbench")
@@ -152,6 +259,6 @@ def migration(source):
 
 
 with postgres_server("-c wal_level=logical -c wal_retrieve_retry_interval=500 -c fsync=off -c timezone=UTC") as peer:
-    for test in sys.argv[1:] or ["changes", "conflicts", "kills", "migration"]:
+    for test in sys.argv[1:] or ["changes", "conflicts", "observers", "other_keys", "temporary_objects", "disabling", "logins", "kills", "migration"]:
         globals()[test](Source(peer, test))
         print(f"{test}: ok", flush=True)

@@ -196,6 +196,7 @@ pub const BUGS: &[Bug] = &[
     bug(254, "a backup of changes lacks the rows that a load has written before its predecessor"),
     bug(255, "a new worker of a subscription begins at the position of the slot"),
     bug(256, "a subscription applies the changes that its first copy contains"),
+    bug(257, "a change passes the held ones of its table"),
 ];
 
 #[cfg(test)]

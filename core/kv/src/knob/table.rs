@@ -381,6 +381,10 @@ knobs! {
     apply_batch_changes: usize = 4_000, 1..=50;
     /// The bytes of changes or rows that a subscription sends to its session before it waits for the answers.
     apply_window_bytes: usize = 256 << 10, 100..=10_000;
+    /// The bytes of changes that it collects to combine them.
+    apply_held_bytes: usize = 4 << 20, 2_000..=100_000;
+    /// The values of the inserts that share a statement. A row counts as at least eight.
+    apply_insert_values: usize = 256, 8..=32;
     /// The prepared statements of that session.
     apply_statements_max: usize = 400, 1..=8;
     /// The tables that a subscription copies at the same time.

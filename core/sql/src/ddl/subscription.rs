@@ -32,6 +32,13 @@ fn syntax(message: impl Into<String>) -> SqlError {
     SqlError::new(sqlstate::SYNTAX_ERROR, message)
 }
 
+fn invalid_value(option: &str) -> SqlError {
+    SqlError::new(
+        sqlstate::INVALID_PARAMETER_VALUE,
+        format!("invalid value for parameter \"{option}\""),
+    )
+}
+
 fn duplicate(name: &str) -> SqlError {
     SqlError::new(sqlstate::DUPLICATE_OBJECT, format!("subscription \"{name}\" already exists"))
 }
@@ -222,12 +229,14 @@ fn set_options(
             "binary" if sets => new.is_binary = is_on?,
             "disable_on_error" if sets => new.disables_on_error = is_on?,
             "stop_lsn" if sets => new.stop_lsn = named.map_or(Ok(0), parse_lsn)?,
+            "lsn" if parse_lsn(text) == Ok(0) => return Err(invalid_value(name)),
             "lsn" if *action == Action::Skip => new.skip_lsn = named.map_or(Ok(0), parse_lsn)?,
             // Each commit is durable on a majority, which is more than any level asks for.
             "synchronous_commit"
                 if sets
                     && (is_on.is_ok()
                         || ["local", "remote_write", "remote_apply"].contains(&text)) => {}
+            "synchronous_commit" if sets => return Err(invalid_value(name)),
             "streaming" | "two_phase" if sets && is_on == Ok(false) => {}
             "streaming" | "two_phase" if sets => {
                 return Err(SqlError::unsupported(format!("the option {name}"))

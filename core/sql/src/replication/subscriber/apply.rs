@@ -4,6 +4,8 @@
 //!
 //! * The publisher gets only positions that are committed here.
 
+mod statements;
+
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -13,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 
+use self::statements::{HeldChanges, PendingChange};
 use super::link::{Link, in_time, show_lsn};
 use super::mapping::{RowChange, SourceTable, TableMapping, target_table, without_heirs};
 use super::progress::Worker;
@@ -36,8 +39,12 @@ struct Applier<'a> {
     relations: BTreeMap<u32, (Rc<SourceTable>, usize)>,
     mappings: BTreeMap<u32, TableMapping>,
     prepared: usize,
-    /// The statements without an answer, and whether each is the only one of its change.
-    sent: VecDeque<(Rc<RowChange>, bool)>,
+    held: BTreeMap<u32, HeldChanges>,
+    held_bytes: usize,
+    /// Whether a change since the last local commit was held. An error then names no exact row.
+    has_held: bool,
+    /// The statements without an answer, each with the number of changes that have failed if it finds no row.
+    sent: VecDeque<(Rc<RowChange>, u64)>,
     sent_bytes: usize,
     /// The commit position of the last transaction that has begun, and whether it is still open.
     last: (u64, bool),
@@ -62,11 +69,17 @@ pub(super) async fn run(worker: &Worker) -> SqlError {
         return error;
     }
     worker.progress.borrow_mut().failed_at = own.last.0;
-    if 1 < own.batch.0 {
-        return SqlError::serialization("one of several transactions has failed");
+    if 1 < own.batch.0 || own.has_held {
+        return SqlError::serialization("one of several changes has failed");
     }
-    let remedy =
-        error.hint.clone().unwrap_or_else(|| "Change the table or its rows here.".to_owned());
+    let is_of_format = worker.subscription.is_binary
+        && ["0A000", "22P03", "42804"].contains(&error.state.as_str());
+    let usual = if is_of_format {
+        "Try ALTER SUBSCRIPTION ... SET (binary = false)."
+    } else {
+        "Change the table or its rows here."
+    };
+    let remedy = error.hint.clone().unwrap_or_else(|| usual.to_owned());
     error.hint(format!(
         "{remedy} To omit the transaction instead, run ALTER SUBSCRIPTION {} SKIP (lsn = '{}').",
         quote_ident(&worker.subscription.name),
@@ -100,6 +113,9 @@ impl<'a> Applier<'a> {
             relations,
             mappings,
             prepared,
+            held: BTreeMap::new(),
+            held_bytes: 0,
+            has_held: false,
             sent,
             sent_bytes,
             last,
@@ -144,6 +160,7 @@ impl<'a> Applier<'a> {
             if self.batch.0 == 0 {
                 self.local.query("BEGIN").await?;
             }
+            self.release_all().await?;
             self.flush().await?;
             let progress = self.worker.update(|own| {
                 own.copied.retain(|_, snapshot| own.position < *snapshot);
@@ -152,7 +169,7 @@ impl<'a> Applier<'a> {
                 }
             });
             self.local.commit(&progress).await?;
-            (self.confirmed, self.batch) = (progress.position, (0, 0));
+            (self.confirmed, self.batch, self.has_held) = (progress.position, (0, 0), false);
         }
         self.confirm();
         Ok(())
@@ -210,8 +227,7 @@ impl<'a> Applier<'a> {
             (Some(b'w'), Some(b'C'), true) => {
                 self.last.1 = false;
                 self.reach(number(35)?, number(43)?).await?;
-                let is_alone = self.last.0 <= self.worker.progress.borrow().failed_at;
-                if is_alone
+                if self.is_repeated()
                     || knob::apply_batch_changes() <= self.batch.1
                     || self.report_at <= self.worker.services.clock.now().mono
                 {
@@ -219,7 +235,10 @@ impl<'a> Applier<'a> {
                 }
                 Ok(())
             }
-            (Some(b'w'), Some(b'R'), _) => self.define(&message[26..]).map_err(malformed),
+            (Some(b'w'), Some(b'R'), _) => {
+                self.release_all().await?;
+                self.define(&message[26..]).map_err(malformed)
+            }
             (Some(b'w'), Some(b'I' | b'U' | b'D'), true) => self.change(&message.slice(25..)).await,
             (Some(b'w'), Some(b'T'), true) => self.truncate(&message[26..]).await,
             _ => Err(malformed(CodecError::Malformed("unexpected message"))),
@@ -271,6 +290,8 @@ impl<'a> Applier<'a> {
                     .ok_or(CodecError::Malformed("unknown table"))
                     .map_err(malformed)?;
                 own.insert(TableMapping::new(
+                    &self.catalog,
+                    &database.name,
                     target_table(&self.catalog, database.oid, &source.names)?,
                     Rc::clone(source),
                 ))
@@ -286,17 +307,12 @@ impl<'a> Applier<'a> {
     }
 
     async fn change(&mut self, message: &Bytes) -> Result<(), SqlError> {
-        if knob::apply_statements_max() <= self.prepared {
-            self.flush().await?;
-            self.local.query("DEALLOCATE ALL").await?;
-            (self.mappings, self.prepared) = Default::default();
-        }
         let oid = Reader::new(&message[1..]).u32().map_err(malformed)?;
         if !self.applies(oid)? {
             return Ok(());
         }
         self.read_casts(oid).await?;
-        let mapping = self.mappings.get_mut(&oid).expect("the table has a mapping");
+        let mapping = &self.mappings[&oid];
         if message.len() == 5 {
             return Err(SqlError::new(
                 sqlstate::PROGRAM_LIMIT_EXCEEDED,
@@ -304,55 +320,25 @@ impl<'a> Applier<'a> {
             )
             .hint("A row can have 8 MiB."));
         }
-        let change =
-            Rc::new(RowChange::decode(Rc::clone(&mapping.source), message).map_err(malformed)?);
-        let located = |error: SqlError| error.context(&change.describe());
-        let (shape, values) = mapping.bind(&change).map_err(located)?;
-        let texts = if mapping.statements.contains_key(&shape) {
-            Vec::new()
-        } else {
-            mapping.texts(&shape).map_err(located)?
-        };
-        if !texts.is_empty() {
-            self.worker.check_partitions(&self.catalog, &mapping.table)?;
-        }
-        self.local.act_as(self.worker.writer(&self.catalog, &mapping.table));
-        let names = mapping.statements.entry(shape).or_default();
-        for sql in texts {
-            self.prepared += 1;
-            names.push(self.prepared.to_string());
-            self.local.send(ClientRequest::Parse {
-                name: self.prepared.to_string(),
-                sql,
-                parameter_types: Vec::new(),
-            });
-        }
-        for name in &*names {
-            self.local.execute(name.clone(), &values);
-            self.sent.push_back((Rc::clone(&change), names.len() == 1));
-        }
-        (self.batch.1, self.sent_bytes) =
-            (self.batch.1 + 1, self.sent_bytes + message.len() + 1_000);
-        if knob::apply_window_bytes() <= self.sent_bytes {
-            self.flush().await?;
-        }
-        Ok(())
+        let change = RowChange::decode(Rc::clone(&mapping.source), message).map_err(malformed)?;
+        let (shape, values) = mapping.bind(&change).map_err(|error| change.located(error))?;
+        self.batch.1 += 1;
+        self.submit(
+            oid,
+            shape,
+            PendingChange {
+                change: Rc::new(change),
+                values,
+                bytes: message.len() + 1_000,
+                count: 1,
+            },
+        )
+        .await
     }
 
-    async fn read_casts(&mut self, oid: u32) -> Result<(), SqlError> {
-        let Some(table) =
-            self.mappings.get(&oid).filter(|own| own.casts.is_none()).map(|own| own.table.oid)
-        else {
-            return Ok(());
-        };
-        self.flush().await?;
-        let query = format!(
-            "SELECT attname, format_type(coalesce(nullif(typbasetype, 0), t.oid), greatest(atttypmod, typtypmod)) \
-            FROM pg_attribute JOIN pg_type t ON t.oid = atttypid WHERE attrelid = {table} AND 0 <= greatest(atttypmod, typtypmod)"
-        );
-        let casts = self.local.rows(query).await?;
-        self.mappings.entry(oid).and_modify(|own| own.casts = Some(casts));
-        Ok(())
+    /// Whether the open transaction is repeated after an error. It is applied alone, and row by row.
+    fn is_repeated(&self) -> bool {
+        self.last.0 <= self.worker.progress.borrow().failed_at
     }
 
     async fn truncate(&mut self, body: &[u8]) -> Result<(), SqlError> {
@@ -364,48 +350,11 @@ impl<'a> Applier<'a> {
         if names.is_empty() {
             return Ok(());
         }
+        self.release_all().await?;
         self.local.act_as(None);
         self.flush().await?;
         self.batch.1 += knob::apply_batch_changes();
         let identity = if restarts { "RESTART" } else { "CONTINUE" };
         self.local.query(format!("SET CONSTRAINTS ALL IMMEDIATE; TRUNCATE {} {identity} IDENTITY; SET CONSTRAINTS ALL DEFERRED", names.join(", "))).await
-    }
-
-    /// Waits for the answers to all statements.
-    async fn flush(&mut self) -> Result<(), SqlError> {
-        self.local.send(ClientRequest::Sync);
-        self.sent_bytes = 0;
-        loop {
-            // Slow statements must not let the publisher's timeout expire.
-            if self.last.1 {
-                self.confirm();
-            }
-            let Ok(reply) = self
-                .worker
-                .services
-                .clock
-                .timeout(knob::subscription_report_every(), self.local.next())
-                .await
-            else {
-                self.confirm();
-                continue;
-            };
-            match reply {
-                Ok(ClientReply::ReadyForQuery(_)) => return Ok(()),
-                Ok(ClientReply::CommandComplete(tag)) if tag != "SET" => {
-                    let is_missing =
-                        self.sent.pop_front().is_some_and(|own| own.1) && tag.ends_with("E 0");
-                    self.worker.progress.borrow_mut().missing_rows += u64::from(is_missing);
-                }
-                Ok(_) => {}
-                Err(error) => {
-                    return Err(self
-                        .sent
-                        .front()
-                        .iter()
-                        .fold(error, |error, own| error.context(&own.0.describe())));
-                }
-            }
-        }
     }
 }

@@ -116,10 +116,7 @@ impl Copies<'_> {
         local.send(ClientRequest::Sync);
         local.finish::<0>().await?;
         source.send(ClientRequest::Query(format!("COPY ({query}) TO STDOUT")));
-        local.send(ClientRequest::Query(format!(
-            "COPY {} ({columns}) FROM STDIN",
-            qualified(table)
-        )));
+        local.send(ClientRequest::Query(format!("COPY {} {columns} FROM STDIN", qualified(table))));
         let mut piece = Vec::new();
         loop {
             let reply = source.next().await?;
@@ -140,7 +137,7 @@ impl Copies<'_> {
         }
     }
 
-    /// Returns the published columns of a table, and the query for its published rows.
+    /// Returns the list of the published columns of a table, and the query for its published rows.
     async fn describe(
         &self,
         table: &TableDescriptor,
@@ -149,27 +146,41 @@ impl Copies<'_> {
         let [schema, name, whole] =
             [&table.schema, &table.name, &qualified(table)].map(|own| escape_literal(own));
         let listed = literals(&self.worker.subscription.publications);
-        let found = source.rows::<3>(format!("SELECT attname, rowfilter, relkind FROM pg_publication_tables, pg_class c JOIN pg_attribute ON attrelid = c.oid \
-            WHERE c.oid = {whole}::regclass AND schemaname = {schema} AND tablename = {name} AND pubname IN ({listed}) AND attname = ANY (attnames) \
-            AND NOT attisdropped AND (attgenerated = '' OR 180000 <= current_setting('server_version_num')::int) ORDER BY attnum")).await?;
+        let found = source.rows::<4>(format!("SELECT attname, rowfilter, attnum = ANY (conkey), relkind FROM pg_publication_tables CROSS JOIN pg_class c \
+            LEFT JOIN pg_constraint ON conrelid = c.oid AND contype = 'p' LEFT JOIN pg_attribute ON attrelid = c.oid AND attname = ANY (attnames) \
+            AND NOT attisdropped AND (attgenerated = '' OR 180000 <= current_setting('server_version_num')::int) \
+            WHERE c.oid = {whole}::regclass AND schemaname = {schema} AND tablename = {name} AND pubname IN ({listed}) ORDER BY attnum")).await?;
         let Some([.., kind]) = found.first() else {
             return Err(SqlError::new(
                 sqlstate::UNDEFINED_OBJECT,
-                "the publications have no column of the table",
+                "the publications do not have the table",
             )
             .hint("Run ALTER SUBSCRIPTION ... REFRESH PUBLICATION."));
         };
-        let mut columns = Vec::from_iter(found.iter().map(|own| quote_ident(&own[0])));
+        let mut columns = Vec::from_iter(
+            found.iter().filter(|own| !own[0].is_empty()).map(|own| quote_ident(&own[0])),
+        );
         columns.dedup();
         let filters = BTreeSet::from_iter(
             found.iter().map(|own| if own[1].is_empty() { "true" } else { &own[1] }),
         );
         let (columns, only) = (columns.join(", "), if kind == "p" { "" } else { "ONLY" });
-        let query = format!(
+        let mut query = format!(
             "SELECT {columns} FROM {only} {} WHERE ({})",
             qualified(table),
             Vec::from_iter(filters).join(") OR (")
         );
-        Ok((columns, query))
+        // Rows in key order are appended without a lock and a read for each. The publisher has an index for its own key.
+        let key = table
+            .declared_key()
+            .into_iter()
+            .flat_map(|own| &own.columns)
+            .map(|own| &table.columns[usize::from(own.column)].name);
+        let shared =
+            key.take_while(|name| found.iter().any(|own| own[0] == **name && own[2] == "t"));
+        for (at, name) in shared.enumerate() {
+            query += &format!("{} {}", if at == 0 { " ORDER BY" } else { "," }, quote_ident(name));
+        }
+        Ok((if columns.is_empty() { columns } else { format!("({columns})") }, query))
     }
 }

@@ -13,6 +13,7 @@ use super::remote::string;
 use shardforge_base::codec::{CodecError, Reader};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::identifier::quote_ident;
+use shardforge_kv::knob;
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
 
@@ -86,8 +87,8 @@ impl RowChange {
             .ok_or(CodecError::Malformed("row does not match its table"))
     }
 
-    /// Returns the change with the beginning of each value, for an error.
-    pub(super) fn describe(&self) -> String {
+    /// Adds the change to the context of an error, with the beginning of each value.
+    pub(super) fn located(&self, error: SqlError) -> SqlError {
         let values =
             self.source.columns.iter().zip(self.new.iter().chain(&self.old).flatten()).filter_map(
                 |((name, _), value)| {
@@ -105,11 +106,11 @@ impl RowChange {
             b'U' => "UPDATE",
             _ => "DELETE",
         };
-        format!(
+        error.context(&format!(
             "{verb} of the row ({}) in {}",
             Vec::from_iter(values).join(", "),
             self.source.names.join(".")
-        )
+        ))
     }
 }
 
@@ -137,7 +138,7 @@ pub(super) fn without_heirs(table: &TableDescriptor) -> String {
 }
 
 /// All that the text of a change's statement depends on. Columns have their numbers at the publisher.
-#[derive(Eq, PartialEq, Ord, PartialOrd)]
+#[derive(Clone, Eq, PartialEq, Ord, PartialOrd)]
 pub(super) struct ChangeShape {
     kind: u8,
     written: Vec<usize>,
@@ -145,20 +146,37 @@ pub(super) struct ChangeShape {
     nulls: Vec<usize>,
 }
 
+/// How consecutive changes with one shape save statements.
+pub(super) enum Combination {
+    /// So many share a statement.
+    Rows(usize),
+    /// Only the last one of a key is applied. The key begins at this parameter.
+    LastOfKey(usize),
+}
+
 /// How the changes of a published table are applied.
 pub(super) struct TableMapping {
     pub(super) table: Rc<TableDescriptor>,
     pub(super) source: Rc<SourceTable>,
-    /// The columns by which a row is found, and whether they are unique.
+    /// The columns by which a row is found, and whether they are unique at one side.
     key: (Vec<usize>, bool),
-    /// Without a unique key: the columns whose types round or pad a value, with these types. `None` until they are read.
+    /// The columns whose types round or pad a value, with these types. `None` until they are read.
     pub(super) casts: Option<Vec<[String; 2]>>,
-    /// The names of the prepared statements.
-    pub(super) statements: BTreeMap<ChangeShape, Vec<String>>,
+    /// The names of the prepared statements for one row, and for several.
+    pub(super) statements: [BTreeMap<ChangeShape, Vec<String>>; 2],
+    /// Whether a trigger, a default or a publication can observe the order of its changes.
+    is_observed: bool,
+    /// Whether the update of one row can conflict with another row.
+    has_further_keys: bool,
 }
 
 impl TableMapping {
-    pub(super) fn new(table: Rc<TableDescriptor>, source: Rc<SourceTable>) -> Self {
+    pub(super) fn new(
+        catalog: &Catalog,
+        database: &str,
+        table: Rc<TableDescriptor>,
+        source: Rc<SourceTable>,
+    ) -> Self {
         let sent = |ordinal: usize| {
             source
                 .columns
@@ -166,7 +184,7 @@ impl TableMapping {
                 .position(|(name, is_key)| *is_key && *name == table.columns[ordinal].name)
         };
         let own = table.identity_index().or_else(|| table.declared_key().filter(|own| own.unique));
-        let key = match own
+        let key: (Vec<usize>, _) = match own
             .and_then(|index| index.columns.iter().map(|own| sent(own.column.into())).collect())
         {
             Some(columns) => (columns, true),
@@ -175,7 +193,48 @@ impl TableMapping {
                 !source.is_full,
             ),
         };
-        Self { table, source, casts: key.1.then(Vec::new), key, statements: BTreeMap::new() }
+        let tree = Vec::from_iter(catalog.partition_tree(&table));
+        let is_observed = source.columns.len()
+            < table.columns.iter().filter(|own| !own.is_computed()).count()
+            || tree.iter().any(|own| {
+                own.triggers.iter().any(|trigger| "RA".contains(trigger.mode()))
+                    || catalog
+                        .publications(database)
+                        .iter()
+                        .any(|publication| catalog.publishing(publication, own).is_some())
+            });
+        let is_exact =
+            key.0.iter().filter_map(|at| table.ordinal(&source.columns[*at].0)).all(|at| {
+                table.columns[at].ty.typmod() < 0 && table.columns[at].rules == Default::default()
+            });
+        let has_further_keys = tree
+            .iter()
+            .flat_map(|own| &own.indexes)
+            .any(|own| own.unique && !own.primary || !own.options.operators.is_empty());
+        Self {
+            table,
+            source,
+            casts: is_exact.then(Vec::new),
+            key,
+            statements: Default::default(),
+            is_observed,
+            has_further_keys,
+        }
+    }
+
+    /// Returns `None` if the changes with a shape must keep their order among those of other tables.
+    pub(super) fn combination(
+        &self,
+        ChangeShape { kind, written, .. }: &ChangeShape,
+    ) -> Option<Combination> {
+        let keeps_key = || self.key.1 && !written.iter().any(|at| self.key.0.contains(at));
+        (!self.is_observed).then(|| match kind {
+            b'I' if !written.is_empty() => {
+                Combination::Rows(knob::apply_insert_values().div_ceil(written.len().max(8)))
+            }
+            b'U' if !self.has_further_keys && keeps_key() => Combination::LastOfKey(written.len()),
+            _ => Combination::Rows(1),
+        })
     }
 
     /// Returns the shape of a change and its parameters: first the written values, and then those of the key.
@@ -194,7 +253,11 @@ impl TableMapping {
             if *kind == b'I' { &[] } else { &self.key.0[..] },
             old.as_ref().or(new.as_ref()).ok_or_else(omitted)?,
         );
-        if if *kind == b'I' { before.contains(&None) } else { key.is_empty() } {
+        if if *kind == b'I' {
+            before.contains(&None)
+        } else {
+            key.is_empty() && !self.source.is_full
+        } {
             return Err(omitted());
         }
         let written = new
@@ -214,8 +277,8 @@ impl TableMapping {
         Ok((ChangeShape { kind: *kind, written, nulls }, values))
     }
 
-    /// Returns the statements for a shape. Each has all its parameters.
-    pub(super) fn texts(&self, shape: &ChangeShape) -> Result<Vec<String>, SqlError> {
+    /// Returns the local column for each published one.
+    fn local_columns(&self) -> Result<Vec<&ColumnDescriptor>, SqlError> {
         let table = &self.table;
         let local = |(name, _): &(String, bool)| {
             table.ordinal(name).map(|at| &table.columns[at]).ok_or_else(|| {
@@ -226,7 +289,13 @@ impl TableMapping {
                 .hint("Add it with ALTER TABLE.")
             })
         };
-        let columns: Vec<_> = self.source.columns.iter().map(local).collect::<Result<_, _>>()?;
+        self.source.columns.iter().map(local).collect()
+    }
+
+    /// Returns the statements for a shape. Each has all its parameters. Only an insert can have several rows.
+    pub(super) fn texts(&self, shape: &ChangeShape, rows: usize) -> Result<Vec<String>, SqlError> {
+        let table = &self.table;
+        let columns = self.local_columns()?;
         let written = Vec::from_iter(
             shape.written.iter().zip(1..).map(|(at, number)| (columns[*at], format!("${number}"))),
         );
@@ -243,9 +312,12 @@ impl TableMapping {
             )
         };
         let (target, found) = (without_heirs(table), self.condition(shape));
-        if shape.kind == b'I' {
-            let (start, values) = insert(&written);
-            return Ok(vec![format!("{start} VALUES ({values})")]);
+        if shape.kind == b'I' && written.is_empty() {
+            return Ok(vec![format!("INSERT INTO {} DEFAULT VALUES", qualified(table))]);
+        } else if shape.kind == b'I' {
+            let all = Vec::from_iter((1..=rows * written.len()).map(|number| format!("${number}")));
+            let lists = Vec::from_iter(all.chunks(written.len()).map(|own| own.join(", ")));
+            return Ok(vec![format!("{} VALUES ({})", insert(&written).0, lists.join("), ("))]);
         } else if shape.kind == b'D' {
             return Ok(vec![format!("DELETE FROM {target} WHERE {found}")]);
         }
@@ -257,7 +329,12 @@ impl TableMapping {
                     .map(|(own, value)| format!("{} = {value}", quote_ident(&own.name))),
             )
         };
-        let (set, kept) = (assigned(false).join(", "), assigned(true).join(" AND "));
+        let (mut set, kept) = (assigned(false).join(", "), assigned(true).join(" AND "));
+        if written.is_empty()
+            && let Some(own) = columns.iter().find(|own| own.generated != Some(Generated::Always))
+        {
+            set = format!("{0} = {0}", quote_ident(&own.name)); // fires the triggers
+        }
         let mut all = Vec::from_iter(
             (!set.is_empty()).then(|| format!("UPDATE {target} SET {set} WHERE {found}")),
         );
@@ -288,19 +365,31 @@ impl TableMapping {
                 return format!("{name}::text IS NULL");
             }
             number += 1;
-            // Some types have no equality, and others have equal values that differ.
-            if *is_unique {
-                format!("{name} = ${number}")
-            } else {
-                let cast =
-                    self.casts.iter().flatten().find(|own| own[0] == self.source.columns[*at].0);
-                let value = cast.map_or(format!("coalesce(${number}, {name})"), |[_, ty]| {
-                    format!("${number}::{ty}")
-                });
-                format!("{name}::text COLLATE \"C\" = {value}::text")
+            let cast = self.casts.iter().flatten().find(|own| own[0] == self.source.columns[*at].0);
+            let found = match (is_unique, cast) {
+                (true, None) => format!("{name} = ${number}"),
+                (true, Some([_, ty])) => format!("{name} = ${number}::{ty}"),
+                // Some types have no equality, and others have equal values that differ.
+                (false, None) => {
+                    format!("{name}::text COLLATE \"C\" = coalesce(${number}, {name})::text")
+                }
+                (false, Some([_, ty])) => {
+                    format!("{name}::text COLLATE \"C\" = ${number}::{ty}::text")
+                }
+            };
+            // A cast also shortens strings that the column would refuse.
+            match cast.map_or("", |own| &own[1]) {
+                ty if ty.starts_with("character") && ty.ends_with(')') => {
+                    format!("{found} AND rtrim({name}) = rtrim(${number})")
+                }
+                ty if ty.starts_with("character") || ty.starts_with("bit") => {
+                    format!("{found} AND {name} = ${number}")
+                }
+                _ => found,
             }
         });
-        let all = Vec::from_iter(parts).join(" AND ");
+        let all =
+            parts.reduce(|all, own| all + " AND " + &own).unwrap_or_else(|| "true".to_owned());
         if *is_unique {
             all
         } else {

@@ -136,15 +136,16 @@ pub(in crate::replication) async fn check(
 ) -> Result<Vec<String>, SqlError> {
     let mut alarms = Vec::new();
     for progress in all {
-        match catalog
-            .databases()
-            .flat_map(|own| &own.subscriptions)
-            .find(|own| own.oid == progress.oid)
-        {
-            Some(own) if progress.error.is_some() && (own.is_enabled || own.disables_on_error) => {
+        match catalog.databases().find_map(|database| {
+            Some((database, database.subscriptions.iter().find(|own| own.oid == progress.oid)?))
+        }) {
+            Some((database, own))
+                if progress.error.is_some() && (own.is_enabled || own.disables_on_error) =>
+            {
                 alarms.push(format!(
-                    "subscription {} has stopped: see shardforge_subscriptions",
-                    quote_ident(&own.name)
+                    "subscription {} has stopped in database {}: see shardforge_subscriptions",
+                    quote_ident(&own.name),
+                    quote_ident(&database.name)
                 ))
             }
             Some(_) => {}

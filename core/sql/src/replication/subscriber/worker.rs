@@ -104,7 +104,10 @@ impl Worker {
         };
         // Another attempt may succeed, or names the transaction that fails.
         let failures = self.progress.borrow().failures.saturating_add(1);
-        let is_reported = 3 < failures || !["40", "57"].contains(&&error.state.as_str()[..2]);
+        // After a change of the leader, the previous worker may still have the slot.
+        let is_transient =
+            ["40", "57", "55006"].iter().any(|class| error.state.as_str().starts_with(class));
+        let is_reported = 3 < failures || !is_transient;
         let record = |mut old: SubscriptionProgress| {
             (old.failed_at, old.failures) =
                 (self.progress.borrow().failed_at, failures.max(old.failures + 1));
@@ -115,7 +118,7 @@ impl Worker {
             (old.turn == turn).then_some(old)
         };
         slots::commit(services, async |txn| first.edit(txn, &self.database, record).await).await?;
-        if is_reported && own.disables_on_error {
+        if !is_transient && own.disables_on_error {
             Link::inside(services, own.owner, &self.database.name, &[])
                 .await?
                 .query(format!("ALTER SUBSCRIPTION {} DISABLE", quote_ident(&own.name)))

@@ -7,6 +7,7 @@
 """
 
 import json
+import os
 import pathlib
 import re
 import signal
@@ -123,6 +124,13 @@ def consumers(port):
         assert nodes[0].sql("select count(*) from pg_replication_slots") == "0"
 
 
+def stop_between_saves(process, offsets):
+    """Stops Debezium, unless it is rewriting its offsets. A kill would lose them: findings/debezium-kill-loses-offsets.sh."""
+    process.send_signal(signal.SIGSTOP)
+    os.waitpid(process.pid, os.WUNTRACED)
+    return offsets.read_bytes().endswith(b"}x") or process.send_signal(signal.SIGCONT)
+
+
 def restarts(port):
     """Kills four consumers in the middle of each COPY, and then a node."""
     table, rows, running = "create table items (id int primary key, note text)", 30_000, {}
@@ -157,6 +165,8 @@ def restarts(port):
                 for name in files:
                     running[name].send_signal(signal.SIGCONT)
                     until(lambda: b"<%d>" % ids[999] in received(name))
+                    if name == "debezium":
+                        until(lambda: stop_between_saves(running[name], files[name].with_name("offsets")))
                     running[name].kill()
                     running[name].wait()
                     print(name, "was killed", "after" if b"<%d>" % ids[-1] in received(name) else "within", "the COPY", flush=True)
@@ -172,7 +182,8 @@ def restarts(port):
             assert len(set(re.findall(rb"<\d+>", received("file")))) == 3 * rows
             for name in ["debezium", "node"]:
                 copy = {own["id"]: own["row"] for own in map(json.loads, received(name).splitlines())}
-                assert "\n".join(f"{key}|{row['note']}" for key, row in sorted(copy.items()) if row) == expected, name
+                wrong = {f"{key}|{row['note']}" for key, row in copy.items() if row} ^ set(expected.splitlines())
+                assert not wrong, (name, len(wrong), sorted(wrong)[:10])
         finally:
             for process in running.values():
                 process.kill()

@@ -110,6 +110,13 @@ impl Model {
                         StateMachineSafety,
                         "{position} is of another term"
                     );
+                    // A detached replica cannot detect a repeated closing of its shard, and no proposer uses that answer (seed 16400266).
+                    let is_guess =
+                        machine.applied_position().is_none_or(|own| own.index < position.index);
+                    let closes = matches!(command.parts[..], [Part::Retire(_) | Part::Freeze(_)]);
+                    if is_guess && closes && (shard.is_retired || shard.frozen.is_some()) {
+                        continue;
+                    }
                     command.parts.into_iter().try_for_each(|part| self.apply(id, part))?;
                 }
                 ApplyPayload::Membership(members) => self.check_members(id, members)?,

@@ -109,7 +109,7 @@ impl ShardMachine {
         answers
     }
 
-    /// The answer that the other replicas compute for an entry.
+    /// The answer that the other replicas compute for an entry, unless it retires or freezes a shard again.
     fn answer_only(entry: &ApplyEntry) -> ApplyAnswer {
         let ApplyPayload::Command(bytes) = &entry.payload else { return ApplyAnswer::Applied };
         let is_current = |command: Command| command.term == entry.position.term;

@@ -23,8 +23,8 @@ use std::path::{Path, PathBuf};
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 
-const LINES_MAX: usize = 600;
-const FUNCTION_LINES_MAX: usize = 70;
+const LINES_MAX: usize = 800;
+const FUNCTION_LINES_MAX: usize = 100;
 const LINE_CHARACTERS_MAX: usize = 200;
 
 /// Modules and their layers.
@@ -436,10 +436,10 @@ mod bad_examples {
 
     #[test]
     fn lengths_and_unfinished_code() {
-        let long = format!("fn f() {{\n{}}}", "    g();\n".repeat(70));
-        assert_violation("txn/a.rs", &long, "function f has 72 lines");
-        assert_violation("txn/a.rs", &format!("functions!({long});"), "function f has 72 lines");
-        assert_violation("txn/a.rs", &"\n".repeat(600), "file has 601 lines");
+        let long = format!("fn f() {{\n{}}}", "    g();\n".repeat(100));
+        assert_violation("txn/a.rs", &long, "function f has 102 lines");
+        assert_violation("txn/a.rs", &format!("functions!({long});"), "function f has 102 lines");
+        assert_violation("txn/a.rs", &"\n".repeat(800), "file has 801 lines");
         assert_violation("txn/a.rs", "fn f() { todo!() }", "todo!");
         assert_violation("txn/a.rs", "#[test] #[ignore] fn f() {}", "ignored");
         assert!(

@@ -6,7 +6,7 @@
 //! | time and random numbers, which are arguments everywhere | [`time`], [`timestamp`], [`rng`] |
 //! | errors with a SQLSTATE | [`error`] |
 //! | stored bytes and their versions | [`codec`], [`mod@format`] |
-//! | bounds of a statement | [`limit`], [`work`], [`budget`], [`stack`], [`border`] |
+//! | bounds of a statement | [`limit`], [`work`], [`budget`], [`heap`], [`stack`], [`border`] |
 //! | maps whose order does not depend on the process | [`map`], [`shared_map`] |
 //! | values that the cells of a node share | [`sync`] |
 //! | roles, passwords and privileges | [`auth`], [`privilege`] |
@@ -43,6 +43,7 @@ pub mod conninfo;
 pub mod error;
 pub mod escape;
 pub mod format;
+pub mod heap;
 pub mod id;
 pub mod identifier;
 pub mod key;

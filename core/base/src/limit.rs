@@ -34,6 +34,8 @@ pub const APPEND_BYTES_MAX: usize = 4 << 20;
 pub const KEY_BYTES_MAX: usize = 8 << 10;
 /// Length of an encoded row, in bytes.
 pub const ROW_BYTES_MAX: usize = 8 << 20;
+/// Length of the text of a value within an expression, in bytes. Enough for the longest `bytea` as hexadecimal digits.
+pub const TEXT_BYTES_MAX: usize = 17 << 20;
 /// Memory of an array during the evaluation of an expression, in bytes. Enough for two million integers.
 pub const ARRAY_BYTES_MAX: usize = 64 << 20;
 /// Size from which on a transaction sends its buffered rows to their shards before the commit, in bytes.
@@ -86,6 +88,13 @@ pub const PREPARED_MAX: usize = 4_096;
 pub const SAVEPOINTS_MAX: usize = 100_000;
 /// Memory of the operators of a query that cannot spill, in bytes. A query that needs more fails with SQLSTATE 53200.
 pub const QUERY_MEMORY_MAX: usize = 256 << 20;
+/// Memory that the allocator may count for a statement, in bytes. The configured sizes of the caches and of the operators
+/// that can spill are added.
+pub const STATEMENT_HEAP_MAX: usize = 512 << 20;
+/// Memory of the parsed and planned routines that a catalog keeps, in bytes.
+pub const COMPILED_BYTES_MAX: usize = 128 << 20;
+/// Channels of a session from which on it cannot run LISTEN.
+pub const CHANNELS_MAX: usize = 10_000;
 /// Memory that a session keeps between its statements, in bytes.
 pub const SESSION_MEMORY_MAX: usize = 256 << 20;
 /// Memory of the arguments that an expression holds at the same time, in bytes.

@@ -1,0 +1,53 @@
+//! The interface to the shell's count of allocated memory.
+//!
+//! The core marks the work of a statement with an account. The shell's allocator charges each block to the account that
+//! has allocated it, until any thread frees it. The core reads the sum as an input, and the simulator draws it.
+//!
+//! See `docs/decisions/1140-counted-memory.md`.
+
+use std::cell::Cell;
+
+/// The owner of allocated memory. The default is that of the node itself, whose memory is not counted.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct HeapAccount(pub u16);
+
+thread_local! {
+    static CURRENT: Cell<HeapAccount> = const { Cell::new(HeapAccount(0)) };
+}
+
+/// Restores the account of the thread when dropped, also after a panic.
+struct Restore(HeapAccount);
+
+impl Drop for Restore {
+    #[inline]
+    fn drop(&mut self) {
+        CURRENT.set(self.0);
+    }
+}
+
+impl HeapAccount {
+    /// Returns the account for which this thread works. It does not allocate.
+    #[inline]
+    pub fn current() -> Self {
+        CURRENT.get()
+    }
+
+    /// Runs work whose allocations belong to this account.
+    #[inline(always)]
+    pub fn charging<T>(self, work: impl FnOnce() -> T) -> T {
+        let _restore = Restore(CURRENT.replace(self));
+        work()
+    }
+}
+
+/// The shell's count of the memory of each account.
+pub trait HeapMeter: std::fmt::Debug + Send + Sync {
+    /// Returns an unused account. Blocks of its earlier users may still count towards it.
+    fn open(&self) -> HeapAccount;
+
+    /// Ends the use of an account.
+    fn close(&self, account: HeapAccount);
+
+    /// Returns the size of the blocks that an account has allocated and that are not freed.
+    fn bytes(&self, account: HeapAccount) -> usize;
+}

@@ -197,6 +197,7 @@ pub const BUGS: &[Bug] = &[
     bug(255, "a new worker of a subscription begins at the position of the slot"),
     bug(256, "a subscription applies the changes that its first copy contains"),
     bug(257, "a change passes the held ones of its table"),
+    bug(290, "readers push each attempt of a commit"),
 ];
 
 #[cfg(test)]

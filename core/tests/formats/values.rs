@@ -584,6 +584,8 @@ fn peer_message() -> Case {
         client: None,
         participants: vec![participant()],
         piece: 1,
+        reserve_ms: 200,
+        is_repeated: true,
     };
     let request = ShardRequest { shard: SHARD, epoch: Epoch(1), body: RequestBody::Commit(body) };
     let message = PeerMessage::Request { id: 9, request };

@@ -34,13 +34,14 @@ use crate::scenario::Run;
 
 /// Each drill with its chance in a run that can have drills. One that often misses its state has a higher chance.
 /// Those that damage a log come last.
-const DRILLS: [(Steps, f64); 18] = [
+const DRILLS: [(Steps, f64); 19] = [
     (quiet_commits, 0.3),
     (unknown_setval, 0.3),
     (transactions::unsettled_scan, 0.8),
     (transactions::old_vector_reader, 0.2),
     (transactions::orphaned_view, 0.2),
     (transactions::wide_reader, 0.25),
+    (transactions::hot_row, 0.3),
     (leases::uneven_timeouts, 0.25),
     (leases::restarted_voters, 0.25),
     (damage::slow_scrub, 0.25),

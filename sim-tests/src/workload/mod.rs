@@ -20,6 +20,7 @@ pub mod numbers;
 pub mod operators;
 pub mod orphans;
 pub mod partitions;
+pub mod pollers;
 pub mod references;
 pub mod rhythm;
 pub mod roles;

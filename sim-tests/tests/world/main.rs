@@ -23,6 +23,7 @@ mod partitions;
 mod puppet;
 mod recovery;
 mod remote;
+mod reservations;
 mod round_trips;
 mod routines;
 mod salvage;

@@ -184,7 +184,13 @@ knobs! {
     /// An open transaction without a report for this time is aborted, also if no other one waits for it.
     spill_silence_max: Duration = 15_000, 300..=8_000;
     /// How long a commit delays readers at most.
-    spill_delay_max: Duration = 2_000, 5..=2_000;
+    reservation_time_max: Duration = 2_000, 5..=2_000;
+    /// How long a pushed commit may delay readers, unless its attempts are slow.
+    reservation_time_min: Duration = 200, 1..=200;
+    /// Maximum number of transactions with reservations in a shard.
+    reservations_max: usize = 1_024, 4..=16;
+    /// A shard with this number of reserved keys reserves no further ones.
+    reserved_keys_max: usize = 1 << 18, 100..=10_000;
     /// Single keys of a generation. There are two generations.
     tscache_points_max: usize = 1 << 15, 8..=1_000;
     /// Transactions whose large requests are counted.

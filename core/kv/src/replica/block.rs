@@ -5,6 +5,7 @@
 use super::error::ReplicaError;
 use super::replica::Replica;
 use super::request::{ScanBody, ShardResponse};
+use super::reservation::ReadTarget;
 use crate::storage::packed::Packer;
 use crate::storage::port::{ReadReply, ReadRequest};
 use shardforge_base::bug;
@@ -15,7 +16,7 @@ impl Replica {
     /// Takes the steps of a read that precede the store.
     async fn protect(&self, body: &ScanBody) -> Result<u64, ReplicaError> {
         let term = self.enter().await?;
-        self.confirm(term).await?;
+        self.admit_read(term, ReadTarget::Span(&body.span), body.at, body.txn.id).await?;
         self.leader.borrow_mut().tscache.raise_span(&body.span, body.at, Some(body.txn.id));
         self.wait_for_span(term, &body.span, body.at).await?;
         Ok(term)

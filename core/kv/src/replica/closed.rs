@@ -46,7 +46,13 @@ impl Replica {
     pub async fn close(&self, at: Timestamp) -> Option<u64> {
         let term = self.led_term().filter(|_| self.is_serving())?;
         // The check of a large transaction may take longer than the delay of closed timestamps.
-        if self.leader.borrow().spills.awaits_commit(self.ports.clock.now().mono) {
+        if self
+            .leader
+            .borrow()
+            .tscache
+            .reservations
+            .awaits_spilled_commit(self.ports.clock.now().mono)
+        {
             return None;
         }
         // So may a commit of many parts. Stale reads stay below its intents anyway.

@@ -6,6 +6,7 @@ use super::error::ReplicaError;
 use super::read::stored;
 use super::replica::Replica;
 use super::request::{HistoryBody, ShardResponse};
+use super::reservation::ReadTarget;
 use crate::mvcc::read::expect_rows;
 use crate::mvcc::version;
 use crate::storage::port::{Family, ReadRequest};
@@ -22,7 +23,7 @@ impl Replica {
     pub(super) async fn history(&self, body: &HistoryBody) -> Result<ShardResponse, ReplicaError> {
         let HistoryBody { family, ref span, after, up_to, includes_older } = *body;
         let (term, all) = (self.enter().await?, HistoryBody::all_tables());
-        self.confirm(term).await?;
+        self.admit_read(term, ReadTarget::Span(&all), up_to, TxnId::default()).await?;
         // B253: later commits can get timestamps that a backup has passed.
         self.leader.borrow_mut().tscache.raise_span(
             &all,

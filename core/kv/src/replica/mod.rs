@@ -11,6 +11,7 @@
 //!
 //! * A timestamp cache ([`tscache`]): the newest timestamp at which each key was read. It refuses writes at or below
 //!   it, and the transaction tries again with a later timestamp. So no write changes the result of an earlier read.
+//! * Reservations (`reservation`): readers wait for the next attempt of a commit that they have pushed.
 //! * Latches ([`latch`]): a commit holds them on its keys from its evaluation until its log entry is applied. They
 //!   exclude other commits. Reads wait for a latched commit if its timestamp is not above theirs.
 //! * Locks ([`lock`]): a transaction holds them until it ends, for example after SELECT FOR UPDATE. They only avoid
@@ -57,6 +58,7 @@ mod refresh;
 #[expect(clippy::module_inception, reason = "the file has the name of its main type")]
 pub mod replica;
 pub mod request;
+pub(crate) mod reservation;
 pub mod row_cache;
 pub mod sequencer;
 pub mod spill;

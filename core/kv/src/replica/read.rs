@@ -2,7 +2,7 @@
 //!
 //! A read takes these steps, in this order:
 //!
-//! * prove the leadership,
+//! * wait for reservations, and prove the leadership,
 //! * raise the timestamp cache,
 //! * wait for latched commits with timestamps at or below the read's,
 //! * read from the store, which fixes its state at once,
@@ -18,6 +18,7 @@ use super::request::{
     GetBody, KeyRead, LockMode, LockToken, ScanBody, ShardResponse, SpanRead, StoredVersion,
     TxnRef, Wait,
 };
+use super::reservation::ReadTarget;
 use super::row_cache::NewestVersion;
 use crate::knob;
 use crate::mvcc::read::{expect_rows, expect_versions, family_of, scan_at, versions_at};
@@ -70,6 +71,7 @@ impl Replica {
         self.check_age(read.at).ok()?;
         if self.config.row_cache_bytes == 0
             || self.latched([read.key], read.at).is_some()
+            || self.is_reserved(ReadTarget::Key(read.key), read.at, read.reader.id)
             || self.is_spilled(read.key, read.at)
             || self.has_lost_writes(read.reader)
         {
@@ -98,6 +100,7 @@ impl Replica {
             self.latched_in(read.span, read.at)
         );
         if writer.is_some()
+            || self.is_reserved(ReadTarget::Span(read.span), read.at, read.reader.id)
             || self.is_spilled(&read.span.start, read.at)
             || self.has_lost_writes(read.reader)
         {
@@ -123,6 +126,7 @@ impl Replica {
         let at = if locking { Timestamp::MAX } else { body.at };
         if self.config.row_cache_bytes == 0
             || self.latched([key], at).is_some()
+            || self.is_reserved(ReadTarget::Key(key), body.at, body.txn.id)
             || self.is_spilled(key, body.at)
             || self.has_lost_writes(body.txn)
             || (locking
@@ -161,7 +165,7 @@ impl Replica {
         at: Timestamp,
         reader: BatchReader,
     ) -> Result<Vec<Option<StoredVersion>>, ReplicaError> {
-        self.confirm(term).await?;
+        self.admit_read(term, ReadTarget::Keys(keys), at, reader.txn).await?;
         {
             let mut leader = self.leader.borrow_mut();
             for key in keys {
@@ -267,6 +271,11 @@ impl Replica {
         if wait == Wait::No {
             // A commit in several shards is acknowledged before its locks are released. They must not refuse its client.
             self.wait_for_keys(term, keys, Timestamp::MAX).await?;
+        } else if lock == LockMode::KeyShared
+            && self.is_reserved(ReadTarget::Keys(keys), at, txn.id)
+        {
+            // Stronger locks exclude the writer, so the lock table orders them.
+            Box::pin(self.await_reservations(term, ReadTarget::Keys(keys), at, txn.id)).await?;
         }
         loop {
             let mode_of = |key| self.leader.borrow().locks.mode_of(txn.id, key);
@@ -411,7 +420,7 @@ impl Replica {
 
     /// Returns the live rows of the first part of a span. Only this part stays in the timestamp cache.
     async fn scan_piece(&self, term: u64, body: &ScanBody) -> Result<Piece, ReplicaError> {
-        self.confirm(term).await?;
+        self.admit_read(term, ReadTarget::Span(&body.span), body.at, body.txn.id).await?;
         let reader = Some(body.txn.id);
         let mark = self.leader.borrow_mut().tscache.raise_span(&body.span, body.at, reader);
         self.wait_for_span(term, &body.span, body.at).await?;

@@ -44,7 +44,9 @@ impl Replica {
                 is_plain
             });
         if committed {
-            self.leader.borrow_mut().locks.release(txn);
+            let mut leader = self.leader.borrow_mut();
+            leader.locks.release(txn);
+            leader.tscache.reservations.release(txn);
         }
         let part = Part::Settle { at, committed };
         crate::mark!(SettleProposed, self.shard(), txn.node);

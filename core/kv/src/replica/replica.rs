@@ -302,6 +302,7 @@ impl Replica {
                 self.abort_spill(*txn);
                 let mut leader = self.leader.borrow_mut();
                 leader.locks.release(*txn);
+                leader.tscache.reservations.release(*txn);
                 leader.advisory.release(*txn);
                 leader.fences.release(*txn);
                 Ok(ShardResponse::Done)

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::reservation::{ReadTarget, Reservations};
 use crate::knob;
 use shardforge_base::id::TxnId;
 use shardforge_base::key::{Key, Span};
@@ -94,6 +95,7 @@ pub struct TsCache {
     bulk: BTreeMap<TxnId, usize>,
     spans: BTreeMap<u64, Vec<SpanReads>>,
     next: u64,
+    pub(super) reservations: Reservations,
 }
 
 /// Key of the list of spans that extend over several tables or indexes. Every lookup searches this list.
@@ -120,6 +122,7 @@ impl TsCache {
     /// Records a read of a key at `at`. To be called before the read. Without a reader, the entry restricts all
     /// transactions.
     pub fn raise(&mut self, key: &Key, at: Timestamp, reader: Option<TxnId>) {
+        self.reservations.record_read(ReadTarget::Key(key), at, reader);
         if at < self.low_water() {
             return;
         }
@@ -168,6 +171,7 @@ impl TsCache {
 
     /// Like [`Self::raise`], for a span.
     pub fn raise_span(&mut self, span: &Span, at: Timestamp, reader: Option<TxnId>) -> SpanMark {
+        self.reservations.record_read(ReadTarget::Span(span), at, reader);
         let place = place_of(span);
         self.next += 1;
         let mark = SpanMark { place, number: self.next };
@@ -228,7 +232,9 @@ impl TsCache {
                 }
             }
         }
-        newest
+        // The spans may have been joined, and then contain keys that were not read.
+        let reserved = self.reservations.newest_read(key, writer);
+        reserved.map_or(newest, |reserved| newest.min(reserved.max(self.low_water())))
     }
 
     /// Removes the spans of the table or index that was read least recently.

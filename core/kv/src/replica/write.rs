@@ -133,7 +133,7 @@ impl Replica {
             }
             if let Some(txn) = spilled {
                 crate::mark!(MarkerChecked, self.shard(), txn.node);
-                self.leader.borrow_mut().spills.resume_readers(txn);
+                self.leader.borrow_mut().tscache.reservations.release(txn);
                 if let Some(outcome) = self.check_marker(txn, (body.txn.id, body.at))? {
                     return self.refuse(term, body, outcome).await;
                 }
@@ -158,11 +158,16 @@ impl Replica {
         let (txn, at, client) = (body.txn.id, body.at, body.client);
         let writes = written(&body.writes);
         if body.participants.is_empty() {
+            self.leader.borrow_mut().tscache.reservations.release(txn);
             let part = Part::Commit { txn, at, writes, client };
             crate::mark!(CommitProposed, self.shard(), txn.node);
             self.propose(term, part, Tail::new(latch, txn)).await?;
             crate::mark!(CommitApplied, self.shard(), txn.node);
         } else {
+            if body.is_repeated {
+                // Another part may be pushed again.
+                self.reserve_writes(body, at.next());
+            }
             let participants = body.participants.clone();
             let part = Part::Prepare { txn, at, piece: body.piece, writes, participants };
             crate::mark!(PrepareProposed, self.shard(), txn.node);
@@ -201,6 +206,9 @@ impl Replica {
                 *floor = after.next().max(*floor);
             }
         }
+        if let CommitOutcome::Pushed(floor) = outcome {
+            self.reserve_writes(body, floor);
+        }
         // A deposed leader must not refuse a commit, because its data may be old.
         self.confirm(term).await?;
         Ok(ShardResponse::Commit(outcome))
@@ -226,6 +234,10 @@ impl Replica {
                 let others = body.writes.iter().filter(|write| !is_locked(write));
                 others.map(|write| write.key.clone()).collect()
             };
+            if !keys.is_empty() {
+                // The holder of a lock may be one of the readers that wait.
+                self.leader.borrow_mut().tscache.reservations.release(body.txn.id);
+            }
             self.lock_keys(term, body.txn, &keys, LockMode::Exclusive, body.wait).await?;
         }
         Ok(())

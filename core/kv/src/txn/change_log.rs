@@ -25,6 +25,7 @@ use super::transaction::Transaction;
 use super::types::{Found, LockWait, RowWrite, ScanRequest, TxnOptions, WriteKind};
 use crate::knob;
 use crate::replica::request::LockMode;
+use crate::replica::reservation::CHANGE_LOG;
 use shardforge_base::codec::{CodecError, Reader, from_versioned};
 use shardforge_base::format;
 use shardforge_base::id::{IndexId, TableId, TxnId};
@@ -34,7 +35,7 @@ use shardforge_base::routing::{IndexRef, Route};
 use shardforge_base::timestamp::Timestamp;
 
 /// The table of commits. It is in the data shards and has no descriptor.
-pub const COMMITS: IndexRef = IndexRef { table: TableId(6_001), version: 1, index: IndexId(0) };
+pub const COMMITS: IndexRef = IndexRef { table: CHANGE_LOG, version: 1, index: IndexId(0) };
 /// The table of chunks.
 pub const CHUNKS: IndexRef = IndexRef { table: TableId(6_002), ..COMMITS };
 

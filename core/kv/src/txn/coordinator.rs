@@ -10,6 +10,7 @@
 //! The module `distributed` commits larger transactions and those that have written in several shards.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::buffer::Share;
 use super::error::{READ_CHANGED, TxnError};
@@ -43,6 +44,8 @@ struct Attempt {
     at: Timestamp,
     tried: Vec<Timestamp>,
     deadline: Mono,
+    /// The time from the previous attempt to this one.
+    previous: Option<Duration>,
 }
 
 /// The result of one commit request.
@@ -188,7 +191,8 @@ impl Transaction {
             return Err(TxnError::Serialization(READ_CHANGED));
         }
         for _ in 0..knob::commit_tries_max() {
-            attempt.deadline = self.commit_deadline();
+            let began = self.source.router.clock().now().mono;
+            attempt.deadline = began + self.source.config.commit_patience;
             self.stamp_record(&mut attempt.share, attempt.at);
             let outcome = match self.try_commit(&attempt).await {
                 Ok(Tried::Outcome(outcome)) => outcome,
@@ -218,6 +222,7 @@ impl Transaction {
                 CommitOutcome::Pushed(floor) => {
                     crate::mark!(CommitPushed, attempt.share.shard);
                     attempt.at = self.commit_timestamp(floor, attempt.catalog).await?;
+                    attempt.previous = Some(self.source.router.clock().now().mono.since(began));
                 }
                 CommitOutcome::Changed(_) => {
                     let error = TxnError::Serialization("a row changed before the commit");
@@ -237,7 +242,15 @@ impl Transaction {
         let deadline = self.commit_deadline();
         let state = self.state.borrow();
         let catalog = state.changes_catalog && share.shard == SYSTEM_SHARD;
-        Attempt { share, locked, catalog, at: state.at, tried: Vec::new(), deadline }
+        Attempt {
+            share,
+            locked,
+            catalog,
+            at: state.at,
+            tried: Vec::new(),
+            deadline,
+            previous: None,
+        }
     }
 
     /// Returns the deadline for the next step of a commit.
@@ -324,6 +337,8 @@ impl Transaction {
                 client: None,
                 participants: Vec::new(),
                 piece: 0,
+                reserve_ms: reserve_ms(attempt.catalog, attempt.previous),
+                is_repeated: attempt.previous.is_some(),
             });
             let router = &self.source.router;
             let shard = attempt.share.shard;
@@ -577,6 +592,16 @@ impl State {
     pub(super) fn sends_locks_to(&self, shard: ShardId) -> bool {
         self.locked.len() <= knob::commit_locks_max() && self.commit_shards.contains(&shard)
     }
+}
+
+/// Returns how long readers wait if an attempt is pushed. `previous` is the duration of the attempt before it.
+pub(super) fn reserve_ms(changes_catalog: bool, previous: Option<Duration>) -> u32 {
+    if changes_catalog {
+        return 0; // it holds the oracle, so no reader has a newer timestamp
+    }
+    let shortest = knob::reservation_time_min();
+    let duration = previous.map_or(shortest, |previous| shortest.max(4 * previous));
+    u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
 
 pub(super) fn pushed_too_often() -> TxnError {

@@ -25,7 +25,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::buffer::Share;
-use super::coordinator::{duplicate, pushed_too_often};
+use super::coordinator::{duplicate, pushed_too_often, reserve_ms};
 use super::error::{READ_CHANGED, TxnError};
 use super::router::{BYTES_PER_MS, Repeat, SendError};
 use super::source::TxnSource;
@@ -50,6 +50,8 @@ struct Attempt {
     at: Timestamp,
     /// For the parts that are being sent.
     deadline: Mono,
+    /// The time from the previous attempt to this one.
+    previous: Option<Duration>,
 }
 
 /// The answer to one part.
@@ -86,6 +88,7 @@ impl Transaction {
             return Err(TxnError::Serialization(READ_CHANGED));
         }
         for _ in 0..knob::commit_tries_max() {
+            let began = self.source.router.clock().now().mono;
             self.assert_confirmed(attempt.at);
             for (share, participant) in attempt.shares.iter_mut().zip(&mut attempt.participants) {
                 if self.stamp_record(share, attempt.at) {
@@ -109,6 +112,7 @@ impl Transaction {
                 }
             }
             attempt.at = self.commit_timestamp(floor, attempt.catalog).await?;
+            attempt.previous = Some(self.source.router.clock().now().mono.since(began));
         }
         Err(pushed_too_often())
     }
@@ -129,7 +133,7 @@ impl Transaction {
         let state = self.state.borrow();
         let is_system = |share: &Share| share.shard == SYSTEM_SHARD;
         let catalog = state.changes_catalog && shares.iter().any(is_system);
-        Attempt { shares, participants, catalog, at: state.at, deadline }
+        Attempt { shares, participants, catalog, at: state.at, deadline, previous: None }
     }
 
     /// Prepares all parts. Returns the parts that are not prepared with the reasons, the worst ones first. If there are
@@ -218,6 +222,8 @@ impl Transaction {
             client: None,
             participants: attempt.participants.clone(),
             piece: u32::try_from(piece).unwrap_or(u32::MAX),
+            reserve_ms: reserve_ms(attempt.catalog, attempt.previous),
+            is_repeated: attempt.previous.is_some(),
         });
         let (router, shard) = (&self.source.router, share.shard);
         let refusal = match router.send(shard, body, Repeat::AfterRefusal, attempt.deadline).await {

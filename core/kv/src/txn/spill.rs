@@ -156,6 +156,8 @@ impl Transaction {
                 client: None,
                 participants,
                 piece: 0,
+                reserve_ms: 0,
+                is_repeated: false,
             };
             RequestBody::Spill(SpillBody::Write { batch, kept })
         };

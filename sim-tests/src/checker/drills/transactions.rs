@@ -1,7 +1,7 @@
 //! Drills of single transactions.
 
 use shardforge_io_sim::parts::{AffectedLinks, MessageFault, MessageHarm, PeerMessageKind};
-use shardforge_io_sim::{Fault, Outcome};
+use shardforge_io_sim::{Fault, Outcome, World};
 
 use super::{
     ATTEMPTS, Drill, PREPARE, SECOND, Verdict, ask, count, end_prepared, harm, insert, recover,
@@ -11,7 +11,7 @@ use crate::checker::dialogue::Dialogue;
 use crate::checker::progress::inject;
 use crate::finding::{Checker, Violation};
 use crate::retry::retry;
-use crate::workload::vectors;
+use crate::workload::{pollers, vectors};
 
 /// A commit in parts is acknowledged, and its shards do not get the outcome. A scan of cached rows must show the commit.
 pub(super) fn unsettled_scan(drill: Drill<'_>) -> Verdict {
@@ -175,4 +175,45 @@ pub(super) fn wide_reader(Drill { world, mut limits, leader, .. }: Drill<'_>) ->
     }
     ask(world, leader, &write(0, PREPARE));
     end_prepared(world, leader, "COMMIT")
+}
+
+/// Clients at the leader read a row all the time. Updates from another node must need few attempts.
+pub(super) fn hot_row(
+    Drill { world, rng, mut limits, leader, follower, .. }: Drill<'_>,
+) -> Verdict {
+    const UPDATES: u64 = 4;
+    const PUSHES_MAX: u64 = 6 * UPDATES;
+    const READS: [&str; 3] = [
+        "SELECT n FROM drill WHERE k = 1",
+        "SELECT n FROM drill ORDER BY k LIMIT 2",
+        "SELECT n FROM drill WHERE k = 1 FOR KEY SHARE",
+    ];
+    // A short reservation expires, and each eviction from a small timestamp cache pushes all commits.
+    limits.0.retain(|name, _| !name.starts_with("reserv") && !name.starts_with("tscache"));
+    world.limits = limits.of_machines();
+    world.net.weather.latency_us = 2_000;
+    let read = READS[rng.below(READS.len() as u64) as usize];
+    let _readers = pollers::start(world, leader, 10, read, SECOND / 1_000);
+    let writer =
+        pollers::start(world, follower, 1, "UPDATE drill SET n = n WHERE k = 1", SECOND / 1_000);
+    let pushes = |world: &World| -> u64 {
+        ["CommitPushed", "PartsAborted"]
+            .iter()
+            .filter_map(|mark| world.marks().get(mark).copied())
+            .sum()
+    };
+    let before = pushes(world);
+    for _ in 0..100 {
+        world.run_for(SECOND / 100);
+        let updates = writer.borrow().successes;
+        if UPDATES <= updates {
+            break;
+        }
+        if PUSHES_MAX < pushes(world) - before {
+            let what = format!("beside `{read}`, {PUSHES_MAX} attempts commit {updates} updates");
+            return Err(Violation::new(Checker::Progress, what));
+        }
+    }
+    world.heal();
+    Ok(())
 }

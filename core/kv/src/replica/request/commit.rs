@@ -103,6 +103,10 @@ pub struct CommitBody {
     pub participants: Vec<Participant>,
     /// The number of this part among the participants.
     pub piece: u32,
+    /// How long readers of the written keys wait for the next attempt after a push, in milliseconds.
+    pub reserve_ms: u32,
+    /// Whether an earlier attempt was refused. A part then reserves its keys also if it is prepared.
+    pub is_repeated: bool,
 }
 
 /// The outcome of a transaction that consists of several parts.

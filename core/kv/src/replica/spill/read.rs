@@ -9,6 +9,7 @@ use crate::mvcc::read::{expect_filtered, expect_versions, versions_at};
 use crate::replica::error::ReplicaError;
 use crate::replica::replica::Replica;
 use crate::replica::request::{LockMode, ShardResponse, TxnRef, Wait};
+use crate::replica::reservation::ReadTarget;
 use crate::storage::port::{ReadReply, ReadRequest, Version};
 use crate::storage::provisional::{BatchReader, BatchState, FilteredRead, commit_timestamp};
 use shardforge_base::bug;
@@ -46,11 +47,10 @@ impl Replica {
                 skipped.iter().filter_map(|batch| self.owner_of(*batch)).collect();
             // B73: a spilled transaction may commit below a read that has skipped its versions.
             for owner in bug!(self.config.faults, 73, BTreeSet::new(), owners) {
-                while !is_refresh && self.delays_readers(owner) {
-                    self.ports.clock.sleep(knob::spill_poll_every()).await;
-                    self.still(term)?;
-                }
                 let marker = Marker::Commit.key(owner);
+                if !is_refresh {
+                    self.await_reservations(term, ReadTarget::Key(&marker), at, reader.txn).await?;
+                }
                 self.leader.borrow_mut().tscache.raise(&marker, at, None);
                 self.wait_for_keys(term, &[marker], at).await?;
             }

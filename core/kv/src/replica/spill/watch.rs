@@ -25,9 +25,6 @@ pub(in crate::replica) struct SpillWatch {
     is_running: bool,
     /// When the coordinator of each open transaction has last reported it.
     reported: BTreeMap<TxnId, Mono>,
-    /// Transactions that are about to commit, and until when readers of their keys wait. Otherwise frequent readers would
-    /// push each attempt.
-    committing: BTreeMap<TxnId, Mono>,
 }
 
 impl SpillWatch {
@@ -37,32 +34,9 @@ impl SpillWatch {
             *reported = now;
         }
     }
-
-    /// Whether a transaction is checking its reads and locks before its commit.
-    pub(in crate::replica) fn awaits_commit(&self, now: Mono) -> bool {
-        self.committing.values().any(|until| now < *until)
-    }
-
-    /// Lets readers of a transaction's keys continue.
-    pub(in crate::replica) fn resume_readers(&mut self, txn: TxnId) {
-        self.committing.remove(&txn);
-    }
 }
 
 impl Replica {
-    pub(super) fn delay_readers(&self, txn: TxnId) {
-        let now = self.ports.clock.now().mono;
-        let committing = &mut self.leader.borrow_mut().spills.committing;
-        committing.retain(|_, until| now < *until);
-        committing.insert(txn, now + knob::spill_delay_max());
-    }
-
-    pub(super) fn delays_readers(&self, txn: TxnId) -> bool {
-        let now = self.ports.clock.now().mono;
-        self.is_running(txn)
-            && self.leader.borrow().spills.committing.get(&txn).is_some_and(|until| now < *until)
-    }
-
     /// Starts the background work if there is any, unless it is running already.
     pub(in crate::replica) fn watch_spills(&self, term: u64) {
         if !self.has_spill_work() || self.still(term).is_err() {

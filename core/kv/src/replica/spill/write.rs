@@ -2,6 +2,7 @@
 
 use super::marker::Marker;
 use super::state::{SpillChange, SpillPhase};
+use crate::knob;
 use crate::mvcc::load;
 use crate::mvcc::read::family_of;
 use crate::replica::command::Part;
@@ -52,7 +53,10 @@ impl Replica {
             }
             SpillBody::Guard { txn, reads, locks } => self.guard(term, *txn, reads, locks).await?,
             SpillBody::DelayReaders { txn } => {
-                self.delay_readers(*txn);
+                if self.is_running(*txn) {
+                    let marker = vec![Marker::Commit.key(*txn)];
+                    self.reserve(*txn, marker, Timestamp::ZERO, knob::reservation_time_max());
+                }
                 CommitOutcome::Done(Timestamp::ZERO)
             }
         };

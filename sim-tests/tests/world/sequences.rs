@@ -3,6 +3,8 @@
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, FaultPlan, Outcome, World};
 
+use crate::elastic::start;
+use crate::puppet::Puppet;
 use crate::remote::Remote;
 
 /// The first value of a query's result, or the SQLSTATE of its error.
@@ -48,5 +50,32 @@ fn a_busy_sequence_reserves_larger_blocks_unless_it_is_short() {
             "2000"
         );
         assert_eq!(value(&mut world, &two, "SELECT nextval('s')"), next);
+    }
+}
+
+#[test]
+fn nextval_of_an_altered_sequence_ends_beside_another_definition() {
+    let world = &mut start(3, |_| {});
+    let [session, other] = [1, 2].map(|machine| Puppet::at(world, machine));
+    other.run(world, "CREATE SEQUENCE s; SELECT pg_advisory_lock(1)");
+    session.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED; ALTER SEQUENCE s INCREMENT 2");
+    session.send(world, "SELECT pg_advisory_lock(1), nextval('s'), nextval('s')");
+    assert!(session.waits(world));
+    other.run(world, "CREATE TABLE unrelated (n int)");
+    other.ask(world, "SELECT pg_advisory_unlock(1)");
+    assert_eq!(session.answer(world), "|1|3");
+}
+
+#[test]
+fn the_values_of_an_undone_definition_do_not_outlast_setval() {
+    let world = &mut start(3, |_| {});
+    let [session, other] = [1, 2].map(|machine| Puppet::at(world, machine));
+    for end in ["ROLLBACK", "ROLLBACK TO before; COMMIT"] {
+        session.run(world, "DROP SEQUENCE IF EXISTS s; CREATE SEQUENCE s");
+        session.run(world, "BEGIN; SAVEPOINT before; ALTER SEQUENCE s MAXVALUE 9000");
+        assert_eq!(session.ask(world, "SELECT nextval('s')"), "1");
+        session.run(world, end);
+        other.ask(world, "SELECT setval('s', 500)");
+        assert_eq!(session.ask(world, "SELECT nextval('s')"), "501", "{end}");
     }
 }

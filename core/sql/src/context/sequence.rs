@@ -69,24 +69,20 @@ pub(crate) async fn perform(context: &ExecContext, call: SequenceCall, args: &[D
 async fn next_value(context: &ExecContext, sequence: &Rc<SequenceDescriptor>) -> Outcome {
     let (open, services) = (&context.open, &context.services);
     open.check_writable_in(&sequence.schema, "nextval()")?;
-    // Other sessions may use up the new values first.
-    loop {
-        let drawn = open.draw_restarted(sequence.oid).transpose()?;
-        let drawn = drawn.or_else(|| open.volatile.draw_again(sequence.oid));
-        if let Some(value) = drawn.or_else(|| services.common.numbers.try_sequence(sequence)) {
-            open.volatile.drawn(&context.facts.sequences, sequence.oid, value);
-            return Ok(Datum::Int8(value));
+    let numbers = &services.common.numbers;
+    let drawn = open.draw_restarted(sequence.oid).transpose()?;
+    let drawn = drawn.or_else(|| open.volatile.draw_again(sequence.oid));
+    let value = match drawn.or_else(|| numbers.try_sequence(sequence)) {
+        Some(value) => value,
+        None => {
+            context.begin_wait().await;
+            let version = context.catalog()?.version();
+            let now = || services.clock.now().mono;
+            Box::pin(numbers.refill(&services.source, sequence, version, now)).await?
         }
-        context.begin_wait().await;
-        let version = context.catalog()?.version();
-        Box::pin(
-            services
-                .common
-                .numbers
-                .refill(&services.source, sequence, version, || services.clock.now().mono),
-        )
-        .await?;
-    }
+    };
+    open.volatile.drawn(&context.facts.sequences, sequence.oid, value);
+    Ok(Datum::Int8(value))
 }
 
 async fn set_value(

@@ -69,6 +69,8 @@ pub struct OpenTransaction {
     fenced: RefCell<BTreeMap<u32, (Locked<TableDescriptor>, u32)>>,
     bulk_keys: RefCell<BulkKeys>,
     undo_numbers: RefCell<Vec<u32>>,
+    /// The sequences whose reserved values are valid only if the changes of this transaction are committed.
+    altered_sequences: RefCell<Vec<u32>>,
     new_sequences: RefCell<BTreeSet<u32>>,
     /// Sequences that this transaction restarts, by oid.
     restarted: RefCell<BTreeMap<u32, Restarted>>,
@@ -138,6 +140,7 @@ impl OpenTransaction {
             fenced: RefCell::default(),
             bulk_keys: RefCell::default(),
             undo_numbers: RefCell::default(),
+            altered_sequences: RefCell::default(),
             new_sequences: RefCell::default(),
             restarted: RefCell::default(),
             savepoints: RefCell::default(),
@@ -392,6 +395,21 @@ impl OpenTransaction {
         restarted.get_mut(&oid).map(|sequence| sequence.set(value, called)).is_some()
     }
 
+    /// Records that this transaction changes the options of a sequence.
+    pub(crate) fn altered_sequence(&self, oid: u32) {
+        self.altered_sequences.borrow_mut().push(oid);
+    }
+
+    /// Drops the values that were reserved with uncommitted options. They would outlast the next `setval` at another node.
+    /// The first `kept` changes remain.
+    fn drop_uncommitted_values(&self, services: &Services, kept: usize) {
+        let mut altered = self.altered_sequences.borrow_mut();
+        for oid in altered.iter().skip(kept) {
+            services.common.numbers.forget(*oid);
+        }
+        altered.truncate(kept);
+    }
+
     /// Drops the cached values of a sequence when the transaction ends.
     pub(crate) fn forget_sequence_at_end(&self, oid: u32) {
         self.undo_numbers.borrow_mut().push(oid);
@@ -451,6 +469,8 @@ impl OpenTransaction {
             for (table, counts) in self.changed_rows.borrow().iter() {
                 services.common.statistics.count(*table, *counts);
             }
+        } else {
+            self.drop_uncommitted_values(services, 0);
         }
         if !matches!(result, Ok(()) | Err(TxnError::Unknown)) {
             self.publish_fenced(services).await;
@@ -466,6 +486,7 @@ impl OpenTransaction {
 
     /// Rolls the transaction back.
     pub async fn abort(&self, services: &Services) {
+        self.drop_uncommitted_values(services, 0);
         self.roll_back().await;
         self.forget_numbers(services);
     }

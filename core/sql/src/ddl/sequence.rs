@@ -151,6 +151,7 @@ pub(super) async fn change(
     }
     // The nodes drop the values that they have reserved.
     new.sets = new.sets.wrapping_add(1);
+    context.open.altered_sequence(new.oid);
     let new = Rc::new(new);
     rows::replace(&context.open.txn, locked, &*new).await?;
     if let Some(value) = options.restart {

@@ -55,6 +55,13 @@ struct Block {
 }
 
 impl Block {
+    /// Whether its values belong to this definition. A transaction that alters a sequence has another one than all others.
+    fn serves(&self, sequence: &SequenceDescriptor) -> bool {
+        sequence.sets <= self.sets
+            && sequence.increment == self.increment
+            && (sequence.min..=sequence.max).contains(&self.next)
+    }
+
     fn draw(&mut self) -> i64 {
         let value = self.next;
         self.left -= 1;
@@ -88,11 +95,12 @@ impl Numbers {
     /// set after the block was reserved; call [`Numbers::refill`] then.
     pub fn try_sequence(&self, sequence: &SequenceDescriptor) -> Option<i64> {
         let mut sequences = self.sequences.lock();
-        let fresh = |block: &&mut Block| 0 < block.left && sequence.sets <= block.sets;
+        let fresh = |block: &&mut Block| 0 < block.left && block.serves(sequence);
         sequences.get_mut(&sequence.oid).filter(fresh).map(Block::draw)
     }
 
-    /// Reserves the next block of a sequence. `catalog_version` is the version at which `sequence` was read.
+    /// Reserves the next block of a sequence, and returns its first value. So other sessions cannot use the block up first.
+    /// `catalog_version` is the version at which `sequence` was read.
     ///
     /// # Errors
     ///
@@ -103,23 +111,21 @@ impl Numbers {
         sequence: &SequenceDescriptor,
         catalog_version: u64,
         now: impl Fn() -> Mono,
-    ) -> Result<(), SqlError> {
+    ) -> Result<i64, SqlError> {
         let turns = self.turns(sequence.oid);
         let _turn = turns.lock(&source.cells).await;
-        let count = match self
-            .sequences
-            .lock()
-            .get(&sequence.oid)
-            .filter(|last| sequence.sets <= last.sets)
-        {
-            Some(last) if 0 < last.left => return Ok(()),
-            Some(Block { reserved: (size, at), .. })
-                if now().since(*at) < knob::sequence_growth_time() =>
-            {
-                size.saturating_mul(2)
-            }
-            _ => knob::sequence_block(),
-        };
+        if let Some(value) = self.try_sequence(sequence) {
+            return Ok(value);
+        }
+        let count =
+            match self.sequences.lock().get(&sequence.oid).filter(|last| last.serves(sequence)) {
+                Some(Block { reserved: (size, at), .. })
+                    if now().since(*at) < knob::sequence_growth_time() =>
+                {
+                    size.saturating_mul(2)
+                }
+                _ => knob::sequence_block(),
+            };
         // The gaps must not use up a short sequence.
         let values = sequence.max.abs_diff(sequence.min) / sequence.increment.unsigned_abs();
         let count = count
@@ -128,7 +134,7 @@ impl Numbers {
         let block =
             retried(IfUnknown::Repeat, || take_values(source, (sequence, count), catalog_version));
         let block = block.await?;
-        let Some(block) = block else {
+        let Some(mut block) = block else {
             return Err(exhausted(sequence));
         };
         if let Some(inspector) = source.inspector.get().filter(|_| !sequence.cycle)
@@ -146,8 +152,9 @@ impl Numbers {
         {
             sequences.remove(&oldest); // its values become a gap
         }
+        let value = block.draw();
         sequences.insert(sequence.oid, Block { reserved: (count, now()), ..block });
-        Ok(())
+        Ok(value)
     }
 
     fn turns(&self, sequence: u32) -> Arc<NodeMutex<()>> {
@@ -384,6 +391,8 @@ async fn take_values(
             None => sequence.sets,
         },
     };
+    // The calling transaction may have altered the sequence.
+    let sets = sets.max(sequence.sets);
     // B150: the next block begins with the last value of this one.
     let after = bug!(source.faults(), 150, after.map(|it| it - sequence.increment), after);
     rows::put(&txn, table, key, encode_next(after), lock_wait()).await?;

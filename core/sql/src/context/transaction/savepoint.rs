@@ -31,6 +31,8 @@ pub(super) struct SavedState {
     fences: BTreeMap<u32, u32>,
     tables: Rc<[(TableId, TableUse)]>,
     new_sequences: BTreeSet<u32>,
+    /// The number of changes of sequences.
+    altered_sequences: usize,
     restarted: BTreeMap<u32, Restarted>,
     notifications: NotificationMark,
     constraint_modes: ConstraintModes,
@@ -51,6 +53,7 @@ impl OpenTransaction {
             new_tables: self.new_tables.borrow().clone(),
             fences: self.fences(),
             new_sequences: self.new_sequences.borrow().clone(),
+            altered_sequences: self.altered_sequences.borrow().len(),
             restarted: self.restarted.borrow().clone(),
             notifications: self.notifications.borrow().mark(),
             routines: self.routines.borrow().savepoint(),
@@ -97,6 +100,7 @@ impl OpenTransaction {
         let has_own_catalog = self.catalog_is_own.replace(state.catalog_is_own);
         if has_own_catalog {
             self.outdate_catalog();
+            self.drop_uncommitted_values(services, state.altered_sequences);
         }
         self.changed_catalog.set(state.changed_catalog);
         self.new_tables.borrow_mut().clone_from(&state.new_tables);

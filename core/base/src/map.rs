@@ -1,12 +1,15 @@
-//! Hash maps whose iteration order is the same in every process.
+//! Hash maps without ambient randomness.
 //!
 //! The maps of `std` have random seeds. They would break the rule that a seed of the simulator always gives the same
 //! run. Use `BTreeMap` where the order matters, and these maps where speed does.
+//!
+//! A client could choose keys that collide in a [`FixedMap`]. Such keys belong in a [`KeyedMap`].
 
 use std::collections::{HashMap, HashSet};
-use std::hash::{BuildHasherDefault, Hasher};
+use std::hash::{BuildHasher, BuildHasherDefault, Hasher};
+use std::sync::OnceLock;
 
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// A hasher with a fixed seed. It uses one folded multiplication for each word, as wyhash and foldhash do.
 ///
@@ -83,6 +86,51 @@ pub type FixedMap<K, V> = HashMap<K, V, BuildHasherDefault<FixedHasher>>;
 /// A hash set with a fixed hasher.
 pub type FixedSet<K> = HashSet<K, BuildHasherDefault<FixedHasher>>;
 
+/// A hash map for keys that clients choose. No result may depend on its order.
+pub type KeyedMap<K, V> = HashMap<K, V, HashKey>;
+/// A hash set for keys that clients choose. No result may depend on its order.
+pub type KeyedSet<K> = HashSet<K, HashKey>;
+
+static HASH_KEY: OnceLock<HashKey> = OnceLock::new();
+
+/// The secret of the hash tables whose keys come from clients. It is an input of the process: the server installs a random
+/// one, and simulations use a constant. Its hashes are neither stored nor sent.
+#[derive(Clone, Copy)]
+pub struct HashKey(u64);
+
+impl HashKey {
+    /// Sets the key of all threads.
+    ///
+    /// # Panics
+    ///
+    /// If a key was set or used before.
+    pub fn install(secret: u64) {
+        assert!(HASH_KEY.set(Self(secret)).is_ok(), "the hash key is in use already");
+    }
+
+    /// Returns the hash of a string. xxh3 is faster for short ones.
+    #[inline]
+    pub fn hash_bytes(self, bytes: &[u8]) -> u64 {
+        if bytes.len() <= 16 { xxh3_64_with_seed(bytes, self.0) } else { self.hash_one(bytes) }
+    }
+}
+
+impl Default for HashKey {
+    #[inline]
+    fn default() -> Self {
+        *HASH_KEY.get_or_init(|| Self(START))
+    }
+}
+
+impl BuildHasher for HashKey {
+    type Hasher = FixedHasher;
+
+    #[inline]
+    fn build_hasher(&self) -> FixedHasher {
+        FixedHasher(self.0)
+    }
+}
+
 /// Returns a 64-bit hash (xxh3) that never changes, for random seeds and for checksums of test runs.
 pub fn stable_hash(bytes: &[u8]) -> u64 {
     xxh3_64(bytes)
@@ -123,6 +171,15 @@ mod tests {
             // On average, 256 random hashes use 248 of 4,096 slots and 111 of 128 tags.
             assert!(235 < places && 90 < tags, "byte {at}: {places} places, {tags} tags");
         }
+    }
+
+    #[test]
+    fn keys_that_collide_without_the_secret_use_the_whole_table() {
+        // The second word cancels the state after the first one.
+        let keys = (0..256_u64).map(|first| (first, folded(START ^ first, MULTIPLIER)));
+        assert_eq!(spread(keys.clone().map(|key| hash(&key))), (1, 1));
+        let (places, tags) = spread(keys.map(|key| HashKey(stable_hash(b"secret")).hash_one(key)));
+        assert!(235 < places && 90 < tags, "{places} places, {tags} tags");
     }
 
     #[test]

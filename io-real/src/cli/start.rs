@@ -8,6 +8,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use shardforge_core::auth::origin::TlsRule;
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::limit;
+use shardforge_core::base::map::HashKey;
 use shardforge_core::base::stack;
 use shardforge_core::node::effect::HaltReason;
 use shardforge_core::node::input::{DiskImage, Input};
@@ -58,6 +59,7 @@ const DESCRIPTORS_RESERVED: usize = 8_192;
 
 /// Runs `start`.
 pub(super) fn run(mut flags: Start) -> Exit {
+    HashKey::install(seed().0);
     if flags.child_of_demo.is_some_and(|parent| !demo::end_with_demo(parent)) {
         return fail(Exit::Error, "the demo of this node has ended");
     }

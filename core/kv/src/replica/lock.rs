@@ -31,7 +31,7 @@ use shardforge_base::buggify::Faults;
 use shardforge_base::id::{Incarnation, NodeId, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::limit;
-use shardforge_base::map::{FixedMap, FixedSet};
+use shardforge_base::map::{FixedMap, FixedSet, KeyedMap};
 use shardforge_base::time::Mono;
 
 /// Keys that are locked or waited for at one leader.
@@ -83,7 +83,7 @@ pub struct LockTable {
     term: u64,
     next: u64,
     now: Mono,
-    locks: FixedMap<Key, Entry>,
+    locks: KeyedMap<Key, Entry>,
     held: FixedMap<TxnId, Held>,
     waiting: FixedMap<TxnId, Key>,
     /// Transactions that wait for others, but not for a lock of this table.

@@ -8,7 +8,7 @@
 //! The result of a store read is added only if nothing was evicted since the read began. Otherwise a newer write may
 //! have been cached and evicted in the meantime.
 
-use std::hash::{Hash, Hasher};
+use std::hash::BuildHasher;
 
 use bytes::Bytes;
 use hashbrown::HashTable;
@@ -19,7 +19,7 @@ use crate::knob;
 use crate::mvcc::version::is_tombstone;
 use crate::storage::port::Version;
 use shardforge_base::key::Key;
-use shardforge_base::map::FixedHasher;
+use shardforge_base::map::HashKey;
 use shardforge_base::timestamp::Timestamp;
 
 /// Number of parts. Must be a power of two.
@@ -332,9 +332,7 @@ fn newest(at: Timestamp, value: &[u8]) -> NewestVersion {
 }
 
 fn hash_of(key: &[u8]) -> u64 {
-    let mut hasher = FixedHasher::default();
-    key.hash(&mut hasher);
-    hasher.finish()
+    HashKey::default().hash_one(key)
 }
 
 /// Returns the part for a hash. The hash tables use the lowest bits and the top seven, so the part depends on others.

@@ -17,7 +17,7 @@ use super::reservation::{ReadTarget, Reservations};
 use crate::knob;
 use shardforge_base::id::TxnId;
 use shardforge_base::key::{Key, Span};
-use shardforge_base::map::FixedMap;
+use shardforge_base::map::KeyedMap;
 use shardforge_base::timestamp::Timestamp;
 
 /// Length of the table and index identifiers at the start of a key.
@@ -59,7 +59,7 @@ impl Reads {
 
 #[derive(Debug, Default)]
 struct Generation {
-    points: FixedMap<u64, Reads>,
+    points: KeyedMap<u64, Reads>,
     /// The reads of all these keys.
     all: Reads,
 }

@@ -11,7 +11,7 @@ use super::prepared::{Prepared, Work};
 use super::run::Request;
 use super::session::Session;
 use shardforge_base::error::SqlError;
-use shardforge_base::map::FixedMap;
+use shardforge_base::map::KeyedMap;
 use shardforge_kv::knob;
 use shardforge_parser::ast::{Runner, Statement};
 use shardforge_parser::{NormalizedText, TextLiteral, TextLiteralKind};
@@ -30,7 +30,7 @@ struct Entry {
 /// Cached plans by normalized text.
 #[derive(Debug, Default)]
 pub(super) struct PlanCache {
-    entries: FixedMap<String, Entry>,
+    entries: KeyedMap<String, Entry>,
     order: VecDeque<String>,
     scratch: NormalizedText,
 }

@@ -2,7 +2,7 @@
 //!
 //! Equal values have equal hashes in all representations of a vector.
 
-use std::hash::{Hash, Hasher};
+use std::hash::BuildHasher;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::batch::{BatchBuilder, ColumnBatch};
 use super::column::{Vector, VectorData};
 use super::word::{WordKind, float_rank};
 use crate::datum::{Datum, date_to_timestamp};
-use shardforge_base::map::{FixedHasher, stable_hash};
+use shardforge_base::map::HashKey;
 use shardforge_base::work;
 
 const NULL_CODE: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -20,10 +20,8 @@ pub const PARTITIONS: usize = 16;
 pub(super) const ABSENT: u32 = u32::MAX;
 
 #[inline]
-fn hash_code(value: impl Hash) -> u64 {
-    let mut hasher = FixedHasher::default();
-    value.hash(&mut hasher);
-    hasher.finish()
+fn text_code(text: &[u8]) -> u64 {
+    HashKey::default().hash_bytes(text)
 }
 
 #[inline]
@@ -45,12 +43,12 @@ fn word_code(kind: WordKind, mut word: i64) -> u64 {
 fn datum_code(value: &Datum) -> u64 {
     let word = match value {
         Datum::Null => return NULL_CODE,
-        Datum::Text(text) | Datum::Char(text, _) => return stable_hash(text.as_bytes()),
+        Datum::Text(text) | Datum::Char(text, _) => return text_code(text.as_bytes()),
         Datum::Oid(oid) => return (*oid).into(),
         Datum::Numeric(number) => WordKind::of(&Datum::Numeric(number.trim_scale())),
         _ => WordKind::of(value),
     };
-    word.map_or_else(|| hash_code(value), |(kind, word)| word_code(kind, word))
+    word.map_or_else(|| HashKey::default().hash_one(value), |(kind, word)| word_code(kind, word))
 }
 
 /// Returns a hash for each of `len` rows.
@@ -61,8 +59,9 @@ pub(super) fn key_hashes(keys: &[Arc<Vector>], len: usize) -> Vec<u64> {
 /// Returns a hash for each of some rows.
 pub(super) fn range_hashes(keys: &[Arc<Vector>], rows: Range<usize>) -> Vec<u64> {
     fn mix(hashes: &mut [u64], rows: Range<usize>, key: &Vector, code: impl Fn(usize) -> u64) {
+        let secret = HashKey::default();
         for (row, hash) in rows.zip(hashes) {
-            *hash = hash_code(*hash ^ if key.nulls.get(row) { NULL_CODE } else { code(row) });
+            *hash = secret.hash_one(*hash ^ if key.nulls.get(row) { NULL_CODE } else { code(row) });
         }
     }
     let len = rows.len();
@@ -79,12 +78,12 @@ pub(super) fn range_hashes(keys: &[Arc<Vector>], rows: Range<usize>) -> Vec<u64>
             }
             VectorData::Texts(ids, strings, _) if strings.count() < len => {
                 let codes: Vec<u64> = (0..strings.count() as u32)
-                    .map(|id| stable_hash(strings.get(id).as_bytes()))
+                    .map(|id| text_code(strings.get(id).as_bytes()))
                     .collect();
                 mix(&mut hashes, rows, key, |row| codes[ids[row] as usize]);
             }
             VectorData::Texts(ids, strings, _) => {
-                mix(&mut hashes, rows, key, |row| stable_hash(strings.get(ids[row]).as_bytes()))
+                mix(&mut hashes, rows, key, |row| text_code(strings.get(ids[row]).as_bytes()))
             }
             VectorData::Datums(values, _) => {
                 mix(&mut hashes, rows, key, |row| datum_code(&values[row]))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::column::{NullBitmap, Strings, Vector, VectorData};
 use super::word::WordKind;
-use shardforge_base::map::FixedMap;
+use shardforge_base::map::KeyedMap;
 
 /// Unsigned numbers in the fewest bytes that hold the largest.
 #[derive(Debug)]
@@ -74,7 +74,7 @@ const DICTIONARY_MAX: usize = 256;
 
 fn dictionary(ids: &[u32], strings: &Strings, width: u32) -> Option<Packing> {
     let (mut known, mut distinct, mut codes) =
-        (FixedMap::default(), Strings::default(), Vec::with_capacity(ids.len()));
+        (KeyedMap::default(), Strings::default(), Vec::with_capacity(ids.len()));
     for id in ids {
         let text = strings.get(*id);
         codes.push(u64::from(*known.entry(text).or_insert_with(|| distinct.push(text))));

@@ -5,7 +5,7 @@ use crate::replica::error::ReplicaError;
 use crate::replica::request::{LockMode, LockToken};
 use shardforge_base::id::TxnId;
 use shardforge_base::key::Key;
-use shardforge_base::map::FixedSet;
+use shardforge_base::map::KeyedSet;
 
 impl LockTable {
     /// Returns the locks of a transaction on these keys to weaker modes, or releases them.
@@ -24,7 +24,7 @@ impl LockTable {
     pub fn release_some(&mut self, txn: TxnId, keys: &[Key], kept: LockToken) {
         let Some(held) = self.held.get_mut(&txn) else { return };
         let token = |key: &Key| Some(self.locks.get(key)?.holder(txn)?.token);
-        let released: FixedSet<&Key> = keys.iter().filter(|key| Some(kept) < token(key)).collect();
+        let released: KeyedSet<&Key> = keys.iter().filter(|key| Some(kept) < token(key)).collect();
         let Some(first) = released.iter().map(|key| token(key)).min() else { return };
         let from = held.keys.partition_point(|key| token(key) < first);
         let keys: Vec<Key> =

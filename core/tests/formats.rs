@@ -72,7 +72,7 @@ fn every_version_is_decoded_and_the_newest_is_written() {
     let errors: Vec<String> = cases.iter().filter_map(|case| check(case).err()).collect();
     assert!(errors.is_empty(), "{}", errors.join("\n"));
     let checked: BTreeSet<&str> = cases.iter().map(|case| case.format.name).collect();
-    // The server's tests open a directory of the oldest version.
+    // The server's tests check the directory.
     let missing = |format: &&Format| !checked.contains(format.name) && **format != DATA_DIRECTORY;
     let missing: Vec<_> = ALL.iter().filter(missing).collect();
     assert!(missing.is_empty(), "formats without a case in formats/values.rs: {missing:?}");

@@ -1,11 +1,10 @@
 //! The table of formats: every record that is stored on disk or sent between nodes, with its versions.
 //!
-//! The types are in the modules that use them. To change a type, raise the version here, let its decoder read the
-//! older versions down to `oldest`, and add a sample under `core/tests/formats/`. `docs/FORMATS.md` describes the
+//! The types are in the modules that use them. Until the first release a type changes in place: raise the version of
+//! [`DATA_DIRECTORY`] or [`PEER_MESSAGE`], and record the sample again under `core/tests/formats/`. `docs/FORMATS.md` describes the
 //! formats and has the same list. Tests compare both with this table.
 //!
-//! Some records have no version byte of their own, because they are small and numerous. A new version of such a record
-//! needs a new version of [`DATA_DIRECTORY`], and an upgrade of the stored ones.
+//! Some records have no version byte of their own, because they are small and numerous.
 
 /// A version of a whole cluster. It decides which records the nodes may write, so that the nodes of the previous
 /// program can read them all. `shardforge cluster finalize` raises it.
@@ -94,9 +93,9 @@ macro_rules! formats {
 }
 
 formats! {
-    /// The data directory as a whole. Programs refuse a directory with a newer version, so raise it whenever an
-    /// earlier program could not read what this one writes. `io-real` upgrades the files (`disk/upgrade.rs`).
-    DATA_DIRECTORY: "data-directory", version 9, oldest 2;
+    /// The data directory as a whole. Programs refuse a directory or a backup with another version, so raise it whenever a
+    /// stored record changes.
+    DATA_DIRECTORY: "data-directory", version 10, oldest 10;
     /// A batch of the log: `storage::log`.
     LOG_BATCH: "log-batch", version 1, oldest 1;
     /// A copy of the vote file: `storage::log`.
@@ -213,5 +212,5 @@ formats! {
     /// A part of a query for another node, or its output: `value::vector::wire`.
     FRAGMENT: "fragment", version 1, oldest 1;
     /// A message between nodes: `node::message`. Nodes whose versions differ by more than this do not communicate.
-    PEER_MESSAGE: "peer-message", version 8, oldest 8;
+    PEER_MESSAGE: "peer-message", version 9, oldest 9;
 }

@@ -199,7 +199,7 @@ impl Target {
         };
         let manifest: Manifest = serde_json::from_str(json)?;
         if manifest.folder != folder || !DATA_DIRECTORY.supports(manifest.format & !HAS_CHANGES) {
-            return Err(format!("{folder} was renamed, or written by a newer version").into());
+            return Err(format!("{folder} was renamed, or written in another format: restore it with the program that wrote it").into());
         }
         Ok(manifest)
     }

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use shardforge_core::base::format::DATA_DIRECTORY;
 use shardforge_core::base::id::{NodeId, ShardId};
 
-use super::upgrade::{self, VERSION_FILE};
+/// The file that contains the format version of the directory.
+const VERSION_FILE: &str = "cluster/metadata/VERSION";
 
 /// The folder of the log within the data directory.
 pub const LOG_FOLDER: &str = "cluster/metadata/raft";
@@ -44,11 +45,10 @@ pub enum DirectoryError {
         /// The content of its `LOCK` file.
         holder: String,
     },
-    /// Its format is newer than this program, or too old to be upgraded.
+    /// A program with another format has written it.
     #[error(
-        "data directory {path} has format {found}, this program supports only {oldest} to {newest}",
-        oldest = DATA_DIRECTORY.oldest,
-        newest = DATA_DIRECTORY.version
+        "data directory {path} has format {found}, and this program needs format {needed}: start it with the program that wrote it, and move its data with pg_dump or `shardforge migrate`",
+        needed = DATA_DIRECTORY.version
     )]
     OtherFormat {
         /// Path of the data directory.
@@ -115,7 +115,6 @@ impl DataDirectory {
     /// # Errors
     ///
     /// [`DirectoryError`]. Nothing is changed before the lock is held and the format version is checked.
-    /// A directory of an older format is upgraded.
     pub fn open(path: &Path, node: NodeId) -> Result<Self, DirectoryError> {
         let io = |source: io::Error| match source.kind() {
             io::ErrorKind::StorageFull => DirectoryError::DiskFull { path: path.to_owned() },
@@ -126,14 +125,14 @@ impl DataDirectory {
             _ => DirectoryError::Io { path: path.to_owned(), source },
         };
         make_directory(path).map_err(io)?;
-        let lock = Self::lock(path, node, io)?;
         let version = Self::read_version(path, io)?;
+        let lock = Self::lock(path, node, io)?;
         for directory in DIRECTORIES {
             make_directory(&path.join(directory)).map_err(io)?;
         }
-        match version {
-            Some(version) => upgrade::upgrade(path, version).map_err(io)?,
-            None => upgrade::write_version(path, DATA_DIRECTORY.version).map_err(io)?,
+        if version.is_none() {
+            let line = format!("{}\n", DATA_DIRECTORY.version);
+            write_durably(&path.join(VERSION_FILE), line.as_bytes()).map_err(io)?;
         }
         sync_names(path).map_err(io)?;
         Ok(Self { path: path.to_owned(), _lock: lock })
@@ -306,14 +305,11 @@ mod tests {
         drop(DataDirectory::open(dir.path(), NodeId::machine(1)));
         let other = DataDirectory::open(dir.path(), NodeId::machine(2));
         assert!(matches!(other, Err(DirectoryError::OtherNode { found: 1, asked: 2, .. })));
-        for found in [1, 999] {
+        for found in [DATA_DIRECTORY.version - 1, DATA_DIRECTORY.version + 1] {
             fs::write(dir.path().join(VERSION_FILE), format!("{found}\n")).unwrap();
             let open = DataDirectory::open(dir.path(), NodeId::machine(1));
             let Err(error @ DirectoryError::OtherFormat { .. }) = open else { panic!("{open:?}") };
-            let (oldest, newest) = (DATA_DIRECTORY.oldest, DATA_DIRECTORY.version);
-            let text =
-                format!("has format {found}, this program supports only {oldest} to {newest}");
-            assert!(error.to_string().ends_with(&text), "{error}");
+            assert!(error.to_string().contains(&format!("has format {found},")), "{error}");
         }
     }
 

@@ -14,7 +14,6 @@ mod directory;
 mod files;
 mod space;
 mod sync;
-mod upgrade;
 #[cfg(test)]
 pub(crate) use files::tests;
 

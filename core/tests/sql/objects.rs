@@ -293,3 +293,16 @@ fn definitions_that_could_not_be_evaluated_are_refused() {
         assert!(world.query(&client, sql).starts_with("ERROR 0A000"), "{sql}");
     }
 }
+
+#[test]
+fn a_change_through_a_barrier_searches_no_index_on_an_expression() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(&client, "create table t (shown bool, word text); create index lowered on t (lower(word));
+        create view open as select * from t where shown; create view closed with (security_barrier) as table open");
+    for (view, searches) in [("open", true), ("closed", false)] {
+        let plan =
+            world.query(&client, &format!("explain delete from {view} where lower(word) = 'a'"));
+        assert!(plan.contains("Delete") && plan.contains("lowered") == searches, "{plan}");
+    }
+}

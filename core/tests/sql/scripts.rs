@@ -234,6 +234,7 @@ scripts! {
     backslashes: "backslashes.slt",
     query_clauses: "query_clauses.slt",
     view_changes: "view_changes.slt",
+    view_privileges: "view_privileges.slt",
     datetime_forms: "datetime_forms.slt",
     string_forms: "string_forms.slt",
     sql_json: "sql_json.slt",

@@ -36,7 +36,7 @@ impl Binder<'_> {
                 let message = format!("multiple assignments to same column \"{name}\"");
                 return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(name.position));
             }
-            self.require_column(table, ordinal, privilege::UPDATE);
+            self.require_column(table, ordinal, Some(place), privilege::UPDATE);
             let column = &table.columns[ordinal];
             if has_subscripts || assignment.value.kind != ExprKind::Default {
                 check_generated(column)?;
@@ -52,7 +52,7 @@ impl Binder<'_> {
                         .iter()
                         .filter(|own| own.column == *name && !own.subscripts.is_empty());
                     self.within(Clause::Update, |binder| {
-                        binder.with_elements(table, ordinal, changes, &mut row)
+                        binder.with_elements(table, ordinal, place, changes, &mut row)
                     })?
                 }
                 (ExprKind::Default, Some(text)) if !column.is_computed() => {
@@ -123,12 +123,11 @@ impl Binder<'_> {
     fn with_elements<'e>(
         &mut self,
         table: &TableDescriptor,
-        ordinal: usize,
-        changes: impl Iterator<Item = &'e Assignment>,
+        ordinal: usize, place: usize, changes: impl Iterator<Item = &'e Assignment>,
         row: &mut Option<(&'e ast::Expr, Typed)>,
     ) -> Result<Expr, SqlError> {
         let column = &table.columns[ordinal];
-        self.require_column(table, ordinal, privilege::SELECT);
+        self.require_column(table, ordinal, Some(place), privilege::SELECT);
         let mut whole = changed(Expr::Column(self.target.first + ordinal), &column.ty);
         for change in changes {
             let target = (&change.column, change.subscripts.as_slice());

@@ -65,10 +65,12 @@ impl Binder<'_> {
         let is_named = |index: &IndexDescriptor| {
             index.constraint && recorded.map_or(index.name == name.text, |oid| oid == index.oid)
         };
-        let Some(&at) = chosen(table, is_named).first() else {
-            let message =
-                format!("constraint \"{name}\" for table \"{}\" does not exist", table.name);
-            return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+        // A view has no constraints.
+let view = self.target.views.first().map(|outermost| &outermost.view.name);
+let Some(&at) = chosen(table, is_named).first().filter(|_| view.is_none()) else {
+let relation = view.unwrap_or(&table.name);
+let message = format!("constraint \"{name}\" for table \"{relation}\" does not exist");
+return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
         };
         if let NameResolver::New { resolved, .. } = &mut self.resolver {
             resolved.routines.insert(key, table.indexes[at].oid);
@@ -116,7 +118,7 @@ impl Binder<'_> {
         for at in indexes.iter().filter(|_| clause.target != ConflictTarget::Any) {
             table.indexes[*at]
                 .ordinals(table)
-                .for_each(|ordinal| self.require_column(table, ordinal, privilege::SELECT));
+                .for_each(|ordinal| self.require_column(table, ordinal, None, privilege::SELECT));
         }
 
         let update = match &clause.update {
@@ -159,7 +161,7 @@ impl Binder<'_> {
             .iter()
             .flat_map(Expr::columns)
             .filter(|at| *at < table.columns.len())
-            .for_each(|at| self.require_column(table, at, privilege::SELECT));
+            .for_each(|at| self.require_column(table, at, None, privilege::SELECT));
         let wanted = wanted.into_iter().zip(keys).map(|(value, own)| {
             let collation =
                 own.collation.as_ref().map(|name| self.collation_named(name, &value.ty));
@@ -214,7 +216,8 @@ impl Binder<'_> {
         let mut filter = self.where_clause(update.filter.as_ref())?;
         let values = assignments.iter_mut().map(|(_, value)| value).collect();
         let subqueries = self.subqueries_over(2 * width, filter.as_mut(), values);
-        Ok(BoundConflictUpdate { subqueries, assignments, filter })
+        let views = self.target.conditions.clone();
+Ok(BoundConflictUpdate { views, subqueries, assignments, filter })
     }
 
     /// Returns the subqueries in a filter and in the values for the rows that pass it. These expressions then read the

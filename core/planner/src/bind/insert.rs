@@ -79,11 +79,11 @@ impl Binder<'_> {
             let row = self.with_fields(row)?;
             let position = row.get(targets.len()).map_or(0, |value| value.position);
             check_count(targets.len(), row.len(), insert, position)?;
-            let targets = self.ordinals(table, &targets[..row.len()])?;
+            let ordinals = self.ordinals(table, &targets[..row.len()])?;
             let mut whole = defaults.clone();
-            for (at, (value, ordinal)) in row.iter().zip(targets.iter()).enumerate() {
-                self.require_column(table, *ordinal, privilege::INSERT);
-                if let Some(target) = part_at(insert, at) {
+            for (at, (value, ordinal)) in row.iter().zip(ordinals.iter()).enumerate() {
+                self.require_column(table, *ordinal, Some(targets[at]), privilege::INSERT);
+if let Some(target) = part_at(insert, at) {
                     check_not_default(target, value)?;
                     takes_value(&table.columns[*ordinal], None)?;
                     self.within(Clause::Values, |binder| {
@@ -142,12 +142,12 @@ impl Binder<'_> {
         let (bound, _) = self.nested(|binder| binder.query(query, Some(&types)))?;
         self.target.inserted.clear();
         check_count(targets.len(), bound.fields.len(), insert, 0)?;
-        let targets = self.ordinals(table, &targets[..bound.fields.len()])?;
+        let ordinals = self.ordinals(table, &targets[..bound.fields.len()])?;
         let mut exprs = self.defaults_row(table)?;
-        for (index, (field, ordinal)) in bound.fields.iter().zip(targets.iter()).enumerate() {
+        for (index, (field, ordinal)) in bound.fields.iter().zip(ordinals.iter()).enumerate() {
             let column = &table.columns[*ordinal];
-            self.require_column(table, *ordinal, privilege::INSERT);
-            let value = Typed::new(Expr::Column(index), field.ty.clone(), 0);
+            self.require_column(table, *ordinal, Some(targets[index]), privilege::INSERT);
+let value = Typed::new(Expr::Column(index), field.ty.clone(), 0);
             if let Some(target) = part_at(insert, index) {
                 takes_value(column, None)?;
                 self.within(Clause::Values, |binder| {

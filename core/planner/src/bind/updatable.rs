@@ -81,14 +81,15 @@ impl Binder<'_> {
                     .chain(&mut filter)
                     .for_each(|expr| substitute(expr, &inner.values));
             }
-            if is_checked && event != TriggerKind::DELETE {
-                target.checks.extend(filter.clone().map(|own| (view.name.clone(), own)));
-            }
+            let condition = filter.clone().map(|filter| (view.name.clone(), filter));
+if is_checked && event != TriggerKind::DELETE { target.checks.extend(condition.clone()); }
+target.conditions.extend(condition);
             target.filter = both(target.filter, filter);
             if let Some(all) =
                 target.filter.as_mut().filter(|_| view.settings.is_on("security_barrier"))
             {
-                *all = guard(conjuncts(all).into_iter().map(|part| part.clone()).collect());
+                self.names.note_barrier(table.oid);
+*all = guard(conjuncts(all).into_iter().map(|part| part.clone()).collect());
             }
             target.views.push(TargetView { view, relation, values, below });
         }
@@ -200,7 +201,7 @@ impl Binder<'_> {
             *own = family;
         }
         let filter = match &relation {
-            Relation::Table(table) if table.materialized.is_none() => only(table, *is_only),
+            Relation::Table(table) if table.materialized.is_none() => only(table, *is_only && event != TriggerKind::INSERT),
             Relation::UserView(_) => None,
             _ => return Ok(None),
         };

@@ -126,10 +126,9 @@ fn folded(assignments: Vec<(usize, Expr)>) -> Vec<(usize, Expr)> {
 fn on_conflict(lowering: Lowering<'_>, conflict: bind::BoundConflict) -> ConflictPlan {
     let bind::BoundConflict { indexes, takes_all, update } = conflict;
     let update = update.map(|update| {
-        let bind::BoundConflictUpdate { subqueries, assignments, filter } = update;
+        let bind::BoundConflictUpdate { views, subqueries, assignments, filter } = update;
         let subqueries = subqueries.into_iter().map(|subquery| lowering.subquery(subquery));
-        ConflictUpdatePlan {
-            subqueries: subqueries.collect(),
+        ConflictUpdatePlan { views, subqueries: subqueries.collect(),
             assignments: folded(assignments),
             filter: filter.map(fold),
         }

@@ -27,6 +27,8 @@ pub(crate) struct PlanAccess {
     /// The plan depends on the policies of this role.
     pub(crate) role: Option<u32>,
     pub(crate) has_policies: bool,
+    /// The tables that it changes through a view with `security_barrier`.
+    pub(crate) barriers: Vec<u32>,
     /// The name of the first user's view that it uses.
     pub(crate) view: Option<String>,
     pub(crate) checks: Vec<RowCheck>,

@@ -16,7 +16,7 @@ use std::rc::Rc;
 
 use super::build::build;
 use super::constraints::assigned_columns;
-use super::dml::{Changed, key_columns};
+use super::dml::{Changed, hiding_view, key_columns};
 use super::partition::changed_in_use;
 use super::row_id::{LOOKS_MAX, OldRow, changed_too_often};
 use super::run::{BATCH_BYTES_MAX, PlanState, row_bytes};
@@ -286,7 +286,11 @@ impl<'a> Upsert<'a> {
             &old.values,
         )
         .await?;
-        let mut wide: Row = old.values.iter().chain(excluded).cloned().collect();
+        if let Some(view) = hiding_view(&update.views, &old.values, self.run).await? {
+let message = format!("conflicting row is not visible through view \"{view}\"");
+return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+}
+let mut wide: Row = old.values.iter().chain(excluded).cloned().collect();
         self.subqueries.append(&mut wide, self.run).await?;
         if !self.run.passes(update.filter.as_ref(), &wide).await? {
             return Ok(None);

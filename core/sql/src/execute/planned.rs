@@ -135,7 +135,8 @@ impl PlanFacts {
         }
     }
 
-    fn optimize(&self, bound: bind::BoundStatement, has_policies: bool) -> Plan {
+    fn optimize(&self, bound: bind::BoundStatement, needs: &PlanAccess) -> Plan {
+let has_policies = needs.has_policies;
         // Estimates must not reveal the values of hidden rows.
         let without_values = |known: Arc<TableStatistics>| {
             let columns = known
@@ -155,8 +156,7 @@ impl PlanFacts {
         };
         let hides_rows = &|table: &TableDescriptor| {
             let protections = &self.catalog.present().security.protections;
-            has_policies
-                && protections
+            needs.barriers.contains(&table.oid) || has_policies && protections
                     .get(&(table.database, table.oid, None))
                     .is_some_and(|own| own.row_security)
         };
@@ -368,7 +368,7 @@ fn bind_and_optimize(
     };
     let bound = bind::bind(statement, hints, &names)?;
     let tables = names.tables.take();
-    let plan = facts.optimize(bound, names.needs.borrow().has_policies);
+    let plan = facts.optimize(bound, &names.needs.borrow());
     coverage::complete(&plan, &mut names.needs.borrow_mut())?;
     let may_read_target = !plan.changes.is_empty()
         || plan.root.target().is_some_and(|target| {
@@ -521,7 +521,9 @@ impl Names for Recorder<'_> {
         *self.needs.borrow_mut().role.insert(self.facts.role)
     }
 
-    fn note_policies(&self, check: Option<RowCheck>) {
+    fn note_barrier(&self, table: u32) { self.needs.borrow_mut().barriers.push(table); }
+
+fn note_policies(&self, check: Option<RowCheck>) {
         let mut needs = self.needs.borrow_mut();
         needs.has_policies = true;
         needs.checks.extend(check);

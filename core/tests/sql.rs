@@ -16,6 +16,8 @@ mod audit;
 mod budgets;
 #[path = "sql/catalog_cost.rs"]
 mod catalog_cost;
+#[path = "sql/code_rights.rs"]
+mod code_rights;
 #[path = "sql/copy_options.rs"]
 mod copy_options;
 #[path = "sql/counters.rs"]

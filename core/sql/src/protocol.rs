@@ -112,8 +112,31 @@ pub enum ClientRequest {
     },
     /// The client has violated the protocol. The session replies with 08P01 and ends.
     ProtocolViolation(String),
+    /// A step of a subscription's worker. The protocol has no such message.
+    Apply(ApplyStep),
     /// The client ends the session.
     Terminate,
+}
+
+/// What the session of a subscription does without SQL.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum ApplyStep {
+    /// Replaces all roles of the session.
+    ActAs {
+        /// The OID of a table's owner, or that of PUBLIC.
+        role: u32,
+        /// Whether the worker's statements ignore FORCE ROW LEVEL SECURITY.
+        ignores_policies: bool,
+    },
+    /// Truncates tables. The triggers of each run as its owner.
+    Truncate {
+        /// Their OIDs.
+        tables: Vec<u32>,
+        /// RESTART IDENTITY.
+        restarts: bool,
+    },
+    /// Writes the encoded progress of the subscription in the open transaction.
+    Advance(Bytes),
 }
 
 impl ClientRequest {

@@ -235,6 +235,7 @@ scripts! {
     query_clauses: "query_clauses.slt",
     view_changes: "view_changes.slt",
     view_privileges: "view_privileges.slt",
+    routine_paths: "routine_paths.slt",
     datetime_forms: "datetime_forms.slt",
     string_forms: "string_forms.slt",
     sql_json: "sql_json.slt",

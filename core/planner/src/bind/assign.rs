@@ -123,7 +123,9 @@ impl Binder<'_> {
     fn with_elements<'e>(
         &mut self,
         table: &TableDescriptor,
-        ordinal: usize, place: usize, changes: impl Iterator<Item = &'e Assignment>,
+        ordinal: usize,
+        place: usize,
+        changes: impl Iterator<Item = &'e Assignment>,
         row: &mut Option<(&'e ast::Expr, Typed)>,
     ) -> Result<Expr, SqlError> {
         let column = &table.columns[ordinal];

@@ -66,11 +66,11 @@ impl Binder<'_> {
             index.constraint && recorded.map_or(index.name == name.text, |oid| oid == index.oid)
         };
         // A view has no constraints.
-let view = self.target.views.first().map(|outermost| &outermost.view.name);
-let Some(&at) = chosen(table, is_named).first().filter(|_| view.is_none()) else {
-let relation = view.unwrap_or(&table.name);
-let message = format!("constraint \"{name}\" for table \"{relation}\" does not exist");
-return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+        let view = self.target.views.first().map(|outermost| &outermost.view.name);
+        let Some(&at) = chosen(table, is_named).first().filter(|_| view.is_none()) else {
+            let relation = view.unwrap_or(&table.name);
+            let message = format!("constraint \"{name}\" for table \"{relation}\" does not exist");
+            return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
         };
         if let NameResolver::New { resolved, .. } = &mut self.resolver {
             resolved.routines.insert(key, table.indexes[at].oid);
@@ -217,7 +217,7 @@ return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
         let values = assignments.iter_mut().map(|(_, value)| value).collect();
         let subqueries = self.subqueries_over(2 * width, filter.as_mut(), values);
         let views = self.target.conditions.clone();
-Ok(BoundConflictUpdate { views, subqueries, assignments, filter })
+        Ok(BoundConflictUpdate { views, subqueries, assignments, filter })
     }
 
     /// Returns the subqueries in a filter and in the values for the rows that pass it. These expressions then read the

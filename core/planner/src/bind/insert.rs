@@ -83,7 +83,7 @@ impl Binder<'_> {
             let mut whole = defaults.clone();
             for (at, (value, ordinal)) in row.iter().zip(ordinals.iter()).enumerate() {
                 self.require_column(table, *ordinal, Some(targets[at]), privilege::INSERT);
-if let Some(target) = part_at(insert, at) {
+                if let Some(target) = part_at(insert, at) {
                     check_not_default(target, value)?;
                     takes_value(&table.columns[*ordinal], None)?;
                     self.within(Clause::Values, |binder| {
@@ -147,7 +147,7 @@ if let Some(target) = part_at(insert, at) {
         for (index, (field, ordinal)) in bound.fields.iter().zip(ordinals.iter()).enumerate() {
             let column = &table.columns[*ordinal];
             self.require_column(table, *ordinal, Some(targets[index]), privilege::INSERT);
-let value = Typed::new(Expr::Column(index), field.ty.clone(), 0);
+            let value = Typed::new(Expr::Column(index), field.ty.clone(), 0);
             if let Some(target) = part_at(insert, index) {
                 takes_value(column, None)?;
                 self.within(Clause::Values, |binder| {

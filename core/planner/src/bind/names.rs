@@ -133,8 +133,8 @@ pub trait Names {
     /// Notes that policies apply, with the condition for rows that are changed, if any.
     fn note_policies(&self, _check: Option<RowCheck>) {}
 
-/// Notes that the statement changes a table through a view with `security_barrier`.
-fn note_barrier(&self, _table: u32) {}
+    /// Notes that the statement changes a table through a view with `security_barrier`.
+    fn note_barrier(&self, _table: u32) {}
 }
 
 /// The names of stored definitions. They refer to relations only by their numbers.

@@ -94,13 +94,20 @@ impl Binder<'_> {
     }
 
     /// Requires a privilege on a column of the target. `place` is its position in the named relation, if the statement
-/// names it. A view can show one column twice, with different privileges.
-pub(super) fn require_column(&self, table: &TableDescriptor, ordinal: usize, mut place: Option<usize>, command: Rights) {
-let mut role = None;
-for own in &self.target.views {
-let at = place.or_else(|| own.values.iter().position(|value| *value == Expr::Column(ordinal)));
-place = at.and_then(|at| own.below[at]);
-let operation = at
+    /// names it. A view can show one column twice, with different privileges.
+    pub(super) fn require_column(
+        &self,
+        table: &TableDescriptor,
+        ordinal: usize,
+        mut place: Option<usize>,
+        command: Rights,
+    ) {
+        let mut role = None;
+        for own in &self.target.views {
+            let at = place
+                .or_else(|| own.values.iter().position(|value| *value == Expr::Column(ordinal)));
+            place = at.and_then(|at| own.below[at]);
+            let operation = at
                 .map_or(Operation::Whole(command), |at| Operation::Column(command, at as i16 + 1));
             self.names.require(Requirement { role, object: own.view.oid, operation });
             role = own.view.reader();

@@ -84,8 +84,8 @@ pub struct BoundConflict {
 /// DO UPDATE. Expressions read the existing row, the row that was to be inserted, and the subqueries' values.
 #[derive(Debug)]
 pub struct BoundConflictUpdate {
-/// The name and the condition of each view that must show the existing row.
-pub views: Vec<(String, Expr)>,
+    /// The name and the condition of each view that must show the existing row.
+    pub views: Vec<(String, Expr)>,
     /// Subqueries whose values follow both rows.
     pub subqueries: Vec<Subquery<LogicalPlan>>,
     /// (ordinal, new value) for each assignment.

@@ -20,8 +20,8 @@ pub(super) struct TargetPart {
     /// The view for which the table stands, if INSTEAD OF triggers make the change.
     pub(super) instead: Option<Rc<ViewDescriptor>>,
     /// The names and conditions of the views, beginning with the innermost one. All must show an existing row.
-pub(super) conditions: Vec<(String, Expr)>,
-/// Those of them that must show a new row.
+    pub(super) conditions: Vec<(String, Expr)>,
+    /// Those of them that must show a new row.
     pub(super) checks: Vec<(String, Expr)>,
     /// The position of the table's first column in the rows that the statement finds.
     pub(super) first: usize,

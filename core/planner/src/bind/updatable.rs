@@ -82,14 +82,16 @@ impl Binder<'_> {
                     .for_each(|expr| substitute(expr, &inner.values));
             }
             let condition = filter.clone().map(|filter| (view.name.clone(), filter));
-if is_checked && event != TriggerKind::DELETE { target.checks.extend(condition.clone()); }
-target.conditions.extend(condition);
+            if is_checked && event != TriggerKind::DELETE {
+                target.checks.extend(condition.clone());
+            }
+            target.conditions.extend(condition);
             target.filter = both(target.filter, filter);
             if let Some(all) =
                 target.filter.as_mut().filter(|_| view.settings.is_on("security_barrier"))
             {
                 self.names.note_barrier(table.oid);
-*all = guard(conjuncts(all).into_iter().map(|part| part.clone()).collect());
+                *all = guard(conjuncts(all).into_iter().map(|part| part.clone()).collect());
             }
             target.views.push(TargetView { view, relation, values, below });
         }
@@ -201,7 +203,9 @@ target.conditions.extend(condition);
             *own = family;
         }
         let filter = match &relation {
-            Relation::Table(table) if table.materialized.is_none() => only(table, *is_only && event != TriggerKind::INSERT),
+            Relation::Table(table) if table.materialized.is_none() => {
+                only(table, *is_only && event != TriggerKind::INSERT)
+            }
             Relation::UserView(_) => None,
             _ => return Ok(None),
         };

@@ -128,7 +128,9 @@ fn on_conflict(lowering: Lowering<'_>, conflict: bind::BoundConflict) -> Conflic
     let update = update.map(|update| {
         let bind::BoundConflictUpdate { views, subqueries, assignments, filter } = update;
         let subqueries = subqueries.into_iter().map(|subquery| lowering.subquery(subquery));
-        ConflictUpdatePlan { views, subqueries: subqueries.collect(),
+        ConflictUpdatePlan {
+            views,
+            subqueries: subqueries.collect(),
             assignments: folded(assignments),
             filter: filter.map(fold),
         }

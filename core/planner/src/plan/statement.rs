@@ -117,8 +117,8 @@ pub struct ConflictPlan {
 /// DO UPDATE. Expressions read the existing row, the row that was to be inserted, and the subqueries' values.
 #[derive(Clone, Debug)]
 pub struct ConflictUpdatePlan {
-/// The name and the condition of each view that must show the existing row.
-pub views: Vec<(String, Expr)>,
+    /// The name and the condition of each view that must show the existing row.
+    pub views: Vec<(String, Expr)>,
     /// Subqueries whose values follow both rows.
     pub subqueries: Rc<[Subquery<PhysicalPlan>]>,
     /// (ordinal, new value) for each assignment.

@@ -108,7 +108,7 @@ impl ExecContext {
     /// Records an error that a routine catches, if it is a denial.
     pub(crate) async fn audit_error(&self, error: &SqlError) {
         let (facts, audit) = (&self.facts, &self.facts.objects.audit);
-        let names = [&*facts.settings.roles().login.name, &facts.user.name, &facts.database.name];
+        let names = [&*facts.roles.login.name, &facts.user.name, &facts.database.name];
         audit.note_error(&self.services, error, names);
         audit.pace_denials(&self.services).await;
     }
@@ -173,7 +173,7 @@ impl ExecContext {
     pub(crate) fn audit(&self, event: &'static str, record: AuditRecord) {
         self.services.config.node_services.audit(AuditRecord {
             event,
-            user: self.facts.settings.roles().login.name.clone(),
+            user: self.facts.roles.login.name.clone(),
             role: self.facts.user.name.clone(),
             place: self.facts.database.name.clone(),
             count: 1,

@@ -4,17 +4,16 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use super::execution::{ExecContext, SessionState};
-use super::temporary::{NO_TEMPORARY, is_temporary};
-use shardforge_base::auth::principal::Principal;
+use super::execution::ExecContext;
+use super::security::SecurityContext;
+use super::temporary::is_temporary;
 use shardforge_base::auth::privilege;
 use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::catalog::authorize::{Authority, Operation, Reach, Requirement};
 use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
-use shardforge_planner::catalog::snapshot::{Catalog, DATABASE_OWNER, Relation};
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
 use shardforge_planner::plan::RowCheck;
-use shardforge_value::expr::SessionInfo;
 use shardforge_value::functions::candidates;
 
 /// Most roles for which a plan keeps its result.
@@ -73,7 +72,7 @@ impl ExecContext {
     /// Returns the schemas in which the current role finds names.
     pub(crate) fn path(&self, catalog: &Catalog) -> &Rc<[String]> {
         self.usable_path
-            .get_or_init(|| usable_path(&self.facts.search_path, self.authority(catalog)))
+            .get_or_init(|| usable_path(&self.facts.search_path(), self.authority(catalog)))
     }
 
     pub(crate) fn authority<'a>(&self, catalog: &'a Catalog) -> Authority<'a> {
@@ -110,6 +109,16 @@ impl ExecContext {
         }
     }
 
+    /// Fails with 42501 in confined code. Its temporary object could hide a table from another role of the session.
+    pub(crate) fn authorize_temporary(&self) -> Result<(), SqlError> {
+        if self.facts.is_confined() {
+            return Err(
+                self.denied("cannot create temporary table within security-restricted operation")
+            );
+        }
+        Ok(())
+    }
+
     /// Call this before a statement changes the catalog. The commit then checks the privileges again.
     pub(crate) fn note_definition(&self, catalog: &Rc<Catalog>, may_restrict: bool) {
         self.open.note_definition(
@@ -144,6 +153,9 @@ impl ExecContext {
         if !is_known && !access.requirements.is_empty() {
             let catalog = self.catalog()?;
             for needed in &access.requirements {
+                if self.applier().is_some() {
+                    self.check_applied(&catalog, needed.object)?;
+                }
                 let authority =
                     Authority { role: needed.role.unwrap_or(role), ..self.authority(&catalog) };
                 match authority.authorize(needed.operation, needed.object) {
@@ -154,10 +166,11 @@ impl ExecContext {
                 }
                 is_shared &= !self.check_session(&catalog, needed.object)?;
             }
-            if !access.is_for(role) {
+            if !access.is_for(self.applier().unwrap_or(role)) {
                 return Err(self.denied("the plan has the policies of another role"));
             }
             if is_shared
+                && access.is_for(role)
                 && catalog.version() == version
                 && access.authorized.borrow().len() < ROLES_MAX
             {
@@ -215,54 +228,59 @@ false => error,
         own.is_some_and(|schema| schema.oid == oid)
     }
 
-    /// Continues as the owner of the code that will run. That code cannot change the role.
-    pub(crate) fn become_owner(&mut self, catalog: &Catalog, owner: u32) {
-        self.nesting.has_fixed_role = true;
-        self.usable_path.take();
-        self.facts.set_user(
-            catalog
-                .present()
-                .security
-                .roles
-                .get(&owner)
-                .cloned()
-                .unwrap_or_else(|| Rc::new(Principal::plain(owner, ""))),
-        );
+    /// Returns the role whose policies apply, if this is a statement of a subscription's worker.
+    pub(crate) fn applier(&self) -> Option<u32> {
+        self.facts.applier.filter(|_| self.nesting.call.is_none())
     }
 
-    /// A context for the expressions of a table or view that another role may own.
-    pub(crate) fn as_owner(&self, catalog: &Catalog, owner: u32) -> Self {
-        let mut child = self.child(Rc::from([]));
-        child.become_owner(catalog, owner);
-        child.nesting.caller = self.nesting.caller.or(Some(self.facts.user.oid));
-        if !self.authority(catalog).reaches(owner, Reach::Privileges) {
-            child.facts.search_path = child.trusted_path(catalog);
+    /// Fails with 40001 if a subscription's worker uses a relation as another role than its owner. The worker has
+    /// chosen the role with an earlier catalog.
+    pub(crate) fn check_applied(&self, catalog: &Catalog, oid: u32) -> Result<(), SqlError> {
+        let owner = catalog.table_by_oid(oid).map(|table| table.owner);
+        let owner = owner.or_else(|| catalog.view_by_oid(oid).map(|view| view.owner));
+        if owner.is_some_and(|owner| owner != self.facts.user.oid) {
+            return Err(SqlError::serialization("a table of the subscription has a new owner"));
         }
+        Ok(())
+    }
+
+    /// Whether a routine runs as its owner although it is SECURITY INVOKER. Confined code of a superuser does not lend its rights.
+    pub(crate) fn withholds_rights(&self, catalog: &Catalog, owner: u32) -> bool {
+        let authority = self.authority(catalog);
+        self.facts.is_confined()
+            && authority.is_superuser()
+            && !Authority { role: owner, ..authority }.is_superuser()
+    }
+
+    /// Returns a context for the maintenance of an object. Its code is confined to the owner.
+    pub(crate) fn as_owner(&self, catalog: &Catalog, owner: u32) -> Self {
+        self.for_owner(catalog, owner, true)
+    }
+
+    /// Returns a context for the action of a foreign key. It is confined if the statement is.
+    pub(crate) fn for_action(&self, catalog: &Catalog, owner: u32) -> Self {
+        self.for_owner(catalog, owner, self.facts.is_confined())
+    }
+
+    fn for_owner(&self, catalog: &Catalog, owner: u32, is_confined: bool) -> Self {
+        let mut child = self.child(Rc::from([]));
+        child.derive(|security| {
+            let mut security = security.with_owner(catalog, owner).on_behalf_of(&self.facts);
+            if !self.authority(catalog).reaches(owner, Reach::Privileges) {
+                security = security.with_trusted_path(catalog, self.facts.database.oid);
+            }
+            if is_confined { security.confined() } else { security }
+        });
         child
     }
 
-    /// The search path without the schemas of other ordinary roles and without temporary objects. With them, a caller
-    /// could choose what the names in an owner's code refer to.
-    fn trusted_path(&self, catalog: &Catalog) -> Rc<[String]> {
-        let authority = self.authority(catalog);
-        let is_trusted = |name: &&String| {
-            catalog.present().schema(authority.database, name).is_some_and(|schema| {
-                [authority.role, DATABASE_OWNER].contains(&schema.owner)
-                    || Authority { role: schema.owner, ..authority }.is_superuser()
-            })
-        };
-        let path = self.facts.search_path.iter().filter(|name| !is_temporary(name));
-        path.filter(is_trusted).cloned().chain([NO_TEMPORARY.to_owned()]).collect()
-    }
-}
-
-impl SessionState {
-    pub(super) fn set_user(&mut self, user: Rc<Principal>) {
-        self.info = Rc::new(SessionInfo {
-            user: user.name.clone(),
-            session_user: self.settings.roles().session.name.clone(),
-            ..(*self.info).clone()
-        });
-        self.user = user;
+    /// Returns a context for deferred work that has kept its security context. Returns `None` if this one has the same.
+    pub(crate) fn resume(&self, kept: &SecurityContext) -> Option<Box<Self>> {
+        if std::ptr::eq(kept, &*self.facts) || *kept == *self.facts {
+            return None;
+        }
+        let mut child = Box::new(self.child(Rc::from([])));
+        child.derive(|outer| kept.clone().on_behalf_of(&outer));
+        Some(child)
     }
 }

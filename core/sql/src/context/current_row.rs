@@ -43,7 +43,7 @@ impl CursorTracking {
             let changes = state.replacements.get_or_insert_default();
             let tables = catalog
                 .table_by_oid(field.table_oid)
-                .map(|table| catalog.descendants(table, &context.facts.search_path));
+                .map(|table| catalog.descendants(table, &context.facts.search_path()));
             tables.iter().flatten().for_each(|table| changes.watch(&table.id.0.to_be_bytes()));
             own.tables.push(tables.iter().flatten().map(|table| table.oid).collect());
             (own.first_change, own.is_locking) =
@@ -74,14 +74,19 @@ pub(crate) fn address(
     table: u32,
 ) -> Result<Datum, SqlError> {
     let name = name.unwrap_or_default();
-    let opened = context.open.routines.borrow_mut().cursors().get(name).cloned();
+    let opened =
+        context.open.routines.borrow_mut().cursors(context.facts.compartment).get(name).cloned();
     let line = match opened {
         Some(own) => {
             let row = usize::try_from(own.position - 1).ok().and_then(|at| own.result.rows.get(at));
             own.result.line.tracking.set_current(row);
             Some(Rc::clone(&own.result.line))
         }
-        None => context.facts.objects.portal(name).map(|(_, line)| line),
+        None => context
+            .facts
+            .client_objects()
+            .and_then(|objects| objects.portal(name))
+            .map(|(_, line)| line),
     };
     let failure =
         |state, problem: &str| Err(SqlError::new(state, format!("cursor \"{name}\" {problem}")));
@@ -127,13 +132,7 @@ pub(crate) fn check_no_cursor(
     let mut lines = context.facts.objects.cursors();
     lines.retain(|own| own.portal.get().is_some() && !own.tracking.is_held.get());
     lines.extend(
-        context
-            .open
-            .routines
-            .borrow_mut()
-            .cursors()
-            .values()
-            .map(|own| Rc::clone(&own.result.line)),
+        context.open.routines.borrow().all_cursors().map(|own| Rc::clone(&own.result.line)),
     );
     if lines.iter().any(|own| own.tracking.used.contains(&table.id)) {
         let message = format!(

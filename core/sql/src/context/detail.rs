@@ -57,7 +57,7 @@ impl ErrorReaders {
 impl ExecContext {
     pub(crate) fn error_readers(&self) -> ErrorReaders {
         let role = self.facts.user.oid;
-        ErrorReaders([role, self.nesting.caller.unwrap_or(role)])
+        ErrorReaders([role, self.facts.caller.unwrap_or(role)])
     }
 
     /// Whether an error may contain the values of the columns with these ordinals.
@@ -106,7 +106,7 @@ impl ExecContext {
     fn has_assigned(&self, table: &TableDescriptor, command: Rights, ordinal: usize) -> bool {
         let operation = Operation::Column(command, table.columns[ordinal].id as i16 + 1);
         let assigned = Requirement { role: None, object: table.oid, operation };
-        self.nesting.caller.is_none()
+        self.facts.caller.is_none()
             && self.nesting.access.borrow().as_ref().is_some_and(|needs| {
                 (command == privilege::INSERT || needs.updates == 1)
                     && needs.requirements.contains(&assigned)

@@ -7,14 +7,14 @@ use super::activity::SessionView;
 use super::nesting::Nesting;
 use super::objects::SessionObjects;
 use super::references::PendingReferences;
+use super::security::{CONFINE_CODE, SecurityContext};
 use super::services::Services;
+use super::settings::SettingsView;
 use super::settings::role::{authorize_change, is_for_superusers, is_role};
-use super::settings::{SettingsView, search_path_of};
-use super::temporary::{TemporaryObjects, is_temporary};
+use super::temporary::TemporaryObjects;
 use super::transaction::OpenTransaction;
 use super::volatile::SequenceMemory;
 use crate::protocol::NoticeSeverity;
-use shardforge_base::auth::principal::Principal;
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::time::Wall;
@@ -43,12 +43,10 @@ const NOTICE_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of calls of `set_config` in one statement.
 const SETTING_CHANGES_MAX: usize = 10_000;
 
-/// Data of the session that a statement uses.
+/// Data of the session that a statement uses. It dereferences to its security context, which is read-only.
 #[derive(Clone)]
 pub(crate) struct SessionState {
-    pub(crate) user: Rc<Principal>,
     pub(crate) database: Rc<DatabaseDescriptor>,
-    pub(crate) search_path: Rc<[String]>,
     pub(crate) info: Rc<SessionInfo>,
     pub(crate) zone: Rc<Zone>,
     pub(crate) style: TextStyle,
@@ -62,8 +60,42 @@ pub(crate) struct SessionState {
     pub(crate) disabled: DisabledMethods,
     /// `work_mem` in bytes, if it is not the default.
     pub(crate) work_bytes: Option<usize>,
-    /// Whether the node acts for no role, with the rights of a superuser. It must not run code that a role has written.
-    pub(crate) refuses_routines: bool,
+}
+
+impl std::ops::Deref for SessionState {
+    type Target = SecurityContext;
+
+    fn deref(&self) -> &SecurityContext {
+        &self.settings.security
+    }
+}
+
+impl SessionState {
+    /// Returns the security context, for deferred work.
+    pub(crate) fn security(&self) -> Rc<SecurityContext> {
+        Rc::clone(&self.settings.security)
+    }
+
+    /// Returns the search path with the schema of temporary objects.
+    pub(crate) fn search_path(&self) -> Rc<[String]> {
+        self.temporary.extend(&self.path)
+    }
+
+    /// Returns the portals and prepared statements of the client. Confined code has no access to them.
+    pub(crate) fn client_objects(&self) -> Option<&SessionObjects> {
+        (!self.is_confined()).then_some(&*self.objects)
+    }
+
+    /// Makes `current_user` and `session_user` return the roles of the security context.
+    fn show_roles(&mut self) {
+        if self.info.user != self.user.name || self.info.session_user != self.roles.session.name {
+            self.info = Rc::new(SessionInfo {
+                user: self.user.name.clone(),
+                session_user: self.roles.session.name.clone(),
+                ..(*self.info).clone()
+            });
+        }
+    }
 }
 
 /// The execution context of one statement.
@@ -197,10 +229,15 @@ impl ExecContext {
     fn adopt_setting(&self, change: Setting) -> Result<(), SqlError> {
         let (name, value) = (&change.name, change.value.as_deref());
         let changed = match is_role(name) {
-            true if self.nesting.has_fixed_role => {
-                return Err(self.denied(format!(
-                    "cannot set parameter \"{name}\" within security-definer function"
-                )));
+            true if !self.facts.may_change_role() => {
+                let place = match self.facts.is_confined() {
+                    true => "security-restricted operation",
+                    false => "security-definer function",
+                };
+                return Err(self.denied(format!("cannot set parameter \"{name}\" within {place}")));
+            }
+            false if name.eq_ignore_ascii_case(CONFINE_CODE) => {
+                return Err(self.denied(format!("only a client's SET can change \"{name}\"")));
             }
             true => self.settings().with_role(name, value, &*self.catalog()?)?,
             false => self.settings().changed(name, value)?,
@@ -333,23 +370,12 @@ impl ExecContext {
     /// Creates the context of a routine that this statement calls, or of a statement of this routine.
     pub(crate) fn child(&self, parameters: Rc<[Datum]>) -> Self {
         let mut facts = SessionState { settings: self.settings(), ..self.facts.clone() };
-        if self.setting_changes.borrow().iter().any(|change| change.name == "search_path") {
-            facts.search_path = search_path_of(
-                &facts.settings.show("search_path").unwrap_or_default(),
-                &facts.user.name,
-            );
-        }
         if self.has_changed_settings() {
+            facts.show_roles();
             let hot = facts.settings.hot();
             (facts.zone, facts.style) = (hot.zone, hot.style);
             (facts.disabled, facts.work_bytes) = (hot.disabled, hot.work_bytes);
             facts.wait = LockWait::of_timeout(hot.lock_timeout);
-        }
-        if !facts.search_path.iter().any(|schema| is_temporary(schema)) {
-            facts.search_path = facts.temporary.extend(&facts.search_path);
-        }
-        if self.setting_changes.borrow().iter().any(|change| is_role(&change.name)) {
-            facts.set_user(Rc::clone(&facts.settings.roles().current));
         }
         let child = Self::new(Rc::clone(&self.services), Rc::clone(&self.open), parameters, facts);
         Self {
@@ -360,9 +386,23 @@ impl ExecContext {
         }
     }
 
-    /// Takes over the notices and changed settings of a child.
+    /// Continues with a security context that is derived from the present one.
+    pub(crate) fn derive(&mut self, change: impl FnOnce(SecurityContext) -> SecurityContext) {
+        let security = &mut self.settings.get_mut().security;
+        *security = Rc::new(change(SecurityContext::clone(security)));
+        self.facts.settings.security = Rc::clone(security);
+        self.facts.show_roles();
+        self.usable_path.take();
+    }
+
+    /// Takes over the notices of a child, and its changed settings unless it is confined code of another role.
     pub(crate) fn absorb(&self, child: &Self) -> Result<(), SqlError> {
         self.absorb_notices(child);
+        if child.facts.compartment != self.facts.compartment
+            || child.facts.is_confined() && child.facts.user.oid != self.facts.user.oid
+        {
+            return Ok(());
+        }
         child.take_setting_changes().into_iter().try_for_each(|change| self.adopt_setting(change))
     }
 

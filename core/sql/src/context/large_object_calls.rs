@@ -106,14 +106,29 @@ async fn open(oid: u32, mode: i64, context: &ExecContext) -> Outcome {
     let number = (0..).zip(all.keys()).take_while(|(at, used)| at == *used).count() as i32;
     let txn = Rc::clone(&context.open.txn);
     let command = if writes { CommandNumber::NEWEST } else { txn.begin_command() };
-    all.insert(number, (Rc::new(OpenLargeObject { serial, oid, command, txn }), 0));
+    all.insert(
+        number,
+        (
+            Rc::new(OpenLargeObject {
+                serial,
+                oid,
+                compartment: context.facts.compartment,
+                command,
+                txn,
+            }),
+            0,
+        ),
+    );
     Ok(Datum::Int4(number))
 }
 
 /// Returns the result of a function whose first argument is a descriptor.
 async fn with_descriptor(name: &str, args: &[Datum], context: &ExecContext) -> Outcome {
     let (number, state) = (args[0].get::<i64>()? as i32, &context.open.routines);
-    let Some((own, mut position)) = state.borrow_mut().large_objects().get(&number).cloned() else {
+    let found = state.borrow_mut().large_objects().get(&number).cloned();
+    let Some((own, mut position)) =
+        found.filter(|(object, _)| object.compartment == context.facts.compartment)
+    else {
         return Err(SqlError::new(
             sqlstate::UNDEFINED_OBJECT,
             format!("invalid large-object descriptor: {number}"),

@@ -29,6 +29,7 @@ pub(crate) mod replacements;
 pub(crate) mod routine_state;
 pub(crate) mod routines;
 mod search_path;
+pub(crate) mod security;
 pub(crate) mod sequence;
 pub mod server;
 pub mod services;

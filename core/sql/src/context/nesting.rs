@@ -8,6 +8,7 @@
 
 use super::authority::PlanAccess;
 use super::held::HeldMemory;
+use super::security::SecurityContext;
 use shardforge_base::id::TableId;
 use shardforge_base::key::Key;
 use shardforge_kv::txn::types::{CommandNumber, RowWrite};
@@ -26,8 +27,8 @@ pub(crate) struct TriggerEvent {
     /// The position among the table's triggers.
     pub(crate) trigger: usize,
     pub(crate) event: u8,
-    /// The role that has changed the row. The trigger runs as this role.
-    pub(crate) role: u32,
+    /// That of the statement that has changed the row. The trigger runs with it.
+    pub(crate) security: Rc<SecurityContext>,
     pub(crate) old: Option<Row>,
     pub(crate) new: Option<Row>,
     /// The old and the new transition table, as arrays of rows. They are set when the trigger fires.
@@ -64,10 +65,6 @@ pub(crate) struct Nesting {
     pub(crate) begun_events: RefCell<Vec<(u32, u8)>>,
     /// With a change in WITH: the rows that a part of the statement has replaced.
     pub(crate) replaced: RefCell<Option<BTreeSet<Key>>>,
-    /// The statement runs with the privileges of an owner.
-    pub(crate) has_fixed_role: bool,
-    /// The role for which it does so, if the role has not called a routine of this owner. It receives the errors.
-    pub(crate) caller: Option<u32>,
     /// For the condition of a policy: the role whose privileges its subqueries have.
     pub(crate) plan_role: Option<u32>,
     /// That of the plan, while it changes rows.
@@ -81,8 +78,6 @@ pub(crate) struct Nesting {
 impl Nesting {
     pub(super) fn child(&self) -> Self {
         Self {
-            has_fixed_role: self.has_fixed_role,
-            caller: self.caller,
             call: self.call.clone(),
             plan_role: self.plan_role,
             triggers: self.triggers,

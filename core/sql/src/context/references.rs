@@ -2,7 +2,9 @@
 //! is deferred.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
 
+use super::security::SecurityContext;
 use shardforge_base::key::Key;
 use shardforge_kv::knob;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
@@ -50,6 +52,14 @@ pub(crate) struct ReplacedRow {
     pub(crate) new: Option<Row>,
 }
 
+/// The entries of one index that await their check.
+#[derive(Clone, Debug)]
+pub(crate) struct NewEntries {
+    pub(crate) keys: BTreeSet<Key>,
+    /// That of the first writer. The check computes the expressions of the index with it.
+    pub(crate) security: Rc<SecurityContext>,
+}
+
 /// What the foreign keys of a statement or transaction still have to check.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PendingReferences {
@@ -58,7 +68,7 @@ pub(crate) struct PendingReferences {
     /// Values of keys that were removed. No row may refer to them. They are in the order of the foreign key's columns.
     pub(crate) removed: BTreeMap<ForeignKeyId, KeyValues>,
     /// New entries of exclusion constraints and deferrable keys, by the OID of the index.
-    pub(crate) entries: BTreeMap<u32, BTreeSet<Key>>,
+    pub(crate) entries: BTreeMap<u32, NewEntries>,
     /// Replaced rows of tables with references, by the number of the table.
     replaced: VecDeque<(u32, Vec<ReplacedRow>)>,
     count: usize,
@@ -70,6 +80,19 @@ impl PendingReferences {
             && self.entries.is_empty()
             && self.removed.is_empty()
             && self.replaced.is_empty()
+    }
+
+    /// Returns the keys of an index that await their check, so that a writer can add some.
+    pub(crate) fn keys_of(
+        &mut self,
+        index: u32,
+        security: Rc<SecurityContext>,
+    ) -> &mut BTreeSet<Key> {
+        &mut self
+            .entries
+            .entry(index)
+            .or_insert(NewEntries { keys: BTreeSet::new(), security })
+            .keys
     }
 
     /// Records a new row, or an updated one with its old values.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::nesting::TriggerEvent;
 use super::objects::{CursorLine, KeptMemory};
 use super::replacements::Replacements;
+use super::security::Compartment;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 use shardforge_kv::txn::transaction::Transaction;
@@ -101,6 +102,8 @@ pub(crate) struct OpenLargeObject {
     /// The result of [`RoutineState::next_serial`].
     pub(crate) serial: u64,
     pub(crate) oid: u32,
+    /// That of the code that has opened it. No other one can use the descriptor.
+    pub(crate) compartment: Compartment,
     /// The command as of which it is read. It is [`CommandNumber::NEWEST`] if the object may be written.
     pub(crate) command: CommandNumber,
     pub(crate) txn: Rc<Transaction>,
@@ -115,8 +118,8 @@ impl Drop for OpenLargeObject {
 /// The open large objects with their positions, by descriptor.
 type LargeObjects = BTreeMap<i32, (Rc<OpenLargeObject>, u64)>;
 
-/// The open cursors, by name. Marks share the map until it changes.
-type Cursors = Option<Rc<BTreeMap<String, RoutineCursor>>>;
+/// The open cursors, by compartment and name. Marks share the map until it changes.
+type Cursors = Option<Rc<BTreeMap<Compartment, BTreeMap<String, RoutineCursor>>>>;
 
 /// The state of one transaction.
 #[derive(Default)]
@@ -155,23 +158,36 @@ pub(crate) struct RoutineMark {
 impl RoutineMark {
     /// Returns the memory that it keeps after the state has changed, in bytes.
     pub(crate) fn size_bytes(&self) -> usize {
-        let cursors = self.cursors.as_ref().map_or(0, |all| all.len());
+        let cursors =
+            self.cursors.as_ref().map_or(0, |all| all.values().map(BTreeMap::len).sum::<usize>());
         ENTRY_BYTES * (cursors + self.large_objects.as_ref().map_or(0, |all| all.len()))
     }
 }
 
 impl RoutineState {
-    pub(crate) fn cursors(&mut self) -> &mut BTreeMap<String, RoutineCursor> {
-        Rc::make_mut(self.cursors.get_or_insert_default())
+    pub(crate) fn cursors(
+        &mut self,
+        compartment: Compartment,
+    ) -> &mut BTreeMap<String, RoutineCursor> {
+        Rc::make_mut(self.cursors.get_or_insert_default()).entry(compartment).or_default()
+    }
+
+    /// Returns the cursors of all compartments.
+    pub(crate) fn all_cursors(&self) -> impl Iterator<Item = &RoutineCursor> {
+        self.cursors.iter().flat_map(|all| all.values()).flat_map(BTreeMap::values)
     }
 
     /// As [`RoutineCursor::advance`], and also returns the moved cursor. Returns `None` if none has the name.
     pub(crate) fn advance(
         &mut self,
+        compartment: Compartment,
         name: &str,
         direction: FetchDirection,
     ) -> Result<Option<(RoutineCursor, Vec<usize>)>, SqlError> {
-        let Some(own) = self.cursors.as_mut().and_then(|all| Rc::make_mut(all).get_mut(name))
+        let Some(own) = self
+            .cursors
+            .as_mut()
+            .and_then(|all| Rc::make_mut(all).get_mut(&compartment)?.get_mut(name))
         else {
             return Ok(None);
         };
@@ -221,7 +237,9 @@ impl RoutineState {
         self.replacements.iter_mut().for_each(|own| own.roll_back(mark.replacements));
         if mark.opened < self.opened {
             self.large_objects().retain(|_, (own, _)| own.serial <= mark.opened);
-            self.cursors().retain(|_, own| own.result.serial <= mark.opened);
+            for cursors in self.cursors.iter_mut().flat_map(|all| Rc::make_mut(all).values_mut()) {
+                cursors.retain(|_, cursor| cursor.result.serial <= mark.opened);
+            }
         }
     }
 

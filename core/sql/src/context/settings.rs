@@ -17,7 +17,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::modes::{Modes, level_name, level_of};
-use super::search_path;
+use super::security::SecurityContext;
 use super::server::ServerSettings;
 use super::setting_table::{Access, Kind, SETTINGS, find};
 use super::setting_value::{
@@ -45,7 +45,8 @@ struct Values {
     /// The custom parameters that the session has ever set. No rollback removes one: it is then empty, as in PostgreSQL.
     declared: Rc<RefCell<BTreeSet<String>>>,
     server: Rc<RefCell<ServerSettings>>,
-    roles: role::SessionRoles,
+    /// Has the values of its parameters. Their places in `known` only record the source and the value for RESET.
+    security: Rc<SecurityContext>,
     /// The values of ALTER SYSTEM. A parameter has that source while it shares one of them.
     of_system: Vec<Rc<str>>,
     /// Whether the client is a call of the API. Its messages are always in UTF-8.
@@ -54,7 +55,19 @@ struct Values {
 
 impl Values {
     fn get(&self, at: usize) -> &str {
-        self.known[at].as_deref().unwrap_or(SETTINGS[at].default)
+        let row = &SETTINGS[at];
+        self.security.setting(row.name).or(self.known[at].as_deref()).unwrap_or(row.default)
+    }
+
+    /// Changes a parameter of the table. `None` means the default.
+    fn put(&mut self, at: usize, value: Option<Rc<str>>) {
+        let row = &SETTINGS[at];
+        if let Some(security) =
+            self.security.with_setting(row.name, value.as_deref().unwrap_or(row.default))
+        {
+            self.security = Rc::new(security);
+        }
+        self.known[at] = value;
     }
 
     /// Returns the value of a parameter of the table.
@@ -109,8 +122,6 @@ pub(crate) struct Hot {
     pub(crate) refuses_views: bool,
     /// The modes of new transactions.
     pub(crate) modes: Modes,
-    /// The schemas to search, in order.
-    pub(crate) search_path: Rc<[String]>,
     /// The time zone.
     pub(crate) zone: Rc<Zone>,
     /// `DateStyle`, `IntervalStyle`, `bytea_output` and `extra_float_digits`.
@@ -135,6 +146,7 @@ impl Settings {
     /// Returns the defaults for a user, without the parameters of the start-up packet.
     pub(crate) fn new(user: &str) -> Self {
         let known = vec![None; SETTINGS.len()];
+        let path = find("search_path").map_or("", |at| SETTINGS[at].default);
         let values = Rc::new(Values {
             known,
             custom: BTreeMap::new(),
@@ -142,12 +154,9 @@ impl Settings {
             server: Rc::default(),
             of_system: Vec::new(),
             is_of_call: false,
-            roles: role::SessionRoles::of(Rc::new(Principal::plain(0, user))),
+            security: Rc::new(SecurityContext::of_login(Rc::new(Principal::plain(0, user)), path)),
         });
-        let mut settings = Self::of(&values, &values);
-        settings.force("session_authorization", user);
-        settings.freeze_initial();
-        settings
+        Self::of(&values, &values)
     }
 
     fn of(now: &Rc<Values>, initial: &Rc<Values>) -> Self {
@@ -158,7 +167,7 @@ impl Settings {
             before: None,
             changed: true,
             reported: BTreeMap::new(),
-            hot: Hot::of(now, &now.roles.current.name),
+            hot: Hot::of(now),
         }
     }
 
@@ -236,7 +245,7 @@ impl Settings {
         };
         let canonical = canonical_change(&SETTINGS[at], self.now.get(at), value)?;
         self.save_for_rollback(in_block);
-        self.store(scope, |values| values.known[at] = Some(Rc::from(canonical.as_str())));
+        self.store(scope, |values| values.put(at, Some(Rc::from(canonical.as_str()))));
         Ok(())
     }
 
@@ -260,14 +269,15 @@ impl Settings {
         }
         self.save_for_rollback(block);
         let value = self.initial.known[at].clone();
-        self.store(scope, |values| values.known[at].clone_from(&value));
+        self.store(scope, |values| values.put(at, value.clone()));
         Ok(())
     }
 
     /// RESET ALL.
     pub(crate) fn reset_all(&mut self, in_block: bool) {
         self.save_for_rollback(in_block);
-        let (lasting, local) = (self.after_commit.roles.clone(), self.now.roles.clone());
+        let lasting = self.after_commit.security.roles.clone();
+        let local = self.roles().clone();
         self.now = Rc::clone(&self.initial);
         self.after_commit = Rc::clone(&self.initial);
         self.store_roles(&lasting, Scope::Session);
@@ -277,13 +287,18 @@ impl Settings {
     /// Sets a parameter that clients cannot change.
     pub(crate) fn force(&mut self, name: &str, value: &str) {
         if let Some(at) = find(name) {
-            self.store(Scope::Session, |values| values.known[at] = Some(Rc::from(value)));
+            self.store(Scope::Session, |values| values.put(at, Some(Rc::from(value))));
         }
     }
 
     /// Returns a copy of the current values. `modes` are those of the current transaction.
     pub(crate) fn view(&self, modes: Modes) -> SettingsView {
-        SettingsView { now: Rc::clone(&self.now), initial: Rc::clone(&self.initial), modes }
+        SettingsView {
+            now: Rc::clone(&self.now),
+            initial: Rc::clone(&self.initial),
+            security: Rc::clone(&self.now.security),
+            modes,
+        }
     }
 
     /// Returns a parameter's name in its canonical spelling.
@@ -398,7 +413,7 @@ impl Settings {
 
     fn refresh(&mut self) {
         self.changed = true;
-        self.hot = Hot::of(&self.now, &self.now.roles.current.name);
+        self.hot = Hot::of(&self.now);
     }
 }
 
@@ -414,6 +429,8 @@ pub(crate) struct SettingsMark {
 pub(crate) struct SettingsView {
     now: Rc<Values>,
     initial: Rc<Values>,
+    /// Replaces that of `now`. So the call of a routine need not copy all values.
+    pub(super) security: Rc<SecurityContext>,
     pub(crate) modes: Modes,
 }
 
@@ -445,8 +462,17 @@ impl SettingsView {
             "transaction_isolation" => level_name(self.modes.level),
             "transaction_read_only" => word(self.modes.read_only),
             "transaction_deferrable" => word(self.modes.deferrable),
-            _ => self.now.get(at), // all others belong to the session
+            name => self.security.setting(name).unwrap_or_else(|| self.now.get(at)),
         }
+    }
+
+    /// Returns settings with these values, to change them.
+    fn to_settings(&self) -> Settings {
+        let mut now = Rc::clone(&self.now);
+        if !Rc::ptr_eq(&now.security, &self.security) {
+            Rc::make_mut(&mut now).security = Rc::clone(&self.security);
+        }
+        Settings::of(&now, &self.initial)
     }
 
     /// Returns the values after a change by `set_config`. Without a value, it restores the initial one.
@@ -455,7 +481,7 @@ impl SettingsView {
     ///
     /// Those of SET.
     pub(crate) fn changed(&self, name: &str, value: Option<&str>) -> Result<Self, SqlError> {
-        let mut settings = Settings::of(&self.now, &self.initial);
+        let mut settings = self.to_settings();
         match value {
             Some(value) => settings.set(name, value, Scope::Session, false)?,
             None => settings.reset(name, Scope::Session, false)?,
@@ -479,7 +505,7 @@ impl SettingsView {
 
     /// Returns the values that statements read often.
     pub(crate) fn hot(&self) -> Hot {
-        Hot::of(&self.now, &self.now.roles.current.name)
+        Hot::of(&self.now)
     }
 
     /// Returns all parameters, for SHOW ALL and `pg_settings`.
@@ -515,7 +541,7 @@ impl SettingsView {
 }
 
 impl Hot {
-    fn of(values: &Values, user: &str) -> Self {
+    fn of(values: &Values) -> Self {
         let text = |name: &str| values.of(name);
         let ms = |name: &str| Duration::from_millis(text(name).parse().unwrap_or(0));
         Self {
@@ -554,7 +580,6 @@ impl Hot {
                 deferrable: text("default_transaction_deferrable") == "on",
                 allows_stale: text("consistency_level") == "bounded_staleness",
             },
-            search_path: search_path_of(text("search_path"), user),
             zone: Rc::new(Zone::of_setting(text("TimeZone")).unwrap_or_default()),
             style: values.style(),
             messages: match text("client_min_messages") {
@@ -569,11 +594,6 @@ impl Hot {
 fn unrecognized(name: &str) -> SqlError {
     let message = format!("unrecognized configuration parameter \"{name}\"");
     SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
-}
-
-pub(crate) fn search_path_of(value: &str, user: &str) -> Rc<[String]> {
-    let names = search_path::parse(value).unwrap_or_default().into_iter();
-    names.map(|name| if name == "$user" { user.to_owned() } else { name }).collect()
 }
 
 /// Splits at white space. A backslash escapes the next character.

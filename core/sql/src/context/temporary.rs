@@ -37,8 +37,6 @@ type Extended = (Rc<[String]>, Rc<[String]>);
 #[derive(Debug, Default)]
 pub(crate) struct TemporaryObjects {
     process: Cell<u32>,
-    /// Set if the session runs the code of several roles. A temporary object of one could replace a table for another.
-    pub(crate) is_forbidden: Cell<bool>,
     /// Whether the session has created a temporary object.
     in_use: Cell<bool>,
     path: RefCell<Option<Extended>>,
@@ -74,9 +72,9 @@ impl TemporaryObjects {
     }
 
     /// Returns the search path with the schema of temporary objects. It comes first, unless `path` contains `pg_temp`.
-    /// In that case [`NO_TEMPORARY`] marks the end.
+    /// In that case [`NO_TEMPORARY`] marks the end. A path with that mark stays as it is.
     pub(crate) fn extend(&self, path: &Rc<[String]>) -> Rc<[String]> {
-        if !self.in_use.get() {
+        if !self.in_use.get() || path.last().is_some_and(|schema| schema == NO_TEMPORARY) {
             return Rc::clone(path);
         }
         let mut cached = self.path.borrow_mut();

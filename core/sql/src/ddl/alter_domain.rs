@@ -40,6 +40,7 @@ pub(super) async fn alter(
     let (oid, mut new) = (locked.value.definition.oid, old.clone());
     let demand = apply(&mut new, &name.name().text, change, context).await?;
     let catalog = context.open.catalog().await?;
+    let owner = Box::new(context.as_owner(&catalog, locked.value.owner));
     let usage = |column: &ColumnDescriptor| {
         is_in_field(&catalog, &column.ty, oid)
             .then_some(true)
@@ -57,7 +58,7 @@ pub(super) async fn alter(
             match (usage(column), &demand) {
                 (None, _) | (_, Demand::Nothing) => {}
                 (Some(true), _) => return Err(in_use(name, &table.value, at)),
-                (Some(false), _) => verify(&table.value, at, &demand, context).await?,
+                (Some(false), _) => verify(&table.value, at, &demand, &owner).await?,
             }
             if column.rules.domain == Some(oid) && column.generated.is_none() {
                 if column.default == old.default && !column.repeats_default {
@@ -70,6 +71,7 @@ pub(super) async fn alter(
         rows::replace(&context.open.txn, &table, &next).await?;
         context.open.catalog_changed();
     }
+    context.absorb_notices(&owner);
     replace(
         &locked,
         &TypeDescriptor { shape: TypeShape::Domain(new), ..(*locked.value).clone() },
@@ -209,7 +211,7 @@ async fn apply(
     )))
 }
 
-/// Checks the stored values of a column. The condition runs as the current role, not as the owner of the table.
+/// Checks the stored values of a column. The condition runs as the owner of the domain, not as that of the table.
 async fn verify(
     table: &Rc<TableDescriptor>,
     at: usize,

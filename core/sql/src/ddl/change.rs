@@ -147,7 +147,11 @@ impl<'a> TableChange<'a> {
                     self.converts = true;
                     value
                 } else {
-                    let datum = Evaluator::of(self.context).value(&value, &[]).await?;
+                    // The default and the checks of a domain are not a part of the statement.
+                    let owner = (column.rules.domain.is_some() || column.ty.has_field_rules())
+                        .then(|| Box::new(self.context.as_owner(&facts.catalog, self.new.owner)));
+                    let context = owner.as_deref().unwrap_or(self.context);
+                    let datum = Evaluator::of(context).value(&value, &[]).await?;
                     let mut bytes = Vec::new();
                     if !datum.is_null() && encode_field(&mut bytes, &column.ty, &datum) {
                         self.new.columns[ordinal].missing = Some(bytes);

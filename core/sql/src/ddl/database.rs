@@ -286,8 +286,7 @@ pub(super) async fn drop_role(
             return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message));
         }
         if principal.is_some_and(|principal| {
-            [context.facts.user.oid, context.facts.settings.roles().session.oid]
-                .contains(&principal.oid)
+            [context.facts.user.oid, context.facts.roles.session.oid].contains(&principal.oid)
         }) {
             return Err(SqlError::new(sqlstate::OBJECT_IN_USE, "current user cannot be dropped"));
         }

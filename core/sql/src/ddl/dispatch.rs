@@ -73,6 +73,21 @@ pub(crate) fn run_planned<'a>(
     Box::pin(context.audited(tag, Box::pin(authorized(statement, context, Box::pin(work)))))
 }
 
+/// Truncates the tables of a subscription together. It needs no privilege, and the triggers of each table run as its owner.
+pub(crate) async fn truncate_for_owners(
+    tables: &[u32],
+    restart_identity: bool,
+    context: &Rc<ExecContext>,
+) -> Result<(), SqlError> {
+    let statement = Statement::Truncate { tables: Vec::new(), restart_identity, cascade: false };
+    let tag = statement.properties().tag;
+    let work = async move {
+        context.open.txn.begin_definitions(SystemTable::definitions).await?;
+        truncate::applied(tables, restart_identity, context).await.map(|()| tag.to_owned())
+    };
+    context.audited(tag, Box::pin(authorized(&statement, context, Box::pin(work)))).await.map(drop)
+}
+
 async fn authorized(
     statement: &Statement,
     context: &Rc<ExecContext>,

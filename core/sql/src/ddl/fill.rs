@@ -54,10 +54,19 @@ pub(super) async fn table(
     new: &TableDescriptor,
     filling: &Filling,
 ) -> Result<(), SqlError> {
-    let catalog = context.open.catalog().await?;
-    let owners = (old.owner != context.facts.user.oid)
-        .then(|| Box::new(context.as_owner(&catalog, old.owner)));
-    let context = owners.as_deref().unwrap_or(context);
+    let owner = Box::new(context.as_owner(&*context.open.catalog().await?, old.owner));
+    owner.nesting.allows_writes.set(context.nesting.allows_writes.get());
+    let result = fill_rows(&owner, old, new, filling).await;
+    context.absorb_notices(&owner);
+    result
+}
+
+async fn fill_rows(
+    context: &ExecContext,
+    old: &Rc<TableDescriptor>,
+    new: &TableDescriptor,
+    filling: &Filling,
+) -> Result<(), SqlError> {
     let rewrites = old.id != new.id;
     let source = TableAccess::new(Rc::clone(old));
     let target = Rc::new(TableAccess::new(Rc::new(new.clone())));

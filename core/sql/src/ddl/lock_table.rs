@@ -106,7 +106,7 @@ fn tables(
             }
             Some(Relation::Table(table)) if only && oid == first => found.push(table),
             Some(Relation::Table(table)) => {
-                found.extend(catalog.descendants(table, &context.facts.search_path))
+                found.extend(catalog.descendants(table, &context.facts.search_path()))
             }
             Some(Relation::Index(..) | Relation::Sequence(_)) | None => continue,
         }

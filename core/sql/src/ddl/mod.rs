@@ -84,7 +84,7 @@ mod validate;
 mod vector_index;
 mod view;
 
-pub(crate) use dispatch::{constant, run, run_planned};
+pub(crate) use dispatch::{constant, run, run_planned, truncate_for_owners};
 pub(crate) use lock::{used_oid, used_table};
 pub(crate) use names::table;
 pub(crate) use temporary::{clear_schema, end_transaction};

@@ -98,7 +98,7 @@ pub(super) fn role(
 ) -> Result<Rc<Principal>, SqlError> {
     if matches!(name.text.as_str(), "current_user" | "current_role" | "session_user") {
         return Ok(Rc::clone(if name.text == "session_user" {
-            &context.facts.settings.roles().session
+            &context.facts.roles.session
         } else {
             &context.facts.user
         }));

@@ -468,6 +468,7 @@ pub(crate) fn authorize_schema(
         Some(schema) if name != context.facts.temporary.schema() => {
             context.authorize(catalog, Operation::Whole(rights), schema.oid)
         }
+        Some(_) if rights & privilege::CREATE != 0 => context.authorize_temporary(),
         _ => Ok(()),
     }
 }

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use crate::context::execution::ExecContext;
+use crate::context::security::search_path_of;
 use crate::context::settings::role::{authorize_change, is_role};
-use crate::context::settings::search_path_of;
 use crate::execute::planned::PlanFacts;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{ParameterMode, RoutineClause, RoutineOptions, Runner};

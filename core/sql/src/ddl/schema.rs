@@ -51,7 +51,8 @@ pub(super) async fn context_of(
 ) -> Result<ExecContext, SqlError> {
     let (catalog, mut inner) = (context.open.catalog().await?, context.child(Rc::from([])));
     if let Some(role) = &create.owner {
-        inner.become_owner(&catalog, names::role(context, &catalog, role)?.oid);
+        let owner = names::role(context, &catalog, role)?.oid;
+        inner.derive(|security| security.with_owner(&catalog, owner));
     }
     let schema = create.name.as_ref().map_or(&inner.facts.user.name, |name| &name.text).clone();
     let name = match element {
@@ -86,8 +87,7 @@ pub(super) async fn context_of(
             format!("relation \"{schema}.{table}\" does not exist"),
         ));
     }
-    inner.facts.search_path =
-        [schema].into_iter().chain(inner.facts.search_path.iter().cloned()).collect();
+    inner.derive(|security| security.with_first_schema(&schema));
     Ok(inner)
 }
 

@@ -69,7 +69,7 @@ fn find<'a>(
     };
     match name.schema() {
         Some(schema) => named(&schema.text),
-        None => context.facts.search_path.iter().find_map(named),
+        None => context.facts.search_path().iter().find_map(named),
     }
 }
 

@@ -32,11 +32,7 @@ pub(super) async fn schema_for(
     name: &ObjectName,
 ) -> Result<String, SqlError> {
     let (temporary, database) = (&context.facts.temporary, context.facts.database.oid);
-    if temporary.is_forbidden.get() {
-        return Err(
-            context.denied("cannot create temporary table within security-restricted operation")
-        );
-    }
+    context.authorize_temporary()?;
     let own = temporary.schema();
     if let Some(schema) = name.schema().filter(|schema| schema.text != PG_TEMP)
         && schema.text != own

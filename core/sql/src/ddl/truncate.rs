@@ -41,7 +41,7 @@ pub(super) async fn truncate(
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
         }
         let catalog = context.open.catalog().await?;
-        let below = catalog.descendants(&locked.value, &context.facts.search_path);
+        let below = catalog.descendants(&locked.value, &context.facts.search_path());
         for own in below.into_iter().take(if *only { 1 } else { usize::MAX }) {
             context.check_session(&catalog, own.oid)?;
             check_no_cursor(context, own, "TRUNCATE")?;
@@ -50,6 +50,36 @@ pub(super) async fn truncate(
             }
         }
     }
+    truncate_locked(all, restart_identity, cascade, context).await
+}
+
+/// Truncates the tables of a subscription, with their partitions.
+pub(super) async fn applied(
+    tables: &[u32],
+    restart_identity: bool,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let mut all = Vec::new();
+    for oid in tables {
+        let find = |catalog: &Catalog| Ok(catalog.table_by_oid(*oid).cloned());
+        let Some(locked) = lock::bind(context, find).await? else { continue };
+        let catalog = context.open.catalog().await?;
+        let count = if locked.value.partitioning.is_some() { usize::MAX } else { 1 };
+        for table in catalog.descendants(&locked.value, &[]).into_iter().take(count) {
+            if !all.contains(&table.oid) {
+                all.push(table.oid);
+            }
+        }
+    }
+    truncate_locked(all, restart_identity, false, context).await
+}
+
+async fn truncate_locked(
+    mut all: Vec<u32>,
+    restart_identity: bool,
+    cascade: bool,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
     add_referring(&mut all, cascade, context).await?;
     fire(&all, TriggerKind::BEFORE, context).await?;
     for table in empty(&all, context).await?.into_iter().filter(|_| restart_identity) {
@@ -93,7 +123,7 @@ async fn fire(tables: &[u32], timing: u8, context: &ExecContext) -> Result<(), S
         .filter_map(|oid| catalog.table_by_oid(*oid))
         .filter(|table| !table.triggers.is_empty())
     {
-        if context.nesting.has_fixed_role && context.nesting.call.is_none() {
+        if context.applier().is_some() {
             // A subscription truncates the tables of several owners with one statement.
             let mut owners = Box::new(context.as_owner(&catalog, table.owner));
             owners.nesting.is_read_only = false;
@@ -155,7 +185,9 @@ async fn add_referring(
 async fn restart(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
     let find = |catalog: &Catalog| Ok(catalog.sequence_by_oid(oid).map(Rc::clone));
     let Some(locked) = lock::bind(context, find).await? else { return Ok(()) };
-    context.authorize(&*context.open.catalog().await?, Operation::Own, oid)?;
+    if context.applier().is_none() {
+        context.authorize(&*context.open.catalog().await?, Operation::Own, oid)?;
+    }
     let sets = locked.value.sets.wrapping_add(1);
     let new = Rc::new(SequenceDescriptor { sets, ..(*locked.value).clone() });
     rows::replace(&context.open.txn, &locked, &*new).await?;

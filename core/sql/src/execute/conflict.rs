@@ -287,10 +287,10 @@ impl<'a> Upsert<'a> {
         )
         .await?;
         if let Some(view) = hiding_view(&update.views, &old.values, self.run).await? {
-let message = format!("conflicting row is not visible through view \"{view}\"");
-return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
-}
-let mut wide: Row = old.values.iter().chain(excluded).cloned().collect();
+            let message = format!("conflicting row is not visible through view \"{view}\"");
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        let mut wide: Row = old.values.iter().chain(excluded).cloned().collect();
         self.subqueries.append(&mut wide, self.run).await?;
         if !self.run.passes(update.filter.as_ref(), &wide).await? {
             return Ok(None);

@@ -17,7 +17,7 @@ pub(crate) async fn set_constraints(
     context: &Rc<ExecContext>,
 ) -> Result<(), SqlError> {
     let (open, database) = (&context.open, context.facts.database.oid);
-    let (catalog, path) = (open.catalog().await?, Rc::clone(&context.facts.search_path));
+    let (catalog, path) = (open.catalog().await?, context.facts.search_path());
     let set_with_copies = |oid: u32| {
         let mut level = vec![oid];
         while !level.is_empty() {

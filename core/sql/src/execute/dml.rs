@@ -331,17 +331,24 @@ pub(super) async fn change_all(run: &PlanState) -> Result<(&'static str, Changed
 async fn check_views(output: &RowOutput, row: &[Datum], run: &PlanState) -> Result<(), SqlError> {
     let row = &row[output.first..][..output.table.columns.len()];
     let Some(view) = hiding_view(&output.checks, row, run).await? else { return Ok(()) };
-let message = format!("new row violates check option for view \"{view}\"");
-let detail = run.context.failing_row(&output.table, privilege::SELECT, row);
-Err(SqlError::new(sqlstate::WITH_CHECK_OPTION_VIOLATION, message).with(|fields| fields.detail = detail))
+    let message = format!("new row violates check option for view \"{view}\"");
+    let detail = run.context.failing_row(&output.table, privilege::SELECT, row);
+    Err(SqlError::new(sqlstate::WITH_CHECK_OPTION_VIOLATION, message)
+        .with(|fields| fields.detail = detail))
 }
 
 /// Returns the name of the first view whose condition is not true for a row of its table.
-pub(super) async fn hiding_view<'a>(views: &'a [(String, Expr)], row: &[Datum], run: &PlanState) -> Result<Option<&'a str>, SqlError> {
-for (view, condition) in views {
-if !run.passes(Some(condition), row).await? { return Ok(Some(view)); }
-}
-Ok(None)
+pub(super) async fn hiding_view<'a>(
+    views: &'a [(String, Expr)],
+    row: &[Datum],
+    run: &PlanState,
+) -> Result<Option<&'a str>, SqlError> {
+    for (view, condition) in views {
+        if !run.passes(Some(condition), row).await? {
+            return Ok(Some(view));
+        }
+    }
+    Ok(None)
 }
 
 /// Passes each row that a statement would change in a view to its INSTEAD OF triggers.

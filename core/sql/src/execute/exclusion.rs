@@ -47,7 +47,11 @@ pub(super) fn note_entry(
     if !index.options.is_checked_later() {
         return Ok(());
     }
-    context.references.borrow_mut().entries.entry(index.oid).or_default().insert(key.clone());
+    context
+        .references
+        .borrow_mut()
+        .keys_of(index.oid, context.facts.security())
+        .insert(key.clone());
     context.charge(key.0.len() + 2 * size_of::<Key>())
 }
 

@@ -115,7 +115,7 @@ impl PlanFacts {
 
     fn within(catalog: Rc<Catalog>, context: &ExecContext) -> Self {
         Self {
-            search_path: usable_path(&context.facts.search_path, context.authority(&catalog)),
+            search_path: usable_path(&context.facts.search_path(), context.authority(&catalog)),
             catalog,
             database: Rc::clone(&context.facts.database),
             role: context.plan_role(),
@@ -136,7 +136,7 @@ impl PlanFacts {
     }
 
     fn optimize(&self, bound: bind::BoundStatement, needs: &PlanAccess) -> Plan {
-let has_policies = needs.has_policies;
+        let has_policies = needs.has_policies;
         // Estimates must not reveal the values of hidden rows.
         let without_values = |known: Arc<TableStatistics>| {
             let columns = known
@@ -156,9 +156,11 @@ let has_policies = needs.has_policies;
         };
         let hides_rows = &|table: &TableDescriptor| {
             let protections = &self.catalog.present().security.protections;
-            needs.barriers.contains(&table.oid) || has_policies && protections
-                    .get(&(table.database, table.oid, None))
-                    .is_some_and(|own| own.row_security)
+            needs.barriers.contains(&table.oid)
+                || has_policies
+                    && protections
+                        .get(&(table.database, table.oid, None))
+                        .is_some_and(|own| own.row_security)
         };
         optimize::optimize(
             bound,
@@ -521,9 +523,11 @@ impl Names for Recorder<'_> {
         *self.needs.borrow_mut().role.insert(self.facts.role)
     }
 
-    fn note_barrier(&self, table: u32) { self.needs.borrow_mut().barriers.push(table); }
+    fn note_barrier(&self, table: u32) {
+        self.needs.borrow_mut().barriers.push(table);
+    }
 
-fn note_policies(&self, check: Option<RowCheck>) {
+    fn note_policies(&self, check: Option<RowCheck>) {
         let mut needs = self.needs.borrow_mut();
         needs.has_policies = true;
         needs.checks.extend(check);

@@ -119,7 +119,7 @@ pub(crate) fn fire<'a>(
                 table: Rc::clone(table),
                 trigger: at,
                 event,
-                role: context.facts.user.oid,
+                security: context.facts.security(),
                 old: old.map(Vec::from),
                 new: new.as_deref().map(Vec::from),
                 tables: None,
@@ -188,6 +188,7 @@ pub(crate) async fn fire_queued(context: &ExecContext) -> Result<(), SqlError> {
             let mut memory = KeptMemory::new(&context.facts.objects);
             memory.add(
                 size_of::<TriggerEvent>()
+                    + unshared_bytes(&due, context)
                     + due.old.iter().chain(&due.new).map(|row| row_bytes(row)).sum::<usize>(),
             )?;
             context.open.routines.borrow_mut().events.push((Rc::new(due), false, memory));
@@ -211,6 +212,14 @@ pub(crate) async fn fire_queued(context: &ExecContext) -> Result<(), SqlError> {
     Ok(())
 }
 
+/// Returns the memory of an event's security context, unless the previous deferred event has the same one.
+fn unshared_bytes(due: &TriggerEvent, context: &ExecContext) -> usize {
+    let state = context.open.routines.borrow();
+    let is_shared =
+        state.events.last().is_some_and(|last| Rc::ptr_eq(&last.0.security, &due.security));
+    if is_shared { 0 } else { due.security.size_bytes() }
+}
+
 /// Returns the type of the rows of a table. The descriptor for a table with its children has a further column.
 fn row_type(table: &TableDescriptor, context: &ExecContext) -> std::sync::Arc<RowType> {
     let stored =
@@ -225,13 +234,15 @@ fn is_deferred(due: &TriggerEvent, modes: &ConstraintModes) -> bool {
 
 /// Runs an AFTER trigger as the role that has changed the row. That is the table's owner for the action of a foreign key.
 async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<(), SqlError> {
-    if due.role == context.facts.user.oid {
+    let Some(writer) = context.resume(&due.security) else {
         return context.services.routines.run_trigger(due, context).await.map(drop);
+    };
+    writer.nesting.allows_writes.set(true);
+    let result = context.services.routines.run_trigger(due, &writer).await;
+    match writer.facts.user.oid == context.facts.user.oid {
+        true => context.absorb(&writer)?,
+        false => context.absorb_notices(&writer),
     }
-    let owners = Box::new(context.as_owner(&*context.open.catalog().await?, due.role));
-    owners.nesting.allows_writes.set(true);
-    let result = context.services.routines.run_trigger(due, &owners).await;
-    context.absorb_notices(&owners);
     result.map(drop)
 }
 

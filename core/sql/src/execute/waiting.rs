@@ -9,7 +9,6 @@ use crate::context::large_object_calls;
 use crate::context::routines::Maintenance;
 use crate::context::sequence::{self, SequenceCall};
 use crate::replication::functions::{self as slots, SlotCall};
-use crate::replication::subscriber::progress;
 use shardforge_base::error::SqlError;
 use shardforge_kv::txn::advisory::AdvisoryKind;
 use shardforge_value::datum::{Datum, Row};
@@ -31,7 +30,6 @@ pub(crate) enum WaitingCall {
     Sequence(SequenceCall),
     Advisory(AdvisoryCall),
     Slot(SlotCall),
-    Progress,
     Maintenance(Maintenance),
 }
 
@@ -65,7 +63,6 @@ pub(crate) fn implementation(oid: u32) -> Option<WaitingCall> {
         2849 | 2852 | 3330 => WaitingCall::Slot(SlotCall::Position),
         3441 => WaitingCall::Slot(SlotCall::System),
         14605 => WaitingCall::Slot(SlotCall::Export),
-        14606 => WaitingCall::Progress,
         14607 => WaitingCall::Slot(SlotCall::CreateForBackup),
         3780 => WaitingCall::Slot(SlotCall::Drop),
         3783 | 3785 => WaitingCall::Slot(SlotCall::Read { confirms: oid == 3783 }),
@@ -121,7 +118,6 @@ impl WaitingCall {
                 context.services.compute(move || pgp_convert(&name, &args, &mut rng)).await
             }
             Self::Slot(call) => Box::pin(slots::perform(call, &args, context)).await,
-            Self::Progress => Box::pin(progress::advance(args[0].get()?, context)).await,
             Self::Sleep => Ok(sleep(&args, context).await),
             Self::Sequence(call) => sequence::perform(context, call, &args).await,
             Self::Advisory(call) => Box::pin(advisory::perform(context, call, &args)).await,

@@ -22,7 +22,7 @@ pub(super) fn current_schema(context: &ExecContext) -> Outcome {
 pub(super) fn current_schemas(context: &ExecContext, with_implicit: bool) -> Outcome {
     let mut path = existing_path(context)?;
     let has_temporary = path.first().is_some_and(|schema| is_temporary(schema));
-    let at = implicit_schemas(&context.facts.search_path).min(has_temporary.into());
+    let at = implicit_schemas(&context.facts.search_path()).min(has_temporary.into());
     if !with_implicit {
         path.drain(..at);
     } else if !path.iter().any(|schema| schema == PG_CATALOG) {

@@ -199,7 +199,7 @@ pub(super) fn definition(context: &ExecContext, catalog: &Catalog, oid: u32) -> 
         let names: Vec<_> = ids.iter().map(|id| identifier(column_name(table, *id))).collect();
         names.join(", ")
     };
-    let is_visible = context.facts.search_path.iter().any(|schema| *schema == parent.schema);
+    let is_visible = context.facts.search_path().iter().any(|schema| *schema == parent.schema);
     let schema =
         if is_visible { String::new() } else { format!("{}.", identifier(&parent.schema)) };
     let mut text = format!(

@@ -12,7 +12,8 @@ use shardforge_value::types::datetime::Zone;
 use shardforge_value::types::interval::Interval;
 
 pub(super) fn cursors(source: &Source<'_>) -> Vec<Row> {
-    let cursors = source.context.facts.objects.cursors();
+    let cursors =
+        source.context.facts.client_objects().map(|objects| objects.cursors()).unwrap_or_default();
     let line = |cursor: &std::rc::Rc<crate::context::objects::CursorLine>| {
         source
             .line()
@@ -28,7 +29,8 @@ pub(super) fn cursors(source: &Source<'_>) -> Vec<Row> {
 }
 
 pub(super) fn prepared_statements(source: &Source<'_>) -> Vec<Row> {
-    let statements = source.context.facts.objects.prepared();
+    let statements =
+        source.context.facts.client_objects().map(|objects| objects.prepared()).unwrap_or_default();
     let line = |prepared: &std::rc::Rc<crate::context::objects::PreparedLine>| {
         let types = prepared.parameters.iter().map(|ty| Datum::Oid(ty.oid())).collect();
         source

@@ -164,6 +164,7 @@ pub(super) async fn call(
     if options.is_procedure
         && options.is_plpgsql
         && !options.security_definer
+        && !context.withholds_rights(&catalog, routine.owner)
         && !options.has_settings()
     {
         frame.control = context.nesting.control.take();

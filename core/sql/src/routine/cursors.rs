@@ -36,12 +36,14 @@ impl CallFrame {
         let objects = &self.context.facts.objects;
         objects.cursor_uses.update(|count| count + 1);
         self.context.open.volatile.forbid_repeat();
-        objects.portal(name).ok_or_else(|| {
-            SqlError::new(
-                sqlstate::INVALID_CURSOR_NAME,
-                format!("cursor \"{name}\" does not exist"),
-            )
-        })
+        self.context.facts.client_objects().and_then(|objects| objects.portal(name)).ok_or_else(
+            || {
+                SqlError::new(
+                    sqlstate::INVALID_CURSOR_NAME,
+                    format!("cursor \"{name}\" does not exist"),
+                )
+            },
+        )
     }
 
     pub(super) async fn open(
@@ -87,13 +89,15 @@ impl CallFrame {
             ));
         };
         let mut state = self.context.open.routines.borrow_mut();
-        if state.cursors().contains_key(&name) || objects.portal(&name).is_some() {
+        if state.cursors(self.context.facts.compartment).contains_key(&name)
+            || objects.portal(&name).is_some()
+        {
             return Err(SqlError::new(
                 sqlstate::DUPLICATE_CURSOR,
                 format!("cursor \"{name}\" already in use"),
             ));
         }
-        if CURSORS_MAX <= state.cursors().len() {
+        if CURSORS_MAX <= state.cursors(self.context.facts.compartment).len() {
             return Err(SqlError::new(
                 sqlstate::CONFIGURATION_LIMIT_EXCEEDED,
                 "too many open cursors",
@@ -115,7 +119,7 @@ impl CallFrame {
         let result =
             Rc::new(CursorRows { serial: state.next_serial(), ty, rows, line, _memory: memory });
         Ok(state
-            .cursors()
+            .cursors(self.context.facts.compartment)
             .entry(name)
             .or_insert(RoutineCursor { result, position: 0, skipped: 0 })
             .clone())
@@ -131,8 +135,12 @@ impl CallFrame {
         let places = {
             let (mut state, name) =
                 (self.context.open.routines.borrow_mut(), &own.result.line.name);
-            if state.cursors().get(name).is_some_and(|open| Rc::ptr_eq(&open.result, &own.result))
-                && let Some((moved, places)) = state.advance(name, fetch.direction)?
+            if state
+                .cursors(self.context.facts.compartment)
+                .get(name)
+                .is_some_and(|open| Rc::ptr_eq(&open.result, &own.result))
+                && let Some((moved, places)) =
+                    state.advance(self.context.facts.compartment, name, fetch.direction)?
             {
                 *own = moved;
                 places
@@ -171,7 +179,11 @@ impl CallFrame {
         direction: FetchDirection,
         keep: usize,
     ) -> Result<ResultRows, SqlError> {
-        let moved = self.context.open.routines.borrow_mut().advance(name, direction)?;
+        let moved = self.context.open.routines.borrow_mut().advance(
+            self.context.facts.compartment,
+            name,
+            direction,
+        )?;
         let (ty, (count, rows)) = match moved {
             Some((RoutineCursor { result, .. }, places)) => {
                 let rows = places.iter().take(keep).map(|at| result.values(*at)).collect();
@@ -192,7 +204,15 @@ impl CallFrame {
 
     /// Closes a cursor of a routine or of the session. Fails with 24000 if its own query has called this routine.
     pub(super) fn close(&self, name: &str) -> Result<(), SqlError> {
-        if self.context.open.routines.borrow_mut().cursors().remove(name).is_some() {
+        if self
+            .context
+            .open
+            .routines
+            .borrow_mut()
+            .cursors(self.context.facts.compartment)
+            .remove(name)
+            .is_some()
+        {
             return Ok(());
         }
         let (portal, line) = self.use_portal(name)?;

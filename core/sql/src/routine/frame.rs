@@ -3,7 +3,6 @@
 use super::call::{restrict_fields, restrict_result, restrict_value};
 use super::step::CodeFlow;
 use crate::context::execution::ExecContext;
-use crate::context::settings::search_path_of;
 use crate::execute::evaluator::Evaluator;
 use crate::execute::planned::Planned;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -219,8 +218,8 @@ impl CallFrame {
             return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
         }
         let options = &routine.options;
-        if options.security_definer {
-            self.context.become_owner(catalog, routine.owner);
+        if options.security_definer || self.context.withholds_rights(catalog, routine.owner) {
+            self.context.derive(|security| security.with_owner(catalog, routine.owner));
         }
         self.is_volatile = options.volatility == 'v';
         self.context.nesting.is_read_only |= !self.is_volatile;
@@ -229,7 +228,7 @@ impl CallFrame {
         }
         self.set = options.returns_set.then(Vec::new);
         if let Some(path) = &options.search_path {
-            self.context.facts.search_path = search_path_of(path, &self.context.facts.user.name);
+            self.context.derive(|security| security.with_path(path));
             self.own_settings.push("search_path".to_owned());
         }
         for (name, value) in &options.clauses.settings {

@@ -467,7 +467,12 @@ impl CallFrame {
         };
         match &iteration {
             Iteration::Cursor(_, own) => {
-                self.context.open.routines.borrow_mut().cursors().remove(&own.result.line.name);
+                self.context
+                    .open
+                    .routines
+                    .borrow_mut()
+                    .cursors(self.context.facts.compartment)
+                    .remove(&own.result.line.name);
             }
             Iteration::Rows(_, rest) => self.discard(rest),
             Iteration::Elements(_, array, _) => self.context.release(row_bytes(&array.items)),

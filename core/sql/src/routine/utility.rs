@@ -107,8 +107,12 @@ impl CallFrame {
         keep: usize,
         context: &Rc<ExecContext>,
     ) -> Result<ResultRows, SqlError> {
-        let Some(line) =
-            context.facts.objects.prepared().into_iter().find(|own| own.name == name.text)
+        let Some(line) = context
+            .facts
+            .client_objects()
+            .into_iter()
+            .flat_map(|objects| objects.prepared())
+            .find(|own| own.name == name.text)
         else {
             let message = format!("prepared statement \"{name}\" does not exist");
             return Err(SqlError::new(sqlstate::INVALID_SQL_STATEMENT_NAME, message));

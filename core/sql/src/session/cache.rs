@@ -90,7 +90,7 @@ impl Session {
 
     fn find_normalized(&self, sql: &str, text: &NormalizedText) -> Lookup {
         let is_own = |entry: &&Entry| {
-            entry.database == self.database.oid && *entry.path == *self.settings.hot().search_path
+            entry.database == self.database.oid && *entry.path == *self.settings.security().path
         };
         let known = self
             .instance
@@ -152,7 +152,7 @@ impl Session {
         let (database, path, version) =
             (self.database.oid, self.search_path(), self.last_catalog().version());
         // The types of parameters and the names of columns belong to one catalog.
-        let key = format!("\0{database} {} {version} {sql}", self.role().oid);
+        let key = format!("\0{database} {} {version} {sql}", self.policy_role());
         if let Some(entry) = self.instance.plans.borrow().entries.get(&key)
             && let Some(prepared) =
                 entry.prepared.as_ref().filter(|_| is_shared && entry.path == path)

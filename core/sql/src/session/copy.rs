@@ -26,7 +26,7 @@ use shardforge_parser::ast::{
     Copy, CopyFormat, CopySource, Distinct, Expr, ExprKind, Name, ObjectName, Query, Select,
     SelectItem, SetBody, Statement, TableRef,
 };
-use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::authorize::{Authority, Operation};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 
 impl Session {
@@ -99,7 +99,11 @@ impl Session {
                 oid,
             )?;
         }
-        if context.authority(&catalog).policies(oid).is_some() {
+        if context.applier().is_some() {
+            context.check_applied(&catalog, oid)?;
+        }
+        let authority = Authority { role: self.policy_role(), ..context.authority(&catalog) };
+        if authority.policies(oid).is_some() {
             let message = "COPY FROM not supported with row-level security";
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
                 .hint("Use INSERT statements instead."));

@@ -249,12 +249,13 @@ impl Session {
     pub(super) fn close_cursor(&mut self, name: Option<&Name>) -> Result<String, SqlError> {
         if let Some(open) = &self.transactions.open {
             let mut state = open.routines.borrow_mut();
+            let cursors = state.cursors(self.settings.security().compartment);
             match name {
-                Some(name) if state.cursors().remove(&name.text).is_some() => {
+                Some(name) if cursors.remove(&name.text).is_some() => {
                     return Ok("CLOSE CURSOR".to_owned());
                 }
                 Some(_) => {}
-                None => state.cursors().clear(),
+                None => cursors.clear(),
             }
         }
         let Some(name) = name else {

@@ -126,7 +126,8 @@ pub(super) fn opener(instance: Weak<Instance>) -> SessionOpener {
         let instance = instance
             .upgrade()
             .ok_or_else(|| SqlError::new(sqlstate::ADMIN_SHUTDOWN, "the node has stopped"))?;
-        let (caller, startup) = instance.job_login(role, database, settings)?;
+        let (mut caller, startup) = instance.job_login(role, database, settings)?;
+        caller.refuses_routines = true; // until it acts as the owner of a table
         let dialogue = Dialogue::open(&instance, caller);
         dialogue.send([startup]);
         Ok(Box::new(dialogue))

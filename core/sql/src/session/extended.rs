@@ -241,7 +241,7 @@ impl Session {
             search_path: usable_path(&self.search_path(), self.authority(&catalog)),
             catalog,
             database,
-            role: self.role().oid,
+            role: self.policy_role(),
             temporary: Rc::clone(&self.temporary),
             services: Rc::clone(&self.services),
             disabled: self.settings.hot().disabled,
@@ -294,7 +294,7 @@ impl Session {
                     || plan.search_path == usable_path(&path, self.authority(&catalog)))
                 && plan.tuned_for
                     == (self.services.common.statistics.epoch(), self.settings.hot().disabled)
-                && plan.needs.is_for(self.role().oid)
+                && plan.needs.is_for(self.policy_role())
             {
                 return Ok(Rc::clone(plan));
             }

@@ -70,7 +70,7 @@ pub struct Identified {
     pub(super) is_node: bool,
     /// Whether the node continues a job for the role. The role then needs no right to connect.
     pub(super) is_job: bool,
-    /// See `SessionState::refuses_routines`.
+    /// See `SecurityContext::refuses_routines`.
     pub(super) refuses_routines: bool,
     /// Set after a password.
     key: Option<ClientKey>,

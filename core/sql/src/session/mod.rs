@@ -4,6 +4,7 @@
 //! the replies. It manages transaction blocks, settings and prepared statements. The module `execute` runs the
 //! statements themselves.
 
+mod applier;
 mod cache;
 mod copy;
 mod cursor;

@@ -128,7 +128,8 @@ impl Session {
     /// Returns the columns of the cursor that a routine has opened under a name.
     pub(super) fn routine_cursor_fields(&self, name: &str) -> Option<Rc<[Field]>> {
         let mut state = self.transactions.open.as_ref()?.routines.borrow_mut();
-        let fields = &state.cursors().get(name)?.result.ty.fields;
+        let fields =
+            &state.cursors(self.settings.security().compartment).get(name)?.result.ty.fields;
         Some(fields.iter().map(|(name, ty)| plain(name, ty.clone())).collect())
     }
 
@@ -144,7 +145,11 @@ impl Session {
         else {
             return Ok(None);
         };
-        let moved = open.routines.borrow_mut().advance(name, fetch.direction)?;
+        let moved = open.routines.borrow_mut().advance(
+            self.settings.security().compartment,
+            name,
+            fetch.direction,
+        )?;
         let Some((RoutineCursor { result, .. }, places)) = moved else { return Ok(None) };
         let count = places.len();
         if fetch.is_move {

@@ -188,14 +188,12 @@ impl Session {
         parameters: &Rc<[Datum]>,
     ) -> Rc<ExecContext> {
         let wait = self.lock_wait();
-        let mut context = ExecContext::new(
+        let context = ExecContext::new(
             Rc::clone(&self.services),
             Rc::clone(open),
             Rc::clone(parameters),
             SessionState {
-                user: Rc::clone(self.role()),
                 database: Rc::clone(&self.database),
-                search_path: self.search_path(),
                 info: self.info(),
                 sequences: Rc::clone(&self.sequences),
                 temporary: Rc::clone(&self.temporary),
@@ -207,12 +205,9 @@ impl Session {
                 disabled: self.settings.hot().disabled,
                 work_bytes: self.settings.hot().work_bytes,
                 settings: self.settings_view(),
-                refuses_routines: self.refuses_routines,
                 wait,
             },
         );
-        // A subscription runs the code of several roles in the session of a superuser.
-        context.nesting.has_fixed_role = self.is_job;
         Rc::new(context)
     }
 
@@ -317,7 +312,7 @@ impl Session {
         self.send_notices(context);
         for change in context.take_setting_changes() {
             // The transaction of a single statement can still fail, too.
-            if !self.is_job {
+            if !context.facts.is_confined() {
                 self.apply_setting(&change, true)?;
             }
         }

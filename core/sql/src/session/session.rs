@@ -74,8 +74,6 @@ pub(crate) struct Session {
     pub(super) is_of_call: bool,
     /// Whether it continues a schema change without a client.
     pub(super) is_job: bool,
-    /// See `SessionState::refuses_routines`.
-    pub(super) refuses_routines: bool,
     pub(super) just_parsed: Option<super::describe::JustParsed>,
     pub(super) handle: SessionHandle,
     pub(super) inbox: Rc<Inbox>,
@@ -125,7 +123,6 @@ impl Session {
             instance,
             is_of_call: false,
             is_job: false,
-            refuses_routines: false,
             just_parsed: None,
             handle,
             inbox,
@@ -336,6 +333,7 @@ impl Session {
             ClientRequest::Sync => self.sync().await,
             ClientRequest::EncodedText { sql, .. } => Box::pin(self.refuse_text(sql)).await,
             ClientRequest::FunctionCall { .. } => Box::pin(self.call_function(request)).await,
+            ClientRequest::Apply(step) => Box::pin(self.apply_step(step)).await,
             // Messages of a COPY that has failed. PostgreSQL ignores them too.
             ClientRequest::CopyData(_) | ClientRequest::CopyDone | ClientRequest::CopyFail(_) => {
                 Ok(())
@@ -460,7 +458,7 @@ impl Session {
 
     /// Returns the schemas in which unqualified names are searched.
     pub(super) fn search_path(&self) -> Rc<[String]> {
-        self.temporary.extend(&self.settings.hot().search_path)
+        self.temporary.extend(&self.settings.security().path)
     }
 
     pub(super) fn warn(&mut self, state: shardforge_base::error::SqlState, message: &str) {
@@ -524,6 +522,7 @@ fn is_batched(request: &ClientRequest) -> bool {
             | ClientRequest::Execute { .. }
             | ClientRequest::CloseStatement(_)
             | ClientRequest::ClosePortal(_)
+            | ClientRequest::Apply(_)
     )
 }
 

@@ -72,9 +72,6 @@ impl Session {
     ) -> Flow {
         self.is_of_call = matches!(entrance, Entrance::Call(_));
         self.is_job = matches!(entrance, Entrance::Call(caller) if caller.is_job);
-        self.temporary.is_forbidden.set(self.is_job);
-        self.refuses_routines =
-            matches!(entrance, Entrance::Call(caller) if caller.refuses_routines);
         self.observed.is_hidden = matches!(entrance, Entrance::Call(caller) if caller.is_node);
         let (principal, address) = match entrance {
             Entrance::Connection(origin) => {
@@ -112,7 +109,14 @@ impl Session {
         }) {
             self.settings.start_up(&own.name, &own.value).map_err(End::Fatal)?;
         }
-        self.settings.log_in(Rc::clone(&self.user));
+        match entrance {
+            Entrance::Call(caller) if caller.is_job => {
+                self.settings.log_in_job(Rc::clone(&self.user), caller.refuses_routines, None)
+            }
+            Entrance::Call(_) | Entrance::Connection(_) => {
+                self.settings.log_in(Rc::clone(&self.user))
+            }
+        }
         self.settings.freeze_initial();
         self.apply_parameters(&parameters, catalog).map_err(End::Fatal)
     }
@@ -250,7 +254,12 @@ impl Session {
 
     /// The current role.
     pub(super) fn role(&self) -> &Rc<Principal> {
-        &self.settings.roles().current
+        &self.settings.security().user
+    }
+
+    /// Returns the role whose policies apply to the statements of the client.
+    pub(super) fn policy_role(&self) -> u32 {
+        self.settings.security().applier.unwrap_or(self.role().oid)
     }
 
     pub(super) fn authority<'a>(&self, catalog: &'a Catalog) -> Authority<'a> {

@@ -82,7 +82,6 @@ pub(super) async fn check(info: &ConnectionInfo, source: &Client, skips: bool) -
         SELECT 'unsupported', 'large objects, which PostgreSQL does not replicate' FROM pg_largeobject_metadata LIMIT 1; \
         SELECT 'note', format('%s is no member of %s in the cluster, where it would get more rights', member::regrole, roleid::regrole) FROM pg_auth_members m WHERE {IS_NARROW}; \
         SELECT 'note', format('%s is no member of %s in the cluster, which lacks that role', member::regrole, roleid::regrole) FROM pg_auth_members WHERE {IS_NEWER}; \
-        SELECT 'note', format('%s forces row-level security, so a superuser applies all changes and runs the checks of all tables', c.oid::regclass) FROM {RELATIONS} AND relforcerowsecurity; \
         SELECT 'note', format('%s has no replica identity, and gets REPLICA IDENTITY FULL in the source', c.oid::regclass) FROM {RELATIONS} AND {LACKS_IDENTITY}; \
         SELECT 'note', format('the role %I is copied without a password: set one before the cutover', rolname) FROM {} WHERE rolcanlogin AND rolname <> 'postgres' AND rolpassword !~ '^SCRAM-'",
         roles_view(source).await?

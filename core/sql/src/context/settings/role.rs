@@ -4,25 +4,12 @@
 use std::rc::Rc;
 
 use super::{Scope, Settings, SettingsView};
+use crate::context::security::{CONFINE_CODE, SecurityContext, SessionRoles};
 use crate::context::setting_table::{SETTINGS, find};
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::catalog::authorize::{Authority, Reach};
 use shardforge_planner::catalog::snapshot::Catalog;
-
-/// The roles of a session.
-#[derive(Clone, Debug)]
-pub(crate) struct SessionRoles {
-    pub(crate) login: Rc<Principal>,
-    pub(crate) session: Rc<Principal>,
-    pub(crate) current: Rc<Principal>,
-}
-
-impl SessionRoles {
-    pub(super) fn of(login: Rc<Principal>) -> Self {
-        Self { session: Rc::clone(&login), current: Rc::clone(&login), login }
-    }
-}
 
 /// Whether a parameter names a role.
 pub(crate) fn is_role(name: &str) -> bool {
@@ -44,8 +31,29 @@ pub(crate) fn authorize_change(name: &str, authority: Authority<'_>) -> Result<(
 }
 
 impl Settings {
+    pub(crate) fn security(&self) -> &SecurityContext {
+        &self.now.security
+    }
+
     pub(crate) fn roles(&self) -> &SessionRoles {
-        &self.now.roles
+        &self.now.security.roles
+    }
+
+    /// Logs in for a job or a subscription. All its code is confined. The arguments are those of [`SecurityContext`].
+    pub(crate) fn log_in_job(
+        &mut self,
+        login: Rc<Principal>,
+        refuses_routines: bool,
+        applier: Option<u32>,
+    ) {
+        if !self.security().is_confined() {
+            self.force(CONFINE_CODE, "on");
+        }
+        let mut security = self.security().clone().with_roles(&SessionRoles::of(login));
+        security.refuses_routines = refuses_routines;
+        security.applier = applier;
+        let security = Rc::new(security);
+        self.store(Scope::Session, |values| values.security = Rc::clone(&security));
     }
 
     pub(crate) fn log_in(&mut self, login: Rc<Principal>) {
@@ -69,18 +77,8 @@ impl Settings {
     }
 
     pub(super) fn store_roles(&mut self, roles: &SessionRoles, scope: Scope) {
-        let role =
-            if roles.current.oid == roles.session.oid { "none" } else { &roles.current.name };
-        let texts = [
-            ("role", role),
-            ("session_authorization", &roles.session.name),
-            ("is_superuser", if roles.current.superuser { "on" } else { "off" }),
-        ];
         self.store(scope, |values| {
-            values.roles = roles.clone();
-            for (at, text) in texts.iter().filter_map(|(name, text)| Some((find(name)?, *text))) {
-                values.known[at] = Some(text.into());
-            }
+            values.security = Rc::new(SecurityContext::clone(&values.security).with_roles(roles));
         });
     }
 
@@ -126,10 +124,6 @@ impl Settings {
 }
 
 impl SettingsView {
-    pub(crate) fn roles(&self) -> &SessionRoles {
-        &self.now.roles
-    }
-
     /// Whether a name is a key of the configuration file.
     pub(crate) fn is_configured(&self, name: &str) -> bool {
         self.now.server.borrow().key(name).is_some()
@@ -150,7 +144,7 @@ impl SettingsView {
         value: Option<&str>,
         catalog: &Catalog,
     ) -> Result<Self, SqlError> {
-        let mut settings = Settings::of(&self.now, &self.initial);
+        let mut settings = self.to_settings();
         settings.set_role((name, value), catalog, Scope::Session, false)?;
         Ok(settings.view(self.modes))
     }

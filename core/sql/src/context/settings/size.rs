@@ -25,5 +25,6 @@ fn own_bytes(values: &Rc<Values>, earlier: &Rc<Values>) -> usize {
     let custom = values.custom.iter().map(|(name, value)| {
         size_of::<(String, Rc<str>)>() + name.len() + own(value, earlier.custom.get(name))
     });
-    known.chain(custom).sum()
+    let is_shared = Rc::ptr_eq(&values.security, &earlier.security);
+    known.chain(custom).chain((!is_shared).then(|| values.security.size_bytes())).sum()
 }

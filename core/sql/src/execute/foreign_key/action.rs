@@ -58,7 +58,7 @@ pub(super) async fn perform(
         }
         // The owner of the referring table has chosen its triggers, checks and defaults.
         trigger::prepare(&link.child.descriptor, context);
-        let owners = Rc::new(context.as_owner(&catalog, owner));
+        let owners = Rc::new(context.for_action(&catalog, owner));
         owners.nesting.allows_writes.set(true);
         let swap = || {
             owners.references.swap(&context.references);

@@ -6,7 +6,9 @@ use super::action;
 use super::check::check_added;
 use super::link::ForeignLink;
 use crate::context::execution::ExecContext;
-use crate::context::references::{ConstraintModes, ForeignKeyId, KeyValues, PendingReferences};
+use crate::context::references::{
+    ConstraintModes, ForeignKeyId, KeyValues, NewEntries, PendingReferences,
+};
 use crate::execute::exclusion::check_new;
 use crate::execute::trigger;
 use crate::store::table_access::TableAccess;
@@ -107,11 +109,13 @@ async fn check(
 ) -> Result<(), SqlError> {
     let catalog = context.catalog()?;
     let PendingReferences { added, removed, entries, .. } = pending;
-    for (oid, keys) in entries {
+    for (oid, NewEntries { keys, security }) in entries {
         let Some(Relation::Index(table, at)) = catalog.relation_by_oid(oid) else { continue };
         if modes.defers(oid, table.indexes[*at].options.deferred) {
-            context.open.deferred().borrow_mut().entries.entry(oid).or_default().extend(keys);
+            context.open.deferred().borrow_mut().keys_of(oid, security).extend(keys);
         } else {
+            let writer = context.resume(&security);
+            let context = writer.as_deref().unwrap_or(context);
             check_new(&TableAccess::new(Rc::clone(table)), &table.indexes[*at], &keys, context)
                 .await?;
         }

@@ -17,7 +17,7 @@ use futures_util::FutureExt;
 
 use self::statements::{HeldChanges, PendingChange};
 use super::link::{Link, in_time, show_lsn};
-use super::mapping::{RowChange, SourceTable, TableMapping, target_table, without_heirs};
+use super::mapping::{RowChange, SourceTable, TableMapping, target_table};
 use super::progress::Worker;
 use super::remote::malformed;
 use crate::context::wire::moment_micros;
@@ -342,19 +342,18 @@ impl<'a> Applier<'a> {
     }
 
     async fn truncate(&mut self, body: &[u8]) -> Result<(), SqlError> {
-        let (mut reader, mut names) = (Reader::new(body), Vec::new());
+        let mut reader = Reader::new(body);
+        let mut tables = Vec::new();
         let restarts = reader.take(5).map_err(malformed)?[4] & 2 != 0;
         while let Ok(oid) = reader.u32() {
-            names.extend(self.applies(oid)?.then(|| without_heirs(&self.mappings[&oid].table)));
+            tables.extend(self.applies(oid)?.then(|| self.mappings[&oid].table.oid));
         }
-        if names.is_empty() {
+        if tables.is_empty() {
             return Ok(());
         }
         self.release_all().await?;
-        self.local.act_as(None);
         self.flush().await?;
         self.batch.1 += knob::apply_batch_changes();
-        let identity = if restarts { "RESTART" } else { "CONTINUE" };
-        self.local.query(format!("SET CONSTRAINTS ALL IMMEDIATE; TRUNCATE {} {identity} IDENTITY; SET CONSTRAINTS ALL DEFERRED", names.join(", "))).await
+        self.local.truncate(tables, restarts).await
     }
 }

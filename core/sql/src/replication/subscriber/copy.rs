@@ -112,9 +112,8 @@ impl Copies<'_> {
     ) -> Result<(), SqlError> {
         let (columns, query) = self.describe(table, source).await?;
         self.worker.check_partitions(&self.catalog, table)?;
-        local.act_as(self.worker.writer(&self.catalog, table));
-        local.send(ClientRequest::Sync);
-        local.finish::<0>().await?;
+        local.act_as(table.owner, self.worker.subscription.runs_as_owner);
+        local.sync().await?;
         source.send(ClientRequest::Query(format!("COPY ({query}) TO STDOUT")));
         local.send(ClientRequest::Query(format!("COPY {} {columns} FROM STDIN", qualified(table))));
         let mut piece = Vec::new();

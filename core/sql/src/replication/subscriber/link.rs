@@ -8,8 +8,8 @@ use bytes::Bytes;
 use super::progress::SubscriptionProgress;
 use super::remote::{RemoteSession, malformed};
 use crate::context::services::{Services, SessionLink};
-use crate::protocol::{ClientReply, ClientRequest, DataRows};
-use shardforge_base::auth::principal::Principal;
+use crate::protocol::{ApplyStep, ClientReply, ClientRequest, DataRows};
+use shardforge_base::auth::privilege::EVERY_ROLE;
 use shardforge_base::codec::{CodecError, Reader};
 use shardforge_base::conninfo::ConnectionInfo;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -64,7 +64,7 @@ pub(crate) fn parse_lsn(text: &str) -> Result<u64, SqlError> {
 /// A session. It must not be used after an error.
 pub(crate) struct Link {
     session: Box<dyn SessionLink>,
-    /// The role of its last SET ROLE.
+    /// The role as which it applies changes.
     role: Option<u32>,
 }
 
@@ -106,14 +106,14 @@ impl Link {
         in_time(services, link.finish::<0>()).await.map(|_| link)
     }
 
-    /// Opens a session that applies changes.
+    /// Opens a session that applies changes. It begins with the privileges of PUBLIC.
     pub(super) async fn local(
         services: &Services,
         subscription: &Subscription,
         database: &str,
     ) -> Result<Self, SqlError> {
         let name = session_name(subscription);
-        Self::inside(
+        let mut link = Self::inside(
             services,
             subscription.owner,
             database,
@@ -124,7 +124,9 @@ impl Link {
                 ("search_path", "pg_catalog,pg_temp"),
             ],
         )
-        .await
+        .await?;
+        link.act_as(EVERY_ROLE, false);
+        link.sync().await.map(|()| link)
     }
 
     /// Opens a session in this node.
@@ -202,33 +204,38 @@ impl Link {
         self.send(ClientRequest::Execute { portal: String::new(), rows_max: 0 });
     }
 
-    fn run(&self, sql: String, values: &[(i16, Option<Bytes>)]) {
-        self.send(ClientRequest::Parse { name: String::new(), sql, parameter_types: Vec::new() });
-        self.execute(String::new(), values);
+    /// Waits for the answers to all sent messages.
+    pub(super) async fn sync(&mut self) -> Result<(), SqlError> {
+        self.send(ClientRequest::Sync);
+        self.finish::<0>().await.map(drop)
     }
 
-    /// Runs the next statements as a role, or as the owner of the subscription. It does not wait.
-    pub(super) fn act_as(&mut self, role: Option<&Principal>) {
-        if std::mem::replace(&mut self.role, role.map(|own| own.oid)) != self.role {
-            self.run(
-                format!(
-                    "SET ROLE {}",
-                    role.map_or("NONE".to_owned(), |own| escape_literal(&own.name))
-                ),
-                &[],
-            );
+    /// Runs the next statements as a role. It does not wait.
+    pub(super) fn act_as(&mut self, role: u32, ignores_policies: bool) {
+        if self.role.replace(role) != Some(role) {
+            self.send(ClientRequest::Apply(ApplyStep::ActAs { role, ignores_policies }));
         }
+    }
+
+    /// Truncates tables, after the checks that wait for their rows.
+    pub(super) async fn truncate(
+        &mut self,
+        tables: Vec<u32>,
+        restarts: bool,
+    ) -> Result<(), SqlError> {
+        self.act_as(EVERY_ROLE, false);
+        self.sync().await?;
+        self.query("SET CONSTRAINTS ALL IMMEDIATE").await?;
+        self.send(ClientRequest::Apply(ApplyStep::Truncate { tables, restarts }));
+        self.sync().await?;
+        self.query("SET CONSTRAINTS ALL DEFERRED").await
     }
 
     /// Commits the open transaction together with the position of its subscription.
     pub(super) async fn commit(&mut self, progress: &SubscriptionProgress) -> Result<(), SqlError> {
-        self.act_as(None);
-        self.run(
-            "SELECT shardforge_subscription_advance($1)".to_owned(),
-            &[(1, Some(progress.encode()))],
-        );
-        self.send(ClientRequest::Sync);
-        self.finish::<0>().await?;
+        self.act_as(EVERY_ROLE, false);
+        self.send(ClientRequest::Apply(ApplyStep::Advance(progress.encode())));
+        self.sync().await?;
         self.query("COMMIT").await
     }
 }

@@ -133,7 +133,7 @@ pub(super) fn qualified(table: &TableDescriptor) -> String {
 }
 
 /// Returns the name with which a statement reaches the partitions of a table, but not its heirs.
-pub(super) fn without_heirs(table: &TableDescriptor) -> String {
+fn without_heirs(table: &TableDescriptor) -> String {
     format!("{}{}", if table.partitioning.is_some() { "" } else { "ONLY " }, qualified(table))
 }
 

@@ -11,11 +11,9 @@ use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::context::execution::ExecContext;
 use crate::context::services::Services;
 use crate::replication::slots;
 use crate::store::rows;
-use shardforge_base::auth::principal::Principal;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::Format;
 use shardforge_base::identifier::quote_ident;
@@ -29,7 +27,6 @@ use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, TableDescripto
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::subscription::Subscription;
 use shardforge_planner::catalog::system_table::{Described, SystemTable};
-use shardforge_value::datum::Datum;
 
 /// What a subscription has applied. Positions are LSNs of the publisher, and times are those of `timestamptz`.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -112,20 +109,16 @@ impl SubscriptionProgress {
     }
 }
 
-/// `shardforge_subscription_advance`: writes an encoded progress in the transaction of a worker.
-pub(crate) async fn advance(encoded: &[u8], context: &ExecContext) -> Result<Datum, SqlError> {
-    if !context.authority(&*context.catalog()?).is_superuser() {
-        return Err(context.denied("must be superuser to advance a subscription"));
-    }
-    context.open.check_writable("shardforge_subscription_advance()")?;
+/// Writes an encoded progress in the transaction of a worker. Fails with 40001 if another worker has started.
+pub(crate) async fn advance(
+    encoded: &[u8],
+    txn: &Transaction,
+    database: &DatabaseDescriptor,
+) -> Result<(), SqlError> {
     let new = SubscriptionProgress::decode(encoded).map_err(|_| {
         SqlError::new(sqlstate::INVALID_BINARY_REPRESENTATION, "invalid position of a subscription")
     })?;
-    new.edit(&context.open.txn, &context.facts.database, |old| {
-        (old.turn == new.turn).then(|| new.clone())
-    })
-    .await?;
-    Ok(Datum::text(""))
+    new.edit(txn, database, |old| (old.turn == new.turn).then(|| new.clone())).await.map(drop)
 }
 
 /// Removes the positions of dropped subscriptions. Returns an alarm for each subscription that an error has stopped.
@@ -184,16 +177,6 @@ impl Worker {
         }
     }
 
-    /// Returns the role that writes a table, unless that is the owner of the subscription. Its checks and triggers run as that role.
-    pub(super) fn writer<'a>(
-        &self,
-        catalog: &'a Catalog,
-        table: &TableDescriptor,
-    ) -> Option<&'a Principal> {
-        let is_other = !self.subscription.runs_as_owner && table.owner != self.subscription.owner;
-        is_other.then(|| &**catalog.security.roles.get(&table.owner).expect("an owner exists"))
-    }
-
     /// Fails with 42501 if the checks and triggers of a partition would run with rights that its owner lacks.
     pub(super) fn check_partitions(
         &self,
@@ -201,9 +184,8 @@ impl Worker {
         table: &Rc<TableDescriptor>,
     ) -> Result<(), SqlError> {
         let is_trusted = |role| {
-            self.subscription.runs_as_owner
-                || Authority { catalog, database: table.database, role }
-                    .reaches(table.owner, Reach::Privileges)
+            Authority { catalog, database: table.database, role }
+                .reaches(table.owner, Reach::Privileges)
         };
         let Some(other) =
             catalog.partition_tree(table).into_iter().find(|own| !is_trusted(own.owner))

@@ -124,7 +124,7 @@ impl Applier<'_> {
         let mapping = self.mappings.get_mut(&oid).expect("the table has a mapping");
         let values = Vec::from_iter(changes.iter_mut().flat_map(|own| own.values.drain(..)));
         let (first, form) = (&changes[0], usize::from(1 < changes.len()));
-        self.local.act_as(self.worker.writer(&self.catalog, &mapping.table));
+        self.local.act_as(mapping.table.owner, self.worker.subscription.runs_as_owner);
         if !mapping.statements[form].contains_key(shape) {
             let texts =
                 mapping.texts(shape, changes.len()).map_err(|error| first.change.located(error))?;
@@ -213,7 +213,7 @@ impl Applier<'_> {
             };
             match reply {
                 Ok(ClientReply::ReadyForQuery(_)) => return Ok(()),
-                Ok(ClientReply::CommandComplete(tag)) if tag != "SET" => self.count_rows(&tag)?,
+                Ok(ClientReply::CommandComplete(tag)) => self.count_rows(&tag)?,
                 Ok(_) => {}
                 Err(error) => {
                     return Err(self

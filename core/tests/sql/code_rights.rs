@@ -1,0 +1,277 @@
+//! The code of a role runs with the rights of that role, in each place and by each path.
+
+use std::time::Duration;
+
+use shardforge_core::sql::protocol::ClientRequest;
+
+use crate::harness::{Client, World, new_replies, send_waiting};
+
+/// The places that a new row of `m.t` and `m.parted` reaches.
+const OF_INSERT: &str = "after argument before check condition default deferred domain_check domain_default exclusion generated index partition predicate statement";
+
+/// A node whose database `postgres` has the objects of `code_places.sql`, and a session of the superuser.
+struct Scene {
+    world: World,
+    client: Client,
+}
+
+/// Runs a text that may wait for timers.
+fn answer(world: &mut World, client: &Client, sql: &str) -> String {
+    client.send(ClientRequest::Query(sql.into()));
+    world.run();
+    (0..20).for_each(|_| world.advance(Duration::from_millis(100)));
+    new_replies(world, client)
+}
+
+fn succeed(world: &mut World, client: &Client, sql: &str) {
+    let replies = answer(world, client, sql);
+    assert!(!replies.is_empty() && !replies.contains("ERROR"), "{sql}: {replies}");
+}
+
+impl Scene {
+    fn new() -> Self {
+        let mut world = World::new();
+        let client = world.client();
+        let mut scene = Self { world, client };
+        scene.run("create role m; create role other; set shardforge.confine_code = on");
+        scene.run(include_str!("code_places.sql"));
+        scene.run("reset shardforge.confine_code");
+        scene.take_places();
+        scene
+    }
+
+    fn run(&mut self, sql: &str) {
+        succeed(&mut self.world, &self.client, sql);
+    }
+
+    fn value(&mut self, sql: &str) -> String {
+        self.world.query(&self.client, sql).replace("\nSELECT 1\n", "")
+    }
+
+    fn wait(&mut self) {
+        (0..80).for_each(|_| self.world.advance(Duration::from_millis(100)));
+    }
+
+    /// Returns the places whose code has run as its owner since the last call.
+    fn take_places(&mut self) -> String {
+        self.value("select coalesce(string_agg(sequencename, ' ' order by sequencename), '') from
+            (select * from pg_sequences where last_value is not null offset 0) used where setval(format('m.%I', sequencename), 1, false) = 1")
+    }
+
+    /// Writes a row into each table as its owner.
+    fn fill(&mut self) {
+        self.run("set shardforge.confine_code = on; begin; set local session authorization m;
+            insert into m.t values (1, 1); insert into m.parted values (1); insert into m.parent values (1); insert into m.child values (1);
+            set local session authorization default; reset shardforge.confine_code; commit");
+    }
+
+    /// Subscribes to a new database with these tables. Returns a session of that database.
+    fn subscribe(&mut self, tables: &str, options: &str) -> Client {
+        self.run("create database source");
+        let source = self.world.client_of("source", &[]);
+        let setup = format!("create schema m; {tables}; create publication p for all tables");
+        for sql in [&setup, "select pg_create_logical_replication_slot('s', 'pgoutput')"] {
+            succeed(&mut self.world, &source, sql);
+        }
+        self.run(&format!("create subscription s connection 'dbname=source' publication p with (create_slot = false {options})"));
+        self.wait();
+        source
+    }
+
+    /// Runs a statement at the publisher. Returns the error of the subscription, or the empty text.
+    fn publish(&mut self, source: &Client, sql: &str) -> String {
+        succeed(&mut self.world, source, sql);
+        self.value("select coalesce(error, '') from shardforge_subscriptions")
+    }
+}
+
+#[test]
+fn a_confined_session_lends_no_rights_to_the_code_of_a_statement() {
+    let mut scene = Scene::new();
+    scene.fill();
+    assert_eq!(scene.take_places(), OF_INSERT);
+    scene.run("set shardforge.confine_code = on; set role m;
+        insert into m.guarded values (1); insert into m.shown table m.shown; truncate m.t; reset role");
+    assert_eq!(scene.take_places(), "aggregate check instead policy truncate view");
+    scene.run("insert into m.t values (1, 1); insert into m.parted values (2)");
+    assert_eq!(scene.take_places(), OF_INSERT);
+}
+
+#[test]
+fn maintenance_runs_code_as_its_owner() {
+    let mut scene = Scene::new();
+    scene.fill();
+    scene.take_places();
+    for (sql, place) in [
+        ("create index on m.t (m.report('index', n))", "index"),
+        ("set role m; create index on m.t (m.report('index', -n)); reset role", "index"),
+        ("reindex index m.expression", "predicate"),
+        ("reindex index concurrently m.expression", "predicate"),
+        ("select shardforge_check_table('m.t')", "exclusion"),
+        ("alter table m.t alter given type int8", "generated"),
+        ("alter table m.t add check (m.report('check', n) > 0)", "check"),
+        ("alter table m.t add second m.amount", "domain_default"),
+        ("alter domain m.amount validate constraint positive", "domain_check"),
+        ("create table m.two partition of m.parted for values in (2)", "partition"),
+        ("refresh materialized view m.stored", "aggregate materialized view"),
+        ("delete from m.parent", "action"),
+    ] {
+        scene.run(sql);
+        assert!(scene.take_places().contains(place), "{sql}");
+    }
+    for sql in ["analyze", "vacuum full", "create database copied template postgres"] {
+        scene.run(sql);
+    }
+}
+
+#[test]
+fn a_job_runs_code_as_its_owner() {
+    let mut scene = Scene::new();
+    scene.fill();
+    scene.run("create function m.slow() returns bool immutable language plpgsql as 'begin perform pg_sleep(0.5); return true; end';
+        create materialized view m.late as select m.report('materialized', 1) where m.slow(); alter materialized view m.late owner to m;
+        alter table m.t add constraint late check (m.slow() and m.report('check', id) > 0) not valid");
+    scene.take_places();
+    for (sql, places) in [
+        ("create index concurrently on m.t (m.report('index', n)) where m.slow()", "index"),
+        ("refresh materialized view concurrently m.late", "materialized"),
+        ("alter table m.t validate constraint late", ""), // is read-only
+    ] {
+        let client = scene.world.client();
+        send_waiting(&mut scene.world, &client, sql);
+        client.disconnect();
+        scene.wait();
+        assert_eq!(scene.take_places(), places, "{sql}");
+    }
+    assert_eq!(
+        scene.value("select bool_and(convalidated and indisvalid) from pg_constraint, pg_index"),
+        "t"
+    );
+}
+
+#[test]
+fn a_subscription_runs_code_as_its_owner() {
+    let mut scene = Scene::new();
+    let rows =
+        |id| format!("insert into m.t values ({id}, {id}); insert into m.parted values ({id})");
+    let tables = format!(
+        "create table m.t (id int primary key, n int); create table m.parted (id int); {}",
+        rows(1)
+    );
+    let source = scene.subscribe(&tables, "");
+    assert_eq!(scene.take_places(), OF_INSERT);
+    assert_eq!(scene.publish(&source, &rows(2)), "");
+    assert_eq!(scene.take_places(), OF_INSERT);
+    assert_eq!(scene.publish(&source, "update m.t set n = -n; delete from m.t where id = 1"), "");
+    assert!(scene.take_places().contains("after before"));
+    assert_eq!(scene.publish(&source, "truncate m.t, m.parted"), "");
+    assert_eq!(scene.take_places(), "truncate");
+    assert_eq!(scene.value("select count(*) from m.parted"), "0");
+    let error = scene.publish(&source, "insert into m.t values (1, 7), (2, 7)");
+    assert!(error.starts_with("23P01") && error.contains("=(7)"), "{error}");
+}
+
+#[test]
+fn run_as_owner_ignores_forced_policies_and_lends_no_rights() {
+    let mut scene = Scene::new();
+    scene.run("alter table m.guarded add writer text default current_user || ' ' || session_user");
+    let tables = "create table m.guarded (id int primary key); insert into m.guarded values (100)";
+    let source = scene.subscribe(tables, ", run_as_owner");
+    assert_eq!(scene.publish(&source, "insert into m.guarded values (101), (102); update m.guarded set id = id + 10; delete from m.guarded where id = 112"), "");
+    assert_eq!(scene.take_places(), "check");
+    assert_eq!(scene.value("select sum(id), max(writer) from m.guarded"), "221|m m");
+}
+
+#[test]
+fn a_validation_within_a_trigger_keeps_the_restrictions_of_its_subscription() {
+    let mut scene = Scene::new();
+    scene.run("set role m; create table m.feed (id int primary key); create table m.checked as select 1 as id;
+        alter table m.checked add constraint c check (m.report('check', id) > 0) not valid;
+        create function m.validate() returns trigger language plpgsql as 'begin alter table m.checked validate constraint c; return new; end';
+        create trigger f before insert on m.feed for each row execute function m.validate(); alter table m.feed enable always trigger f; reset role");
+    let source = scene.subscribe("create table m.feed (id int primary key)", "");
+    assert_eq!(scene.publish(&source, "insert into m.feed values (1)"), "");
+    assert_eq!(scene.value("select convalidated from pg_constraint where conname = 'c'"), "t");
+}
+
+#[test]
+fn the_owners_in_a_subscription_share_no_cursor_descriptor_or_setting() {
+    let mut scene = Scene::new();
+    scene.run("create table first (id int primary key, seen text, n serial); create table second (id int primary key references first, seen text default '');
+        create function leave() returns trigger language plpgsql as $$ declare c refcursor = 'c'; begin
+            open c for select 'cursor'; perform lo_open(lo_from_bytea(0, 'object'), 262144), set_config('a.b', 'setting', false); return new; end $$;
+        create function take() returns trigger language plpgsql as $$ declare c refcursor = 'c'; begin
+            begin fetch c into new.seen; exception when invalid_cursor_name then end;
+            begin new.seen = new.seen || loread(0, 9)::text; exception when undefined_object then end;
+            new.seen = concat(new.seen, current_setting('a.b', true), (select count(*) from pg_cursors)); return new; end $$;
+        create trigger f before insert on first for each row execute function leave(); alter table first enable always trigger f, owner to other;
+        create trigger f before insert on second for each row execute function take(); alter table second enable always trigger f, owner to m");
+    let source = scene.subscribe(
+        "create table first (id int primary key); create table second (id int primary key)",
+        "",
+    );
+    assert_eq!(
+        scene.publish(&source, "insert into first values (1); insert into second values (1)"),
+        ""
+    );
+    assert_eq!(scene.value("select seen from second"), "0");
+    assert_eq!(scene.publish(&source, "truncate first, second restart identity"), "");
+    assert_eq!(scene.value("select count(*), nextval('first_n_seq') from second"), "0|1");
+}
+
+#[test]
+fn a_deferred_check_runs_as_its_writer() {
+    let mut scene = Scene::new();
+    scene.run("set role m; create procedure m.twins() security definer language sql as 'insert into m.t values (1, 7), (2, 7)'; reset role");
+    let replies = scene.value("call m.twins()");
+    assert!(replies.contains("23P01"), "{replies}");
+}
+
+#[test]
+fn confined_code_has_no_access_to_the_session_of_its_caller() {
+    let mut scene = Scene::new();
+    scene.run("create temp table mine (); prepare p as select 1; declare c cursor with hold for select 1; set role m;
+        create table m.orders as select 'select 1' as sql;
+        create function m.obey() returns int language plpgsql as $$ begin
+            execute format((table m.orders), pg_my_temp_schema()::regnamespace); return 1; end $$;
+        create materialized view m.obeyed as select m.obey(); reset role");
+    // The query of a materialized view cannot change the catalog at all.
+    for (sql, states) in [
+        ("create temp table u ()", ["0A000", "42501"]),
+        ("create table %s.u ()", ["0A000", "42501"]),
+        ("create domain pg_temp.u int", ["0A000", "42501"]),
+        ("set shardforge.confine_code = off", ["42501"; 2]),
+        ("fetch c", ["34000"; 2]),
+        ("execute p", ["26000"; 2]),
+    ] {
+        let paths = [
+            "refresh materialized view m.obeyed",
+            "set shardforge.confine_code = on; set role m; select m.obey()",
+        ];
+        for (path, state) in paths.into_iter().zip(states) {
+            let replies = scene.value(&format!("update m.orders set sql = '{sql}'; {path}"));
+            assert!(replies.contains(state), "{sql}: {replies}");
+        }
+    }
+}
+
+#[test]
+fn a_subscription_follows_a_new_owner_within_its_transaction() {
+    let mut scene = Scene::new();
+    scene.run(
+        "create table first (id int primary key, pause text default pg_advisory_xact_lock(1)); select pg_advisory_lock(1);
+        create table second (id int primary key, writer name default current_user)",
+    );
+    let source = scene.subscribe(
+        "create table first (id int primary key); create table second (id int primary key)",
+        "",
+    );
+    assert_eq!(
+        scene.publish(&source, "insert into first values (1); insert into second values (1)"),
+        ""
+    );
+    scene.run("alter table second owner to m");
+    scene.run("select pg_advisory_unlock(1)");
+    scene.wait();
+    assert_eq!(scene.value("select writer from second"), "m");
+}

@@ -10,9 +10,11 @@
 //! Without the feature `rocksdb` the crate contains only the network code. Simulations run it over a simulated
 //! network.
 
-// Only `rocks::encrypted` and `rocks::recent` may use it.
+// Only `allocator`, `rocks::encrypted` and `rocks::recent` may use it.
 #![deny(unsafe_code)]
 
+#[cfg(feature = "rocksdb")]
+pub mod allocator;
 pub mod api;
 #[cfg(feature = "rocksdb")]
 pub mod backup;

@@ -1,6 +1,7 @@
 //! Faults that leave a node running: full disks, damaged stores, slow processors, changes of the configuration.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use shardforge_core::storage::compute::WorkerRequest;
 use shardforge_core::storage::port::{Family, StorageEffect, StorageError, StorageEvent};
 
 use crate::fault::{Fault, FaultClass, FaultPlan};
+use crate::heap::DrawnHeap;
 use crate::host::{Host, SYNC_TIME};
 use crate::world::World;
 
@@ -48,6 +50,8 @@ pub enum Degradation {
     Reload(u8, u8),
     /// Whether the stores report that too many writes are waiting.
     Congested(bool),
+    /// The counts of the memory of statements are drawn from this seed, and some are above the limit. `None` ends that.
+    Heap(Option<u64>),
 }
 
 /// The lasting faults of a machine.
@@ -55,6 +59,7 @@ pub enum Degradation {
 pub struct Degradations {
     pub(crate) used_percent: u8,
     pub(crate) input_time: Duration,
+    pub(crate) heap: Arc<DrawnHeap>,
     /// The stores that are still damaged.
     pub damage: BTreeMap<ShardId, Damage>,
     /// Snapshots whose next chunk has the damaged block.
@@ -151,6 +156,10 @@ impl Host {
             }
             Degradation::SlowNode(time) => {
                 self.degradations.input_time = time;
+                None
+            }
+            Degradation::Heap(seed) => {
+                self.degradations.heap.draw_from(seed);
                 None
             }
             Degradation::Congested(is_congested) => {

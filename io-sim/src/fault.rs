@@ -206,6 +206,8 @@ pub enum FaultClass {
     DiskFull,
     /// Stores of one node are damaged.
     DamagedStore,
+    /// Statements run out of memory.
+    Heap,
     /// A disk or a processor is very slow for some seconds.
     Gray,
     /// The configuration changes, sometimes to an invalid one.
@@ -269,10 +271,11 @@ impl FaultClass {
         Self::HandOver,
     ];
     /// Classes that [`FaultPlan::add_extra`] draws.
-    pub const EXTRA: [Self; 12] = [
+    pub const EXTRA: [Self; 13] = [
         Self::Orders,
         Self::DiskFull,
         Self::DamagedStore,
+        Self::Heap,
         Self::Gray,
         Self::Reload,
         Self::AimedFault,
@@ -469,6 +472,10 @@ impl fmt::Display for Fault {
             Self::Degrade(id, Degradation::Reload(low, full)) => {
                 write!(f, "{id} is told to warn at {low} % of its disk and to stop at {full} %")
             }
+            Self::Degrade(id, Degradation::Heap(Some(_))) => {
+                write!(f, "statements on {id} run out of memory")
+            }
+            Self::Degrade(id, Degradation::Heap(None)) => write!(f, "{id} has memory again"),
             Self::Part(part, time) => write!(f, "{part} for {time:?}"),
             Self::HandOver(shard) => write!(f, "the leader of {shard} hands over"),
             Self::DamageLog(id, damage) => {

@@ -151,7 +151,9 @@ impl Host {
         self.granted.clear();
         self.disk.shadow.begin_process();
         let (seed, now) = (Seed(seed.wrapping_add(self.life)), self.clock.now(truth));
-        self.node = Some(Node::new(self.id, self.config.clone(), seed, now));
+        let config =
+            CoreConfig { heap: Some(self.degradations.heap.clone()), ..self.config.clone() };
+        self.node = Some(Node::new(self.id, config, seed, now));
         self.cells = HostCells::new(self.config.cells, seed, now);
         let mut image = self.disk.image();
         image.stores = self.stores.ids().collect();

@@ -15,6 +15,7 @@ pub mod costs;
 pub mod degradation;
 pub mod disk;
 pub mod fault;
+mod heap;
 pub mod host;
 pub mod limits;
 pub mod machines;

@@ -56,6 +56,7 @@ impl FaultPlan {
         }
         self.add_late_replies(seed, length);
         self.add_stranded_commit(seed, length);
+        self.add_heap_excess(seed, nodes, length);
         self.add_degradations(seed, nodes, length);
         self.events.sort_by_key(|(at, _)| *at);
         if rng.chance(CLASS_ON) {

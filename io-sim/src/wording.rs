@@ -66,7 +66,9 @@ impl Fault {
             Self::Crash(id, _)
             | Self::Kill(id, _)
             | Self::Pause(id, _)
-            | Self::Degrade(id, Degradation::SlowNode(_)) => ("process", Some(*id)),
+            | Self::Degrade(id, Degradation::SlowNode(_) | Degradation::Heap(_)) => {
+                ("process", Some(*id))
+            }
             Self::CrashAll(_)
             | Self::Outage(..)
             | Self::CrashLeader(..)

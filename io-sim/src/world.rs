@@ -359,6 +359,7 @@ impl World {
             let Some(host) = self.hosts.get_mut(&id) else { continue };
             host.sync_time = SYNC_TIME;
             host.degradations.input_time = Duration::ZERO;
+            host.degradations.heap.draw_from(None);
             host.sync_fails = false;
             host.down_until = Mono::ZERO;
             if host.paused_until.is_some() {

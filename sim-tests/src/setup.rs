@@ -77,7 +77,10 @@ fn aim_at_first(fault: &mut Fault) -> bool {
         | Fault::FailSync(node)
         | Fault::Compact(node)
         | Fault::StepWall(node, _)
-        | Fault::Degrade(node, Degradation::Space(_) | Degradation::SlowNode(_)) => {
+        | Fault::Degrade(
+            node,
+            Degradation::Space(_) | Degradation::SlowNode(_) | Degradation::Heap(_),
+        ) => {
             *node = NodeId::machine(1);
             true
         }

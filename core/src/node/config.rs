@@ -1,10 +1,12 @@
 //! Configuration of a node. The shells create it from files, flags and environment variables.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use shardforge_base::auth::origin::TlsRule;
 use shardforge_base::buggify::Faults;
 use shardforge_base::format::ClusterVersion;
+use shardforge_base::heap::HeapMeter;
 use shardforge_base::limit;
 use shardforge_kv::replica::gc::DEAD_MIN;
 use shardforge_kv::replica::horizon::VERSIONS_TTL;
@@ -78,6 +80,8 @@ pub struct CoreConfig {
     /// Whether a panic in a statement ends only its session. The server sets this. Without it the panic leaves
     /// `Node::handle`, so that tests, simulations and fuzz targets fail.
     pub contains_panics: bool,
+    /// The count of the memory that statements have allocated. Without it only their budgets limit them.
+    pub heap: Option<Arc<dyn HeapMeter>>,
     /// The first values of the settings that can change.
     pub tuning: Tuning,
     /// Random bytes from the operating system, for cancel keys, salts and UUIDs.
@@ -119,6 +123,7 @@ impl Default for CoreConfig {
             segment_bytes: limit::SEGMENT_BYTES,
             faults: Faults::default(),
             contains_panics: false,
+            heap: None,
             tuning: Tuning::default(),
         }
     }

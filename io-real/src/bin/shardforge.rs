@@ -4,10 +4,12 @@
 
 use std::process::ExitCode;
 
+use shardforge_io_real::allocator::CountingAllocator;
+
 // Statements and log entries allocate many small, short-lived blocks. With glibc's allocator a bulk load spent a
 // third of its time on merging freed blocks.
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn main() -> ExitCode {
     shardforge_io_real::cli::run().into()

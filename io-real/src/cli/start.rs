@@ -20,6 +20,7 @@ use tokio::sync::{Notify, watch};
 use super::exit::{Exit, fail};
 use super::listen::{Addresses, bind, bind_quic};
 use super::{Start, demo, members, number, service};
+use crate::allocator::AllocatorMeter;
 use crate::cells::SessionThreads;
 use crate::clock::{BootClock, Clock};
 use crate::config::{self, Complaint, Layer, Places, Settings};
@@ -437,6 +438,7 @@ fn core_config(
         versions_ttl: Duration::from_secs(settings.gc_ttl_sec),
         tuning: settings.tuning.clone(),
         contains_panics: true,
+        heap: Some(Arc::new(AllocatorMeter::new())),
         ..CoreConfig::default()
     }
 }

@@ -17,7 +17,7 @@ use super::terms::{decode, one_of};
 use super::transactions::{Agenda, EXPORT, Guarantee, roll_back_to};
 use crate::history::{Span, TxnOutcome};
 use crate::optional_workloads::Setting;
-use crate::workload::driver::ALLOWED;
+use crate::workload::driver::is_always_allowed;
 
 /// The probabilities that a client disconnects before a statement, and that it cancels one.
 const VANISH: f64 = 0.005;
@@ -234,7 +234,7 @@ fn is_transient(error: &SqlError, verb: Verb) -> bool {
         "2BP01" => verb == Verb::Maintain && error.message.contains("_1_o because index"),
         // The index was dropped during its build.
         "55000" => verb == Verb::Maintain,
-        state => ALLOWED.contains(&state),
+        _ => is_always_allowed(error),
     }
 }
 

@@ -20,7 +20,7 @@ use crate::history::{History, Span, TxnOutcome};
 /// Probability that a client disconnects before a statement of a transaction.
 const VANISH: f64 = 0.005;
 /// Errors that a correct server may return for every workload, with or without faults.
-pub(crate) const ALLOWED: [&str; 14] = [
+const ALLOWED: [&str; 14] = [
     "25006", // read-only: the node reaches no majority
     "53000", // overload
     "53100", // disk full
@@ -36,6 +36,11 @@ pub(crate) const ALLOWED: [&str; 14] = [
     "25P02", // in failed transaction
     "72000", // snapshot too old: the transaction's node was declared dead
 ];
+
+/// Whether an error is in [`ALLOWED`], or comes from a drawn count of memory. The budgets have other messages.
+pub(crate) fn is_always_allowed(error: &SqlError) -> bool {
+    ALLOWED.contains(&error.state.as_str()) || error.message == "out of memory for the statement"
+}
 
 /// The transactions of one client.
 pub trait Work {
@@ -196,7 +201,7 @@ impl<W: Work> Driver<W> {
         {
             let mut history = self.history.borrow_mut();
             *history.errors.entry(state.to_owned()).or_default() += 1;
-            if !ALLOWED.contains(&state) && !self.work.allows(error) {
+            if !is_always_allowed(error) && !self.work.allows(error) {
                 let ErrorFields { message, detail, constraint, .. } = &**error;
                 let what = format!("{message}, detail {detail:?}, constraint {constraint:?}");
                 history.odd_errors.insert((state.to_owned(), what));

@@ -10,7 +10,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_core::base::time::Mono;
 use shardforge_io_sim::{ClientScript, Next, Outcome};
 
-use super::driver::ALLOWED;
+use super::driver::is_always_allowed;
 use super::scripted::once;
 use crate::history::History;
 use crate::optional_workloads::Setting;
@@ -112,7 +112,7 @@ impl ClientScript for TemplatesClient {
                     "42P04" => self.advance(),
                     // An earlier connection has not ended yet, or still defines the objects.
                     "55006" | "42710" => {}
-                    state if ALLOWED.contains(&state) => {}
+                    _ if is_always_allowed(&error) => {}
                     state => {
                         let what = format!("{} in {:?}", error.message, self.step);
                         self.history.borrow_mut().odd_errors.insert((state.to_owned(), what));

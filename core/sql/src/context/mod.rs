@@ -15,6 +15,7 @@ pub(crate) mod detail;
 pub(crate) mod escapes;
 pub(crate) mod execution;
 pub(crate) mod file_space;
+pub(crate) mod heap;
 pub(crate) mod held;
 pub(crate) mod kept_state;
 pub(crate) mod large_object;

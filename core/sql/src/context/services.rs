@@ -22,6 +22,7 @@ use shardforge_base::auth::origin::TlsRule;
 use shardforge_base::border::{self, PanicSite};
 use shardforge_base::buggify::Faults;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::heap::{HeapAccount, HeapMeter};
 use shardforge_base::id::{Incarnation, NodeId};
 use shardforge_base::rng::SecretRng;
 use shardforge_base::{limit, stack, work};
@@ -52,6 +53,10 @@ pub struct InstanceConfig {
     pub faults: Faults,
     /// Whether a panic in a statement ends only its session.
     pub contains_panics: bool,
+    /// The count of allocated memory, if the shell has one.
+    pub heap: Option<Arc<dyn HeapMeter>>,
+    /// Size of the node's row cache.
+    pub row_cache_bytes: usize,
     /// The first settings.
     pub server: ServerSettings,
     /// The node.
@@ -243,10 +248,11 @@ impl Services {
         job: impl FnOnce() -> Result<T, SqlError> + Send + 'static,
     ) -> LocalBoxFuture<'static, Result<T, SqlError>> {
         let contains_panics = self.config.contains_panics;
+        let account = HeapAccount::current();
         let (job, output) = ComputeJob::new(move || {
             let job = || {
                 PanicSite::Worker.pass();
-                stack::measured(job)
+                account.charging(|| stack::measured(job))
             };
             if contains_panics { border::catch(job) } else { Some(job()) }
         });

@@ -11,7 +11,8 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
-use crate::context::services::SessionSignal;
+use crate::context::heap::HeapLimit;
+use crate::context::services::{Services, SessionSignal};
 use crate::protocol::ClientRequest;
 use shardforge_base::limit;
 use shardforge_base::trace::TraceParent;
@@ -49,6 +50,8 @@ pub(super) struct Inbox {
     terminated: Cell<bool>,
     /// The span of the running call of the API.
     pub(super) trace_parent: Cell<Option<TraceParent>>,
+    /// Stops a statement that holds too much memory.
+    pub(super) heap: HeapLimit,
     waker: RefCell<Option<Waker>>,
 }
 
@@ -57,6 +60,10 @@ pub(super) struct Inbox {
 pub struct SessionHandle(pub(super) Rc<Inbox>);
 
 impl SessionHandle {
+    pub(super) fn new(services: &Services) -> Self {
+        Self(Rc::new(Inbox { heap: HeapLimit::new(services), ..Inbox::default() }))
+    }
+
     /// Adds a message from the client. Use `Instance::cancel` for cancel requests.
     #[inline]
     pub fn request(&self, request: ClientRequest) {
@@ -186,6 +193,7 @@ impl Inbox {
     /// Marks the start of a statement and drops the cancel requests for earlier ones.
     pub(super) fn begin_running(&self) {
         self.running.set(true);
+        self.heap.begin_statement();
         self.cancelled.update(|is_set| is_set && self.is_cancel_early.get());
     }
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use futures_util::future::LocalBoxFuture;
 
 use super::cache::PlanCache;
-use super::inbox::{Inbox, SessionHandle};
+use super::inbox::SessionHandle;
 use super::login::{Identified, Logins};
 use super::ports::ReplySink;
 use super::session::Session;
@@ -126,7 +126,7 @@ impl Instance {
         entrance: Entrance,
         sink: Rc<dyn ReplySink>,
     ) -> (SessionHandle, LocalBoxFuture<'static, ()>) {
-        let handle = SessionHandle(Rc::new(Inbox::default()));
+        let handle = SessionHandle::new(&self.services);
         let session = Session::new(Rc::clone(self), handle.clone(), sink);
         (handle, Box::pin(session.run(Box::new(entrance))))
     }

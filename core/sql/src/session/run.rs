@@ -1,7 +1,5 @@
 //! Runs one statement, including its transaction. Both query protocols use this module.
 
-use std::convert::Infallible;
-use std::future::pending;
 use std::pin::pin;
 use std::rc::Rc;
 
@@ -158,10 +156,7 @@ impl Session {
         let began = txn.filter(|txn| txn.has_writes()).map(|_| services.clock.now().mono);
         if let Some(txn) = txn.filter(|txn| began.is_some() && txn.is_unlocked()) {
             let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());
-            txn.interrupt_commit_by(async move {
-                let Err(error) = Self::guarded::<Infallible>(&inbox, expiry, pending()).await;
-                error
-            });
+            txn.interrupt_commit_by(Self::interruption(inbox, expiry));
         }
         let result = match self.pending_notifications() {
             None => self.transactions.commit(&services).await,

@@ -2,7 +2,8 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::future::{Future, poll_fn};
+use std::convert::Infallible;
+use std::future::{Future, pending, poll_fn};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::Poll;
@@ -364,10 +365,25 @@ impl Session {
         if is_batched { Ok(()) } else { self.sync().await }
     }
 
-    /// Runs a part of a statement. Fails if the client cancels it or disconnects, or if the timeout expires.
+    /// Runs a part of a statement. Fails if the client cancels it or disconnects, if the timeout expires, or if
+    /// the statement holds too much memory.
     ///
     /// `work` is copied twice before it runs. Frequent callers pin a large future and pass the reference.
-    pub(super) async fn guarded<T>(
+    pub(super) fn guarded<T>(
+        inbox: &Inbox,
+        expiry: Option<Expiry>,
+        work: impl Future<Output = Result<T, SqlError>>,
+    ) -> impl Future<Output = Result<T, SqlError>> {
+        Self::watched::<T, true>(inbox, expiry, work)
+    }
+
+    /// Waits for a signal or a timeout that interrupts a commit. The count of memory never does.
+    pub(super) async fn interruption(inbox: Rc<Inbox>, expiry: Option<Expiry>) -> SqlError {
+        let Err(error) = Self::watched::<Infallible, false>(&inbox, expiry, pending()).await;
+        error
+    }
+
+    async fn watched<T, const LIMITS_HEAP: bool>(
         inbox: &Inbox,
         expiry: Option<Expiry>,
         work: impl Future<Output = Result<T, SqlError>>,
@@ -381,8 +397,10 @@ impl Session {
             if let Some(over) = expiry.as_ref().filter(|expiry| expiry.is_over()) {
                 return Poll::Ready(Err(over.error()));
             }
-            if let Poll::Ready(result) = work.as_mut().poll(context) {
-                return Poll::Ready(result);
+            let mut poll = || work.as_mut().poll(context);
+            let polled = if LIMITS_HEAP { inbox.heap.poll(poll) } else { poll() };
+            if polled.is_ready() {
+                return polled;
             }
             if let Some(expiry) = &mut expiry
                 && expiry.timer().poll(context).is_ready()

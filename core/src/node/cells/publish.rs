@@ -115,6 +115,8 @@ pub(in crate::node) fn start_sql(
         seed,
         faults: core.faults,
         contains_panics: core.contains_panics,
+        heap: core.heap,
+        row_cache_bytes: core.row_cache_bytes,
         server,
         node_services,
         common,

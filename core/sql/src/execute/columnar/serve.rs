@@ -4,6 +4,7 @@
 //! the privileges, and the policies of the table are among the stages.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use futures_util::future::LocalBoxFuture;
 
 use super::scan::{BlockScan, CACHED_BLOCKS_MAX, shape_of};
+use crate::context::heap::HeapLimit;
 use crate::context::reader::ReadContext;
 use crate::context::services::Services;
 use shardforge_base::id::IndexId;
@@ -60,9 +62,12 @@ impl Services {
             }
             self.served_pages.update(|count| count + 1);
             let _counted = PageInProgress(self);
+            let heap = HeapLimit::new(self);
+            let mut computing = pin!(page(self, body));
+            let limited = poll_fn(|task| heap.poll(|| computing.as_mut().poll(task).map(Ok)));
             // The sender does not wait longer, and may have died.
-            let work = pin!(self.clock.timeout(knob::attempt_timeout(), page(self, body)));
-            let page = self.contained(work).await?.ok()??;
+            let work = pin!(self.clock.timeout(knob::attempt_timeout(), limited));
+            let page = self.contained(work).await?.ok()?.ok()??;
             mark!(FragmentServed, shard);
             Some(page)
         })

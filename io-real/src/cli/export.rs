@@ -139,7 +139,7 @@ fn without_intervals(batch: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     let text = |it: IntervalMonthDayNano| {
         let interval =
             Interval { months: it.months, days: it.days, micros: it.nanoseconds / 1_000 };
-        Datum::Interval(interval).to_text(&DataType::Interval, &RenderOptions::new(&zone))
+        Datum::Interval(interval).to_brief_text(&DataType::Interval, &RenderOptions::new(&zone))
     };
     let (mut fields, mut arrays) = (batch.schema().fields().to_vec(), batch.columns().to_vec());
     for (field, array) in fields.iter_mut().zip(&mut arrays) {

@@ -46,7 +46,7 @@ impl Spelling<'_> {
                 .routines
                 .get(&(name.position(), String::new()))
                 .filter(|oid| **oid != 0)?;
-            Some(Datum::Oid(*oid).to_text(&DataType::Regclass, &self.options))
+            Some(Datum::Oid(*oid).to_brief_text(&DataType::Regclass, &self.options))
         };
         with_schemas(respelled(&stored.text, tables, |part| match part {
             TextPart::Function(name) | TextPart::Name(name) if relation(name).is_some() => {
@@ -96,7 +96,7 @@ impl Spelling<'_> {
                 let ((text, oid, typmod), bytes) = *literals.get(&position)?;
                 let ty = catalog.data_type(*oid, *typmod).filter(|_| text == written)?;
                 let value = decode_field(&mut Reader::new(bytes), &ty).ok()?;
-                Some(quoted(&value.to_text(&ty, &self.options)))
+                Some(quoted(&value.to_text(&ty, &self.options).ok()?))
             }
         }))
     }
@@ -151,7 +151,7 @@ impl Spelling<'_> {
 
     /// Returns the name of a type that a user or an extension has defined.
     pub(super) fn defined_type(self, oid: u32) -> String {
-        Datum::Oid(oid).to_text(&DataType::Regtype, &self.options)
+        Datum::Oid(oid).to_brief_text(&DataType::Regtype, &self.options)
     }
 
     /// Returns the name of a routine, with its schema if the name alone could refer to another one.

@@ -94,8 +94,8 @@ impl<'a> Encoder<'a> {
             let start = out.len();
             out.put_i32(0);
             match self.formats.map(|formats| formats.of(at)) {
-                Some(1) => value.write_binary(&field.ty, out),
-                _ => value.render_text(&field.ty, &options, out), // text is the default
+                Some(1) => value.render_binary(&field.ty, out)?,
+                _ => value.render_text(&field.ty, &options, out)?, // text is the default
             }
             check_row_length(out.len() - row_start)?;
             let len = (out.len() - start - 4) as u32;
@@ -156,6 +156,6 @@ pub(crate) fn decode_parameter(
 pub(crate) fn text_of(value: &Datum, ty: &DataType) -> String {
     match value {
         Datum::Null => "null".to_owned(),
-        value => value.to_text(ty, &RenderOptions::new(&Zone::utc())),
+        value => value.to_brief_text(ty, &RenderOptions::new(&Zone::utc())),
     }
 }

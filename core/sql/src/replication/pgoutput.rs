@@ -236,6 +236,7 @@ impl PgOutput {
     ) -> Result<(), SqlError> {
         let (values, style) = (row.values(&table.types)?, context.facts.style);
         let options = RenderOptions { zone: &context.facts.zone, style, names: Some(context) };
+        let row_start = out.len();
         out.put_u16(table.columns.len() as u16);
         for (value, ty) in table.columns.iter().map(|at| (&values[*at], &table.types[*at])) {
             if value.is_null() {
@@ -246,12 +247,12 @@ impl PgOutput {
             out.put_u32(0);
             let start = out.len();
             if self.is_binary {
-                value.write_binary(ty, out)
+                value.render_binary(ty, out)?;
             } else {
-                value.render_text(ty, &options, out)
+                value.render_text(ty, &options, out)?;
             }
             recode(out, start, self.is_binary.then_some(ty), context)?;
-            check_row_length(out.len() - start)?;
+            check_row_length(out.len() - row_start)?;
             let len = (out.len() - start) as u32;
             out[start - 4..start].copy_from_slice(&len.to_be_bytes());
         }

@@ -336,7 +336,7 @@ impl CallFrame {
                 return cast(&value, &from, to, false, context);
             }
             cast(
-                &Datum::text(&value.to_text(&from, &context.render_options())),
+                &Datum::text(&value.to_text(&from, &context.render_options())?),
                 &DataType::Unknown,
                 to,
                 false,

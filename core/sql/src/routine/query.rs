@@ -106,7 +106,7 @@ impl CallFrame {
     pub(super) async fn text(&self, site: SiteId) -> Result<Option<String>, SqlError> {
         let (value, ty) = self.value(site).await?;
         self.with_formats(|context| {
-            Ok((!value.is_null()).then(|| value.to_text(&ty, &context.render_options())))
+            (!value.is_null()).then(|| value.to_text(&ty, &context.render_options())).transpose()
         })
     }
 

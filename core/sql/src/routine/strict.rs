@@ -59,7 +59,7 @@ impl CallFrame {
                 let shown = if value.is_null() {
                     "NULL".to_owned()
                 } else {
-                    quoted(&value.to_text(ty, &context.render_options()))
+                    quoted(&value.to_text(ty, &context.render_options())?)
                 };
                 text.extend([
                     if text.is_empty() { "parameters: " } else { ", " },

@@ -8,7 +8,7 @@ use crate::datum::Datum;
 use crate::expr::EvalContext;
 use crate::functions::{self, FunctionId};
 use crate::types::DataType;
-use crate::types::bounds::check_array;
+use crate::types::bounds::{check_array, collect_parts};
 use crate::types::datetime::Zone;
 use shardforge_base::error::{SqlError, sqlstate};
 
@@ -65,8 +65,9 @@ impl Percentiles {
             _ => Ok(Datum::Null), // a null fraction, or no values
         };
         match &self.fraction {
-            Datum::Array(all) => Ok(all
-                .with_items(element.clone(), all.items.iter().map(of).collect::<Result<_, _>>()?)),
+            Datum::Array(all) => {
+                Ok(all.with_items(element.clone(), collect_parts(all.items.iter().map(of))?))
+            }
             one => of(one),
         }
     }

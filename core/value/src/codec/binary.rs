@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::text::{fit_string, internal_char};
 use crate::datum::{Array, DAY_MICROS, Datum};
 use crate::types::DataType;
-use crate::types::bounds::InputSize;
+use crate::types::bounds::{InputSize, check_array};
 use crate::types::datetime::{DATE_MAX, DATE_MIN, TIMESTAMP_END, TIMESTAMP_MIN};
 use crate::types::dimensions::{DIMENSIONS_MAX, bounded_array, element_count, too_many_dimensions};
 use crate::types::interval::Interval;
@@ -30,6 +30,21 @@ const NUMERIC_MINUS_INFINITY: u16 = 0xf000;
 
 impl Datum {
     /// Appends the value in binary format, without its length. Appends nothing for null.
+    ///
+    /// # Errors
+    ///
+    /// 54000 if the value is too large. Its elements can share their memory, and padding takes none.
+    #[inline]
+    pub fn render_binary(&self, ty: &DataType, out: &mut Vec<u8>) -> Result<(), SqlError> {
+        if matches!(self, Self::Array(_) | Self::Record(_) | Self::Compound(_)) {
+            // The size in memory includes headers, and counts nested rows twice.
+            check_array(self.size_bytes() / 2)?;
+        }
+        self.write_binary(ty, out);
+        Ok(())
+    }
+
+    /// As [`Self::render_binary`], for a value whose size was checked.
     pub fn write_binary(&self, ty: &DataType, out: &mut Vec<u8>) {
         match self {
             Self::Null => {}

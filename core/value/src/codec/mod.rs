@@ -6,6 +6,7 @@ mod field;
 mod key;
 mod partition_hash;
 pub mod recoding;
+pub(crate) mod sink;
 mod stamp;
 pub mod style;
 pub mod text;

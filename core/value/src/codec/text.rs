@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use super::sink::TextSink;
 use super::style::TextStyle;
 use crate::datum::{Array, Datum, Text};
 use crate::types::DataType;
@@ -22,6 +23,8 @@ mod array;
 
 /// Number of bytes that are parsed or printed for one unit of work.
 const CONVERTED_BYTES_PER_UNIT: usize = 64;
+/// Length of a value in a message.
+const BRIEF_BYTES_MAX: usize = 1 << 20;
 
 /// Finds the names of catalog objects, for the `reg…` types.
 pub trait OidNames {
@@ -55,8 +58,17 @@ impl<'a> RenderOptions<'a> {
 
 impl Datum {
     /// Appends the value as text. Appends nothing for null.
+    ///
+    /// # Errors
+    ///
+    /// 54000 if the text is too long for a row of a result.
     #[inline]
-    pub fn render_text(&self, ty: &DataType, options: &RenderOptions<'_>, out: &mut Vec<u8>) {
+    pub fn render_text(
+        &self,
+        ty: &DataType,
+        options: &RenderOptions<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), SqlError> {
         match self {
             Self::Null => {}
             Self::Text(text) => out.extend_from_slice(text.as_bytes()),
@@ -68,15 +80,26 @@ impl Datum {
             Self::Int8(value) => write_integer(out, *value),
             Self::Int2(value) => write_integer(out, i64::from(*value)),
             _ => {
-                let mut text = String::new();
-                self.write_text(ty, options, &mut text);
+                let text = self.to_text_within(ty, options, limit::REPLY_ROW_BYTES_MAX)?;
                 out.extend_from_slice(text.as_bytes());
             }
         }
+        Ok(())
     }
 
     /// Appends the value as text. Appends nothing for null.
-    pub fn write_text(&self, ty: &DataType, options: &RenderOptions<'_>, out: &mut String) {
+    pub(crate) fn write_text(
+        &self,
+        ty: &DataType,
+        options: &RenderOptions<'_>,
+        sink: &mut TextSink,
+    ) -> Result<(), SqlError> {
+        let out = sink.admit(match self {
+            Self::Text(text) | Self::Json(text) => text.len(),
+            Self::Char(text, _) => text.len() + self.blanks(),
+            Self::Bytea(bytes) => bytes.len() << usize::from(options.style.bytea_hex),
+            _ => 0, // short, or written part by part
+        })?;
         match self {
             Self::Null => {}
             Self::Bool(value) => out.push(if *value { 't' } else { 'f' }),
@@ -101,18 +124,42 @@ impl Datum {
             Self::Interval(interval) => options.style.write_interval(out, interval),
             Self::Uuid(value) => write_uuid(out, *value),
             Self::Oid(value) => write_oid(out, ty, *value, options),
-            Self::Array(items) => array::write(out, ty, items, options),
+            Self::Array(items) => array::write(sink, ty, items, options)?,
             Self::Enum(value) => out.push_str(&value.label),
-            Self::Record(record) => record.write_text(options, out),
-            Self::Compound(value) => value.write_text(options, out),
+            Self::Record(record) => record.write_text(options, sink)?,
+            Self::Compound(value) => value.write_text(options, sink)?,
         }
+        Ok(())
     }
 
     /// Returns the value as text.
-    pub fn to_text(&self, ty: &DataType, options: &RenderOptions<'_>) -> String {
-        let mut out = String::new();
-        self.write_text(ty, options, &mut out);
-        out
+    ///
+    /// # Errors
+    ///
+    /// 54000 if the text is longer than [`limit::TEXT_BYTES_MAX`].
+    pub fn to_text(&self, ty: &DataType, options: &RenderOptions<'_>) -> Result<String, SqlError> {
+        self.to_text_within(ty, options, limit::TEXT_BYTES_MAX)
+    }
+
+    /// Returns the value as a text of at most `bytes_max` bytes.
+    ///
+    /// # Errors
+    ///
+    /// 54000 if the text is longer.
+    pub fn to_text_within(
+        &self,
+        ty: &DataType,
+        options: &RenderOptions<'_>,
+        bytes_max: usize,
+    ) -> Result<String, SqlError> {
+        let mut sink = TextSink::new(bytes_max);
+        self.write_text(ty, options, &mut sink)?;
+        sink.finish()
+    }
+
+    /// Returns the text of a short value, or that of any value for a message. A text above 1 MiB becomes `...`.
+    pub fn to_brief_text(&self, ty: &DataType, options: &RenderOptions<'_>) -> String {
+        self.to_text_within(ty, options, BRIEF_BYTES_MAX).unwrap_or_else(|_| "...".to_owned())
     }
 }
 

@@ -10,6 +10,7 @@ use crate::codec::text::{fit_string, internal_char, parse_bool, parse_text};
 use crate::datum::{Array, DAY_MICROS, Datum, date_to_timestamp};
 use crate::functions::call_id;
 use crate::types::DataType;
+use crate::types::bounds::collect_parts;
 use crate::types::compound::simple::{cast_into, cast_through};
 use crate::types::datetime::{date_in_range, timestamp_in_range};
 use crate::types::dimensions::bounded_array;
@@ -94,8 +95,10 @@ pub fn cast(
             })
         }
         (Datum::Compound(value), _) => {
-            let simple = cast_through(value, to)?
-                .unwrap_or_else(|| Datum::text(&datum.to_text(from, &context.render_options())));
+            let simple = match cast_through(value, to)? {
+                Some(simple) => simple,
+                None => Datum::text(&datum.to_text(from, &context.render_options())?),
+            };
             return cast(&simple, &simple.natural_type(), to, explicit, context);
         }
         (Datum::Array(array), DataType::Array(element)) => {
@@ -110,7 +113,7 @@ pub fn cast(
         (_, to) if to.is_string() => {
             let text = match datum {
                 Datum::Bool(value) => (if *value { "true" } else { "false" }).to_owned(),
-                _ => datum.to_text(from, &context.render_options()),
+                _ => datum.to_text(from, &context.render_options())?,
             };
             Some(fit_string(to, &text, explicit)?)
         }
@@ -372,7 +375,7 @@ fn cast_array(
         array.items.iter().map(|item| cast(item, &array.element, element, explicit, context));
     let is_vector = matches!(from, DataType::Int2Vector | DataType::OidVector);
     let lows = if is_vector { &[0][..] } else { &array.lows[..] };
-    bounded_array(element.clone(), items.collect::<Result<_, _>>()?, &array.lengths, lows)
+    bounded_array(element.clone(), collect_parts(items)?, &array.lengths, lows)
 }
 
 fn cast_record(
@@ -390,7 +393,7 @@ fn cast_record(
                 }
                 None => Ok(Datum::Null),
             });
-        return Ok(Record::datum(to, values.collect::<Result<_, _>>()?));
+        return Ok(Record::datum(to, collect_parts(values)?));
     } else if record.values.len() != to.fields.len() {
         return Err(SqlError::new(
             sqlstate::DATATYPE_MISMATCH,
@@ -401,5 +404,5 @@ fn cast_record(
     let values = fields.map(|(value, (from, to))| {
         if from == to { Ok(value.clone()) } else { cast(value, from, to, explicit, context) }
     });
-    Ok(Record::datum(to, values.collect::<Result<_, _>>()?))
+    Ok(Record::datum(to, collect_parts(values)?))
 }

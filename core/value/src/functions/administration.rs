@@ -41,7 +41,7 @@ functions!(
         let shown = |size: Numeric, unit: &str| {
             text(format!(
                 "{} {unit}",
-                Datum::Numeric(size).to_text(&DataType::NUMERIC, &context.render_options())
+                Datum::Numeric(size).to_text(&DataType::NUMERIC, &context.render_options())?
             ))
         };
         let bytes = match size {

@@ -115,7 +115,7 @@ functions!(
             let part = match (item.is_null(), for_null) {
                 (true, None) => continue,
                 (true, Some(word)) => word.to_owned(),
-                (false, _) => item.to_text(&array.element, &context.render_options()),
+                (false, _) => item.to_text(&array.element, &context.render_options())?,
             };
             if !first {
                 out.push_str(separator);

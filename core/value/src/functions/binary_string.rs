@@ -18,7 +18,7 @@ functions!(
         let [from, to] = [from, to].map(|own| crate::types::DataType::from_oid(own, -1));
         let (Some(from), Some(to)) = (from, to) else { return Ok(Datum::Null) };
         let mut bytes = Vec::new();
-        value.write_binary(&from, &mut bytes);
+        value.render_binary(&from, &mut bytes)?;
         crate::codec::binary::read_binary(&to, &bytes)
     }
 

@@ -67,10 +67,11 @@ fn image_order(left: &Record, right: &Record) -> Result<Ordering, SqlError> {
         let [first, second] = [(left, one), (right, other)].map(|(record, ty)| {
             let (value, mut bytes) =
                 (record.values.get(at).filter(|own| !own.is_null()), Vec::new());
-            value.iter().for_each(|own| own.write_binary(ty, &mut bytes));
+            value.iter().try_for_each(|field| field.render_binary(ty, &mut bytes))?;
             work::charge_bytes(bytes.len());
-            (value.is_none(), bytes)
+            Ok::<_, SqlError>((value.is_none(), bytes))
         });
+        let [first, second] = [first?, second?];
         if first != second {
             return Ok(first.cmp(&second));
         }

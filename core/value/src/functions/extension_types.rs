@@ -64,6 +64,6 @@ functions!(
     #[sql(15274 lquery_out(LQUERY) -> TEXT, Immutable)]
     #[sql(15277 ltxtq_out(LTXTQUERY) -> TEXT, Immutable)]
     fn output(value: &Datum, context: &EvalContext<'_>) -> Outcome {
-        text(shown(value, context))
+        text(shown(value, context)?)
     }
 );

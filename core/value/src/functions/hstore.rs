@@ -17,7 +17,7 @@ use super::registry::{Outcome, SetOutcome};
 use crate::datum::{Array, Datum};
 use crate::expr::EvalContext;
 use crate::types::DataType;
-use crate::types::bounds::{ArrayBuilder, InputSize, check_array, check_size};
+use crate::types::bounds::{ArrayBuilder, InputSize, check_array, check_size, collect_parts};
 use crate::types::compound::Compound;
 use crate::types::compound::hstore::{datum, get, pairs};
 
@@ -29,12 +29,11 @@ functions!(
             (_, Some(DataType::Row(ty))) => (ty, &[][..]),
             _ => return Ok(Datum::Null), // has no known fields
         };
-        let pair = |(at, (name, ty)): (usize, &(String, DataType))| {
-            let value = values.get(at).filter(|own| !own.is_null());
-            let text = value.map(|own| Datum::text(&own.to_text(ty, &context.render_options())));
-            (Datum::text(name), text.unwrap_or(Datum::Null))
-        };
-        let (keys, values) = ty.fields.iter().enumerate().map(pair).unzip();
+        let keys = ty.fields.iter().map(|(name, _)| Datum::text(name)).collect();
+        let values = collect_parts(ty.types().enumerate().map(|(at, ty)| match values.get(at) {
+            None | Some(Datum::Null) => Ok(Datum::Null),
+            Some(value) => Ok(Datum::text(&value.to_text(ty, &context.render_options())?)),
+        }))?;
         hstore(&[keys, values].map(|own| Datum::array(DataType::Text, own)))
     }
 

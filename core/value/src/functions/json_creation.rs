@@ -116,10 +116,10 @@ fn write(out: &mut String, datum: &Datum, context: &EvalContext<'_>) -> Result<(
         Datum::Null => out.push_str("null"),
         Datum::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
         Datum::Json(value) => out.push_str(value),
-        Datum::Int2(_) | Datum::Int4(_) | Datum::Int8(_) => out.push_str(&shown(datum, context)),
-        Datum::Numeric(value) if value.is_finite() => out.push_str(&shown(datum, context)),
-        Datum::Float4(value) if value.is_finite() => out.push_str(&shown(datum, context)),
-        Datum::Float8(value) if value.is_finite() => out.push_str(&shown(datum, context)),
+        Datum::Int2(_) | Datum::Int4(_) | Datum::Int8(_) => out.push_str(&shown(datum, context)?),
+        Datum::Numeric(value) if value.is_finite() => out.push_str(&shown(datum, context)?),
+        Datum::Float4(value) if value.is_finite() => out.push_str(&shown(datum, context)?),
+        Datum::Float8(value) if value.is_finite() => out.push_str(&shown(datum, context)?),
         Datum::Array(array) => {
             out.push('[');
             for (at, item) in array.items.iter().enumerate() {
@@ -145,20 +145,20 @@ fn write(out: &mut String, datum: &Datum, context: &EvalContext<'_>) -> Result<(
             write(out, &hstore_to_json(value, context)?, context)?;
         }
         Datum::Compound(time) if time.oid == oid::TIMETZ && time.number(1) % 3_600 == 0 => {
-            quote(out, &(shown(datum, context) + ":00"))
+            quote(out, &(shown(datum, context)? + ":00"))
         }
-        Datum::Date(_) => quote(out, &shown(datum, &iso(context))),
+        Datum::Date(_) => quote(out, &shown(datum, &iso(context))?),
 
         // ISO 8601 has a T between date and time, where SQL has a blank.
         Datum::Timestamp(_) | Datum::Timestamptz(_) => {
-            let text = shown(datum, &iso(context)).replacen(' ', "T", 1);
+            let text = shown(datum, &iso(context))?.replacen(' ', "T", 1);
             let full = match (datum, text.rfind(['+', '-'])) {
                 (Datum::Timestamptz(_), Some(at)) if text.len() - at == 3 => text + ":00",
                 _ => text, // an offset with minutes, or none
             };
             quote(out, &full);
         }
-        _ => quote(out, &shown(datum, context)),
+        _ => quote(out, &shown(datum, context)?),
     }
     check_size(out.len())
 }
@@ -172,7 +172,7 @@ fn write_typed(
 ) -> Result<(), SqlError> {
     match datum {
         Datum::Oid(_) => {
-            write(out, &Datum::text(&datum.to_text(ty, &context.render_options())), context)
+            write(out, &Datum::text(&datum.to_text(ty, &context.render_options())?), context)
         }
         _ => write(out, datum, context), // its own type determines its text
     }

@@ -10,7 +10,7 @@ use super::registry::{FunctionDef, Outcome, SetOutcome, invalid};
 use crate::datum::{Array, Datum, Text};
 use crate::expr::{EvalContext, cast};
 use crate::types::DataType;
-use crate::types::bounds::ArrayBuilder;
+use crate::types::bounds::{ArrayBuilder, InputSize};
 use crate::types::dimensions::{DIMENSIONS_MAX, stacked, stacked_type, too_many_dimensions};
 use crate::types::json::{JsonKind, OwnedParts, kind, parts, scalar_text};
 use crate::types::record::Record;
@@ -147,6 +147,7 @@ pub(super) fn typed(
                 .flatten()
                 .filter_map(|(key, member)| Some((key?.text()?, member)))
                 .collect();
+            let mut size = InputSize::default();
             for (at, ((name, ty), field)) in row.fields.iter().zip(&mut values).enumerate() {
                 let Some(member) = members.get(name.as_str()) else { continue };
                 let interval = match (ty, kind(member)) {
@@ -156,7 +157,8 @@ pub(super) fn typed(
                     }
                     _ => None, // has no fields, or is no such text
                 };
-                *field = interval.unwrap_or_else(|| typed(name, member, ty, field, context))?;
+                let given = interval.unwrap_or_else(|| typed(name, member, ty, field, context))?;
+                *field = size.counted(given)?;
             }
             Ok(Record::datum(row, values))
         }

@@ -8,12 +8,13 @@ use super::arguments::Arguments;
 use super::hook::BindHook;
 use super::window::WindowFunction;
 use crate::aggregate::AggregateKind;
+use crate::codec::sink::too_long;
 use crate::datum::{Datum, Row, Text};
 use crate::expr::{CompareOp, EvalContext};
 use shardforge_base::border::PanicSite;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::map::FixedMap;
-use shardforge_base::work;
+use shardforge_base::{limit, work};
 
 /// The OID of a function in the registry.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Hash, Serialize, Deserialize)]
@@ -328,7 +329,14 @@ pub fn call(
         Implementation::Native(native) if def.sized => {
             work::charge_bytes(args.iter().map(value_bytes).sum());
             let result = native(def, args, context)?;
-            work::charge_bytes(value_bytes(&result));
+            let bytes = value_bytes(&result);
+            work::charge_bytes(bytes);
+            // Otherwise a chain of calls could double a string again and again.
+            if limit::TEXT_BYTES_MAX < bytes
+                && matches!(result, Datum::Text(_) | Datum::Json(_) | Datum::Bytea(_))
+            {
+                return Err(too_long());
+            }
             Ok(result)
         }
         Implementation::Native(native) => native(def, args, context),

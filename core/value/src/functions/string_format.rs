@@ -40,7 +40,7 @@ functions!(
     fn concat(values: &[Datum], context: &EvalContext<'_>) -> Outcome {
         let mut out = String::new();
         for datum in values {
-            out.push_str(&shown(datum, context));
+            out.push_str(&shown(datum, context)?);
             check_size(out.len())?;
         }
         text(out)
@@ -54,7 +54,7 @@ functions!(
             if 0 < at {
                 out.push_str(separator);
             }
-            out.push_str(&shown(datum, context));
+            out.push_str(&shown(datum, context)?);
             check_size(out.len())?;
         }
         text(out)
@@ -102,16 +102,16 @@ functions!(
             let kind = chars.next().ok_or_else(|| fail("unterminated format() type specifier"))?;
             let datum = argument(position)?;
             let shown = match kind {
-                's' => shown(datum, context),
+                's' => shown(datum, context)?,
                 'I' if datum.is_null() => {
                     return Err(SqlError::new(
                         SqlState::new("22004"),
                         "null values cannot be formatted as an SQL identifier",
                     ));
                 }
-                'I' => quote_ident(&shown(datum, context)),
+                'I' => quote_ident(&shown(datum, context)?),
                 'L' if datum.is_null() => "NULL".to_owned(),
-                'L' => quote_literal_text(&shown(datum, context)),
+                'L' => quote_literal_text(&shown(datum, context)?),
                 other => {
                     let message = format!("unrecognized format() type specifier \"{other}\"");
                     return Err(fail(&message));
@@ -181,7 +181,7 @@ fn bounded(string: String) -> Outcome {
 }
 
 /// Returns the text of a value by its own type.
-pub(super) fn shown(datum: &Datum, context: &EvalContext<'_>) -> String {
+pub(super) fn shown(datum: &Datum, context: &EvalContext<'_>) -> Result<String, SqlError> {
     datum.to_text(&datum.natural_type(), &context.render_options())
 }
 

@@ -94,7 +94,7 @@ functions!(
     #[sql(15278 ltxtq_send(LTXTQUERY) -> BYTEA, Immutable)]
     fn send(value: &Datum) -> Outcome {
         let mut out = Vec::new();
-        value.write_binary(&value.natural_type(), &mut out);
+        value.render_binary(&value.natural_type(), &mut out)?;
         Ok(Datum::Bytea(out.into()))
     }
 

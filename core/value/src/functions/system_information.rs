@@ -17,7 +17,7 @@ functions!(
             .items
             .iter()
             .map(|oid| oid.to_text(&DataType::Regtype, &context.render_options()));
-        text(names.collect::<Vec<_>>().join(", "))
+        text(names.collect::<Result<Vec<_>, _>>()?.join(", "))
     }
 
     /// `pg_options_to_table`: splits options of the form `name=value`.

@@ -183,7 +183,7 @@ functions!(
                 }
             }
             XPathValue::Number(own) => {
-                items.push(datum(&shown(&Datum::Float8(own), &EvalContext::new(context.zone)))?)?
+                items.push(datum(&shown(&Datum::Float8(own), &EvalContext::new(context.zone))?)?)?
             }
             other => items.push(datum(&escaped(&run.string(&other)))?)?,
         }
@@ -261,8 +261,8 @@ fn mapped(value: &Datum, escapes: bool, context: &EvalContext<'_>) -> Result<Str
         }
         Datum::Bytea(bytes) if context.style.xml_hex => hex(bytes).to_ascii_uppercase(),
         Datum::Bytea(bytes) => base64_lines(bytes, 72).replace('\n', "\r\n"),
-        _ if escapes && value.natural_type().oid() != oid::XML => escaped(&shown(value, context)),
-        _ => shown(value, context),
+        _ if escapes && value.natural_type().oid() != oid::XML => escaped(&shown(value, context)?),
+        _ => shown(value, context)?,
     })
 }
 

@@ -81,6 +81,23 @@ impl InputSize {
     }
 }
 
+/// Collects the elements of an array or the fields of a record while they are computed.
+///
+/// # Errors
+///
+/// Those of the values; 54000 as soon as they take too much memory, and 54001 if they take too long.
+pub(crate) fn collect_parts(
+    values: impl Iterator<Item = Result<Datum, SqlError>>,
+) -> Result<Vec<Datum>, SqlError> {
+    let allowance = Allowance::begin();
+    let mut parts = ArrayBuilder { items: Vec::with_capacity(values.size_hint().0), bytes: 0 };
+    for value in values {
+        allowance.check(0)?;
+        parts.push(value?)?;
+    }
+    Ok(parts.into_items())
+}
+
 /// Collects the elements of an array and limits their size.
 #[derive(Debug, Default)]
 pub struct ArrayBuilder {

@@ -12,6 +12,7 @@ use super::bounds::InputSize;
 use super::enums::USER_TYPES_START;
 use super::precision::TimePrecision;
 use crate::codec::FieldGaps;
+use crate::codec::sink::TextSink;
 use crate::codec::style::TextStyle;
 use crate::codec::text::{ParseContext, RenderOptions, parse_text};
 use crate::datum::Datum;
@@ -242,21 +243,25 @@ impl Record {
     }
 
     /// Appends the value as text, for example `(1,"a b",)`.
-    pub(crate) fn write_text(&self, options: &RenderOptions<'_>, out: &mut String) {
-        out.push('(');
+    pub(crate) fn write_text(
+        &self,
+        options: &RenderOptions<'_>,
+        out: &mut TextSink,
+    ) -> Result<(), SqlError> {
+        out.push('(')?;
         for (at, ((_, ty), value)) in self.ty.fields.iter().zip(&self.values).enumerate() {
             if 0 < at {
-                out.push(',');
+                out.push(',')?;
             }
             if !value.is_null() {
-                write_field(&value.to_text(ty, options), "()", out);
+                write_field(&value.to_text_within(ty, options, out.left_bytes())?, "()", out)?;
             }
         }
-        out.push(')');
+        out.push(')')
     }
 
     /// Appends the value in binary format.
-    pub fn write_binary(&self, out: &mut Vec<u8>) {
+    pub(crate) fn write_binary(&self, out: &mut Vec<u8>) {
         out.put_i32(i32::try_from(self.values.len()).unwrap_or(i32::MAX));
         for ((_, ty), value) in self.ty.fields.iter().zip(&self.values) {
             out.put_u32(ty.oid());
@@ -294,13 +299,13 @@ pub fn compare(op: CompareOp, left: &Datum, right: &Datum) -> Option<bool> {
 }
 
 /// Appends a field of a record or a bound of a range, in quotes if it needs them.
-pub(crate) fn write_field(text: &str, brackets: &str, out: &mut String) {
+pub(crate) fn write_field(text: &str, brackets: &str, out: &mut TextSink) -> Result<(), SqlError> {
     let special =
         |c: char| matches!(c, '"' | '\\' | ',') || brackets.contains(c) || c.is_ascii_whitespace();
     if text.is_empty() || text.contains(special) {
-        out.extend(["\"", &text.replace('\\', "\\\\").replace('"', "\"\""), "\""]);
+        out.push_quoted(text, '"')
     } else {
-        out.push_str(text);
+        out.push_str(text)
     }
 }
 

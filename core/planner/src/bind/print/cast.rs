@@ -57,7 +57,7 @@ impl QueryPrinter<'_, '_> {
             (Datum::Bool(own), _) => (own.to_string(), true),
             (Datum::Int4(own @ 0..), DataType::Int4) => (own.to_string(), true),
             _ => {
-                let text = datum.to_text(ty, &self.spelling.options);
+                let text = datum.to_text(ty, &self.spelling.options)?;
                 let is_decimal = matches!(ty, DataType::Numeric { .. })
                     && text.contains('.')
                     && !text.starts_with('-');

@@ -283,7 +283,7 @@ impl QueryPrinter<'_, '_> {
             return Ok(None);
         };
         let relation = self.binder.names.relation_by_oid(oid).ok_or_else(unprintable)?;
-        let mut text = Datum::Oid(oid).to_text(&DataType::Regclass, &self.spelling.options);
+        let mut text = Datum::Oid(oid).to_text(&DataType::Regclass, &self.spelling.options)?;
         // A WITH query hides a relation that has got its name.
         budget::steps(self.binder.visible_ctes.len());
         if self.binder.visible_ctes.iter().any(|own| quote_ident(&own.name) == text) {

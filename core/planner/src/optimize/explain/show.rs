@@ -92,10 +92,10 @@ fn constant(datum: &Datum, ty: &DataType) -> String {
         Datum::Null => format!("NULL::{}", ty.base_name()),
         Datum::Bool(value) => value.to_string(),
         Datum::Int2(_) | Datum::Int4(_) | Datum::Int8(_) | Datum::Numeric(_) => {
-            datum.to_text(ty, &options)
+            datum.to_brief_text(ty, &options)
         }
         other => {
-            let text = other.to_text(ty, &options).replace('\'', "''");
+            let text = other.to_brief_text(ty, &options).replace('\'', "''");
             format!("'{text}'::{}", ty.base_name())
         }
     }

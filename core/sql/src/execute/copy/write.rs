@@ -9,7 +9,7 @@ use super::format::{self, put_field};
 use crate::context::execution::ExecContext;
 use crate::context::wire::check_row_length;
 use shardforge_base::error::SqlError;
-use shardforge_base::work;
+use shardforge_base::{limit, work};
 use shardforge_parser::ast::{CopyForce, CopyFormat, CopyOptions};
 use shardforge_planner::plan::Field;
 use shardforge_value::codec::encoding::Encoding;
@@ -78,24 +78,25 @@ impl CopyOut {
     /// 54000 if it is too long, and 22P05 if the encoding lacks a character.
     pub(crate) fn row(&self, row: &[Datum], context: &ExecContext) -> Result<Bytes, SqlError> {
         check_row_length(row.iter().map(Datum::size_bytes).sum())?;
-        let encoded = self.encoded(row, context);
+        let encoded = self.encoded(row, context)?;
         work::charge_bytes(encoded.len());
         self.recoded(encoded)
     }
 
-    fn encoded(&self, row: &[Datum], context: &ExecContext) -> Bytes {
+    fn encoded(&self, row: &[Datum], context: &ExecContext) -> Result<Bytes, SqlError> {
         if self.is_binary() {
-            return binary::row(&self.fields, row);
+            return Ok(binary::row(&self.fields, row));
         }
         let facts = &context.facts;
         let options = RenderOptions { zone: &facts.zone, style: facts.style, names: Some(context) };
-        let texts: Vec<_> = self
-            .fields
-            .iter()
-            .zip(row)
-            .map(|(field, value)| (!value.is_null()).then(|| value.to_text(&field.ty, &options)))
-            .collect();
-        self.line(&texts, true)
+        let mut texts = Vec::with_capacity(row.len());
+        let mut left_bytes = limit::REPLY_ROW_BYTES_MAX;
+        for (field, value) in self.fields.iter().zip(row) {
+            let text = value.to_text_within(&field.ty, &options, left_bytes)?;
+            left_bytes -= text.len();
+            texts.push((!value.is_null()).then_some(text));
+        }
+        Ok(self.line(&texts, true))
     }
 
     fn line(&self, texts: &[Option<String>], is_row: bool) -> Bytes {

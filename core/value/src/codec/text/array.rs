@@ -2,6 +2,7 @@
 
 use super::{Array, DataType, ParseContext};
 use super::{Datum, RenderOptions, parse_text};
+use crate::codec::sink::TextSink;
 use crate::types::bounds::InputSize;
 use crate::types::dimensions::{
     DIMENSIONS_MAX, REVERSED_BOUNDS, bounded_array, too_many_dimensions, wrong_subscript,
@@ -14,7 +15,12 @@ use std::str::Chars;
 /// Maximum number of elements in an array literal.
 const ELEMENTS_MAX: usize = 1 << 20;
 
-pub(super) fn write(out: &mut String, ty: &DataType, array: &Array, options: &RenderOptions<'_>) {
+pub(super) fn write(
+    out: &mut TextSink,
+    ty: &DataType,
+    array: &Array,
+    options: &RenderOptions<'_>,
+) -> Result<(), SqlError> {
     let vector = matches!(ty, DataType::Int2Vector | DataType::OidVector);
     let element = match ty {
         DataType::Array(element) => element,
@@ -22,36 +28,28 @@ pub(super) fn write(out: &mut String, ty: &DataType, array: &Array, options: &Re
     };
     let delimiter = if vector { ' ' } else { element.delimiter() };
     if !array.lows.is_empty() {
-        out.push_str(&(array.ends_text() + "="));
+        out.push_str(&(array.ends_text() + "="))?;
     }
     if !vector {
-        out.push('{');
+        out.push('{')?;
     }
+    work::charge_bytes(size_of_val(array.items.as_slice()));
     for (at, item) in array.items.iter().enumerate() {
         if 0 < at {
-            out.push(delimiter);
+            out.push(delimiter)?;
         }
-        out.extend(std::iter::repeat_n('{', array.boundaries(at)));
-        let text = item.to_text(element, options);
+        (0..array.boundaries(at)).try_for_each(|_| out.push('{'))?;
+        let text = item.to_text_within(element, options, out.left_bytes())?;
         if item.is_null() {
-            out.push_str("NULL");
+            out.push_str("NULL")?;
         } else if needs_quotes(&text) || text.contains(delimiter) {
-            out.push('"');
-            for c in text.chars() {
-                if matches!(c, '"' | '\\') {
-                    out.push('\\');
-                }
-                out.push(c);
-            }
-            out.push('"');
+            out.push_quoted(&text, '\\')?;
         } else {
-            out.push_str(&text);
+            out.push_str(&text)?;
         }
-        out.extend(std::iter::repeat_n('}', array.boundaries(at + 1)));
+        (0..array.boundaries(at + 1)).try_for_each(|_| out.push('}'))?;
     }
-    if !vector {
-        out.push('}');
-    }
+    if vector { Ok(()) } else { out.push('}') }
 }
 
 fn needs_quotes(text: &str) -> bool {

@@ -25,7 +25,10 @@ pub(crate) fn shown(result: Result<Datum, SqlError>, ty: &DataType, zone: &Zone)
     match result {
         Ok(Datum::Null) => "ok\t\\N".to_owned(),
         Ok(datum) => {
-            format!("ok\t{}", datum.to_text(ty, &RenderOptions::new(zone)).replace('\n', "\\n"))
+            format!(
+                "ok\t{}",
+                datum.to_text(ty, &RenderOptions::new(zone)).unwrap().replace('\n', "\\n")
+            )
         }
         Err(error) => format!("{}\t{}", error.state, error.message),
     }
@@ -116,7 +119,7 @@ proptest::proptest! {
         let zone = Zone::utc();
         let array = Datum::array(DataType::Text, items.iter().map(|s| Datum::text(s)).collect());
         let ty = DataType::array_of(DataType::Text);
-        let text = array.to_text(&ty, &RenderOptions::new(&zone));
+        let text = array.to_text(&ty, &RenderOptions::new(&zone)).unwrap();
         let back = parse_text(&ty, &text, &Moment::new(0, &zone)).unwrap();
         proptest::prop_assert_eq!(back, array);
     }

@@ -3,6 +3,7 @@
 use super::Compound;
 use super::range::{self, RANGES, RangeEdge, RangeValue, after_empty, member_oid};
 use crate::codec::binary::read_sized;
+use crate::codec::sink::TextSink;
 use crate::codec::text::{ParseContext, RenderOptions};
 use crate::datum::Datum;
 use crate::types::DataType;
@@ -172,9 +173,17 @@ pub(crate) fn receive(ty: &DataType, bytes: &[u8]) -> Option<Result<Datum, SqlEr
     }
 }
 
-pub(super) fn write(value: &Compound, options: &RenderOptions<'_>, out: &mut String) {
-    let texts = value.items(0).iter().map(|own| own.to_text(&own.natural_type(), options));
-    out.extend(["{", &Vec::from_iter(texts).join(","), "}"]);
+pub(super) fn write(
+    value: &Compound,
+    options: &RenderOptions<'_>,
+    out: &mut TextSink,
+) -> Result<(), SqlError> {
+    out.push('{')?;
+    for (at, range) in value.items(0).iter().enumerate() {
+        out.push_str(if at == 0 { "" } else { "," })?;
+        range.write_text(&range.natural_type(), options, out)?;
+    }
+    out.push('}')
 }
 
 pub(super) fn send(value: &Compound, out: &mut Vec<u8>) {

@@ -6,6 +6,7 @@
 
 use super::Compound;
 use crate::codec::binary::read_sized;
+use crate::codec::sink::TextSink;
 use crate::codec::text::{ParseContext, RenderOptions, parse_text};
 use crate::datum::Datum;
 use crate::types::DataType;
@@ -178,20 +179,24 @@ impl RangeValue {
         )
     }
 
-    pub(super) fn write(&self, options: &RenderOptions<'_>, out: &mut String) {
+    pub(super) fn write(
+        &self,
+        options: &RenderOptions<'_>,
+        out: &mut TextSink,
+    ) -> Result<(), SqlError> {
         if self.is_empty() {
             return out.push_str("empty");
         }
-        let write = |edge: &RangeEdge, out: &mut String| {
-            if let RangeEdge::Beside(bound, _) = edge {
-                write_field(&bound.to_text(&bound.natural_type(), options), "()[]", out);
-            }
+        let write = |edge: &RangeEdge, out: &mut TextSink| {
+            let RangeEdge::Beside(bound, _) = edge else { return Ok(()) };
+            let text = bound.to_text_within(&bound.natural_type(), options, out.left_bytes())?;
+            write_field(&text, "()[]", out)
         };
-        out.push(if self.includes().0 { '[' } else { '(' });
-        write(&self.low, out);
-        out.push(',');
-        write(&self.high, out);
-        out.push(if self.includes().1 { ']' } else { ')' });
+        out.push(if self.includes().0 { '[' } else { '(' })?;
+        write(&self.low, out)?;
+        out.push(',')?;
+        write(&self.high, out)?;
+        out.push(if self.includes().1 { ']' } else { ')' })
     }
 
     pub(super) fn send(&self, out: &mut Vec<u8>) {

@@ -8,6 +8,7 @@ use super::{
     embedding, hstore, ltree, network, position, range, simple, sparse, tsquery, tsvector,
 };
 use crate::codec::binary::{read_binary, read_text};
+use crate::codec::sink::TextSink;
 use crate::codec::text::{ParseContext, RenderOptions};
 use crate::datum::Datum;
 use crate::expr::EvalContext;
@@ -193,7 +194,13 @@ impl Compound {
     }
 
     /// Appends the text format.
-    pub(crate) fn write_text(&self, options: &RenderOptions<'_>, out: &mut String) {
+    pub(crate) fn write_text(
+        &self,
+        options: &RenderOptions<'_>,
+        sink: &mut TextSink,
+    ) -> Result<(), SqlError> {
+        // Except for ranges, the text is at most a few times as large as the value.
+        let out = sink.admit(0)?;
         match (self.oid, self.parts.as_slice()) {
             (oid::MONEY, _) => simple::write_money(self.number(0), out),
             (oid::PG_LSN, _) => out.push_str(&format!("{:X}/{:X}", self.number(0), self.number(1))),
@@ -222,9 +229,10 @@ impl Compound {
             (oid::TSVECTOR, _) => tsvector::write(self, out),
             (oid::XML, _) => out.push_str(&DeclaredXml::of(self.text()).shown()),
             (_, [.., Datum::Text(text)]) => out.push_str(text),
-            (ty, _) if range::member_oid(ty).is_some() => multirange::write(self, options, out),
-            _ => RangeValue::of(self).write(options, out),
+            (ty, _) if range::member_oid(ty).is_some() => multirange::write(self, options, sink)?,
+            _ => RangeValue::of(self).write(options, sink)?,
         }
+        Ok(())
     }
 
     /// Appends the binary format of the protocol.

@@ -24,6 +24,7 @@ use crate::replica::request::{RequestBody, ShardResponse};
 use crate::replica::sequencer::{ListenStart, Notification, NotificationBatch, NotificationNews};
 use crate::step::event::Event;
 use shardforge_base::id::{SYSTEM_SHARD, TxnId};
+use shardforge_base::limit;
 use shardforge_base::timestamp::Timestamp;
 
 /// Maximum number of notifications that wait for one session. A session that exceeds it is disconnected.
@@ -47,6 +48,12 @@ impl Listener {
     /// Returns the names of the channels in alphabetical order.
     pub fn channels(&self) -> Vec<String> {
         self.channels.borrow().keys().cloned().collect()
+    }
+
+    /// Whether the session has too many channels to add this one.
+    pub fn refuses(&self, channel: &str) -> bool {
+        let channels = self.channels.borrow();
+        limit::CHANNELS_MAX <= channels.len() && !channels.contains_key(channel)
     }
 
     /// Whether the session listens on any channel.

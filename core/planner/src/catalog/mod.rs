@@ -5,6 +5,7 @@
 
 pub mod authorize;
 pub mod collation;
+pub mod compiled;
 pub mod counters;
 pub mod descriptor;
 pub mod domain_default;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::compiled::CompiledCache;
 use super::descriptor::{DatabaseDescriptor, IndexDescriptor, SequenceDescriptor, TableDescriptor};
 use super::objects::{
     CommentDescriptor, DefaultSetting, ExtensionDescriptor, SchemaDescriptor, TableLineage,
@@ -148,8 +149,8 @@ pub struct Catalog {
     pub settings: SharedMap<Key, DefaultSetting>,
     /// The sources of copied tables, by the OID of the table.
     pub lineage: SharedMap<u32, Rc<TableLineage>>,
-    /// The executor's parsed and planned code of routines, by the OIDs of routine and table. Routine 0 is the codec of the table.
-    pub compiled: RefCell<BTreeMap<(u32, u32), Rc<dyn std::any::Any>>>,
+    /// The executor's parsed and planned code of routines.
+    pub compiled: RefCell<CompiledCache>,
     pub security: Rc<SecurityCatalog>,
     /// The views that have defaults or triggers, in the form of tables.
     pub(super) view_tables: SharedMap<u32, Rc<TableDescriptor>>,

@@ -16,6 +16,9 @@ use shardforge_planner::plan::Field;
 use shardforge_value::datum::Row;
 use shardforge_value::types::DataType;
 
+/// Memory of a syntax tree for each byte of its text, if no plan has measured it.
+pub(crate) const TREE_BYTES_PER_BYTE: usize = 32;
+
 /// A line of `pg_prepared_statements`. The statement owns it.
 #[derive(Debug)]
 pub(crate) struct PreparedLine {
@@ -170,4 +173,9 @@ impl Drop for KeptMemory {
     fn drop(&mut self) {
         self.remove(self.bytes);
     }
+}
+
+/// Returns the memory of a search path in bytes. Each plan can have a path of its own.
+pub(crate) fn path_bytes(path: &[String]) -> usize {
+    size_of_val(path) + path.iter().map(String::capacity).sum::<usize>()
 }

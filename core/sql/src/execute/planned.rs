@@ -14,6 +14,7 @@ use super::table_uses::is_brief;
 use crate::context::authority::PlanAccess;
 use crate::context::authority::usable_path;
 use crate::context::execution::ExecContext;
+use crate::context::objects::path_bytes;
 use crate::context::services::Services;
 use crate::context::temporary::{PG_TEMP, TemporaryObjects, is_temporary};
 use crate::context::wire::moment_micros;
@@ -399,7 +400,7 @@ fn bind_and_optimize(
         fields: has_result
             .then(|| plan.fields[..plan.fields.partition_point(|own| !own.is_row_id())].into()),
         described: OnceCell::new(),
-        bytes: budget::built_bytes(),
+        bytes: budget::built_bytes() + path_bytes(&facts.search_path),
         needs: Rc::new(names.needs.take()),
         parameters: plan.parameters.clone(),
         catalog_version: facts.catalog.version(),

@@ -2,10 +2,12 @@
 
 use super::frame::{CallFrame, CompiledCode};
 use crate::context::execution::ExecContext;
+use crate::context::objects::TREE_BYTES_PER_BYTE;
 use crate::execute::constraints::check_order;
 use crate::execute::evaluator::Evaluator;
 use crate::execute::run::StackChecked;
 use shardforge_base::auth::privilege;
+use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Query, Statement};
 
@@ -65,6 +67,9 @@ pub(super) async fn parsed(
     let code = parse(routine, tables, context)
         .await
         .map_err(|error| in_text(error, &routine.options.body))?;
+    if let Some(catalog) = context.open.held_catalog() {
+        catalog.compiled.borrow_mut().charge(TREE_BYTES_PER_BYTE * routine.options.body.len());
+    }
     Ok(CompiledCode::of_routine(code, routine, context))
 }
 
@@ -333,7 +338,10 @@ pub(super) async fn condition(
         Some(bound) => bound,
         None => {
             let database = caller.facts.database.oid;
-            let bound = Rc::new(bind(&CatalogScope { catalog: &catalog, database, path: &[] })?.0);
+            let names = CatalogScope { catalog: &catalog, database, path: &[] };
+            let (bound, bytes) =
+                budget::bounded(|| Ok((Rc::new(bind(&names)?.0), budget::built_bytes())))?;
+            catalog.compiled.borrow_mut().charge(bytes);
             catalog.compiled.borrow_mut().insert(key, bound.clone());
             bound
         }

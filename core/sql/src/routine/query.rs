@@ -241,6 +241,8 @@ impl CallFrame {
         if facts.values.is_some() {
             return Ok(planned);
         }
+        let variable_bytes = size_of_val(types.as_slice()) + size_of_val(rules.as_slice());
+        facts.catalog.compiled.borrow_mut().charge(planned.bytes + variable_bytes);
         plans.borrow_mut().insert(
             site,
             SitePlan {

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use super::prepared::{Prepared, Work};
 use super::run::Request;
 use super::session::Session;
+use crate::context::objects::path_bytes;
 use shardforge_base::error::SqlError;
 use shardforge_base::map::KeyedMap;
 use shardforge_kv::knob;
@@ -142,6 +143,9 @@ impl Session {
     /// Adds a statement, or with `None` the fact that it needs its literals.
     pub(super) fn add_to_cache(&self, key: String, prepared: Option<Rc<Prepared>>) {
         let entry = Entry { database: self.database.oid, path: self.search_path(), prepared };
+        if knob::plan_bytes_max() < path_bytes(&entry.path) {
+            return;
+        }
         self.instance.plans.borrow_mut().put(key, entry, self.services.server.borrow().plans_max);
     }
 

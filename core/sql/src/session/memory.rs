@@ -6,12 +6,10 @@ use std::rc::Rc;
 
 use super::prepared::{PortalState, Prepared, Work};
 use super::session::Session;
-use crate::context::objects::KeptMemory;
+use crate::context::objects::{KeptMemory, TREE_BYTES_PER_BYTE};
 use crate::execute::planned::Planned;
 use shardforge_base::error::SqlError;
-
-/// Memory of a syntax tree for each byte of its text, if no plan has measured it.
-const TREE_BYTES_PER_BYTE: usize = 32;
+use shardforge_kv::knob;
 
 impl Prepared {
     /// Returns the estimated memory of the text, the syntax tree and the plan.
@@ -25,11 +23,17 @@ impl Prepared {
     }
 
     /// Keeps a plan for the next execution, unless it is larger than the last one and the session has no memory left.
+    /// A statement without a name may be in the plan cache, so its plan must not grow beyond the size of an entry.
     pub(super) fn keep_plan(&self, plan: Rc<Planned>) {
         let Work::Planned(slot) = &self.work else { return };
         let mut slot = slot.borrow_mut();
         let grown = plan.bytes.saturating_sub(slot.as_ref().map_or(0, |old| old.bytes));
-        if self.memory.borrow_mut().as_mut().is_none_or(|memory| memory.add(grown).is_ok()) {
+        let is_small = |plan: &Rc<Planned>| plan.bytes <= knob::plan_bytes_max();
+        let fits = match self.memory.borrow_mut().as_mut() {
+            Some(memory) => memory.add(grown).is_ok(),
+            None => is_small(&plan) || !slot.as_ref().is_some_and(is_small),
+        };
+        if fits {
             *slot = Some(plan);
         }
     }

@@ -33,11 +33,15 @@ struct Preparation {
 impl Session {
     /// Runs LISTEN, UNLISTEN or NOTIFY. They take effect at the commit.
     pub(super) fn notify(
+        &self,
         statement: &Statement,
         open: &OpenTransaction,
     ) -> Result<String, SqlError> {
         let mut pending = open.notifications().borrow_mut();
         match statement {
+            Statement::Listen(channel) if self.listener.refuses(&channel.text) => {
+                return Err(too_many("the session listens on too many channels"));
+            }
             Statement::Listen(channel) => {
                 pending.change(ListenChange::Listen(channel.text.clone()))?;
             }

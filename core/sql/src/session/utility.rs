@@ -302,7 +302,7 @@ impl Session {
                 return self.execute_by_name(name, args, open, request).await;
             }
             Statement::Listen(_) | Statement::Unlisten(_) | Statement::Notify { .. } => {
-                Self::notify(statement, open)?
+                self.notify(statement, open)?
             }
             other => self.change_schema(other, open).await?,
         };

@@ -1,4 +1,4 @@
-//! Checks that every SQL function charges its work and that its work is bounded, with expensive arguments.
+//! Checks that every SQL function charges its work and that its work and memory are bounded, with expensive arguments.
 //!
 //! `cargo bench -p shardforge-benches --bench work` measures the time per unit with the same arguments.
 
@@ -13,6 +13,8 @@ use shardforge_core::value::types::datetime::Zone;
 
 #[path = "functions/hostile.rs"]
 mod hostile;
+#[path = "functions/memory.rs"]
+mod memory;
 use hostile::Hostile;
 
 /// The maximum number of bytes that a call may read and write per unit of work. Copying costs a unit for 256

@@ -120,6 +120,7 @@ fn too_much_work_or_memory_is_found() {
     for (limits, sql, expected) in [
         (Limits { step_units: 25_000, ..limits }, large, "units of work in one step"),
         (Limits { memory_bytes: 8_000_000, ..limits }, large, "bytes of memory"),
+        (Limits { step_bytes: 8_000_000, ..limits }, large, "bytes in one step"),
         (Limits { step_allocations: 100, ..limits }, "table pg_class", "allocations in one step"),
         (Limits { cancelled_time: Duration::from_secs(1), ..limits }, denials, "does not end"),
     ] {

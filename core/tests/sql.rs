@@ -34,6 +34,8 @@ mod inverted;
 mod lineage;
 #[path = "sql/locking.rs"]
 mod locking;
+#[path = "sql/memory.rs"]
+mod memory;
 #[path = "sql/naive.rs"]
 mod naive;
 #[path = "sql/naive_storage.rs"]

@@ -42,7 +42,9 @@ pub(crate) struct Limits {
     /// Units of work and time of a statement after it was cancelled. A session can wait for 5 s after many denials.
     pub(crate) cancelled_units: u64,
     pub(crate) cancelled_time: Duration,
+    /// The allocator's peak for the whole node, and its growth in one step. The server checks its count only between steps.
     pub(crate) memory_bytes: u64,
+    pub(crate) step_bytes: u64,
 }
 
 impl Default for Limits {
@@ -53,6 +55,7 @@ impl Default for Limits {
             cancelled_units: 5 * limit::CALL_UNITS_MAX,
             cancelled_time: Duration::from_secs(6),
             memory_bytes: 4 * limit::QUERY_MEMORY_MAX as u64,
+            step_bytes: limit::STATEMENT_HEAP_MAX as u64,
         }
     }
 }
@@ -211,11 +214,12 @@ impl MeasuredNode {
         self.now += Duration::from_nanos((all_units + 1) * NANOSECONDS_PER_UNIT);
         let peak = memory.bytes_max.saturating_add_signed(self.held_bytes);
         self.held_bytes += memory.bytes_current;
-        let Limits { step_units, step_allocations, memory_bytes, .. } = self.limits;
+        let Limits { step_units, step_allocations, memory_bytes, step_bytes, .. } = self.limits;
         for (used, most, what) in [
             (units, step_units, "units of work in one step"),
             (memory.count_total, step_allocations, "allocations in one step"),
             (peak, memory_bytes, "bytes of memory"),
+            (memory.bytes_max, step_bytes, "bytes in one step"),
         ] {
             if most < used {
                 return Err(format!("the node has used {used} {what}"));

@@ -54,7 +54,7 @@ fn texts(size: usize) -> Vec<Datum> {
 }
 
 /// Returns test values of a type, by its OID.
-fn values(oid: u32, size: usize) -> Vec<Datum> {
+pub fn values(oid: u32, size: usize) -> Vec<Datum> {
     let whole =
         [0, 1, -1, 7, size as i64 / 2, size as i64 * 2, i64::from(i32::MAX), i64::from(i32::MIN)];
     match oid {

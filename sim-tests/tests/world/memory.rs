@@ -1,4 +1,4 @@
-//! Tests of memory limits: the log entries that nodes keep in memory, and the size of frames between nodes.
+//! Tests of memory limits: the log entries that nodes keep in memory, the count for a statement, and the size of frames between nodes.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::raft::RaftStatus;
+use shardforge_io_sim::degradation::Degradation;
 use shardforge_io_sim::host::Host;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan, World};
 
 use crate::filler::{execute, fill, keep_writing};
+use crate::puppet::Puppet;
 
 const SHARD: ShardId = ShardId(1);
 
@@ -189,4 +191,42 @@ fn a_backlog_delays_small_batches_only_briefly() {
     execute(&mut world, &[inserts.as_str()]);
     let taken = world.now().since(start);
     assert!(taken < Duration::from_secs(2), "20 rows took {taken:?}");
+}
+
+#[test]
+fn a_count_above_the_limit_fails_only_statements_that_have_not_committed() {
+    let mut cluster = Cluster::of(3);
+    cluster.config.initial_shard_count = 4;
+    let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
+    world.init();
+    execute(
+        &mut world,
+        &[
+            "CREATE TABLE t (k int PRIMARY KEY, v int)",
+            "INSERT INTO t SELECT generate_series(1, 8), 0",
+        ],
+    );
+    let sessions = [1, 2, 3].map(|machine| Puppet::at(&mut world, machine));
+    let draw = |world: &mut World, seed: Option<u64>| {
+        for id in world.ids() {
+            inject(world, Fault::Degrade(id, Degradation::Heap(seed)));
+        }
+    };
+    draw(&mut world, Some(7));
+    let mut sum = 0;
+    let mut failures = 0;
+    for (session, key) in sessions.iter().cycle().zip(100..200) {
+        for (sql, added) in [
+            ("UPDATE t SET v = v + 1 WHERE k <= 8", 8),
+            ("UPDATE t SET v = v + 1 WHERE k = 1", 1),
+            (&format!("INSERT INTO t VALUES ({key}, 1)"), 1),
+        ] {
+            let answer = session.ask(&mut world, sql);
+            assert!(answer.is_empty() || answer.contains("53200"), "{answer}");
+            if answer.is_empty() { sum += added } else { failures += 1 }
+        }
+    }
+    draw(&mut world, None);
+    assert!((5..200).contains(&failures), "{failures}");
+    assert_eq!(sessions[0].ask(&mut world, "SELECT sum(v) FROM t"), sum.to_string());
 }

@@ -6,6 +6,7 @@ mod api;
 mod elastic;
 mod load;
 mod membership;
+mod memory;
 mod mirrors;
 mod privileges;
 mod quic;

@@ -1,12 +1,15 @@
 #!/usr/bin/env python3
 """Restores a table, a database and a cluster from a continuous backup of three nodes, and damages that backup.
 
-    SHARDFORGE_BIN=… clients/replication/recover.py [points] [retention] [pause]
+    SHARDFORGE_BIN=… clients/replication/recover.py [points] [retention] [pause] [owner] [jump] [minority]
 """
 
 import contextlib
+import datetime
+import json
 import os
 import pathlib
+import re
 import subprocess
 import sys
 import tempfile
@@ -117,7 +120,85 @@ def pause(folder):
             assert node.sql("select count(*) from pg_replication_slots") == "2"
 
 
-for test in sys.argv[1:] or ["points", "retention", "pause"]:
+def owner(folder):
+    with cluster(1) as [first], cluster(1) as [second], cluster(1) as [new]:
+        backup = lambda node, *flags, code=0: command("backup", "full", folder, "--url", node.url, "--keep", "1ms", *flags, code=code)
+        first.sql("create table t as select 'first'")
+        backup(first)
+        [kept] = folder.glob("full/*")
+        number = first.sql("select system_identifier from pg_control_system()")
+        assert f"--take-over {number}" in backup(second, code=1)
+        assert f"--take-over {number}" in command("backup", "continuous", folder, "--url", second.url, code=1, timeout=60)
+        (folder / "cluster").unlink()
+        backup(second, "--take-over", 1, code=1)
+        outputs = [backup(second, "--take-over", number) for _ in range(3)]
+        assert re.findall(r"removed backup=(\S+)", "".join(outputs)) == re.findall(r"wrote backup=(\S+)", outputs[0])
+        backup(first, code=1)
+        *intact, damaged = sorted(folder.glob("full/*"))
+        (damaged / "00000000.rows").write_bytes(b"x")
+        assert "is damaged" in backup(second, code=1) and kept in intact and all(path.exists() for path in intact)
+        command("restore", folder, "--url", new.url, "--of-cluster", number)
+        assert new.sql("table t") == "first"
+
+
+def shiftable_clocks(folder):
+    """Returns a function that prepares a node, and one that sets its clock so many days ahead."""
+    command("-shared", "-fPIC", "-o", folder / "clock.so", HERE / "clock.c", program="cc")
+    prepare = lambda node: node.set(wrapper=["env", f"LD_PRELOAD={folder}/clock.so", f"CLOCK_FILE={folder}/{node.number}"])
+    return prepare, lambda node, days: (folder / str(node.number)).write_bytes(bytes(24 * days))
+
+
+def store(node, value):
+    """Returns a true time at which the table has a value."""
+    node.sql(f"update t set n = {value}")
+    time.sleep(1.2)
+    moment = datetime.datetime.now(datetime.UTC).isoformat()
+    time.sleep(1.2)
+    node.sql("update t set n = 0")
+    return moment
+
+
+def jump(folder):
+    prepare, shift = shiftable_clocks(folder)
+    target = folder / "backups"
+    with cluster(1, before=prepare) as [node], cluster(1) as [new]:
+        backup = lambda: command("backup", "full", target, "--url", node.url, "--keep", "14d")
+        node.sql("create table t (n int primary key); insert into t values (0); create publication p for all tables")
+        node.sql("select pg_create_logical_replication_slot('s', 'pgoutput')")
+        with continuous(target, [node]):
+            node.sql("update t set n = 1")
+        backup()
+        node.stop()
+        shift(node, 30)
+        node.start()
+        node.ready()
+        during = datetime.datetime.now(datetime.UTC).isoformat()
+        backup()
+        shift(node, 0)
+        until(lambda: "timestamps deviate by +259" in node.sql("table shardforge_alarms"))
+        with continuous(target, [node]):
+            after = store(node, 2)
+        assert len(list(target.glob("full/*"))) == 3 and node.sql("select distinct wal_status from pg_replication_slots") == "reserved"
+        assert "its clocks were wrong" in command("restore", target, "--url", new.url, "--as-of", during, code=1)
+        command("verify", target, "--backup", min(target.glob("changes/*")).relative_to(target))
+        command("restore", target, "--url", new.url, "--as-of", after)
+        assert new.sql("table t") == "2" and new.sql("select count(*) from shardforge_alarms where message ~ 'clock'") == "0"
+
+
+def minority(folder):
+    prepare, shift = shiftable_clocks(folder)
+    with cluster(3, "sharding.initial_shard_count = 1\n", before=prepare) as nodes:
+        leader = lambda: json.loads(command("status", "--format", "json", "--peer-addr", nodes[0].peer))["shards"][0]["leader"]
+        wrong = nodes[leader() % 3]
+        shift(wrong, 30)
+        until(lambda: "from the majority" in wrong.sql("table shardforge_alarms"))
+        # The leadership follows the clients.
+        session = wrong.connect()
+        until(lambda: [session.answer("select pg_export_snapshot()") for _ in range(300)] and leader() == wrong.number)
+        assert abs((int(wrong.sql("select pg_export_snapshot()"), 16) >> 18) / 1000 - time.time()) < 3600
+
+
+for test in sys.argv[1:] or ["points", "retention", "pause", "owner", "jump", "minority"]:
     with tempfile.TemporaryDirectory() as place:
         globals()[test](pathlib.Path(place))
     print(f"{test}: ok", flush=True)

@@ -1,6 +1,6 @@
 //! Clocks of a real machine and of the tokio runtime, read as the core's [`Now`].
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 use shardforge_core::base::time::{Mono, Now, Wall};
@@ -34,10 +34,11 @@ fn boot_ns() -> u64 {
 
 impl Clock for BootClock {
     fn now(&self) -> Now {
-        let wall = clock_gettime(ClockId::Realtime);
+        // The C library reads this clock, so that a test can preload another one.
+        let wall = UNIX_EPOCH.elapsed().unwrap_or_default();
         Now {
             mono: FIRST_MOMENT + Duration::from_nanos(boot_ns().saturating_sub(self.made_ns)),
-            wall: Wall(wall.tv_sec.saturating_mul(1_000_000) + wall.tv_nsec / 1_000),
+            wall: Wall(i64::try_from(wall.as_micros()).unwrap_or(i64::MAX)),
         }
     }
 }

@@ -84,6 +84,10 @@ pub struct Metrics {
     pub recovery_actions: Family<Label, Counter>,
     /// Free bytes of the data directory, without the reserve.
     pub disk_available: Gauge,
+    /// Seconds that the clock of this node is ahead of the majority.
+    pub clock_offset: Gauge,
+    /// Seconds that timestamps are ahead of the clocks of the majority.
+    pub timestamp_offset: Gauge,
     /// Seconds until the certificate or its authority expires.
     pub certificate_expiry: Gauge,
     /// Audit records that did not fit into the queue.
@@ -153,6 +157,8 @@ impl Metrics {
         r.register("log_sync_seconds", "Time of fdatasync", self.log.sync_times.0.clone());
         r.register("client_errors", "Errors sent to clients", self.client_errors.clone());
         r.register("alarms", "Open alarms", self.alarms.clone());
+        r.register("clock_offset_seconds", "Lead of this clock", self.clock_offset.clone());
+        r.register("timestamp_offset_seconds", "Lead of timestamps", self.timestamp_offset.clone());
         r.register("recovery_actions", "Recovery actions", self.recovery_actions.clone());
         r.register("disk_available_bytes", "Free disk space", self.disk_available.clone());
         r.register(
@@ -181,6 +187,10 @@ impl Metrics {
             }
             Counted::Alarms(family, change) => {
                 _ = self.alarms.get_or_create(&[("family", family.name())]).inc_by(change)
+            }
+            Counted::ClockOffsets(clock_s, timestamps_s) => {
+                self.clock_offset.set(clock_s);
+                self.timestamp_offset.set(timestamps_s);
             }
             Counted::FailedLogin => _ = self.logins_failed.inc(),
             Counted::Action(name) => {

@@ -55,6 +55,7 @@ impl FaultPlan {
             self.classes.push(FaultClass::Orders);
         }
         self.add_late_replies(seed, length);
+        self.add_wrong_clocks(seed, nodes, length);
         self.add_stranded_commit(seed, length);
         self.add_heap_excess(seed, nodes, length);
         self.add_degradations(seed, nodes, length);
@@ -92,6 +93,26 @@ impl FaultPlan {
                 );
                 self.events.push((length * rng.below(1_000) as u32 / 1_000, fault));
             }
+        }
+    }
+
+    /// Makes the clock of one node or those of all nodes wrong by up to six weeks. They are corrected in half of these seeds.
+    fn add_wrong_clocks(&mut self, seed: u64, nodes: &[NodeId], length: Duration) {
+        let mut rng = Rng::stream(seed, "wrong clocks");
+        if !rng.chance(CLASS_ON) {
+            return;
+        }
+        self.classes.push(FaultClass::StepWall);
+        let mut wrong = nodes.to_vec();
+        rng.shuffle(&mut wrong);
+        wrong.truncate(if rng.chance(0.5) { 1 } else { nodes.len() });
+        let hour_us: i64 = if rng.chance(0.75) { 3_600_000_000 } else { -3_600_000_000 };
+        let step_us = hour_us << rng.between(1, 10);
+        let mut steps = vec![(rng.below(400), step_us)];
+        steps.extend(rng.chance(0.5).then(|| (rng.between(500, 999), -step_us)));
+        for (permille, step_us) in steps {
+            let at = length * permille as u32 / 1_000;
+            self.events.extend(wrong.iter().map(|node| (at, Fault::StepWall(*node, step_us))));
         }
     }
 

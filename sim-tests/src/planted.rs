@@ -197,6 +197,8 @@ pub const BUGS: &[Bug] = &[
     bug(255, "a new worker of a subscription begins at the position of the slot"),
     bug(256, "a subscription applies the changes that its first copy contains"),
     bug(257, "a change passes the held ones of its table"),
+    bug(275, "a new oracle begins at the time of its own clock"),
+    bug(276, "retention counts a jump of the timestamps as time that has passed"),
     bug(290, "readers push each attempt of a commit"),
 ];
 

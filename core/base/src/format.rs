@@ -129,6 +129,8 @@ formats! {
     STORED_MEMBERSHIP: "stored-membership", version 1, oldest 1;
     /// The limit up to which the oracle may grant timestamps.
     ORACLE_LIMIT: "oracle-limit", version 1, oldest 1;
+    /// The periods of the oracle: `replica::periods::ClockHistory`.
+    CLOCK_HISTORY: "clock-history", version 1, oldest 1;
     /// The fence of a table: `replica::machine::Fence`.
     FENCE: "fence", version 1, oldest 1;
     /// The last incarnation of a node that was declared dead.

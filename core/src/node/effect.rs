@@ -126,4 +126,6 @@ pub enum Counted {
     Alarms(ErrorFamily, i64),
     /// A recovery action of this name has begun.
     Action(&'static str),
+    /// How many seconds the clock of this node, and the timestamps, are ahead of the clocks of a majority.
+    ClockOffsets(i64, i64),
 }

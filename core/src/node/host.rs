@@ -162,6 +162,7 @@ fn replica_config(shared: &Shared) -> ReplicaConfig {
         row_cache_bytes: shared.config.row_cache_bytes,
         nodes,
         versions_ttl: shared.config.versions_ttl,
+        clocks: Rc::clone(&shared.recovery.clocks.peers),
         faults: shared.config.faults.clone(),
     }
 }

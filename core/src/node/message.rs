@@ -9,6 +9,7 @@ use super::repair::{CopyChunk, CopyPosition};
 use shardforge_base::codec::{CodecError, from_versioned, to_versioned};
 use shardforge_base::format::{self, ClusterVersion};
 use shardforge_base::id::{ClusterId, NodeId, ShardId};
+use shardforge_base::time::Wall;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::raft::message::RaftMessage;
 use shardforge_kv::recovery::health::HealthReport;
@@ -164,6 +165,8 @@ pub enum PeerMessage {
     },
     /// The answer to `AddressWanted`, with the number of the request.
     AddressKnown(u64, String),
+    /// The wall clock of the sender. It accompanies each heartbeat, and each answer to a candidate of the system shard.
+    Clock(Wall),
 }
 
 impl PeerMessage {

@@ -26,6 +26,7 @@ mod bootstrap;
 mod broadcast;
 mod budgets;
 pub mod cells;
+mod clocks;
 mod closing;
 pub mod config;
 mod copied_directory;

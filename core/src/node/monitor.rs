@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::cells::publish;
+use super::clocks::{self, ClockWatch};
 use super::config::Tuning;
 use super::effect::{Counted, Effect, HaltReason, LogLevel};
 use super::host::ShardHost;
@@ -36,6 +37,7 @@ pub(super) struct Recovery {
     pub(super) health: RefCell<HealthChecker>,
     pub(super) coordinator: RefCell<RecoveryCoordinator>,
     pub(super) repairs: Repairs,
+    pub(super) clocks: ClockWatch,
     pub(super) scrub_pace: Rc<Mutex<()>>,
     /// Why the last configuration was refused.
     pub(super) refused_configuration: RefCell<Option<String>>,
@@ -70,6 +72,7 @@ impl Recovery {
             coordinator,
             repairs,
             scrub_pace: Rc::new(Mutex::new(())),
+            clocks: ClockWatch::default(),
             refused_configuration,
             drops_entries,
             needs_space,
@@ -111,6 +114,7 @@ pub(super) fn tick(shared: &Rc<Shared>) {
     examine_statements(shared, &mut problems);
     examine_peers(shared, &topology, &mut problems);
     examine_disks(shared, &topology, &mut problems);
+    problems.extend(clocks::examine(shared));
     for host in shared.all_hosts() {
         examine_replica(shared, &host, host.members_len(), &mut problems);
         scrub::schedule(shared, &host);
@@ -141,7 +145,10 @@ pub(super) fn tick(shared: &Rc<Shared>) {
 pub(super) fn send_report(shared: &Shared) {
     let peers: Vec<NodeId> = shared.membership.borrow().peers.keys().copied().collect();
     let heartbeat = PeerMessage::Beat(report(shared));
-    peers.into_iter().for_each(|node| shared.send(node, &heartbeat));
+    for node in peers {
+        shared.send(node, &heartbeat);
+        clocks::send(shared, node);
+    }
 }
 
 fn report(shared: &Shared) -> HealthReport {

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use futures_util::FutureExt;
 
+use super::clocks;
 use super::closing;
 use super::effect::LogLevel;
 use super::input::PeerFrame;
@@ -15,6 +16,7 @@ use super::{
 use shardforge_base::format::PEER_MESSAGE;
 use shardforge_base::id::{ClusterId, Incarnation, NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_kv::knob;
+use shardforge_kv::raft::message::{RaftMessage, RaftRequest};
 use shardforge_kv::recovery::health::HealthReport;
 use shardforge_kv::shard::topology::{NodeState, Topology};
 
@@ -122,6 +124,14 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
     if !is_member {
         return;
     }
+    // So a new leader has the clocks of its voters before its first timestamp.
+    if let PeerMessage::Raft(
+        SYSTEM_SHARD,
+        RaftMessage::Request { request: RaftRequest::Vote(_), .. },
+    ) = &message
+    {
+        clocks::send(shared, from);
+    }
     match message {
         PeerMessage::Hello(_)
         | PeerMessage::Found(_)
@@ -161,6 +171,9 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
             shared.send(from, &PeerMessage::AddressKnown(id, shared.config.api_addr.clone()))
         }
         PeerMessage::AddressKnown(id, at) => shared.address_requests.answered(id, (from, at)),
+        PeerMessage::Clock(wall) => {
+            shared.recovery.clocks.peers.record(from, wall, shared.step.now().mono)
+        }
         PeerMessage::Quiet(terms) => quiet::receive(shared, from, &terms),
         PeerMessage::Closed(report) => closing::receive(shared, from, *report),
         PeerMessage::SessionsWanted { id } => send_sessions(shared, from, id),

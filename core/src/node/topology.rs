@@ -61,6 +61,7 @@ pub(super) fn adopt(shared: &Rc<Shared>, topology: Rc<Topology>) {
         shardforge_kv::mark!(VersionAdopted);
     }
     shared.topology.replace(Rc::clone(&topology));
+    shared.recovery.clocks.peers.set_peers(topology.gateways().filter(|node| *node != shared.me()));
     source.router().cache().follow(&topology);
     if shared.membership.borrow_mut().follow(&topology, shared.step.now().mono) {
         shared.publish_addresses();

@@ -2,6 +2,7 @@
 
 use shardforge_core::planner::catalog::index::IndexOptions;
 use shardforge_core::planner::catalog::objects::TypeShape;
+use shardforge_core::replica::periods::ClockHistory;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -248,7 +249,7 @@ fn command_case() -> Case {
     }
 }
 
-fn group_records() -> [Case; 10] {
+fn group_records() -> [Case; 11] {
     let position = LogPosition { term: 3, index: 1_000 };
     let stored = StoredMembership { position: Some(position), membership: membership() };
     let vote = Ballot { term: 3, node: NodeId::machine(2), committed: true };
@@ -264,6 +265,7 @@ fn group_records() -> [Case; 10] {
             StoredMembership::from_bytes,
         ),
         versioned(format::ORACLE_LIMIT, Timestamp::from_unix_ms(1_700_000_000_000)),
+        versioned(format::CLOCK_HISTORY, ClockHistory::from_text("1,0 900,5,800").unwrap()),
         versioned(format::THRESHOLD, Timestamp::from_unix_ms(1_700_000_000_000)),
         versioned(format::FENCE, Fence { version: 4, owner: Some(txn()), before: 2 }),
         versioned(format::DEAD_NODE, Incarnation(7)),

@@ -8,6 +8,7 @@
 //!
 //! `docs/decisions/0260-backups.md` and `docs/decisions/1120-continuous-backups.md` have the reasons.
 
+mod owner;
 pub mod place;
 mod state;
 pub mod target;

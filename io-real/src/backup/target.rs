@@ -1,6 +1,7 @@
 //! The files of backups.
 //!
 //! ```text
+//! TARGET/cluster             the `system_identifier` of the owner, and a line with its SHA-256
 //! TARGET/full/NAME/          NAME is the time of the snapshot, so names sort by age
 //! TARGET/incremental/NAME/
 //! TARGET/changes/NAME/       a segment of a continuous backup
@@ -18,6 +19,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::{ObjectStore, ObjectStoreExt};
 use shardforge_core::base::format::DATA_DIRECTORY;
 use shardforge_core::base::timestamp::Timestamp;
+use shardforge_core::replica::periods::ClockHistory;
 use shardforge_core::txn::export::block_rows;
 
 use super::place;
@@ -28,6 +30,7 @@ use crate::security::{Fallible, sha256};
 pub const CHAIN_MAX: usize = 100;
 /// Files that are written or verified at the same time.
 pub const FILES_AT_ONCE: usize = 8;
+pub(super) const ALL_KINDS: [&str; 3] = ["full", "incremental", "changes"];
 /// Backups that a message names.
 const LISTED_MAX: usize = 10;
 const FILE_BYTES_MAX: usize = 128 << 20;
@@ -47,6 +50,8 @@ pub struct Manifest {
     pub after: Option<Timestamp>,
     /// The `system_identifier` of its cluster.
     pub cluster: Option<i64>,
+    /// The result of `shardforge_clock_history()`. A stale backup without a majority has none.
+    pub clocks: Option<String>,
     /// Rows and index entries of the whole state, or the number of changes.
     pub rows: u64,
     /// Size of this backup's blocks.
@@ -63,16 +68,30 @@ impl Manifest {
     pub fn at(&self) -> Timestamp {
         Timestamp(u64::from_str_radix(&self.snapshot, 16).unwrap_or(0))
     }
+
+    /// Returns the clock history up to its state, if it has one.
+    pub fn history(&self) -> Option<ClockHistory> {
+        ClockHistory::from_text(self.clocks.as_deref()?)
+    }
+
+    /// Returns the time of the clocks at a timestamp up to its state, or else the timestamp's physical part.
+    pub fn time_of(&self, at: Timestamp) -> jiff::Timestamp {
+        date_of(self.history().and_then(|history| history.clock_ms(at)).unwrap_or(at.unix_ms()))
+    }
+
+    /// Returns the time of its state.
+    pub fn time(&self) -> jiff::Timestamp {
+        self.time_of(self.at())
+    }
 }
 
-/// Returns the time of a timestamp.
-pub fn time_of(at: Timestamp) -> jiff::Timestamp {
-    jiff::Timestamp::from_millisecond(at.unix_ms().cast_signed()).unwrap_or_default()
+fn date_of(unix_ms: u64) -> jiff::Timestamp {
+    jiff::Timestamp::from_millisecond(unix_ms.cast_signed()).unwrap_or_default()
 }
 
 /// Returns the name of the backup at a timestamp.
 pub(super) fn name_of(at: Timestamp) -> String {
-    format!("{}-{:06}", time_of(at).strftime("%Y%m%dT%H%M%S%.3fZ"), at.logical())
+    format!("{}-{:06}", date_of(at.unix_ms()).strftime("%Y%m%dT%H%M%S%.3fZ"), at.logical())
 }
 
 /// Returns the name in `KIND/NAME`.
@@ -83,20 +102,22 @@ pub(super) fn name_in(folder: &str) -> &str {
 /// A place for backups.
 #[derive(Clone)]
 pub struct Target {
-    store: Arc<dyn ObjectStore>,
-    keys: Option<Arc<KeyRing>>,
+    pub(super) store: Arc<dyn ObjectStore>,
+    pub(super) keys: Option<Arc<KeyRing>>,
+    /// Searches skip the backups of other clusters.
+    pub(super) cluster: Option<i64>,
 }
 
 impl Target {
     /// Opens a folder or `s3://bucket/prefix`. The variables `AWS_*` configure the second.
     pub fn open(place: &str, may_create: bool, key_file: Option<&Path>) -> Fallible<Self> {
         let keys = key_file.map(KeyRing::read).transpose()?.map(Arc::new);
-        Ok(Self { store: place::open(place, may_create)?, keys })
+        Ok(Self { store: place::open(place, may_create)?, keys, cluster: None })
     }
 
     /// Opens a folder whose files get the same keys.
     pub(super) fn beside(&self, folder: &Path) -> Fallible<Self> {
-        Ok(Self { store: place::open(&folder.to_string_lossy(), false)?, keys: self.keys.clone() })
+        Ok(Self { store: place::open(&folder.to_string_lossy(), false)?, ..self.clone() })
     }
 
     /// Returns the folders of some kinds, oldest first. Some may be unfinished.
@@ -204,16 +225,26 @@ impl Target {
         Ok(manifest)
     }
 
+    /// Returns the manifest in a folder, or `None` if the backup is unfinished or belongs to another cluster.
+    pub(super) async fn complete(&self, folder: &str) -> Fallible<Option<Manifest>> {
+        if !self.has(folder).await? {
+            return Ok(None);
+        }
+        let manifest = self.manifest(folder).await?;
+        Ok((self.cluster.is_none() || manifest.cluster == self.cluster).then_some(manifest))
+    }
+
     async fn find(&self, name: Option<&str>) -> Fallible<String> {
         let mut folders = self.folders(&["full", "incremental"]).await?;
         folders.reverse();
         for folder in
             folders.iter().filter(|own| name.is_none_or(|name| name_in(own) == name_in(name)))
         {
-            if self.has(folder.as_ref()).await? {
+            if !self.has(folder).await? {
+                eprintln!("shardforge: {folder} has no manifest and is ignored");
+            } else if name.is_some() || self.complete(folder).await?.is_some() {
                 return Ok(folder.to_string());
             }
-            eprintln!("shardforge: {folder} has no manifest and is ignored");
         }
         let newest: Vec<&str> = folders.iter().take(LISTED_MAX).map(AsRef::as_ref).collect();
         Err(match name.filter(|_| !newest.is_empty()) {

@@ -1,14 +1,17 @@
-//! Finds and verifies the backups that lead to a point in time, and removes those that no recent point needs.
+//! Finds and verifies the backups that lead to a point in time.
 
 use std::collections::VecDeque;
 
 use futures_util::{StreamExt, stream};
 use shardforge_core::base::timestamp::Timestamp;
+use shardforge_core::replica::periods::{ClockHistory, UnmappedTime};
 
-use super::target::{FILES_AT_ONCE, Manifest, Target, name_in, name_of, time_of};
+use super::target::{ALL_KINDS, FILES_AT_ONCE, Manifest, Target, name_in, name_of};
 use crate::security::Fallible;
 
 const BASES: [&str; 2] = ["full", "incremental"];
+const TOO_EARLY: &str =
+    "no backup is as old as that time: `shardforge verify` shows the times that can be restored";
 
 /// A state whose files are verified.
 pub struct Point {
@@ -18,6 +21,13 @@ pub struct Point {
     pub up_to: Timestamp,
 }
 
+impl Point {
+    /// Returns the time of the clocks at this state.
+    pub fn time(&self) -> jiff::Timestamp {
+        self.chain[0].time_of(self.up_to)
+    }
+}
+
 impl Target {
     /// Returns the newest complete backup of some kinds up to a timestamp.
     pub async fn newest(&self, kinds: &[&str], up_to: Timestamp) -> Fallible<Option<Manifest>> {
@@ -25,8 +35,8 @@ impl Target {
         for folder in
             self.folders(kinds).await?.iter().rev().filter(|own| name_in(own) <= last.as_str())
         {
-            if self.has(folder).await? {
-                return self.manifest(folder).await.map(Some);
+            if let Some(manifest) = self.complete(folder).await? {
+                return Ok(Some(manifest));
             }
         }
         Ok(None)
@@ -47,8 +57,7 @@ impl Target {
             .into_iter()
             .filter(|own| name_of(first).as_str() < name_in(own));
         let read = async |folder: String| -> Fallible<_> {
-            let found =
-                if self.has(&folder).await? { Some(self.manifest(&folder).await?) } else { None };
+            let found = self.complete(&folder).await?;
             let found = found.filter(|own| own.after.is_some_and(|after| after < up_to));
             self.verify(found.as_slice()).await.map(|()| found)
         };
@@ -75,14 +84,77 @@ impl Target {
     }
 
     /// Returns the state of a named backup, or that at a time, or else the newest one. The error names the last time that can be reached.
-    pub async fn point(&self, name: Option<&str>, time: Option<Timestamp>) -> Fallible<Point> {
-        let Some(time) = time else {
-            let (point, problem) =
-                self.follow(name, name.map_or(Timestamp::MAX, |_| Timestamp::ZERO)).await?;
-            return problem
-                .map(|own| unreached(&point, &own))
-                .map_or(Ok(point), |own| Err(own.into()));
-        };
+    pub async fn point(&self, name: Option<&str>, clock_ms: Option<u64>) -> Fallible<Point> {
+        if let Some(clock_ms) = clock_ms {
+            return self.point_at(self.timestamp_at(clock_ms).await?).await;
+        }
+        if let Some(folder) = name.filter(|name| name.starts_with("changes/")) {
+            let segment = self.manifest(folder.trim_end_matches('/')).await?;
+            return self.clone().of_cluster(segment.cluster).await?.point_at(segment.at()).await;
+        }
+        let (point, problem) =
+            self.follow(name, name.map_or(Timestamp::MAX, |_| Timestamp::ZERO)).await?;
+        match problem {
+            Some(problem) => Err(unreached(&point, &problem).into()),
+            None => Ok(point),
+        }
+    }
+
+    /// Returns the timestamp at which the clocks have shown a time. The newest clock history that reaches back so far decides.
+    async fn timestamp_at(&self, clock_ms: u64) -> Fallible<Timestamp> {
+        let mut before = Timestamp::MAX;
+        while let Some((manifest, history)) = self.history_before(before).await? {
+            let advice = "choose another time, or a folder with --backup";
+            match history.timestamp_at(clock_ms, manifest.at()) {
+                Ok(at) if at <= manifest.at() || before == Timestamp::MAX => return Ok(at),
+                Ok(_) => {
+                    return Err(format!("no backup has the clocks of that time: {advice}").into());
+                }
+                Err(UnmappedTime::Early(first)) => before = first.min(manifest.at()),
+                Err(reason @ UnmappedTime::Repeated) => {
+                    return Err(format!("{reason}: {advice}").into());
+                }
+                Err(reason @ UnmappedTime::Skipped(end)) => {
+                    let last = manifest.time_of(end.previous());
+                    return Err(format!(
+                        "{reason}: {advice}; the last reliable time before that is {last}"
+                    )
+                    .into());
+                }
+            }
+        }
+        // This reports a missing key.
+        self.newest(&BASES, Timestamp::MAX).await?;
+        Err(TOO_EARLY.into())
+    }
+
+    /// Returns the newest intact manifest below a timestamp that has a clock history.
+    async fn history_before(
+        &self,
+        before: Timestamp,
+    ) -> Fallible<Option<(Manifest, ClockHistory)>> {
+        let end = name_of(before);
+        for folder in self
+            .folders(&ALL_KINDS)
+            .await?
+            .iter()
+            .rev()
+            .filter(|folder| name_in(folder) < end.as_str())
+        {
+            match self.complete(folder).await {
+                Ok(Some(manifest)) => {
+                    if let Some(history) = manifest.history().filter(|_| manifest.at() < before) {
+                        return Ok(Some((manifest, history)));
+                    }
+                }
+                Err(error) if error.is::<object_store::Error>() => return Err(error),
+                Ok(None) | Err(_) => {}
+            }
+        }
+        Ok(None)
+    }
+
+    async fn point_at(&self, time: Timestamp) -> Fallible<Point> {
         let (mut before, mut damage) = (Timestamp::from_unix_ms(time.unix_ms() + 1), None);
         while let Some(base) = self.newest(&BASES, before.previous()).await? {
             match self.follow(Some(&base.folder), time).await {
@@ -103,13 +175,14 @@ impl Target {
                 }
             }
         }
-        Err(damage.as_deref().unwrap_or("no backup is as old as that time: `shardforge verify` shows the times that can be restored").into())
+        Err(damage.as_deref().unwrap_or(TOO_EARLY).into())
     }
 
     /// Verifies a continuous backup. Returns the intervals that can be restored, and a sentence for each gap or damaged file.
-    pub async fn intervals(&self) -> Fallible<(Vec<[Timestamp; 2]>, Vec<String>)> {
+    pub async fn intervals(&self) -> Fallible<(Vec<[jiff::Timestamp; 2]>, Vec<String>)> {
         let (mut all, mut problems, mut next) =
-            (Vec::<[Timestamp; 2]>::new(), Vec::new(), Timestamp::MAX);
+            (Vec::<[jiff::Timestamp; 2]>::new(), Vec::new(), Timestamp::MAX);
+        let mut verified_from = None;
         while let Some(base) = self.newest(&BASES, next.previous()).await? {
             match self.follow(Some(&base.folder), next).await {
                 Ok((point, problem)) => {
@@ -123,9 +196,10 @@ impl Target {
                             .map(|own| unreached(&point, own)),
                     );
                     let end = all
-                        .pop_if(|later| later[0] == point.up_to)
-                        .map_or(point.up_to, |later| later[1]);
-                    all.push([base.at(), end]);
+                        .pop_if(|_| verified_from == Some(point.up_to))
+                        .map_or(point.time(), |later| later[1]);
+                    all.push([base.time(), end]);
+                    verified_from = Some(base.at());
                 }
                 Err(error) => problems.push(error.to_string()),
             }
@@ -134,35 +208,8 @@ impl Target {
         all.reverse();
         Ok((all, problems))
     }
-
-    /// Removes the backups that no state from a timestamp on needs.
-    pub async fn expire(&self, kept_from: Timestamp) -> Fallible<()> {
-        let Some(base) = self.newest(&["full"], kept_from).await? else { return Ok(()) };
-        let old = Vec::from_iter(
-            self.folders(&["full", "incremental", "changes"])
-                .await?
-                .into_iter()
-                .filter(|own| name_in(own) < name_in(&base.folder)),
-        );
-        // An incremental backup can begin before a full one is complete.
-        for folder in self.folders(&["incremental"]).await?.iter().filter(|own| !old.contains(own))
-        {
-            if self.has(folder).await?
-                && self.manifest(folder).await?.base.is_some_and(|own| old.contains(&own))
-            {
-                return Ok(());
-            }
-        }
-        if !old.is_empty() {
-            self.verify(&[base]).await?;
-        }
-        for folder in old {
-            self.remove(&folder).await?;
-        }
-        Ok(())
-    }
 }
 
 fn unreached(point: &Point, problem: &str) -> String {
-    format!("{problem}; the last time that can be restored before that is {}", time_of(point.up_to))
+    format!("{problem}; the last time that can be restored before that is {}", point.time())
 }

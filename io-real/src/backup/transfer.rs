@@ -7,7 +7,6 @@ use shardforge_core::sql::replication::subscriber::link::show_lsn;
 use shardforge_core::sql::store::history::LiveRows;
 use shardforge_core::txn::export::{BlockWriter, block_rows};
 use tokio_postgres::Client;
-use tokio_postgres::error::SqlState;
 
 use super::state::{Output, State};
 use super::target::{HAS_CHANGES, Manifest, Target, name_of};
@@ -29,6 +28,19 @@ async fn export(
         .map_or(Ok(Vec::new()), |block| block_rows(&block.into()))?)
 }
 
+/// Returns the `system_identifier` of a cluster.
+pub async fn cluster_of(client: &Client) -> Fallible<i64> {
+    let sql = "SELECT system_identifier FROM pg_catalog.pg_control_system()";
+    Ok(client.query_typed_one(sql, &[]).await?.try_get(0)?)
+}
+
+/// Returns a manifest with only the timestamp of the transaction and the clock history.
+pub async fn present(client: &Client) -> Fallible<Manifest> {
+    let sql = "SELECT pg_catalog.pg_export_snapshot(), pg_catalog.shardforge_clock_history()";
+    let row = client.query_typed_one(sql, &[]).await?;
+    Ok(Manifest { snapshot: row.try_get(0)?, clocks: row.try_get(1)?, ..Manifest::default() })
+}
+
 /// Begins the transaction of a backup, and returns its manifest without blocks.
 async fn begin(
     client: &Client,
@@ -36,21 +48,14 @@ async fn begin(
     kind: &str,
     base: Option<&Manifest>,
 ) -> Fallible<Manifest> {
-    let cluster = match client
-        .query_typed_one("SELECT system_identifier FROM pg_control_system()", &[])
-        .await
-    {
-        Err(error) if error.code() == Some(&SqlState::UNDEFINED_FUNCTION) => None, // an earlier version
-        row => row?.try_get(0)?,
-    };
+    let cluster = cluster_of(client).await?;
+    target.check_owner(cluster).await?;
     client.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
-    let snapshot = client.query_typed_one("SELECT pg_export_snapshot()", &[]).await?.try_get(0)?;
     let mut manifest = Manifest {
         base: base.map(|own| own.folder.clone()),
         format: DATA_DIRECTORY.version,
-        snapshot,
-        cluster,
-        ..Manifest::default()
+        cluster: Some(cluster),
+        ..present(client).await?
     };
     manifest.folder = format!("{kind}/{}", name_of(manifest.at()));
     if let Some(newer) = base.filter(|base| manifest.at() <= base.at()) {
@@ -71,14 +76,9 @@ pub async fn changes(
     base: &Manifest,
 ) -> Fallible<Option<Manifest>> {
     let (begun, after) = (begin(client, target, kind, Some(base)).await?, Some(base.at()));
-    let mut output = Output::new(
-        target,
-        Manifest { after, format: begun.format | HAS_CHANGES, ..begun.clone() },
-    );
-    let is_complete = async {
-        if begun.cluster.is_none() || begun.cluster != base.cluster {
-            return Ok(false);
-        }
+    let mut output =
+        Output::new(target, Manifest { after, format: begun.format | HAS_CHANGES, ..begun });
+    let exported = async {
         let mut rows = export(client, after, &[]).await?;
         while let Some((last, _)) = rows.last() {
             let write = async {
@@ -91,15 +91,15 @@ pub async fn changes(
             };
             (rows, ()) = tokio::try_join!(export(client, after, last), write)?;
         }
-        Fallible::Ok(true)
+        Fallible::Ok(())
     }
     .await;
     let manifest = output.finish().await?;
-    if !matches!(is_complete, Ok(true)) {
+    if exported.is_err() {
         target.remove(&manifest.folder).await?;
     }
     client.batch_execute("ROLLBACK").await?;
-    match is_complete {
+    match exported {
         Err(error)
             if error
                 .downcast_ref()
@@ -108,7 +108,7 @@ pub async fn changes(
         {
             Ok(None)
         }
-        other => Ok(other?.then_some(manifest)),
+        other => other.map(|()| Some(manifest)),
     }
 }
 

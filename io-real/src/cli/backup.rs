@@ -16,7 +16,7 @@ use super::duration;
 use super::exit::{Exit, fail};
 use super::explain::causes;
 use super::reach::Reach;
-use crate::backup::target::{CHAIN_MAX, Manifest, Target, time_of};
+use crate::backup::target::{CHAIN_MAX, Manifest, Target};
 use crate::backup::transfer;
 use crate::security::{Fallible, sha256};
 
@@ -70,9 +70,12 @@ pub(super) struct Backup {
     /// How often a continuous backup adds a full one [default: 1d]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     full_every: Option<Duration>,
-    /// Removes the backups that no restore to a point within this time needs, such as 14d [default: removes none]
+    /// Removes the backups that no restore to a point within this uptime of the cluster needs, such as 14d [default: removes none]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     keep: Option<Duration>,
+    /// Uses a target that belongs to the cluster with this number. The backups of that cluster remain.
+    #[arg(long, value_name = "CLUSTER")]
+    take_over: Option<i64>,
 }
 
 impl Backup {
@@ -101,6 +104,7 @@ impl Backup {
                 return Err("the node encrypts its files: use --key-file or --unencrypted".into());
             }
             rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+            let target = target.claim(transfer::cluster_of(&client).await?, self.take_over).await?;
             let base = if self.extent == Extent::Incremental {
                 target.chain(None).await?
             } else {
@@ -145,11 +149,7 @@ impl Backup {
         };
         report("wrote", &manifest);
         if let Some(kept) = self.keep {
-            target
-                .expire(Timestamp::from_unix_ms(
-                    manifest.at().unix_ms().saturating_sub(kept.as_millis() as u64),
-                ))
-                .await?;
+            target.expire(&manifest, kept).await?;
         }
         Ok(manifest)
     }
@@ -211,7 +211,7 @@ impl Backup {
         timeout(STOP_TIMEOUT, end)
             .await
             .map_err(|_| "the last changes were not stored: run the command again")??;
-        last.inspect(|own| println!("shardforge stopped time={}", time_of(own.at())));
+        last.inspect(|own| println!("shardforge stopped time={}", own.time()));
         eprintln!(
             "shardforge: the cluster keeps further changes for the next run, until pg_drop_replication_slot('{}')",
             self.slot.as_deref().unwrap_or_default()
@@ -236,7 +236,7 @@ impl Backup {
             last.iter().for_each(|own| {
                 eprintln!(
                     "shardforge: the cluster lacks the changes after {}, so the backup gets a gap",
-                    time_of(own.at())
+                    own.time()
                 )
             });
             next = since(target.newest(&["full", "incremental"], Timestamp::MAX).await?.as_ref())
@@ -260,10 +260,14 @@ impl Backup {
 
     /// Waits until a full backup is due, and writes it.
     async fn add_full(&self, target: &Target) -> Fallible<()> {
-        let newest =
-            target.newest(&["full"], Timestamp::MAX).await?.map(|own| own.at()).unwrap_or_default();
-        let age =
-            jiff::Timestamp::now().duration_since(time_of(newest)).try_into().unwrap_or_default();
+        let newest = target.newest(&["full"], Timestamp::MAX).await?.unwrap_or_default();
+        let present = transfer::present(&self.cluster.connect(None).await?).await?;
+        let uptime = |manifest: &Manifest| {
+            Some(Duration::from_millis(manifest.history()?.uptime_ms(manifest.at())))
+        };
+        let age = uptime(&present)
+            .zip(uptime(&newest))
+            .map_or(Duration::MAX, |(now, then)| now.saturating_sub(then));
         sleep(self.full_every.unwrap_or(Duration::from_hours(24)).saturating_sub(age)).await;
         self.once(&self.cluster.connect(None).await?, target, &[]).await.map(drop)
     }

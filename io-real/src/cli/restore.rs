@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use clap::Args;
 use shardforge_core::base::identifier::{escape_literal, quote_ident};
-use shardforge_core::base::timestamp::Timestamp;
 use shardforge_core::sql::store::history::LiveRows;
 use tokio_postgres::Client;
 
@@ -14,7 +13,7 @@ use super::dump::{self, OnError, connect};
 use super::exit::{Exit, fail};
 use super::reach::Reach;
 use super::scratch::Scratch;
-use crate::backup::target::{Target, time_of};
+use crate::backup::target::Target;
 use crate::backup::timeline::Point;
 use crate::backup::transfer;
 use crate::security::Fallible;
@@ -29,12 +28,21 @@ pub(super) struct Verify {
     /// The file with the keys of an encrypted backup.
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
+    /// Reads the backups of the cluster with this number. The default is the owner of the target.
+    #[arg(long, value_name = "CLUSTER")]
+    of_cluster: Option<i64>,
 }
 
 impl Verify {
+    async fn open(&self) -> Fallible<Target> {
+        Target::open(&self.target, false, self.key_file.as_deref())?
+            .of_cluster(self.of_cluster)
+            .await
+    }
+
     pub(super) fn run(self) -> Exit {
         perform(async {
-            let target = Target::open(&self.target, false, self.key_file.as_deref())?;
+            let target = self.open().await?;
             if self.backup.is_some() || target.folders(&["changes"]).await?.is_empty() {
                 return Ok(report(
                     "verified",
@@ -43,9 +51,9 @@ impl Verify {
             }
             target.chain(None).await?;
             let (intervals, problems) = target.intervals().await?;
-            intervals.iter().for_each(|own| {
-                println!("shardforge verified from={} to={}", time_of(own[0]), time_of(own[1]))
-            });
+            intervals
+                .iter()
+                .for_each(|own| println!("shardforge verified from={} to={}", own[0], own[1]));
             Ok(problems.iter().fold(Exit::Ok, |_, problem| fail(Exit::Error, problem)))
         })
     }
@@ -57,8 +65,8 @@ pub(super) struct Restore {
     #[command(flatten)]
     source: Verify,
     /// The state at a time with its zone, such as '2027-01-02 03:04:05+00'. The default is the newest.
-    #[arg(long, value_name = "TIME", value_parser = timestamp, conflicts_with = "backup")]
-    as_of: Option<Timestamp>,
+    #[arg(long, value_name = "TIME", value_parser = unix_ms, conflicts_with = "backup")]
+    as_of: Option<u64>,
     /// Restores only this database, into a cluster that may be in use. Needs pg_dump.
     #[arg(long, short = 'd', value_name = "NAME", group = "part")]
     database: Option<String>,
@@ -72,11 +80,10 @@ pub(super) struct Restore {
     cluster: Reach,
 }
 
-fn timestamp(text: &str) -> Result<Timestamp, &'static str> {
+fn unix_ms(text: &str) -> Result<u64, &'static str> {
     let ms =
         text.parse::<jiff::Timestamp>().ok().and_then(|own| own.as_millisecond().try_into().ok());
     ms.filter(|ms| *ms < 1 << 45)
-        .map(Timestamp::from_unix_ms)
         .ok_or("write a time with its zone, such as '2027-01-02 03:04:05+00'")
 }
 
@@ -90,7 +97,7 @@ const PARTS: &str = "WITH t AS (SELECT {}::oid AS id UNION SELECT relid FROM pg_
 impl Restore {
     pub(super) fn run(self) -> Exit {
         perform(async {
-            let target = Target::open(&self.source.target, false, self.source.key_file.as_deref())?;
+            let target = self.source.open().await?;
             let point = target.point(self.source.backup.as_deref(), self.as_of).await?;
             let problems = match (&self.table, &self.database) {
                 (Some(table), _) => self.restore_table(table, &target, &point).await?,
@@ -101,11 +108,7 @@ impl Restore {
                         .map(|()| Vec::new())?
                 }
             };
-            println!(
-                "shardforge restored backup={} time={}",
-                point.chain[0].folder,
-                time_of(point.up_to)
-            );
+            println!("shardforge restored backup={} time={}", point.chain[0].folder, point.time());
             Ok(problems.iter().fold(Exit::Ok, |_, problem| {
                 fail(Exit::Unhealthy, format!("all rows are restored, but not {problem}"))
             }))
@@ -129,7 +132,7 @@ impl Restore {
         )
         .await?;
         let client = connect(&scratch.info(database)?).await.map_err(|_| {
-            format!("the backup has no open database {database} at {}", time_of(point.up_to))
+            format!("the backup has no open database {database} at {}", point.time())
         })?;
         Ok((scratch, client))
     }
@@ -210,7 +213,7 @@ impl Restore {
         if kind != "r" && kind != "p" {
             return Err(format!(
                 "the database {database} has no table {schema}.{old_name} at {}",
-                time_of(point.up_to)
+                point.time()
             )
             .into());
         }

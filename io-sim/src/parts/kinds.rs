@@ -69,7 +69,7 @@ impl PeerMessageKind {
             | PeerMessage::Founded(..)
             | PeerMessage::JoinWanted(..)
             | PeerMessage::JoinAnswered(..) => Self::Greeting,
-            PeerMessage::Beat(..) => Self::Health,
+            PeerMessage::Beat(..) | PeerMessage::Clock(_) => Self::Health,
             PeerMessage::Forget { .. } | PeerMessage::Interrupt(..) => Self::Cancel,
             PeerMessage::StatusWanted { .. }
             | PeerMessage::StatusKnown { .. }
@@ -134,6 +134,7 @@ impl PeerMessageKind {
             RequestBody::Horizon(..)
             | RequestBody::RaiseThreshold { .. }
             | RequestBody::OldestPrepared
+            | RequestBody::ClockHistory
             | RequestBody::Scrub(..) => Self::Cleanup,
             RequestBody::Topology(..) => Self::Topology,
         }

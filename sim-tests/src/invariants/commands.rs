@@ -181,7 +181,9 @@ impl Model {
                 }
                 self.dropped.insert(place);
             }
-            Part::OracleLimit(limit) => self.oracle_limit = limit.max(self.oracle_limit),
+            Part::OracleLimit(limit) | Part::OraclePeriod(_, limit) => {
+                self.oracle_limit = limit.max(self.oracle_limit)
+            }
             Part::Topology(record) => self.replace_topology(&record)?,
             Part::Retire(split) => self.split(split)?,
             Part::Freeze(merge) => shard.frozen = Some((merge, shard.applied)),

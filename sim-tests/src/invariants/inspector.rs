@@ -97,6 +97,10 @@ impl Process {
     }
 
     fn after_input(&self, host: &Host, node: &Node) {
+        self.check("the time", |model| {
+            let granted = model.granted();
+            model.time.observe(host, granted)
+        });
         for shard in self.failed.take() {
             self.check(shard, |_| {
                 ensure!(
@@ -247,7 +251,10 @@ impl Inspector for Process {
             (Request::Timestamp(body), Response::Granted(grant)) => {
                 model.check_grant(body, *grant, arrival.granted)
             }
-            (_, Response::Horizon(horizon)) => model.check_horizon(replica, horizon.unused),
+            (_, Response::Horizon(horizon)) => {
+                model.time.check_expiry(horizon.expired)?;
+                model.check_horizon(replica, horizon.unused)
+            }
             (Request::Release { txn }, _) => {
                 ensure!(replica.lock_table().held_count(*txn) == 0, Locks, "{txn} keeps its locks");
                 ensure!(

@@ -11,6 +11,7 @@ mod model;
 mod placement;
 mod reads;
 mod stores;
+mod time;
 mod topology;
 mod transactions;
 

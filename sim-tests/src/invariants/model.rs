@@ -165,6 +165,7 @@ pub(super) type Place = u64;
 pub(super) struct Model {
     pub(super) shards: BTreeMap<ShardId, Shard>,
     pub(super) topology: Topology,
+    pub(super) time: super::time::TimeModel,
     pub(super) attempts: BTreeMap<Timestamp, Attempt>,
     /// The commit timestamp of each transaction, or `None` if its coordinator has reported a failure.
     pub(super) outcomes: BTreeMap<TxnId, Option<Timestamp>>,

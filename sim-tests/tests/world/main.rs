@@ -3,6 +3,7 @@
 mod activity;
 mod aimed;
 mod cells;
+mod clocks;
 mod commits;
 mod elastic;
 mod filler;

@@ -133,7 +133,7 @@ knobs! {
     /// How long a transaction that changes the catalog may delay the timestamps of others.
     oracle_hold: Duration = 50, 10..=300;
     /// Wall clocks received longer ago than this are ignored.
-    oracle_wall_fresh: Duration = 5_000, 100..=5_000;
+    oracle_wall_fresh: Duration = 5_000, 1_000..=5_000;
     /// Entries that a leader has proposed and not applied.
     entries_in_flight_max: usize = 2, 1..=16;
     /// Parts of one entry.

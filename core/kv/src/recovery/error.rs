@@ -75,6 +75,12 @@ pub enum Problem {
     NoQuorum,
     /// The last change of the configuration was refused.
     InvalidConfiguration,
+    /// The clock of this node does not agree with a majority.
+    WrongClock,
+    /// The clock of this node has jumped recently.
+    ClockStep,
+    /// Timestamps are far from the clocks of the majority.
+    TimestampOffset,
     /// A statement has panicked recently.
     StatementPanic,
     /// The shard is too large, and one hash has nearly all its bytes.
@@ -125,7 +131,10 @@ impl DatabaseError {
             Problem::Unreachable(_) | Problem::Fallback(_) | Problem::Replication => {
                 ErrorFamily::Network
             }
-            Problem::InvalidConfiguration => ErrorFamily::Configuration,
+            Problem::InvalidConfiguration
+            | Problem::WrongClock
+            | Problem::ClockStep
+            | Problem::TimestampOffset => ErrorFamily::Configuration,
             Problem::StatementPanic => ErrorFamily::Query,
         }
     }
@@ -139,6 +148,9 @@ impl DatabaseError {
             Problem::DiskStalled => RecoveryStrategy::Stop,
             Problem::WritesRefused
             | Problem::Slow
+            | Problem::WrongClock
+            | Problem::ClockStep
+            | Problem::TimestampOffset
             | Problem::Diverged(_)
             | Problem::Unreachable(_)
             | Problem::Fallback(_)

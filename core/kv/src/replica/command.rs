@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::periods::ClockPeriod;
 use super::request::{ClientSequence, Participant};
 use super::spill::SpillChange;
 use crate::raft::{ApplyEntry, ApplyPayload};
@@ -142,6 +143,8 @@ pub enum Part {
     Thaw(Merge),
     /// Removes the fences of tables that do not exist any more.
     RemoveFences(Vec<TableId>),
+    /// Begins a period of the oracle, and raises its limit. For the system shard.
+    OraclePeriod(ClockPeriod, Timestamp),
 }
 
 /// One version to write.
@@ -172,6 +175,7 @@ impl Part {
             Self::RemoveCommitted { transactions } => 64 + 10 * transactions.len(),
             Self::RemoveFences(tables) => 64 + 5 * tables.len(),
             Self::OracleLimit(_)
+            | Self::OraclePeriod(..)
             | Self::PlaceFence { .. }
             | Self::LiftFence { .. }
             | Self::NodeDead { .. }

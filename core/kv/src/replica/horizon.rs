@@ -136,8 +136,9 @@ impl Replica {
         };
         let granted = oracle.last();
         let unused = lowest(nodes.iter().map(of)).unwrap_or_default().min(granted);
-        let ttl_ms = u64::try_from(self.config.versions_ttl.as_millis()).unwrap_or(u64::MAX);
-        let kept_from = Timestamp::from_unix_ms(oracle.physical_ms(now).saturating_sub(ttl_ms));
+        let present = Timestamp::from_unix_ms(oracle.physical_ms(now));
+        let kept_from =
+            self.ports.machine.clock_history().expired_at(present, self.config.versions_ttl);
         Ok(Horizon { granted, unused, expired: unused.min(kept_from) })
     }
 

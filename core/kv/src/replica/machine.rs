@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::command::{Command, Part, VersionWrite};
 use super::gc::DeadVersions;
 use super::intent::{Intents, PreparedPart};
+use super::periods::ClockHistory;
 use super::row_cache::Newest;
 use super::spill::{SpillChange, Spills};
 use crate::mvcc::load;
@@ -50,6 +51,7 @@ pub use split::Retirement;
 const APPLIED: &[u8] = b"applied";
 const MEMBERSHIP: &[u8] = b"membership";
 const ORACLE_LIMIT: &[u8] = b"oracle/limit";
+const CLOCK_HISTORY: &[u8] = b"oracle/periods";
 const FENCE: &[u8] = b"fence/";
 const DEAD: &[u8] = b"dead/";
 const PREPARED: &[u8] = b"prepared/";
@@ -71,6 +73,7 @@ pub struct Fence {
 struct Replicated {
     applied: AppliedState,
     limit: Timestamp,
+    clock_history: ClockHistory,
     fences: BTreeMap<TableId, Fence>,
     dead: BTreeMap<NodeId, Incarnation>,
     intents: Intents,
@@ -301,14 +304,10 @@ impl Machine {
                 self.newest.borrow_mut().loaded(load::rows(&rows), at, remember);
                 batch.ops.push(WriteOp::Load(family_of(index), load::span(&rows).into(), rows));
             }
-            Part::OracleLimit(limit) => {
-                let mut state = self.state.borrow_mut();
-                state.limit = state.limit.max(limit);
-                batch.put(
-                    Family::Meta,
-                    ORACLE_LIMIT,
-                    to_versioned(format::ORACLE_LIMIT, &state.limit),
-                );
+            Part::OracleLimit(limit) => self.raise_limit(limit, batch),
+            Part::OraclePeriod(period, limit) => {
+                self.begin_period(period, batch);
+                self.raise_limit(limit, batch);
             }
             Part::PlaceFence { table, version, txn } => {
                 self.place_fence(table, version, txn, batch)
@@ -445,6 +444,8 @@ impl Replicated {
                 state.applied.membership = StoredMembership::from_bytes(value)?;
             } else if key == ORACLE_LIMIT {
                 state.limit = from_versioned(format::ORACLE_LIMIT, value)?;
+            } else if key == CLOCK_HISTORY {
+                state.clock_history = from_versioned(format::CLOCK_HISTORY, value)?;
             } else if let Some(id) = key.strip_prefix(FENCE) {
                 state.fences.insert(TableId(number(id)?), from_versioned(format::FENCE, value)?);
             } else if let Some(stamp) = key.strip_prefix(PREPARED) {

@@ -29,6 +29,7 @@
 pub mod advisory;
 mod block;
 mod catalog;
+pub mod clocks;
 mod closed;
 pub mod command;
 mod dead_ranges;
@@ -48,6 +49,7 @@ pub mod machine;
 mod merge;
 mod moves;
 pub mod oracle;
+pub mod periods;
 pub mod ports;
 mod proposer;
 pub mod range_cache;

@@ -2,24 +2,31 @@
 //!
 //! The leader of the system shard runs the oracle. A new leader starts above the replicated limit, so no timestamp is
 //! granted twice. The physical part of a timestamp follows the leader's monotonic clock. Its speed changes by at most
-//! 10 % to approach the median of the nodes' wall clocks. Correctness does not depend on clocks.
+//! 10 % to follow the clocks of a majority. A larger deviation begins a new [period](super::periods). The order of
+//! transactions does not depend on clocks.
 //!
 //! # Invariants
 //!
 //! * Every granted timestamp is above all earlier ones, and at or below the replicated limit.
+//! * Timestamps jump only to a time that the clocks of a majority have reached.
 
-use std::collections::BTreeMap;
+use std::time::Duration;
 
+use super::periods::{ClockHistory, ClockPeriod, LARGE_STEP_MS};
 use crate::knob;
-use shardforge_base::id::{NodeId, TxnId};
-use shardforge_base::time::{Mono, Now, Wall};
+use shardforge_base::id::TxnId;
+use shardforge_base::time::{Mono, Now};
 use shardforge_base::timestamp::Timestamp;
 
 /// How far above the limit a requested timestamp may be, in milliseconds. A larger distance means that a clock or a
 /// node is defective, and the request is refused.
 pub const AT_LEAST_MAX_MS: u64 = 10_000;
-/// Nodes whose wall clocks are stored.
-const WALLS_MAX: usize = 1_024;
+/// A deviation from the clocks of up to so many milliseconds is corrected within the period.
+const DEVIATION_MS_MAX: u64 = 1_000;
+/// A larger one must last so long, because delayed messages have old clocks.
+const DEVIATION_WAIT: Duration = Duration::from_millis(750);
+/// A running oracle makes a large jump only after so many milliseconds, because a jump cannot be undone.
+const JUMP_WAIT_MS: u64 = 3_600_000;
 
 /// The result of a request for timestamps.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -41,16 +48,38 @@ pub struct Oracle {
     last: Timestamp,
     physical_us: u64,
     at: Mono,
-    walls: BTreeMap<NodeId, (Wall, Mono)>,
+    /// The part of the last deviation that is not corrected yet.
+    behind_us: i64,
+    deviates_since: Option<Mono>,
     hold: Option<(TxnId, Mono)>,
 }
 
 impl Oracle {
     /// Creates the oracle of a new leader. It grants only timestamps above `limit`, the replicated limit.
-    pub fn new(limit: Timestamp, now: Now) -> Self {
-        let physical_us = (limit.unix_ms().max(now.wall.unix_ms()) + 1) * 1_000;
-        let walls = BTreeMap::new();
-        Self { limit, last: limit, physical_us, at: now.mono, walls, hold: None }
+    ///
+    /// `clock_ms` is the time that a majority confirms. The returned period must be replicated with [`Self::first_limit`].
+    pub fn new(
+        limit: Timestamp,
+        history: &ClockHistory,
+        clock_ms: Option<u64>,
+        now: Mono,
+    ) -> (Self, Option<ClockPeriod>) {
+        let ended_ms = limit.unix_ms() + 1;
+        let expected_ms = clock_ms.and_then(|clock_ms| history.present()?.physical_at(clock_ms));
+        let continued_ms =
+            expected_ms.filter(|expected_ms| expected_ms.abs_diff(ended_ms) <= DEVIATION_MS_MAX);
+        let physical_ms = ended_ms.max(continued_ms.or(clock_ms).unwrap_or(0));
+        let uptime_ms = history.uptime_ms(Timestamp::from_unix_ms(ended_ms));
+        let oracle = Self {
+            limit,
+            last: limit,
+            physical_us: physical_ms * 1_000,
+            at: now,
+            behind_us: 0,
+            deviates_since: None,
+            hold: None,
+        };
+        (oracle, continued_ms.is_none().then_some(ClockPeriod { physical_ms, uptime_ms, clock_ms }))
     }
 
     /// Returns the limit to replicate before the first grant.
@@ -76,24 +105,41 @@ impl Oracle {
             .then(|| Timestamp::from_unix_ms(physical_ms + knob::oracle_ahead_ms()))
     }
 
-    /// Records a node's wall clock, received at `now`.
-    pub fn hear_wall(&mut self, node: NodeId, wall: Wall, now: Mono) {
-        if self.walls.len() < WALLS_MAX || self.walls.contains_key(&node) {
-            self.walls.insert(node, (wall, now));
-        }
+    /// Compares the timestamps with the time that a majority confirms. Returns a period to replicate, and the argument of
+    /// [`Self::jump`] after that. Returns `None` if the present period continues.
+    pub fn compare(
+        &mut self,
+        now: Now,
+        history: &ClockHistory,
+        clock_ms: Option<u64>,
+    ) -> Option<(ClockPeriod, u64)> {
+        let present = history.present()?;
+        self.physical_us = self.physical_us.max(present.physical_ms * 1_000);
+        let ended_ms = self.physical_ms(now);
+        let deviates_since = self.deviates_since.take().unwrap_or(now.mono);
+        let lag_ms = clock_ms?.saturating_sub(ended_ms);
+        let jump_ms = match present.physical_at(clock_ms?) {
+            None => lag_ms,
+            Some(expected_ms) if expected_ms.abs_diff(ended_ms) <= DEVIATION_MS_MAX => {
+                self.behind_us = (expected_ms.cast_signed() - ended_ms.cast_signed()) * 1_000;
+                let has_waited = present.physical_ms + JUMP_WAIT_MS <= ended_ms;
+                (has_waited && DEVIATION_MS_MAX < lag_ms).then_some(lag_ms)?
+            }
+            Some(_) if now.mono.since(deviates_since) < DEVIATION_WAIT => {
+                self.deviates_since = Some(deviates_since);
+                return None;
+            }
+            Some(_) if lag_ms < LARGE_STEP_MS => lag_ms,
+            Some(_) => 0,
+        };
+        self.behind_us = 0;
+        let uptime_ms = history.uptime_ms(Timestamp::from_unix_ms(ended_ms));
+        Some((ClockPeriod { physical_ms: ended_ms + jump_ms, uptime_ms, clock_ms }, jump_ms))
     }
 
-    fn median_us(&self, now: Now) -> i64 {
-        let fresh = |(wall, at): &(Wall, Mono)| {
-            let age = now.mono.since(*at);
-            (age < knob::oracle_wall_fresh()).then(|| wall.0.saturating_add(age.as_micros() as i64))
-        };
-        let mut walls: Vec<i64> = self.walls.values().filter_map(fresh).collect();
-        if walls.is_empty() {
-            return now.wall.0;
-        }
-        walls.sort_unstable();
-        walls[walls.len() / 2]
+    /// Advances the physical part at once.
+    pub fn jump(&mut self, jump_ms: u64) {
+        self.physical_us += jump_ms * 1_000;
     }
 
     /// Returns the physical part of a timestamp at `now`, in milliseconds.
@@ -101,11 +147,10 @@ impl Oracle {
         let elapsed = now.mono.since(self.at).as_micros() as u64;
         if 0 < elapsed {
             self.at = now.mono;
-            let advanced = self.physical_us + elapsed;
-            let behind = self.median_us(now).saturating_sub_unsigned(advanced);
-            let adjustment = i64::try_from(elapsed / 10).unwrap_or(i64::MAX);
-            self.physical_us =
-                advanced.saturating_add_signed(behind.clamp(-adjustment, adjustment));
+            let correction_max = (elapsed / 10).cast_signed();
+            let correction = self.behind_us.clamp(-correction_max, correction_max);
+            self.behind_us -= correction;
+            self.physical_us += elapsed.saturating_add_signed(correction);
         }
         self.physical_us / 1_000
     }
@@ -164,6 +209,11 @@ impl Oracle {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shardforge_base::time::Wall;
+
+    fn opened(limit: Timestamp, now: Now) -> Oracle {
+        Oracle::new(limit, &ClockHistory::default(), Some(now.wall.unix_ms()), now.mono).0
+    }
 
     fn at(ms: u64, wall_ms: i64) -> Now {
         Now { mono: Mono(ms * 1_000_000), wall: Wall(wall_ms * 1_000) }
@@ -178,7 +228,7 @@ mod tests {
 
     #[test]
     fn grants_rise_and_stay_below_the_limit() {
-        let mut oracle = Oracle::new(Timestamp::from_unix_ms(1_000), at(0, 900));
+        let mut oracle = opened(Timestamp::from_unix_ms(1_000), at(0, 900));
         let limit = oracle.first_limit();
         assert!(matches!(oracle.grant(at(0, 900), 1, Timestamp(0), None), Granting::Extend(_)));
         oracle.extended(limit);
@@ -193,7 +243,7 @@ mod tests {
 
     #[test]
     fn timestamps_are_granted_at_once_after_a_pause() {
-        let mut oracle = Oracle::new(Timestamp(0), at(0, 5_000));
+        let mut oracle = opened(Timestamp(0), at(0, 5_000));
         oracle.extended(oracle.first_limit());
         let before = granted(&mut oracle, at(1, 5_001), 1, 0);
         let after = granted(&mut oracle, at(100_000, 105_000), 1, 0);
@@ -205,20 +255,30 @@ mod tests {
 
     #[test]
     fn the_clock_changes_its_speed_by_at_most_a_tenth() {
-        let mut oracle = Oracle::new(Timestamp(0), at(0, 10_000));
-        // The wall clock jumps by an hour. After 1,000 ms the physical part has advanced by 1,100 ms.
-        assert_eq!(oracle.physical_ms(at(1_000, 3_610_000)), 11_101);
-        assert_eq!(oracle.physical_ms(at(2_000, 0)), 12_001);
-        // Two of three clocks agree.
-        for (node, wall) in [(1, 13_001), (2, 13_001), (3, 99_000_000)] {
-            oracle.hear_wall(NodeId::machine(node), Wall(wall * 1_000), Mono(3_000_000_000));
+        let mut oracle = opened(Timestamp(0), at(0, 10_000));
+        let history = ClockHistory::from_text("10000,0,10000").unwrap();
+        assert_eq!(oracle.compare(at(0, 0), &history, Some(10_150)), None);
+        let physical = [1_000, 2_000, 3_000].map(|ms| oracle.physical_ms(at(ms, 0)));
+        assert_eq!(physical, [11_100, 12_150, 13_150]);
+    }
+
+    #[test]
+    fn a_large_step_of_the_clocks_is_recorded_soon_and_followed_after_an_hour() {
+        let mut oracle = opened(Timestamp(0), at(0, 10_000));
+        let mut history = ClockHistory::from_text("10000,0,10000").unwrap();
+        for ms in (0..2 * JUMP_WAIT_MS).step_by(1_000) {
+            if let Some((period, jump_ms)) = oracle.compare(at(ms, 0), &history, Some(90_000 + ms))
+            {
+                history.push(period);
+                oracle.jump(jump_ms);
+            }
         }
-        assert_eq!(oracle.physical_ms(at(3_000, 99_000_000)), 13_001);
+        assert_eq!(history.to_text(), "10000,0,10000 11000,1000,91000 3691000,3601000,3691000");
     }
 
     #[test]
     fn a_requested_minimum_is_met_or_refused() {
-        let mut oracle = Oracle::new(Timestamp(0), at(0, 10_000));
+        let mut oracle = opened(Timestamp(0), at(0, 10_000));
         oracle.extended(oracle.first_limit());
         let floor = Timestamp::from_unix_ms(10_300);
         assert_eq!(granted(&mut oracle, at(0, 10_000), 1, floor.0), floor);
@@ -232,7 +292,7 @@ mod tests {
 
     #[test]
     fn a_hold_delays_others_for_a_limited_time() {
-        let mut oracle = Oracle::new(Timestamp(0), at(0, 10_000));
+        let mut oracle = opened(Timestamp(0), at(0, 10_000));
         oracle.extended(oracle.first_limit());
         let ddl = TxnId { number: 1, ..TxnId::default() };
         let zero = Timestamp::ZERO;

@@ -19,6 +19,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::advisory::AdvisoryState;
 use super::catalog::CatalogWrites;
+use super::clocks::PeerClocks;
 use super::closed::ClosedTimestamps;
 use super::error::ReplicaError;
 use super::fence::Fences;
@@ -72,6 +73,8 @@ pub struct ReplicaConfig {
     pub nodes: Vec<NodeId>,
     /// How long old row versions remain for readers.
     pub versions_ttl: Duration,
+    /// The wall clocks of the other members.
+    pub clocks: Rc<PeerClocks>,
     /// Planted bugs.
     pub faults: Faults,
 }
@@ -83,6 +86,7 @@ impl Default for ReplicaConfig {
             row_cache_bytes: 16 << 20,
             nodes: Vec::new(),
             versions_ttl: VERSIONS_TTL,
+            clocks: Rc::default(),
             faults: Faults::default(),
         }
     }
@@ -282,6 +286,7 @@ impl Replica {
                 self.catalog_writes(*after, *up_to).await
             }
             RequestBody::Horizon(body) => self.horizon(body).await,
+            RequestBody::ClockHistory => Box::pin(self.clock_history()).await,
             RequestBody::Topology(next) => Box::pin(self.topology(next.as_deref())).await,
             RequestBody::RaiseThreshold { up_to, all } => {
                 self.raise_threshold(*up_to, *all).await.map(|()| ShardResponse::Done)

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::advisory::{AdvisoryAnswer, AdvisoryBody};
 use super::command::ScrubOrder;
+use super::periods::ClockHistory;
 use super::sequencer::{NotificationBatch, NotificationNews};
 use crate::knob;
 use crate::shard::topology::Topology;
@@ -220,6 +221,8 @@ pub enum RequestBody {
     Fragment(Box<FragmentBody>),
     /// Reads the versions that were committed between two timestamps. Needs cluster version 15. Response: `Rows`, with stored keys.
     History(Box<HistoryBody>),
+    /// Returns the periods of the oracle. For the system shard.
+    ClockHistory,
 }
 
 /// The reads that a follower serves.
@@ -262,6 +265,7 @@ impl RequestBody {
             | Self::Link { .. }
             | Self::AdvisoryReported { .. }
             | Self::Horizon(_)
+            | Self::ClockHistory
             | Self::Spill(SpillBody::Undo { .. })
             | Self::Topology(_) => RequestRank::Vital,
             Self::Advisory(body) if !body.acquires() => RequestRank::Vital,
@@ -408,8 +412,6 @@ pub struct BeatBody {
     pub node: NodeId,
     /// The node's incarnation.
     pub incarnation: Incarnation,
-    /// The node's wall clock, in milliseconds since the Unix epoch. The oracle follows the median of all nodes.
-    pub wall_ms: u64,
 }
 
 /// A node's report about the row versions that it needs.
@@ -507,6 +509,8 @@ pub enum ShardResponse {
     WrittenKeys(Timestamp, Vec<(Key, Timestamp)>),
     /// To `Fragment`. `None` if the node declines it.
     Fragment(Option<Box<FragmentPage>>),
+    /// To `ClockHistory`.
+    ClockHistory(ClockHistory),
 }
 
 impl ShardResponse {

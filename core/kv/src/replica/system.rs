@@ -5,6 +5,7 @@ use std::rc::Rc;
 use super::command::Part;
 use super::error::ReplicaError;
 use super::oracle::{Granting, Oracle};
+use super::periods::ClockPeriod;
 use super::proposer::Tail;
 use super::replica::Replica;
 use super::request::{BeatBody, GetBody, Grant, RequestBody, ShardResponse, TimestampBody};
@@ -13,7 +14,6 @@ use crate::shard::topology::Topology;
 use crate::step::event::Event;
 use shardforge_base::bug;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD};
-use shardforge_base::time::Wall;
 use shardforge_base::timestamp::Timestamp;
 
 /// A catalog version consists of the leader's term and, below this bit, a counter. So two leaders never return the
@@ -32,9 +32,20 @@ impl Replica {
     /// `None` if the leadership has ended.
     pub(super) async fn open_oracle(self: &Rc<Self>, term: u64) -> Option<Timestamp> {
         let limit = self.ports.machine.oracle_limit();
-        let mut oracle = Oracle::new(limit, self.ports.clock.now());
+        // After a restart the node may not have adopted the newest topology yet.
+        if let Some(topology) = self.ports.machine.topology() {
+            let me = self.ports.consensus.leader();
+            self.config.clocks.set_peers(topology.gateways().filter(|node| Some(*node) != me));
+        }
+        let now = self.ports.clock.now();
+        let clock_ms = self.config.clocks.majority(now).confirmed_ms();
+        // B275: a new oracle begins at the time of its own clock.
+        let clock_ms = bug!(self.config.faults, 275, Some(now.wall.unix_ms()), clock_ms);
+        let (mut oracle, period) =
+            Oracle::new(limit, &self.ports.machine.clock_history(), clock_ms, now.mono);
         let first = oracle.first_limit();
-        let part = Part::OracleLimit(first);
+        let part =
+            period.map_or(Part::OracleLimit(first), |period| self.period_part(period, first));
         crate::mark!(OracleOpened, SYSTEM_SHARD);
         self.propose(term, part, Tail::default()).await.ok()?;
         oracle.extended(first);
@@ -54,6 +65,42 @@ impl Replica {
         }
         self.ports.clock.spawn_detached(self.clone().judge_nodes(term));
         Some(limit.next())
+    }
+
+    fn period_part(&self, period: ClockPeriod, limit: Timestamp) -> Part {
+        // B276: a jump counts as time that has passed.
+        let uptime_ms = bug!(self.config.faults, 276, period.physical_ms, period.uptime_ms);
+        Part::OraclePeriod(ClockPeriod { uptime_ms, ..period }, limit)
+    }
+
+    /// Lets the oracle follow the clocks of a majority. It continues to grant timestamps while a new period is replicated.
+    async fn follow_clocks(&self, term: u64) {
+        let now = self.ports.clock.now();
+        let clock_ms = self.config.clocks.majority(now).confirmed_ms();
+        let compare = |oracle: &mut Oracle| {
+            oracle.compare(now, &self.ports.machine.clock_history(), clock_ms)
+        };
+        let Some((period, jump_ms)) = self.with_oracle(term, compare).flatten() else { return };
+        let limit = Timestamp::from_unix_ms(period.physical_ms + knob::oracle_ahead_ms());
+        if self.propose(term, self.period_part(period, limit), Tail::default()).await.is_ok() {
+            self.with_oracle(term, |oracle| {
+                oracle.extended(limit);
+                oracle.jump(jump_ms);
+            });
+        }
+    }
+
+    /// Passes the oracle to a function. Returns `None` if the term has ended.
+    fn with_oracle<T>(&self, term: u64, change: impl FnOnce(&mut Oracle) -> T) -> Option<T> {
+        let leader = &mut *self.leader.borrow_mut();
+        leader.oracle.as_mut().filter(|_| leader.term == term).map(change)
+    }
+
+    /// Returns the periods up to all timestamps that were granted before the request.
+    pub(super) async fn clock_history(&self) -> Result<ShardResponse, ReplicaError> {
+        self.only_system()?;
+        self.confirm(self.enter().await?).await?;
+        Ok(ShardResponse::ClockHistory(self.ports.machine.clock_history().clone()))
     }
 
     /// Returns the nodes that may run transactions.
@@ -84,7 +131,7 @@ impl Replica {
         Ok(ShardResponse::Topology(stored.map(|stored| Box::new(Topology::clone(&stored)))))
     }
 
-    /// Declares silent nodes dead until the term ends.
+    /// Declares silent nodes dead and follows the clocks, until the term ends.
     async fn judge_nodes(self: Rc<Self>, term: u64) {
         loop {
             let until = self.ports.clock.now().mono + knob::liveness_check_every();
@@ -104,6 +151,7 @@ impl Replica {
                 // If the leadership has ended, the next leader finds the same silence.
                 let _ = self.propose(term, part, Tail::default()).await;
             }
+            self.follow_clocks(term).await;
         }
     }
 
@@ -115,10 +163,6 @@ impl Replica {
         let now = self.ports.clock.now().mono;
         let mut leader = self.leader.borrow_mut();
         leader.liveness.hear(body.node, body.incarnation, now);
-        let wall_us = i64::try_from(body.wall_ms.saturating_mul(1_000)).unwrap_or(i64::MAX);
-        if let Some(oracle) = &mut leader.oracle {
-            oracle.hear_wall(body.node, Wall(wall_us), now);
-        }
         let is_dead = Some(body.incarnation) <= self.ports.machine.dead(body.node);
         Ok(if is_dead { ShardResponse::DeclaredDead } else { ShardResponse::Led(term) })
     }

@@ -9,6 +9,7 @@ use super::error::TxnError;
 use super::source::TxnSource;
 use super::transaction::{Transaction, unexpected};
 use crate::knob;
+use crate::replica::periods::ClockHistory;
 use crate::replica::request::{Horizon, HorizonBody, RequestBody, ShardResponse};
 use shardforge_base::bug;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId, TxnId};
@@ -79,6 +80,18 @@ impl TxnSource {
                 granted.set(granted.get().max(horizon.granted));
                 Ok(horizon)
             }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Returns the clock history up to all timestamps that were granted before the call.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError::Unavailable`] if the system shard does not answer.
+    pub async fn clock_history(&self) -> Result<ClockHistory, TxnError> {
+        match self.ask(SYSTEM_SHARD, RequestBody::ClockHistory).await? {
+            ShardResponse::ClockHistory(history) => Ok(history),
             other => Err(unexpected(&other)),
         }
     }

@@ -304,13 +304,13 @@ impl Transaction {
     ///
     /// # Errors
     ///
-    /// As [`Self::begin_statement`].
-    pub async fn read_as_of(
+    /// As [`Self::begin_statement`], or that of `choose`.
+    pub async fn read_as_of<E: From<TxnError>>(
         &self,
-        choose: impl FnOnce(Timestamp) -> Timestamp,
-    ) -> Result<bool, TxnError> {
+        choose: impl AsyncFnOnce(Timestamp) -> Result<Timestamp, E>,
+    ) -> Result<bool, E> {
         let now = self.begin_statement().await?;
-        let at = choose(now).max(Timestamp::ZERO.next());
+        let at = choose(now).await?.max(Timestamp::ZERO.next());
         if at <= now {
             self.source.read_times.began(self.id, at);
             self.state.borrow_mut().at = at;

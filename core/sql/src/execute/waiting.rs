@@ -64,6 +64,7 @@ pub(crate) fn implementation(oid: u32) -> Option<WaitingCall> {
         3441 => WaitingCall::Slot(SlotCall::System),
         14605 => WaitingCall::Slot(SlotCall::Export),
         14607 => WaitingCall::Slot(SlotCall::CreateForBackup),
+        14640 => WaitingCall::Slot(SlotCall::ClockHistory),
         3780 => WaitingCall::Slot(SlotCall::Drop),
         3783 | 3785 => WaitingCall::Slot(SlotCall::Read { confirms: oid == 3783 }),
         3786 => WaitingCall::Slot(SlotCall::Create),

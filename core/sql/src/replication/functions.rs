@@ -10,6 +10,7 @@ use shardforge_base::auth::audit::AuditRecord;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::map::stable_hash;
 use shardforge_base::timestamp::Timestamp;
+use shardforge_kv::knob;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
 use shardforge_value::types::compound::position;
@@ -23,6 +24,7 @@ pub(crate) enum SlotCall {
     CreateForBackup,
     Export,
     System,
+    ClockHistory,
     Drop,
     Advance,
     Read { confirms: bool },
@@ -48,6 +50,7 @@ pub(crate) async fn perform(
         call,
         SlotCall::Position
             | SlotCall::System
+            | SlotCall::ClockHistory
             | SlotCall::Export
             | SlotCall::Read { confirms: false }
     ) {
@@ -62,6 +65,7 @@ pub(crate) async fn perform(
             return Ok(lsn(slots::begin(&context.services).await?.read_timestamp()));
         }
         SlotCall::Export => return export(timestamp(&args[0])?, args[1].get()?, context).await,
+        SlotCall::ClockHistory => return clock_history(context).await,
         SlotCall::System => vec![
             Datum::Null,
             Datum::Null,
@@ -101,6 +105,23 @@ pub(crate) async fn perform(
 /// Returns a number that differs between clusters.
 pub(crate) fn system_identifier(services: &Services) -> u32 {
     stable_hash(&services.config.cluster_secret.to_be_bytes()) as u32
+}
+
+/// Returns the clock history as text. A stale transaction gets null if the system shard does not answer soon.
+async fn clock_history(context: &ExecContext) -> Result<Datum, SqlError> {
+    let request = context.services.source.clock_history();
+    let history = if context.open.txn.is_stale() {
+        context
+            .services
+            .clock
+            .timeout(knob::attempt_timeout(), request)
+            .await
+            .ok()
+            .and_then(Result::ok)
+    } else {
+        Some(request.await?)
+    };
+    Ok(history.map_or(Datum::Null, |history| Datum::text(history.to_text().as_str())))
 }
 
 async fn export(after: Timestamp, last: &[u8], context: &ExecContext) -> Result<Datum, SqlError> {

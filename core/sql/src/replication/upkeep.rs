@@ -143,9 +143,9 @@ async fn check_lag(
     all: &ReplicationSlots,
     now: Timestamp,
 ) -> Result<Vec<String>, SqlError> {
-    let lag_ms = services.server.borrow().slot_lag_max.as_millis() as u64;
-    let [oldest, late] =
-        [lag_ms, lag_ms / 2].map(|ms| Timestamp::from_unix_ms(now.unix_ms().saturating_sub(ms)));
+    let lag_max = services.server.borrow().slot_lag_max;
+    let history = services.source.clock_history().await?;
+    let [oldest, late] = [lag_max, lag_max / 2].map(|age| history.expired_at(now, age));
     let mut alarms = Vec::new();
     for (name, slot) in &all.0 {
         let first = match slot.phase {

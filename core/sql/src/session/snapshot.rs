@@ -5,7 +5,7 @@ use super::transaction::Block;
 use crate::context::wire::moment_micros;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::time::Wall;
-use shardforge_base::timestamp::{LOGICAL_BITS, Timestamp};
+use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::txn::types::Isolation;
 use shardforge_parser::ast::{EarlierState, IsolationLevel};
 use shardforge_value::codec::text::parse_text;
@@ -16,6 +16,8 @@ use shardforge_value::types::datetime::{Moment, parse_interval};
 /// The timestamp at which to read.
 enum Point {
     Exact(Timestamp),
+    /// A time of the clocks, in microseconds since the Unix epoch.
+    Clock(i128),
     /// So many microseconds after the present timestamp.
     Relative(i128),
 }
@@ -48,9 +50,19 @@ impl Session {
         self.transactions.enter(Block::Explicit, Some(modes));
         let open = self.open_transaction(false).await?;
         open.reads_past.set(true);
-        let choose = |now: Timestamp| match point {
-            Point::Exact(at) => at,
-            Point::Relative(micros) => timestamp_of(i128::from(now.unix_ms()) * 1_000 + micros),
+        let txns = &self.services.source;
+        let choose = async |now: Timestamp| {
+            let mapped = match point {
+                Point::Exact(at) => Ok(at),
+                Point::Clock(micros) => {
+                    txns.clock_history().await?.timestamp_at(millis(micros), now)
+                }
+                Point::Relative(1..) => Ok(Timestamp::MAX),
+                Point::Relative(micros) => {
+                    txns.clock_history().await?.timestamp_ago(millis(999 - micros), now)
+                }
+            };
+            mapped.map_err(|reason| SqlError::new(sqlstate::SNAPSHOT_TOO_OLD, reason.to_string()))
         };
         if !open.txn.read_as_of(choose).await? {
             let message = format!("{what} cannot read a state in the future");
@@ -79,16 +91,13 @@ impl Session {
                 else {
                     return Err(invalid(format!("invalid time: \"{text}\"")));
                 };
-                Ok(Point::Exact(timestamp_of(
-                    i128::from(micros) - i128::from(moment_micros(Wall(0))),
-                )))
+                Ok(Point::Clock(i128::from(micros) - i128::from(moment_micros(Wall(0)))))
             }
         }
     }
 }
 
-/// Returns the first timestamp of the millisecond that contains a time in microseconds since the Unix epoch.
-fn timestamp_of(unix_us: i128) -> Timestamp {
-    let unix_ms = u64::try_from(unix_us.max(0) / 1_000).unwrap_or(u64::MAX);
-    Timestamp::from_unix_ms(unix_ms.min(u64::MAX >> LOGICAL_BITS))
+/// Converts microseconds to whole milliseconds. A negative number becomes zero.
+fn millis(micros: i128) -> u64 {
+    u64::try_from(micros.max(0) / 1_000).unwrap_or(u64::MAX)
 }

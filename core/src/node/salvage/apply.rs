@@ -22,6 +22,7 @@ use shardforge_kv::raft::{
 };
 use shardforge_kv::replica::command::{Command, Part, VersionWrite};
 use shardforge_kv::replica::machine::Machine;
+use shardforge_kv::replica::periods::ClockPeriod;
 use shardforge_kv::replica::ports::StoreHandle;
 use shardforge_kv::shard::map::FIRST_EPOCH;
 use shardforge_kv::storage::log::{LogPosition, LogRecord, NODE};
@@ -128,7 +129,7 @@ async fn keep(
     let last = LogPosition { index: added.index + 1, ..added };
     if machine.applied_position() != Some(last) {
         let parts = if shard == SYSTEM_SHARD {
-            system_parts(&store, plan, salvage).await?
+            system_parts(&store, &machine, plan, salvage).await?
         } else {
             Vec::new()
         };
@@ -158,10 +159,15 @@ async fn keep(
 /// Returns the changes of the system shard: the topology, and numbers and timestamps that no surviving row uses.
 async fn system_parts(
     store: &OutboxStore,
+    machine: &Machine,
     plan: &SalvagePlan,
     salvage: &ShardSalvage,
 ) -> Result<Vec<Part>, StorageError> {
-    let mut parts = vec![Part::Topology(plan.topology.encode()), Part::OracleLimit(plan.at)];
+    // The lost entries may have had a jump.
+    let uptime_ms = machine.clock_history().uptime_ms(machine.oracle_limit());
+    let period = ClockPeriod { physical_ms: plan.at.unix_ms(), uptime_ms, clock_ms: None };
+    let mut parts =
+        vec![Part::Topology(plan.topology.encode()), Part::OraclePeriod(period, plan.at)];
     if salvage.loss == Loss::Nothing {
         return Ok(parts);
     }

@@ -156,7 +156,7 @@ impl PendingCalls {
     pub(in super::super) fn beat(&self, shared: &Rc<Shared>) {
         let Some(source) = shared.txns.borrow().clone() else { return };
         let (node, incarnation) = (shared.me(), shared.incarnation.get());
-        let body = BeatBody { node, incarnation, wall_ms: shared.step.now().wall.unix_ms() };
+        let body = BeatBody { node, incarnation };
         let now = shared.step.now().mono;
         let deadline = now + knob::heartbeat_timeout();
         let sender = Rc::clone(shared);

@@ -179,6 +179,7 @@ declarations! {
     #[sql(14600 shardforge_export(BYTEA) -> BYTEA, Volatile)]
     #[sql(14601 shardforge_import(BYTEA) -> INT8, Volatile)]
     #[sql(14605 shardforge_export_changes(PG_LSN, BYTEA) -> BYTEA, Volatile)]
+    #[sql(14640 shardforge_clock_history() -> TEXT, Volatile)]
     #[sql(2849 pg_current_wal_lsn() -> PG_LSN, Volatile)]
     #[sql(2852 pg_current_wal_insert_lsn() -> PG_LSN, Volatile)]
     #[sql(3330 pg_current_wal_flush_lsn() -> PG_LSN, Volatile)]

@@ -1,17 +1,20 @@
-//! The state of the system shard's machine about the cluster: its topology, and the nodes that were declared dead.
+//! The state of the system shard's machine about the cluster: its topology, its time, and the nodes that were declared dead.
 
+use std::cell::Ref;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
 
-use super::{DEAD, Machine, OnVerdict, TOPOLOGY, keyed};
+use super::{CLOCK_HISTORY, DEAD, Machine, ORACLE_LIMIT, OnVerdict, TOPOLOGY, keyed};
+use crate::replica::periods::{ClockHistory, ClockPeriod};
 use crate::shard::topology::Topology;
 use crate::storage::port::{Family, WriteBatch};
 use shardforge_base::bug;
 use shardforge_base::codec::to_versioned;
 use shardforge_base::format;
 use shardforge_base::id::{Incarnation, NodeId};
+use shardforge_base::timestamp::Timestamp;
 
 impl Machine {
     /// Returns the topology, or `None` if it is still that of `init`.
@@ -32,6 +35,23 @@ impl Machine {
     /// Returns the last dead incarnation of all nodes that have one.
     pub fn verdicts(&self) -> BTreeMap<NodeId, Incarnation> {
         self.state.borrow().dead.clone()
+    }
+
+    /// Returns the periods of the oracle.
+    pub fn clock_history(&self) -> Ref<'_, ClockHistory> {
+        Ref::map(self.state.borrow(), |state| &state.clock_history)
+    }
+
+    pub(super) fn begin_period(&self, period: ClockPeriod, batch: &mut WriteBatch) {
+        let history = &mut self.state.borrow_mut().clock_history;
+        history.push(period);
+        batch.put(Family::Meta, CLOCK_HISTORY, to_versioned(format::CLOCK_HISTORY, &*history));
+    }
+
+    pub(super) fn raise_limit(&self, limit: Timestamp, batch: &mut WriteBatch) {
+        let mut state = self.state.borrow_mut();
+        state.limit = state.limit.max(limit);
+        batch.put(Family::Meta, ORACLE_LIMIT, to_versioned(format::ORACLE_LIMIT, &state.limit));
     }
 
     pub(super) fn declare_dead(&self, node: NodeId, dead: Incarnation, batch: &mut WriteBatch) {

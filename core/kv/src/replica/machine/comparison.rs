@@ -14,6 +14,7 @@ impl Machine {
         let Replicated {
             applied,
             limit,
+            clock_history,
             fences,
             dead,
             intents,
@@ -28,6 +29,7 @@ impl Machine {
         let parts = [
             ("applied state", *applied == other.applied),
             ("oracle's limit", *limit == other.limit),
+            ("clock history", *clock_history == other.clock_history),
             ("fences", *fences == other.fences),
             ("dead nodes", *dead == other.dead),
             ("intents", intents.union(intents) == other.intents.union(&other.intents)),

@@ -76,7 +76,7 @@ fn quiet_group_keeps_its_leader() {
 #[cfg(feature = "planted")]
 #[test]
 fn planted_bugs_are_found() {
-    let seeds = number("RAFT_SEEDS", 60);
+    let seeds = number("RAFT_SEEDS", 300);
     let base = number("RAFT_BASE", 1);
     let only = number("RAFT_BUG", 0);
     let quiet = std::panic::take_hook();

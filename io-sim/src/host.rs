@@ -51,6 +51,8 @@ pub struct Host {
     pub cells: HostCells,
     /// The incarnation: the number of processes started so far. Events of earlier ones are dropped.
     pub life: u64,
+    /// The last process that has started from an old copy of the disk.
+    pub old_disk_life: Option<u64>,
     /// The log disk.
     pub disk: Disk,
     /// The key-value stores.
@@ -113,6 +115,7 @@ impl Host {
             node: None,
             cells: HostCells::default(),
             life: 0,
+            old_disk_life: None,
             disk: Disk::default(),
             stores: MemoryStores::new(faults),
             clock,

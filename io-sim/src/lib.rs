@@ -20,6 +20,7 @@ pub mod host;
 pub mod limits;
 pub mod machines;
 pub mod net;
+pub mod old_disk;
 mod optional_faults;
 mod orders;
 pub mod parts;

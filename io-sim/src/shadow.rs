@@ -103,7 +103,7 @@ impl Shadow {
                 group.has_lost = None;
                 group.lost.clear();
             }
-            LogRecord::NodeMeta { .. } => {}
+            LogRecord::NodeMeta { .. } | LogRecord::Committed(_) => {}
         }
     }
 

@@ -199,6 +199,11 @@ pub const BUGS: &[Bug] = &[
     bug(257, "a change passes the held ones of its table"),
     bug(275, "a new oracle begins at the time of its own clock"),
     bug(276, "retention counts a jump of the timestamps as time that has passed"),
+    bug(280, "a replica from an old disk votes"),
+    bug(281, "a leader's entries replace committed ones"),
+    bug(282, "a leader's snapshot replaces committed entries"),
+    bug(283, "a restarted replica takes only the entries in its store for committed"),
+    bug(284, "a replica from an old disk follows a leader that its lost vote has replaced"),
     bug(290, "readers push each attempt of a commit"),
 ];
 

@@ -22,6 +22,7 @@ use super::input::DiskImage;
 use super::leaders::Leaders;
 use super::membership::Membership;
 use super::monitor::Recovery;
+use super::old_disk;
 use super::outbox::Outbox;
 use super::periodic;
 use super::replicas::{self, LocalReplicas};
@@ -77,6 +78,7 @@ pub(super) fn shared(me: NodeId, config: CoreConfig, seed: Seed, step: StepHandl
         overrides: RefCell::default(),
         tuning: RefCell::new(config.tuning.clone()),
         recovery: Recovery::new(),
+        disk_watch: RefCell::default(),
         topology: RefCell::default(),
         replicas: LocalReplicas::default(),
         leaders: Leaders::default(),
@@ -118,10 +120,12 @@ pub(super) fn boot(
         return Ok(log);
     }
     check_peer_address(shared, &identity).map_err(HaltReason::DataDirectory)?;
+    let start_id = Rng::stream(seed.0, "start").next_u64();
+    let history = old_disk::begin(shared, &identity, start_id, log.durable(), &verdict)?;
     let groups = replicas::without_removed(shared, groups, &stores);
     replicas::drop_unfinished(shared, &identity, &groups, &stores);
 
-    let mut records = Vec::new();
+    let mut records = vec![history];
     if identity.node.is_none() {
         records.push(meta(identity::KEY_NODE, &shared.me()));
     }
@@ -268,7 +272,7 @@ pub(super) async fn open_shards(shared: &Rc<Shared>, mut groups: RecoveredGroups
 }
 
 /// Logs when a replica has its lost log entries again. Until then the shard may not survive the loss of another node.
-fn log_end_of_recovery(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
+pub(super) fn log_end_of_recovery(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
     if host.group.is_trusted() {
         return;
     }
@@ -331,14 +335,20 @@ fn unrecoverable(trust: &Trust, is_alone: bool) -> Option<String> {
 /// Starts a new incarnation without a restart. Needed after other nodes have declared this incarnation dead, for
 /// example because the process was stopped for a while. New transactions belong to the new incarnation.
 pub(super) fn begin_incarnation(shared: &Rc<Shared>) {
+    if shared.disk_watch.borrow().is_recording {
+        return; // a later incarnation is about to begin
+    }
     shardforge_kv::mark!(IncarnationRenewed);
     let next = Incarnation(shared.incarnation.get().0 + 1);
     let waking = Rc::clone(shared);
-    let wake = Box::new(move || {
-        waking.incarnation.set(next);
-        if let Some(source) = &*waking.txns.borrow() {
-            source.begin_life(next);
-        }
-    });
+    let wake = Box::new(move || use_incarnation(&waking, next));
     shared.outbox.append(NODE, [meta(identity::KEY_INCARNATION, &next)], Some(wake));
+}
+
+/// Gives new messages and transactions an incarnation that has become durable.
+pub(super) fn use_incarnation(shared: &Shared, incarnation: Incarnation) {
+    shared.incarnation.set(incarnation);
+    if let Some(source) = &*shared.txns.borrow() {
+        source.begin_life(incarnation);
+    }
 }

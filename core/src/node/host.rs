@@ -104,6 +104,9 @@ pub(super) async fn open(
     let machine =
         Rc::new(ShardMachine { shard, machine, store, scrubber, pace, replacing, flushed, faults });
     let group = open_group(shared, &machine, recovered, newborn).map_err(damaged)?;
+    if shared.disk_watch.borrow().is_recovering() && (newborn.is_some() || !group.is_trusted()) {
+        group.distrust(shared.incarnation.get());
+    }
     let Some(txns) = shared.txns.borrow().clone() else {
         return Err(damaged("opened before the node has a cluster".to_owned()));
     };

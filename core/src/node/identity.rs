@@ -11,6 +11,8 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::message::DiskMark;
+use super::old_disk::StartHistory;
 use shardforge_base::codec::{CodecError, from_postcard, from_versioned, split_version};
 use shardforge_base::format::{self, ClusterVersion, Format};
 use shardforge_base::id::{ClusterId, Incarnation, NodeId};
@@ -27,6 +29,8 @@ pub(super) const KEY_INCARNATION: (u8, Format) = (2, format::INCARNATION);
 pub(super) const KEY_CLUSTER: (u8, Format) = (3, format::CLUSTER);
 pub(super) const KEY_PEERS: (u8, Format) = (4, format::PEERS);
 pub(super) const KEY_VERSION: (u8, Format) = (5, format::CLUSTER_VERSION);
+pub(super) const KEY_STARTS: (u8, Format) = (6, format::INCARNATION);
+pub(super) const KEY_MARKS: (u8, Format) = (7, format::PEERS);
 
 /// A cluster as `init` has created it.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -113,6 +117,10 @@ pub(super) struct Identity {
     pub(super) peers: BTreeMap<NodeId, Member>,
     /// The newest cluster version that the node has used.
     pub(super) version: ClusterVersion,
+    /// The earlier starts.
+    pub(super) history: StartHistory,
+    /// The newest stored marks of the other nodes.
+    pub(super) marks: BTreeMap<NodeId, DiskMark>,
 }
 
 impl Identity {
@@ -122,6 +130,8 @@ impl Identity {
         if let Some(incarnation) = read(records, KEY_INCARNATION)? {
             identity.incarnation = incarnation;
         }
+        identity.history = read(records, KEY_STARTS)?.unwrap_or_default();
+        identity.marks = read(records, KEY_MARKS)?.unwrap_or_default();
         identity.version = read(records, KEY_VERSION)?.unwrap_or_default();
         if let Some(bytes) = records.get(&KEY_CLUSTER.0) {
             let cluster = ClusterRecord::decode(bytes)?;

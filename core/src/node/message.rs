@@ -8,7 +8,7 @@ use super::identity::ClusterRecord;
 use super::repair::{CopyChunk, CopyPosition};
 use shardforge_base::codec::{CodecError, from_versioned, to_versioned};
 use shardforge_base::format::{self, ClusterVersion};
-use shardforge_base::id::{ClusterId, NodeId, ShardId};
+use shardforge_base::id::{ClusterId, Incarnation, NodeId, ShardId};
 use shardforge_base::time::Wall;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::raft::message::RaftMessage;
@@ -78,6 +78,17 @@ pub struct ClosedReport {
     pub indexes: Vec<(ShardId, u64)>,
     /// The timestamps at which the sender's replicas can read.
     pub readable: ReadableShards,
+}
+
+/// A state that the disk of a node has reached. Later marks are greater.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
+pub struct DiskMark {
+    /// The node's incarnation.
+    pub incarnation: Incarnation,
+    /// The last durable batch of its log.
+    pub batch: u64,
+    /// The random id of its start. A start from an old disk repeats incarnations and batches.
+    pub start: u64,
 }
 
 /// One message between nodes.
@@ -167,6 +178,22 @@ pub enum PeerMessage {
     AddressKnown(u64, String),
     /// The wall clock of the sender. It accompanies each heartbeat, and each answer to a candidate of the system shard.
     Clock(Wall),
+    /// The sender's disk has reached this mark.
+    MarkReached(DiskMark),
+    /// Requests the newest mark that the sender has reported.
+    MarkWanted {
+        /// The id of the sender's start.
+        start: u64,
+    },
+    /// The answer to `MarkWanted`.
+    MarkKnown {
+        /// The id in the request.
+        start: u64,
+        /// The mark, if there is one.
+        mark: Option<DiskMark>,
+        /// The newest incarnation of which a frame has arrived.
+        incarnation: Incarnation,
+    },
 }
 
 impl PeerMessage {

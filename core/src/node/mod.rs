@@ -13,6 +13,7 @@
 //! - `host`: one shard's replica with its store, Raft group and state machine
 //! - `duties`, `budgets`, `fences`, `collect`, `places`: periodic tasks
 //! - `monitor`, `scrub`, [`repair`]: failure detection and recovery
+//! - `old_disk`: starts from an old copy of the data directory
 //! - [`salvage`]: recovery from the loss of a majority
 //! - `peers`, `message`, `frame`, `window`, `questions`: messages between nodes
 //! - `sessions`: SQL clients; [`cells`]: further threads for them
@@ -48,6 +49,7 @@ mod moves;
 mod new_shards;
 #[expect(clippy::module_inception, reason = "the file contains the type `Node`")]
 pub mod node;
+mod old_disk;
 mod outbox;
 pub mod overrides;
 mod oversize;

@@ -13,7 +13,7 @@ use super::leaders::hand_over;
 use super::message::PeerMessage;
 use super::repair::Repairs;
 use super::shared::Shared;
-use super::{repair, scrub};
+use super::{old_disk, repair, scrub};
 use shardforge_base::bug;
 use shardforge_base::id::NodeId;
 use shardforge_base::id::SYSTEM_SHARD;
@@ -115,6 +115,7 @@ pub(super) fn tick(shared: &Rc<Shared>) {
     examine_peers(shared, &topology, &mut problems);
     examine_disks(shared, &topology, &mut problems);
     problems.extend(clocks::examine(shared));
+    problems.extend(old_disk::examine(shared).map(|context| (Problem::OldDisk, context)));
     for host in shared.all_hosts() {
         examine_replica(shared, &host, host.members_len(), &mut problems);
         scrub::schedule(shared, &host);
@@ -148,6 +149,7 @@ pub(super) fn send_report(shared: &Shared) {
     for node in peers {
         shared.send(node, &heartbeat);
         clocks::send(shared, node);
+        old_disk::exchange(shared, node);
     }
 }
 

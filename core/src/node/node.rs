@@ -341,6 +341,7 @@ impl Node {
         let Some(log) = &mut self.log else { return };
         self.shared.recovery.health.borrow_mut().persisted(now.mono, ticket);
         let retired = log.persisted(now.mono, ticket);
+        self.shared.disk_watch.borrow_mut().durable_batch = log.durable();
         if !retired.is_empty() {
             shardforge_kv::mark!(SegmentsRetired);
             self.shared.outbox.push(Effect::RetireSegments(retired));
@@ -433,8 +434,11 @@ fn stragglers(
         let bytes_max = usize::try_from(copied_bytes_max).unwrap_or(usize::MAX);
         let entries = host.group.entries(straggler.first, straggler.last, bytes_max);
         let records = entries.into_iter().map(|entry| (straggler.group, LogRecord::Entry(entry)));
-        let records: Vec<_> = records.collect();
+        let mut records: Vec<_> = records.collect();
         if !records.is_empty() {
+            // The record of their commit is removed with the old segments too.
+            let applied = host.group.status().applied;
+            records.extend(applied.map(|at| (straggler.group, LogRecord::Committed(at))));
             copies.push(records);
         }
     }

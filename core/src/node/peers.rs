@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use bytes::Bytes;
 use futures_util::FutureExt;
 
 use super::clocks;
@@ -11,7 +12,8 @@ use super::input::PeerFrame;
 use super::message::{Hello, PeerMessage};
 use super::shared::Shared;
 use super::{
-    admin, bootstrap, copied_directory, join, leaders, merge, quiet, repair, replicas, topology,
+    admin, bootstrap, copied_directory, join, leaders, merge, old_disk, quiet, repair, replicas,
+    topology,
 };
 use shardforge_base::format::PEER_MESSAGE;
 use shardforge_base::id::{ClusterId, Incarnation, NodeId, SYSTEM_SHARD, ShardId};
@@ -19,6 +21,9 @@ use shardforge_kv::knob;
 use shardforge_kv::raft::message::{RaftMessage, RaftRequest};
 use shardforge_kv::recovery::health::HealthReport;
 use shardforge_kv::shard::topology::{NodeState, Topology};
+
+/// Upper bound for the size of [`PeerMessage::MarkWanted`].
+const MARK_WANTED_BYTES_MAX: usize = 16;
 
 /// Processes a frame. Ignores it if it is a duplicate, for another node or from another cluster.
 pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
@@ -50,16 +55,10 @@ pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
     }
     let hello_only = cluster != ours || ours == ClusterId::default() || number == 0;
 
-    let now = shared.step.now().mono;
     // A node with an empty directory may have the name of a member.
     let is_applicant = cluster != ours && cluster == ClusterId::default();
-    if !is_applicant && let Some(peer) = shared.membership.borrow_mut().peers.get_mut(&from) {
-        // Skip duplicates and delayed frames of an earlier incarnation.
-        if number != 0 && !peer.window.is_new(incarnation, number) {
-            return;
-        }
-        peer.heard = Some(now);
-        peer.breaker.succeeded();
+    if !is_applicant && !note_frame(shared, from, incarnation, number) {
+        return answer_outdated(shared, from, &frame.messages);
     }
     for bytes in frame.messages {
         match PeerMessage::decode(&bytes) {
@@ -80,6 +79,31 @@ pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
                 let message = format!("{from} sent an invalid message: {error}");
                 shared.log(LogLevel::Warn, message);
             }
+        }
+    }
+    let is_unchecked = !hello_only && !shared.disk_watch.borrow().has_checked(from);
+    if is_unchecked && shared.membership.borrow().peers.contains_key(&from) {
+        old_disk::exchange(shared, from);
+    }
+}
+
+/// Records a frame of a member. Returns `false` for a duplicate, and for a frame of an earlier incarnation.
+fn note_frame(shared: &Shared, from: NodeId, incarnation: Incarnation, number: u64) -> bool {
+    if let Some(peer) = shared.membership.borrow_mut().peers.get_mut(&from) {
+        if number != 0 && !peer.window.is_new(incarnation, number) {
+            return false;
+        }
+        peer.heard = Some(shared.step.now().mono);
+        peer.breaker.succeeded();
+    }
+    true
+}
+
+/// Answers the request for a mark in an outdated frame, because a node from an old disk repeats incarnations and numbers.
+fn answer_outdated(shared: &Shared, from: NodeId, messages: &[Bytes]) {
+    for bytes in messages.iter().filter(|bytes| bytes.len() <= MARK_WANTED_BYTES_MAX) {
+        if let Ok(PeerMessage::MarkWanted { start }) = PeerMessage::decode(bytes) {
+            return old_disk::answer(shared, from, start);
         }
     }
 }
@@ -138,6 +162,13 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
         | PeerMessage::JoinWanted(_)
         | PeerMessage::JoinAnswered(..)
         | PeerMessage::Topology(_) => {}
+        PeerMessage::MarkReached(mark) => old_disk::keep(shared, from, mark),
+        PeerMessage::MarkWanted { start } => old_disk::answer(shared, from, start),
+        PeerMessage::MarkKnown { start, mark, incarnation } => {
+            old_disk::check(shared, from, start, mark, incarnation)
+        }
+        PeerMessage::Raft(..) | PeerMessage::Quiet(_)
+            if !shared.disk_watch.borrow().admits(from) => {}
         PeerMessage::CreateReplica(order) => replicas::create(shared, from, order),
         PeerMessage::RemoveReplica(order) => replicas::remove(shared, from, order),
         PeerMessage::Locks(shard, term, locks) => {

@@ -19,6 +19,7 @@ use super::leaders::Leaders;
 use super::membership::Membership;
 use super::message::PeerMessage;
 use super::monitor::Recovery;
+use super::old_disk::DiskWatch;
 use super::outbox::Outbox;
 use super::replicas::LocalReplicas;
 use super::salvage::Directory;
@@ -74,6 +75,7 @@ pub(super) struct Shared {
     /// The settings in use: the configured ones with the overrides.
     pub(super) tuning: RefCell<Tuning>,
     pub(super) recovery: Recovery,
+    pub(super) disk_watch: RefCell<DiskWatch>,
     /// The newest topology that this node has. Empty until it belongs to a cluster.
     pub(super) topology: RefCell<Rc<Topology>>,
     pub(super) replicas: LocalReplicas,

@@ -23,6 +23,11 @@ pub(super) struct ReplayWindow {
 }
 
 impl ReplayWindow {
+    /// Returns the newest incarnation of the sender.
+    pub(super) fn incarnation(&self) -> Incarnation {
+        self.incarnation
+    }
+
     /// Records a frame and returns whether it is new. A duplicate, a frame of an earlier incarnation and a frame
     /// older than the window are not. Numbers start at 1.
     pub(super) fn is_new(&mut self, incarnation: Incarnation, number: u64) -> bool {

@@ -103,7 +103,8 @@ fn replica(version: u8) -> (Ballot, ReplicaRecord) {
     let members = Some(StoredMembership { position, membership: membership() });
     let since_term = if version < 2 { 0 } else { 2 };
     let vote = Ballot { term: 3, node: NodeId::machine(2), committed: true };
-    (vote, ReplicaRecord { since: 900, is_removed: true, members, since_term })
+    let term_starts = Vec::from_iter(position.filter(|_| 2 <= version));
+    (vote, ReplicaRecord { since: 900, is_removed: true, members, since_term, term_starts })
 }
 
 pub fn cases() -> [Case; 10] {

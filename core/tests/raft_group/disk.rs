@@ -81,6 +81,7 @@ pub(crate) fn replay(log: &mut RecoveredLog, record: &LogRecord) {
         LogRecord::Vote(bytes) => {
             log.vote = Some(Ballot::from_bytes(bytes).expect("the vote is valid"));
         }
+        LogRecord::Committed(at) => log.committed = Some(*at),
         LogRecord::Trusted { .. } => log.suspect = false,
         LogRecord::GroupRemoved | LogRecord::NodeMeta { .. } | LogRecord::Suspect { .. } => {
             panic!("a group does not write {record:?}")

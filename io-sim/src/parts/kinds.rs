@@ -66,10 +66,14 @@ impl PeerMessageKind {
             PeerMessage::Request { request, .. } => Self::of_request(&request.body),
             PeerMessage::Hello(..)
             | PeerMessage::Found(..)
+            | PeerMessage::MarkWanted { .. }
+            | PeerMessage::MarkKnown { .. }
             | PeerMessage::Founded(..)
             | PeerMessage::JoinWanted(..)
             | PeerMessage::JoinAnswered(..) => Self::Greeting,
-            PeerMessage::Beat(..) | PeerMessage::Clock(_) => Self::Health,
+            PeerMessage::Beat(..) | PeerMessage::Clock(_) | PeerMessage::MarkReached(..) => {
+                Self::Health
+            }
             PeerMessage::Forget { .. } | PeerMessage::Interrupt(..) => Self::Cancel,
             PeerMessage::StatusWanted { .. }
             | PeerMessage::StatusKnown { .. }
@@ -95,7 +99,7 @@ impl PeerMessageKind {
             RaftRequest::Transfer { .. } => Self::Transfer,
             RaftRequest::SnapshotBegin { .. } | RaftRequest::SnapshotChunk { .. } => Self::Snapshot,
             RaftRequest::SnapshotEnd { .. } => Self::SnapshotEnd,
-            RaftRequest::LogEnd => Self::LogEnd,
+            RaftRequest::LogEnd | RaftRequest::Sample(_) => Self::LogEnd,
         }
     }
 

@@ -4,6 +4,7 @@
 
 mod damage;
 mod leases;
+mod old_disk;
 mod shards;
 mod transactions;
 
@@ -33,8 +34,8 @@ use crate::retry::{retry, wait};
 use crate::scenario::Run;
 
 /// Each drill with its chance in a run that can have drills. One that often misses its state has a higher chance.
-/// Those that damage a log come last.
-const DRILLS: [(Steps, f64); 19] = [
+/// Those that damage a log come last, and a fork ends the cluster.
+const DRILLS: [(Steps, f64); 22] = [
     (quiet_commits, 0.3),
     (unknown_setval, 0.3),
     (transactions::unsettled_scan, 0.8),
@@ -54,6 +55,9 @@ const DRILLS: [(Steps, f64); 19] = [
     (long_detached_log, 0.3),
     (lost_entries, 0.3),
     (damage::lone_holder, 0.3),
+    (old_disk::lost_entries, 0.3),
+    (old_disk::lost_vote, 0.2),
+    (old_disk::fork, 0.4),
 ];
 /// With these workloads replicas still come and go, or a copy of a store takes long.
 const RESTLESS: [Extra; 4] = [Extra::Topology, Extra::Splits, Extra::Large, Extra::Heavy];
@@ -93,20 +97,36 @@ pub fn check(run: &Run, world: &mut World) -> Result<(), Violation> {
         return Ok(());
     }
     for (drill, share) in DRILLS {
-        if !rng.chance(share) {
-            continue;
+        if rng.chance(share) {
+            perform(drill, world, &mut rng, drawn_limits(run).calm())?;
         }
-        world.heal();
-        retry(world, &SCHEMA.map(str::to_owned))?;
-        let is_intact = wait(world, |world| {
-            let mut all = world.ids().into_iter().flat_map(|id| replicas(world, id));
-            all.all(|own| own.1.trusted) && converged::check(world).is_ok()
-        });
-        if is_intact && let Some((shard, leader, follower)) = draw_roles(world, &mut rng) {
-            let (limits, before) = (drawn_limits(run).calm(), world.limits.clone());
-            drill(Drill { world: &mut *world, rng: &mut rng, limits, shard, leader, follower })?;
-            world.limits = before;
-        }
+    }
+    Ok(())
+}
+
+/// Runs each drill with an old disk once, in a calm cluster of three nodes.
+///
+/// # Errors
+///
+/// Those of [`check`].
+pub fn check_old_disks(seed: u64, world: &mut World) -> Result<(), Violation> {
+    let mut rng = Rng::stream(seed, "drills");
+    let drills: [Steps; 3] = [old_disk::lost_entries, old_disk::lost_vote, old_disk::fork];
+    drills.into_iter().try_for_each(|drill| perform(drill, world, &mut rng, DrawnLimits::default()))
+}
+
+/// Runs a drill if all replicas become intact.
+fn perform(drill: Steps, world: &mut World, rng: &mut Rng, limits: DrawnLimits) -> Verdict {
+    world.heal();
+    retry(world, &SCHEMA.map(str::to_owned))?;
+    let is_intact = wait(world, |world| {
+        let mut all = world.ids().into_iter().flat_map(|id| replicas(world, id));
+        all.all(|(_, status)| status.trusted) && converged::check(world).is_ok()
+    });
+    if is_intact && let Some((shard, leader, follower)) = draw_roles(world, rng) {
+        let before = world.limits.clone();
+        drill(Drill { world: &mut *world, rng, limits, shard, leader, follower })?;
+        world.limits = before;
     }
     Ok(())
 }

@@ -63,8 +63,10 @@ impl DurableChecker {
         let news = host.granted.get(*looked..).unwrap_or_default();
         *looked = host.granted.len();
         for (shard, ballot) in news {
+            // A vote for no node replaces one that an old disk lacks. The reply to a pre-vote contains it.
+            let is_replacement = host.old_disk_life.is_some() && ballot.node == NodeId::default();
             // A node that has voted for a loser follows the winner of the same term.
-            if !ballot.committed {
+            if !ballot.committed && !is_replacement {
                 let first =
                     *self.granted.entry((host.member, *shard, ballot.term)).or_insert(ballot.node);
                 judge.expect(first == ballot.node, Checker::Monotony, || {

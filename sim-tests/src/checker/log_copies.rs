@@ -69,7 +69,10 @@ fn examine(mut disk: Disk, rng: &mut Rng) -> Result<(), String> {
 
 fn recovered(disk: &Disk) -> Recovered {
     let image = disk.durable_image();
-    recover(&image.segments, &image.vote_files, 0, &Faults::default())
+    let mut found = recover(&image.segments, &image.vote_files, 0, &Faults::default());
+    // This record goes with its segment. A node repeats it with rewritten entries, and the copies here have no node.
+    found.groups.values_mut().for_each(|group| group.committed = None);
+    found
 }
 
 /// Checks that a group has its entries and its vote, or reports their loss.

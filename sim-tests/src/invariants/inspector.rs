@@ -75,6 +75,10 @@ pub fn watch(world: &mut World, judge: &Judge) {
                 Rc::new(Process { shared: Rc::clone(&shared), machine: id, ..Process::default() });
             node.set_inspector(process.clone());
             host.cells.iter().for_each(|cell| cell.set_inspector(process.clone()));
+            // Such a process repeats the numbers of requests until a peer has answered it.
+            if host.old_disk_life == Some(host.life) {
+                shared.model.borrow_mut().last_requests.remove(&host.member);
+            }
             let is_elsewhere = |txn: &TxnId| txn.node.machine_number() != id.machine_number();
             shared.model.borrow_mut().snapshots.retain(|txn, _| is_elsewhere(txn));
         }

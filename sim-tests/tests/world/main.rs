@@ -18,6 +18,7 @@ mod memory;
 mod merges;
 mod moves;
 mod notify;
+mod old_disk;
 mod overload;
 mod overrides;
 mod partitions;

@@ -39,7 +39,7 @@ fn inventories(world: &mut World, survivors: &[u32]) -> Vec<Inventory> {
 }
 
 /// Recovers and starts the survivors. Each first attempt is cut short by a crash after `delay`.
-fn recover(world: &mut World, survivors: &[u32], delay: Duration) -> SalvagePlan {
+pub(crate) fn recover(world: &mut World, survivors: &[u32], delay: Duration) -> SalvagePlan {
     let all = inventories(world, survivors);
     for machine in survivors {
         world.operate(n(*machine), Salvage(all.clone()));

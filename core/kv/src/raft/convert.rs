@@ -182,6 +182,7 @@ pub(super) fn append_response(reply: RaftReply) -> Option<AppendEntriesResponse<
         | RaftReply::SnapshotTaken
         | RaftReply::SnapshotInstalled(_)
         | RaftReply::SnapshotUnderWay { .. }
+        | RaftReply::Sample(..)
         | RaftReply::Refused => None,
     }
 }

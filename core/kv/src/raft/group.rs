@@ -142,6 +142,10 @@ pub(super) struct Inner {
     pub(super) peers: Rc<Peers>,
     pub(super) gate: VoteGate,
     pub(super) activity: GroupActivity,
+    /// See [`RaftGroup::fork`].
+    pub(super) fork: Cell<Option<(NodeId, LogPosition)>>,
+    /// Whether the disk may lack the newest vote. The replica then follows no leader and grants no vote.
+    pub(super) lacks_vote: Cell<bool>,
     /// No election starts by itself before this time.
     pub(super) stands_from: Mono,
     pub(super) incoming: RefCell<Incoming>,
@@ -227,7 +231,7 @@ impl RaftGroup {
             machine: ports.machine,
             log: log.clone(),
             faults,
-            incarnation: config.incarnation.0,
+            incarnation: Cell::new(config.incarnation.0),
             reply_timeout: Duration::from_millis(config.election_timeout_ms / 2),
             asked: Cell::new(0),
             waiting: RefCell::default(),
@@ -259,6 +263,8 @@ impl RaftGroup {
             incoming: RefCell::default(),
             activity: GroupActivity::new(step.now().mono),
             void_term: Cell::new(None),
+            fork: Cell::new(None),
+            lacks_vote: Cell::new(false),
             last_reply: Cell::new(step.now()),
             leader: watch::channel(LeaderState::default()).0,
             members: RefCell::default(),

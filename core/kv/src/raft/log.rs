@@ -28,6 +28,9 @@ use shardforge_base::bug;
 use shardforge_base::buggify::Faults;
 use shardforge_base::id::ShardId;
 
+/// So many terms are stored beside the vote, whose size is limited.
+const TERM_STARTS_MAX: usize = 64;
+
 /// Handle to the log, shared by openraft's core, its replication tasks and the group.
 #[derive(Clone)]
 pub(super) struct LogHandle(Rc<LogShared>);
@@ -43,6 +46,10 @@ struct LogShared {
     /// The last vote that was passed to the sink. It may not be durable yet.
     written: Cell<Option<Ballot>>,
     record: RefCell<ReplicaRecord>,
+    /// The position of the last [`LogRecord::Committed`].
+    recorded_commit: Cell<Option<LogPosition>>,
+    /// The position of such a record that waits for the next entries, to share their sync.
+    due_commit: Cell<Option<LogPosition>>,
 }
 
 /// An entry in memory.
@@ -143,6 +150,23 @@ impl Log {
         }
     }
 
+    /// Whether the log has this entry, or has purged it last.
+    pub(super) fn holds(&self, position: LogPosition) -> bool {
+        self.term_at(position.index) == Some(position.term)
+    }
+
+    /// Returns the entries up to `last` with which a term begins. Returns none if the log lacks `last`.
+    fn term_starts(&self, last: LogPosition) -> Vec<LogPosition> {
+        let first_after = |term: u64| {
+            let offset =
+                self.entries.partition_point(|held| held.entry.log_id.leader_id.term <= term);
+            self.entries.get(offset).map(|held| convert::position(&held.entry.log_id))
+        };
+        let first = first_after(self.purged.map_or(0, |purged| purged.term));
+        let starts = std::iter::successors(first, |start| first_after(start.term));
+        starts.take_while(|start| start.index <= last.index && self.holds(last)).collect()
+    }
+
     /// The newest membership among the entries in memory.
     pub(super) fn last_membership(&self) -> Option<super::message::Membership> {
         self.entries.iter().rev().find_map(|held| match &held.entry.payload {
@@ -222,6 +246,7 @@ impl LogHandle {
             log.push(entry);
         }
         log.persisted = log.last();
+        let recorded_commit = Cell::new(recovered.committed.filter(|at| log.holds(*at)));
         Ok(Self(Rc::new(LogShared {
             group,
             faults,
@@ -231,6 +256,8 @@ impl LogHandle {
             changes: Cell::new(0),
             written: Cell::new(recovered.vote),
             record: RefCell::new(recovered.record),
+            recorded_commit,
+            due_commit: Cell::new(None),
         })))
     }
 
@@ -339,6 +366,56 @@ impl LogHandle {
         if let Some(ballot) = self.0.written.get() {
             self.write_vote(ballot, Durable::nobody());
         }
+    }
+
+    /// Returns the first entries of the newest terms up to `last`, which must be committed.
+    pub(super) fn term_starts(&self, last: Option<LogPosition>) -> Vec<LogPosition> {
+        let Some(last) = last else { return Vec::new() };
+        let mut starts = self.with_stored_starts(self.borrow().term_starts(last));
+        starts.retain(|start| start.index <= last.index);
+        starts
+    }
+
+    fn with_stored_starts(&self, mut starts: Vec<LogPosition>) -> Vec<LogPosition> {
+        starts.extend(&self.0.record.borrow().term_starts);
+        starts.sort_unstable();
+        starts.dedup();
+        starts.split_off(starts.len().saturating_sub(TERM_STARTS_MAX))
+    }
+
+    /// Stores the first committed entries of terms beside the vote, because the log will lack them.
+    pub(super) fn keep_term_starts(&self, starts: Vec<LogPosition>) {
+        let starts = self.with_stored_starts(starts);
+        if starts == self.0.record.borrow().term_starts {
+            return;
+        }
+        self.0.record.borrow_mut().term_starts = starts;
+        if let Some(ballot) = self.0.written.get() {
+            self.write_vote(ballot, Durable::nobody());
+        }
+    }
+
+    /// Returns the last entry that was recorded as committed, also by an earlier process.
+    pub(super) fn recorded_commit(&self) -> Option<LogPosition> {
+        self.0.recorded_commit.get()
+    }
+
+    /// Records the last committed entry together with the next entries, or else at the next call.
+    pub(super) fn record_commit(&self) {
+        let committed = self.borrow().committed().max(self.recorded_commit());
+        let is_new = self.0.recorded_commit.replace(committed) != committed;
+        if let Some(position) = self.0.due_commit.take().and(committed) {
+            self.write(vec![LogRecord::Committed(position)], Durable::nobody());
+        } else if is_new {
+            self.0.due_commit.set(committed);
+        }
+    }
+
+    /// Records that acknowledged entries may be missing.
+    pub(super) fn distrust(&self) {
+        self.count_change();
+        let record = LogRecord::Suspect { damaged: false, vote_lost: false, lost_to: None };
+        self.write(vec![record], Durable::nobody());
     }
 
     /// Lets no further record reach the sink. Returns the last vote that has.
@@ -476,6 +553,9 @@ impl RaftLogStorage<TypeConfig> for LogHandle {
             callback.io_completed(Ok(()));
             return Ok(());
         };
+        if let Some(position) = self.0.due_commit.take() {
+            records.push(LogRecord::Committed(position));
+        }
         // B01: the entry is reported durable before it is.
         if bug!(self.0.faults, 1, true, false) {
             callback.io_completed(Ok(()));
@@ -501,6 +581,8 @@ impl RaftLogStorage<TypeConfig> for LogHandle {
         let up_to = convert::position(&log_id);
         // B11: purges an entry that is not applied.
         let up_to = bug!(self.0.faults, 11, LogPosition { index: up_to.index + 1, ..up_to }, up_to);
+        let starts = self.borrow().term_starts(up_to);
+        self.keep_term_starts(starts);
         self.change().purge(up_to);
         crate::mark!(LogPurged, self.0.group);
         self.write(vec![LogRecord::Purge { up_to }], Durable::nobody());

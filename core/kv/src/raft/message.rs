@@ -210,6 +210,8 @@ pub enum RaftRequest {
         ballot: Ballot,
         /// Last entry and membership of the snapshot.
         meta: SnapshotMeta,
+        /// The first entries of the newest terms in the snapshot, in order.
+        term_starts: Vec<LogPosition>,
     },
     /// A chunk of a snapshot.
     SnapshotChunk {
@@ -229,6 +231,8 @@ pub enum RaftRequest {
     },
     /// Requests the end of the replica's log.
     LogEnd,
+    /// Requests the committed entry that is nearest to this index.
+    Sample(u64),
 }
 
 /// Content of a vote request.
@@ -294,6 +298,8 @@ pub enum RaftReply {
         /// Bytes that are not installed yet.
         left_bytes: u64,
     },
+    /// Reply to [`RaftRequest::Sample`]: the position of the entry, and its checksum unless it is purged.
+    Sample(LogPosition, Option<u32>),
 }
 
 impl RaftMessage {

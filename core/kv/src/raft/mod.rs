@@ -17,6 +17,7 @@
 //! * The read lease ends before any voter of its quorum may vote for another candidate.
 //! * A replica whose disk lost entries does not vote until it has recovered them. The only exception is a
 //!   candidate that has compared its log with those of all voters.
+//! * No leader replaces an entry that this replica has recorded or applied as committed.
 //! * A replica that was added to a running group takes no part in elections before its log reaches that change.
 //! * openraft's code runs, and its values are dropped, only while a stepper is entered
 //!   ([`crate::step::ambient`]).
@@ -29,6 +30,7 @@
 mod convert;
 mod election_timer;
 pub mod error;
+mod fork;
 mod gate;
 pub mod group;
 mod heartbeat;

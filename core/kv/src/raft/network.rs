@@ -50,7 +50,7 @@ pub(super) struct Peers {
     pub(super) machine: Rc<dyn StateMachine>,
     pub(super) log: LogHandle,
     pub(super) faults: Faults,
-    pub(super) incarnation: u64,
+    pub(super) incarnation: Cell<u64>,
     /// Timeout of requests for the end of a log, and the minimum for appends and snapshots.
     pub(super) reply_timeout: Duration,
     pub(super) asked: Cell<u64>,
@@ -96,7 +96,7 @@ impl Peers {
     pub(super) fn next_id(&self) -> RequestId {
         let number = self.asked.get() + 1;
         self.asked.set(number);
-        RequestId { incarnation: self.incarnation, number }
+        RequestId { incarnation: self.incarnation.get(), number }
     }
 
     /// Sends a request and returns its reply.

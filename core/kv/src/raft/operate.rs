@@ -62,19 +62,24 @@ impl RaftGroup {
         let (weak, step) = (Rc::downgrade(&self.0), self.0.step.clone());
         // The followers that may stand have done so by then.
         let wait = 4 * self.config().lease();
-        let ballot = Ballot { term: term + 1, node: NodeId::default(), committed: false };
         self.start(async move {
             loop {
                 step.sleep(wait).await;
                 let group = weak.upgrade().map(Self).filter(|own| own.leads() == Some(term));
                 let Some(group) = group else { return };
-                let last_log = group.0.log.borrow().last();
-                let ask = VoteAsk { ballot, last_log, transfer: true, longest_since: None };
-                if group.raft().vote(convert::vote_rpc(ask)).await.is_err() {
+                if !group.abstain(term + 1).await {
                     return;
                 }
             }
         });
+    }
+
+    /// Tries to vote for no node in a term. Returns `false` if the group has stopped.
+    pub(super) async fn abstain(&self, term: u64) -> bool {
+        let ballot = Ballot { term, node: NodeId::default(), committed: false };
+        let last_log = self.0.log.borrow().last();
+        let ask = VoteAsk { ballot, last_log, transfer: true, longest_since: None };
+        self.raft().vote(convert::vote_rpc(ask)).await.is_ok()
     }
 
     /// Tries to become the first leader of a newborn group. The term rises only after a majority has granted a pre-vote, so
@@ -85,6 +90,7 @@ impl RaftGroup {
             while let Some(group) = weak.upgrade().map(Self)
                 && step.now().mono < group.0.stands_from
                 && group.0.log.written_term() == term
+                && group.is_trusted()
                 && group.raft().trigger().elect(true).await.is_ok()
             {
                 drop(group);

@@ -109,6 +109,8 @@ pub struct RecoveredLog {
     pub suspect: bool,
     /// The history of the replica.
     pub record: ReplicaRecord,
+    /// The last entry that was recorded as committed.
+    pub committed: Option<LogPosition>,
 }
 
 impl RecoveredLog {
@@ -124,6 +126,7 @@ impl RecoveredLog {
             vote,
             record: record.unwrap_or_default(),
             purged: group.purged,
+            committed: group.committed,
             entries: group.entries.clone(),
             suspect: group.trust != Trust::Whole,
         })

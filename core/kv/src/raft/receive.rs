@@ -38,6 +38,10 @@ impl RaftGroup {
     }
 
     async fn answer(&self, from: NodeId, id: RequestId, request: RaftRequest) -> Option<RaftReply> {
+        let awaits_vote = self.inner().lacks_vote.get() && request != RaftRequest::LogEnd;
+        if awaits_vote || self.detect_fork(from, &request) {
+            return None;
+        }
         let raft = self.raft();
         match request {
             RaftRequest::Append { ballot, previous, entries, committed } => {
@@ -74,6 +78,9 @@ impl RaftGroup {
                 let response = raft.pre_vote(convert::vote_rpc(ask)).await.ok()?;
                 Some(convert::vote_reply(&response))
             }
+            RaftRequest::Sample(index) => {
+                self.sample(index).map(|(position, checksum)| RaftReply::Sample(position, checksum))
+            }
             RaftRequest::LogEnd => {
                 Some(self.reported_log_end().map_or(RaftReply::Refused, RaftReply::LogEnd))
             }
@@ -93,8 +100,12 @@ impl RaftGroup {
                 let answer = raft.handle_transfer_leader(request).await.ok()?;
                 Some(RaftReply::Transferred(answer.is_ok()))
             }
-            RaftRequest::SnapshotBegin { ballot, meta } => {
-                Some(self.snapshot_begin(from, id, ballot, meta))
+            RaftRequest::SnapshotBegin { ballot, meta, term_starts } => {
+                let reply = self.snapshot_begin(from, id, ballot, meta);
+                if reply == RaftReply::SnapshotTaken {
+                    self.inner().log.keep_term_starts(term_starts);
+                }
+                Some(reply)
             }
             RaftRequest::SnapshotChunk { transfer, number, bytes } => {
                 self.snapshot_chunk(from, transfer, number, bytes).await
@@ -112,7 +123,7 @@ impl RaftGroup {
     }
 
     fn may_vote(&self, from: NodeId, ask: &VoteAsk) -> bool {
-        let incarnation = self.config().incarnation.0;
+        let incarnation = self.inner().peers.incarnation.get();
         let open = self.inner().gate.allows(self.inner().step.now().mono, incarnation, Some(ask));
         // B42: the vote gate is ignored.
         ask.ballot.node == from

@@ -1,4 +1,4 @@
-//! What a replica stores beside its vote once the members of its group have changed.
+//! What a replica stores beside its vote once the members of its group have changed, or its log was purged.
 //!
 //! A node may lose its replica of a shard and later get a new one. Other nodes may still count it as a voter of an old
 //! membership. So the vote outlives the replica, and the new replica has no part in elections until its log has passed
@@ -12,6 +12,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::message::{Ballot, StoredMembership};
+use crate::storage::log::LogPosition;
 use shardforge_base::codec::{CodecError, from_postcard, split_version, to_versioned};
 use shardforge_base::format::{self, Format};
 
@@ -26,6 +27,8 @@ pub struct ReplicaRecord {
     pub members: Option<StoredMembership>,
     /// The term of the entry at `since`. 0 if it is not known: version 1 of the record lacks it.
     pub since_term: u64,
+    /// The first committed entries of the newest terms whose beginning is purged, in order.
+    pub term_starts: Vec<LogPosition>,
 }
 
 impl ReplicaRecord {
@@ -34,9 +37,9 @@ impl ReplicaRecord {
         if *self == Self::default() {
             return ballot.to_bytes();
         }
-        let Self { since, is_removed, members, since_term } = self;
+        let Self { since, is_removed, members, since_term, term_starts } = self;
         let record = match since_term {
-            0 => to_versioned(
+            0 if term_starts.is_empty() => to_versioned(
                 Format { version: 1, ..format::REPLICA },
                 &(since, is_removed, members),
             ),
@@ -59,7 +62,7 @@ impl ReplicaRecord {
         let record = match split_version(format::REPLICA, rest)? {
             (1, fields) => {
                 let (since, is_removed, members) = from_postcard(fields)?;
-                Self { since, is_removed, members, since_term: 0 }
+                Self { since, is_removed, members, ..Self::default() }
             }
             (_, fields) => from_postcard(fields)?,
         };

@@ -96,8 +96,11 @@ impl Client {
         crate::mark!(SnapshotOpened, peers.group, self.target);
         let mut open = peers.machine.open_snapshot().await.map_err(local_error)?;
         let transfer = peers.next_id();
-        let begin =
-            RaftRequest::SnapshotBegin { ballot: convert::ballot(&vote), meta: open.meta.clone() };
+        let begin = RaftRequest::SnapshotBegin {
+            ballot: convert::ballot(&vote),
+            meta: open.meta.clone(),
+            term_starts: peers.log.term_starts(open.meta.last),
+        };
         self.expect_taken(
             self.ask_on((transfer, begin), wait, knob::transfer_silence_max(), |_| ()).await?,
         )?;

@@ -17,6 +17,9 @@
 //! comparison of logs in an election protects them. So a group finds a leader even after a power failure that
 //! tore the end of every log.
 //!
+//! An old disk may lack votes too. Its replica could follow a leader that it has helped to replace. So it first takes the highest
+//! term of so many voters that each quorum contains one of them.
+//!
 //! # Source
 //!
 //! Alagappan et al., *Protocol-Aware Recovery for Consensus-Based Storage*, FAST 2018, section 3.4: decide from
@@ -26,14 +29,16 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 
 use super::convert;
+use super::fork::compare_commits;
 use super::group::RaftGroup;
 use super::message::LogEnd;
 use crate::storage::log::LogPosition;
 use shardforge_base::bug;
-use shardforge_base::id::NodeId;
+use shardforge_base::id::{Incarnation, NodeId};
+use shardforge_base::time::Mono;
 
 impl RaftGroup {
     /// Returns the reply to a peer's survey. The log of a new replica lacks what an earlier replica of this node has
@@ -50,7 +55,7 @@ impl RaftGroup {
         let term = self.leads();
         let log = self.inner().log.borrow();
         LogEnd {
-            incarnation: self.config().incarnation.0,
+            incarnation: self.inner().peers.incarnation.get(),
             term: log.vote().map_or(0, |vote| vote.term),
             leads: term.is_some(),
             last_log: log.last(),
@@ -59,13 +64,14 @@ impl RaftGroup {
 
     /// Starts a task that runs the survey. It runs once in each election timeout while this replica may lack
     /// entries. Otherwise it runs after each vote request of this replica, because voters that lack entries may
-    /// refuse their vote until then.
+    /// refuse their vote until then. The task also searches for a fork.
     pub(super) fn ask_around(&self) {
         let weak = Rc::downgrade(&self.0);
         let step = self.inner().step.clone();
         let mut stood = self.inner().peers.stood.subscribe();
         let pause = Duration::from_millis(self.config().election_timeout_ms);
-        self.inner().step.spawn_detached(async move {
+        let comparisons = compare_commits(weak.clone());
+        let surveys = async move {
             let mut goal = None;
             loop {
                 let Some(trusted) = weak.upgrade().map(|inner| inner.gate.is_trusted()) else {
@@ -79,7 +85,8 @@ impl RaftGroup {
                 let Some(group) = weak.upgrade().map(Self) else { return };
                 group.survey_voters(&mut goal).await;
             }
-        });
+        };
+        self.start(async move { _ = join(surveys, comparisons).await });
     }
 
     /// Waits until this replica certainly has all entries that it acknowledged.
@@ -103,6 +110,10 @@ impl RaftGroup {
         let answers = join_all(asked).await.into_iter();
         let answers: BTreeMap<NodeId, LogEnd> =
             answers.filter_map(|(voter, answer)| Some((voter, answer?))).collect();
+        if inner.lacks_vote.get() {
+            *goal = None;
+            return self.recover_vote(&answers).await;
+        }
         let own = self.log_end();
         let leader = answers.values().find(|end| end.leads && own.term <= end.term);
         *goal = goal.or(leader.and_then(|leader| leader.last_log));
@@ -129,6 +140,42 @@ impl RaftGroup {
 }
 
 impl RaftGroup {
+    /// Begins the recovery of a replica from an old disk. No earlier process may have had this `incarnation`. Does nothing
+    /// for a leader or a sole voter, which have no source to recover from.
+    pub fn distrust(&self, incarnation: Incarnation) {
+        let inner = self.inner();
+        let logged_members = inner.log.borrow().last_membership();
+        let members =
+            logged_members.unwrap_or_else(|| inner.machine.port().applied().membership.membership);
+        if self.leads().is_some() || members.is_sole_voter(self.config().node) {
+            return;
+        }
+        inner.peers.incarnation.set(incarnation.0);
+        // It is too late for that if this process has followed a leader.
+        // B284: a replica from an old disk follows a leader that its lost vote has replaced.
+        let lacks_vote = inner.lacks_vote.get() || inner.gate.heard_until() == Mono::ZERO;
+        inner.lacks_vote.set(bug!(self.config().faults, 284, false, lacks_vote));
+        inner.gate.distrust();
+        inner.log.distrust();
+        self.raft().runtime_config().elect(false);
+        inner.peers.stood.send_if_modified(|_| true);
+    }
+
+    /// Raises the vote to the highest term of the answers, if the remaining voters are no quorum.
+    async fn recover_vote(&self, answers: &BTreeMap<NodeId, LogEnd>) {
+        let members = self.members();
+        let mut remaining = members.membership.voter_ids();
+        remaining.retain(|voter| !answers.contains_key(voter));
+        if members.membership.is_quorum(&remaining) {
+            return;
+        }
+        let term = answers.values().map(|end| end.term).max().unwrap_or(0);
+        if self.term() < term {
+            self.abstain(term).await;
+        }
+        self.inner().lacks_vote.set(self.term() < term);
+    }
+
     /// Disables elections on this node until it may take part in them. A candidate votes for itself, so the vote gate
     /// applies to it too.
     pub(super) fn guard_start(&self) {
@@ -153,6 +200,7 @@ impl RaftGroup {
     fn may_stand(&self) -> bool {
         let has_waited = self.0.gate.start_until() <= self.0.step.now().mono;
         self.is_whole()
+            && self.fork().is_none()
             && self.0.stands_from <= self.0.step.now().mono
             && bug!(self.0.config.faults, 42, true, has_waited)
     }

@@ -71,6 +71,8 @@ pub enum Problem {
     UnfitLeader(ShardId),
     /// The circuit breaker for this node is open.
     Unreachable(NodeId),
+    /// This node has started from an old copy of its disk.
+    OldDisk,
     /// Most replicas are unreachable.
     NoQuorum,
     /// The last change of the configuration was refused.
@@ -125,6 +127,7 @@ impl DatabaseError {
             | Problem::WritesRefused
             | Problem::DiskStalled
             | Problem::Damaged(_)
+            | Problem::OldDisk
             | Problem::Indivisible(_)
             | Problem::Diverged(_) => ErrorFamily::Storage,
             Problem::Slow | Problem::UnfitLeader(_) | Problem::NoQuorum => ErrorFamily::Consensus,
@@ -151,6 +154,7 @@ impl DatabaseError {
             | Problem::WrongClock
             | Problem::ClockStep
             | Problem::TimestampOffset
+            | Problem::OldDisk
             | Problem::Diverged(_)
             | Problem::Unreachable(_)
             | Problem::Fallback(_)

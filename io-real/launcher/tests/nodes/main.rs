@@ -8,6 +8,7 @@ mod load;
 mod membership;
 mod memory;
 mod mirrors;
+mod old_disk;
 mod privileges;
 mod quic;
 mod recovery;

@@ -57,6 +57,8 @@ pub enum LogRecord {
         /// The end of its log at that time. Earlier programs do not write it.
         last: Option<LogPosition>,
     },
+    /// The entries up to this one are committed. It is written some time after the commit, and no checkpoint repeats it.
+    Committed(LogPosition),
 }
 
 /// Larger numbers are never written. Only forged or damaged bytes contain them.
@@ -70,6 +72,7 @@ const KIND_REMOVED: u8 = 5;
 pub(super) const KIND_META: u8 = 6;
 const KIND_SUSPECT: u8 = 7;
 const KIND_TRUSTED: u8 = 8;
+const KIND_COMMITTED: u8 = 9;
 
 /// The fixed-size part of a record, as the directory of a batch holds it.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -99,6 +102,7 @@ impl LogRecord {
                 term: 0,
                 index: lost_to.unwrap_or(0),
             },
+            Self::Committed(at) => of(KIND_COMMITTED, at.term, at.index),
             Self::Trusted { last: None } => of(KIND_TRUSTED, 0, 0),
             Self::Trusted { last: Some(at) } => {
                 RecordFields { flags: 1, ..of(KIND_TRUSTED, at.term, at.index) }
@@ -120,6 +124,7 @@ impl LogRecord {
             | Self::Purge { .. }
             | Self::GroupRemoved
             | Self::Suspect { .. }
+            | Self::Committed(_)
             | Self::Trusted { .. } => [&[], &[]],
         }
     }
@@ -176,6 +181,7 @@ impl LogRecord {
                 vote_lost: flags & 2 != 0,
                 lost_to: (flags & 4 != 0).then_some(index),
             },
+            KIND_COMMITTED => Self::Committed(LogPosition { term, index }),
             KIND_TRUSTED => {
                 Self::Trusted { last: (flags & 1 != 0).then_some(LogPosition { term, index }) }
             }

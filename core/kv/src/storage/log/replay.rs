@@ -51,6 +51,8 @@ pub struct RecoveredGroup {
     pub entries: Vec<LogEntry>,
     /// Whether this state is complete.
     pub trust: Trust,
+    /// The last entry that was recorded as committed.
+    pub committed: Option<LogPosition>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -74,6 +76,7 @@ struct Group {
     /// Indexes of entries with a broken payload that were not written again.
     lost: BTreeSet<u64>,
     purged: Option<LogPosition>,
+    committed: Option<LogPosition>,
     suspicion: Option<Suspicion>,
     /// Whether a vote of this group may have been in a broken record.
     vote_in_doubt: bool,
@@ -215,6 +218,7 @@ impl Replay {
                 group.matched.extend(group.is_recovered.then_some((from, group.holes)));
             }
             LogRecord::Purge { up_to } => group.purge(up_to),
+            LogRecord::Committed(at) => group.committed = Some(at),
             LogRecord::Vote(bytes) => {
                 group.vote_in_doubt = false;
                 self.states.offer((id, 0), number, bytes);
@@ -292,7 +296,13 @@ impl Replay {
             });
             recovered.insert(
                 id,
-                RecoveredGroup { vote, purged: group.purged, entries, trust: group.trust() },
+                RecoveredGroup {
+                    vote,
+                    purged: group.purged,
+                    entries,
+                    trust: group.trust(),
+                    committed: group.committed,
+                },
             );
         }
         recovered

@@ -39,7 +39,7 @@ impl Usage {
     /// Updates the usage for a record that was written to `segment`.
     pub(super) fn note(&mut self, segment: u64, group: ShardId, record: &LogRecord) {
         match record {
-            LogRecord::NodeMeta { .. } => {}
+            LogRecord::NodeMeta { .. } | LogRecord::Committed(_) => {}
             LogRecord::GroupRemoved => {
                 self.groups.remove(&group);
             }

@@ -128,6 +128,11 @@ impl MemoryStores {
         self.temporary.clear();
     }
 
+    /// Returns a copy of the stores, without snapshots and temporary files.
+    pub fn duplicate(&self) -> Self {
+        Self { stores: self.stores.clone(), ..Self::new(self.faults.clone()) }
+    }
+
     /// The shards that have a store.
     pub fn ids(&self) -> impl Iterator<Item = ShardId> {
         self.stores.keys().copied()

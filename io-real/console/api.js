@@ -77,7 +77,7 @@ export async function logOut() {
 
 async function read(sql, parameters, database, settings) {
   const ask = (further) => {
-    const all = { application_name: "shardforge console", ...settings, ...further };
+    const all = { application_name: "shardforge console", "shardforge.confine_code": "on", ...settings, ...further };
     const options = { database, read_only: true, timeout_ms: TIMEOUT_MS, settings: all };
     return call("POST", "query", { body: { sql, parameters, options } });
   };
@@ -88,7 +88,7 @@ async function read(sql, parameters, database, settings) {
 /** Runs one of the console's own queries, and returns an object for each row. */
 export async function select(sql, parameters = [], database = session()?.database) {
   // No function of another role may take the place of a built-in one.
-  const { columns, rows } = await read(QUERY_MARK + sql, parameters, database, { search_path: "pg_catalog" });
+  const { columns, rows } = await read(QUERY_MARK + sql, parameters, database, { search_path: "pg_catalog,pg_temp", standard_conforming_strings: "on" });
   return rows.map((row) => Object.fromEntries(row.map((value, at) => [columns[at].name, value])));
 }
 

@@ -5,3 +5,4 @@ set -euo pipefail
 clients/replication/run.py
 clients/replication/subscribe.py
 clients/replication/recover.py
+clients/replication/hostile.py

@@ -14,6 +14,7 @@ pub mod bulk;
 mod call;
 pub mod message;
 mod parked;
+pub mod program_sql;
 pub(crate) mod server;
 mod statements;
 mod transfer;

@@ -1,6 +1,7 @@
 //! The command `check`, and the superuser's session that it shares with backups and migrations.
 
 use clap::Args;
+use shardforge_core::api::program_sql::SESSION_SETTINGS;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::exit::{Exit, fail};
@@ -10,8 +11,7 @@ use super::reach::{Login, Reach};
 use crate::security::Fallible;
 
 const OPTIONS: &str = "-c statement_timeout=0 -c transaction_timeout=0 -c idle_session_timeout=0 \
-    -c idle_in_transaction_session_timeout=0 -c search_path=pg_catalog \
-    -c standard_conforming_strings=on -c default_transaction_read_only=off";
+    -c idle_in_transaction_session_timeout=0 -c default_transaction_read_only=off";
 
 impl Reach {
     /// Opens a superuser's session that reads the newest state, whatever the node's default is.
@@ -28,7 +28,8 @@ impl Reach {
         if let Some(database) = database {
             endpoint.config.dbname(database);
         }
-        endpoint.config.options(format!("{OPTIONS} -c consistency_level={consistency}"));
+        let fixed = SESSION_SETTINGS.map(|(name, value)| format!("-c {name}={value}")).join(" ");
+        endpoint.config.options(format!("{OPTIONS} {fixed} -c consistency_level={consistency}"));
         let client = endpoint.connect().await?.0;
         if client.query_one("SHOW is_superuser", &[]).await?.try_get::<_, &str>(0)? != "on" {
             let role = endpoint.user();

@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use bytes::Bytes;
 use futures_util::SinkExt;
+use shardforge_core::api::program_sql::SESSION_SETTINGS;
 use shardforge_core::base::conninfo::ConnectionInfo;
 use shardforge_core::base::identifier::{escape_literal, quote_ident};
 use shardforge_core::sql::replication::subscriber::link::EXCHANGE_SETTINGS;
@@ -19,6 +20,8 @@ use crate::security::Fallible;
 use crate::upstream::{for_client, log_in};
 
 const PIECE_BYTES: usize = 256 << 10;
+/// A table is in this schema during its load, if its owner may not use its own one.
+const LOAD_SCHEMA: &str = "shardforge_restore";
 
 /// Opens a session at another server.
 pub(super) async fn connect(info: &ConnectionInfo) -> Fallible<Client> {
@@ -33,7 +36,7 @@ pub(super) async fn connect(info: &ConnectionInfo) -> Fallible<Client> {
 
 /// Gives a session the settings with which two servers print equal values equally, and hide no row.
 pub(super) async fn with_settings(client: Client) -> Fallible<Client> {
-    let all = EXCHANGE_SETTINGS.iter().chain(&[
+    let all = EXCHANGE_SETTINGS.iter().chain(&SESSION_SETTINGS).chain(&[
         ("default_transaction_read_only", "off"),
         ("row_security", "off"),
         ("role", "none"),
@@ -96,11 +99,12 @@ impl OnError<'_> {
     }
 }
 
-/// Runs the output of pg_dump in a session.
+/// Runs the output of pg_dump in a session. The relations in `created`, each a name and a kind, get no default privileges.
 pub(super) async fn copy(
     source: &ConnectionInfo,
     flags: &[&str],
     client: &Client,
+    mut created: &[[String; 2]],
     mut on_error: OnError<'_>,
 ) -> Fallible<()> {
     let (mut shown, mut command) = (
@@ -131,22 +135,98 @@ pub(super) async fn copy(
         .map_err(|_| "cannot run pg_dump: install PostgreSQL's client programs, or set PG_DUMP")?;
     let mut output = BufReader::new(process.stdout.take().ok_or("pg_dump has no output")?);
     let (mut splitter, mut line) = (Splitter::default(), String::new());
+    let mut routine = String::new();
     while 0 < output.read_line(&mut line)? {
         for piece in splitter.feed(&std::mem::take(&mut line)) {
             match piece {
                 Piece::Statement(text) if text.starts_with("COPY ") => {
-                    copy_rows(&text, &mut output, client).await?
+                    load_as_owner(&text, &mut output, client).await?
                 }
-                Piece::Statement(text) => on_error.run(client, &text).await?,
+                // The next statement sets its owner. Without that, SECURITY DEFINER would run it as a superuser.
+                Piece::Statement(text)
+                    if starts_with_any(&text, &["CREATE FUNCTION ", "CREATE PROCEDURE "]) =>
+                {
+                    routine += &text
+                }
+                Piece::Statement(text) => {
+                    // pg_dump writes the privileges after all relations.
+                    if starts_with_any(&text, &["GRANT ", "REVOKE ", "SET SESSION AUTHORIZATION "])
+                    {
+                        reset_privileges(client, std::mem::take(&mut created)).await?;
+                    }
+                    on_error.run(client, &(std::mem::take(&mut routine) + &text)).await?
+                }
                 Piece::Command(_) => {} // only restricts psql
             }
         }
     }
-    if process.wait()?.success() && splitter.is_empty() {
-        Ok(())
+    if process.wait()?.success() && splitter.is_empty() && routine.is_empty() {
+        reset_privileges(client, created).await
     } else {
         Err("pg_dump has failed: it must be at least as new as the server, and PG_DUMP names another one".into())
     }
+}
+
+fn starts_with_any(statement: &str, starts: &[&str]) -> bool {
+    starts.iter().any(|start| statement.starts_with(start))
+}
+
+/// Leaves all privileges of relations to their owners, and none to others. The statements of pg_dump assume that state.
+async fn reset_privileges(client: &Client, relations: &[[String; 2]]) -> Fallible<()> {
+    for [name, kind] in relations {
+        let query = format!(
+            "SELECT relowner::regrole, (SELECT string_agg(DISTINCT ', ' || grantee::regrole::text, '') FROM aclexplode(relacl) WHERE grantee <> 0) \
+            FROM pg_class WHERE oid = {}::regclass AND relacl IS NOT NULL",
+            escape_literal(name)
+        );
+        for [owner, grantees] in texts(client, &query).await? {
+            client.batch_execute(&format!("REVOKE ALL ON {kind} {name} FROM PUBLIC{grantees}; GRANT ALL ON {kind} {name} TO {owner}")).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs a COPY as the owner of its table, because checks and generated columns are that role's code.
+async fn load_as_owner(
+    statement: &str,
+    output: &mut impl BufRead,
+    client: &Client,
+) -> Fallible<()> {
+    let mut is_quoted = false;
+    let parts = statement["COPY ".len()..].split_once(|character| {
+        is_quoted ^= character == '"';
+        character == ' ' && !is_quoted
+    });
+    let (table, rest) = parts.ok_or("pg_dump has written an invalid COPY")?;
+    let query = format!(
+        "SELECT relowner::regrole, pg_get_userbyid(relowner), relnamespace::regnamespace, quote_ident(relname), has_table_privilege(relowner, oid, 'INSERT'), \
+        has_schema_privilege(relowner, relnamespace, 'USAGE') FROM pg_class WHERE oid = {}::regclass",
+        escape_literal(table)
+    );
+    let [owner, owner_name, schema, name, may_insert, may_use_schema] =
+        last_row(client, &query).await?;
+    let mut target = table.to_owned();
+    let mut before = String::new();
+    let mut after = "RESET SESSION AUTHORIZATION;".to_owned();
+    if may_use_schema != "t" {
+        target = format!("{LOAD_SCHEMA}.{name}");
+        before += &format!(
+            "CREATE SCHEMA {LOAD_SCHEMA}; GRANT USAGE ON SCHEMA {LOAD_SCHEMA} TO {owner}; ALTER TABLE {table} SET SCHEMA {LOAD_SCHEMA};"
+        );
+        after += &format!("ALTER TABLE {target} SET SCHEMA {schema}; DROP SCHEMA {LOAD_SCHEMA};");
+    }
+    if may_insert != "t" {
+        before += &format!("GRANT INSERT ON {target} TO {owner};");
+        after += &format!("REVOKE INSERT ON {table} FROM {owner};");
+    }
+    client
+        .batch_execute(&format!(
+            "{before} SET SESSION AUTHORIZATION {}",
+            escape_literal(&owner_name)
+        ))
+        .await?;
+    copy_rows(&format!("COPY {target} {rest}"), output, client).await?;
+    Ok(client.batch_execute(&after).await?)
 }
 
 async fn copy_rows(statement: &str, output: &mut impl BufRead, client: &Client) -> Fallible<()> {
@@ -195,8 +275,8 @@ pub(super) fn with_setting(statement: &str, setting: &str) -> String {
     format!("{statement} SET {} = {values}", quote_ident(name))
 }
 
-/// Gives a database the owner, the comment, the privileges and the settings of the database of a session. If it is missing, it is created with the same locale.
-/// Returns a sentence for each that fails.
+/// Gives a database the comment, the privileges and the settings of the database of a session. If it is missing, it is created with the same locale.
+/// A new one admits only superusers until [`open_database`]. Returns a sentence for each that fails.
 pub(super) async fn create_database(
     source: &Client,
     cluster: &Client,
@@ -205,14 +285,13 @@ pub(super) async fn create_database(
     let (new, mut problems) = (escape_literal(&quote_ident(name)), Vec::new());
     let own = "WITH d AS (SELECT *, coalesce(to_jsonb(o) ->> 'datlocale', to_jsonb(o) ->> 'daticulocale') AS locale FROM pg_database o WHERE datname = current_database())";
     if !has_database(cluster, name).await? {
-        let [statement] = last_row(source, &format!("{own} SELECT format('CREATE DATABASE %s TEMPLATE template0 ', {new}) || CASE datlocprovider \
+        let [statement] = last_row(source, &format!("{own} SELECT format('CREATE DATABASE %s TEMPLATE template0 CONNECTION LIMIT 0 ', {new}) || CASE datlocprovider \
             WHEN 'i' THEN format('LOCALE_PROVIDER icu ICU_LOCALE %L', locale) WHEN 'b' THEN format('LOCALE %L', 'C.UTF-8') \
             ELSE format('LC_COLLATE %L LC_CTYPE %L', datcollate, datctype) END FROM d")).await?;
         cluster.batch_execute(&statement).await?;
     }
     let queries = format!(
         "{own} SELECT format('REVOKE ALL ON DATABASE %s FROM PUBLIC', {new}) FROM d WHERE datacl IS NOT NULL; \
-        {own} SELECT format('ALTER DATABASE %s OWNER TO %s', {new}, datdba::regrole) FROM d; \
         {own} SELECT format('COMMENT ON DATABASE %s IS %L', {new}, c) FROM d, shobj_description(d.oid, 'pg_database') c WHERE c IS NOT NULL; \
         {own} SELECT format('GRANT %s ON DATABASE %s TO %s%s', privilege_type, {new}, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END, \
             CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END) FROM d, aclexplode(datacl); \
@@ -222,6 +301,28 @@ pub(super) async fn create_database(
         OnError::List(&mut problems).run(cluster, &with_setting(&statement, &setting)).await?;
     }
     Ok(problems)
+}
+
+/// Returns the name of the owner of a session's database.
+pub(super) async fn database_owner(client: &Client) -> Fallible<String> {
+    let [owner] = last_row(
+        client,
+        "SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = current_database()",
+    )
+    .await?;
+    Ok(owner)
+}
+
+/// Gives a complete database its owner, and admits all roles if it is closed. An earlier owner could replace objects during the copy.
+pub(super) async fn open_database(cluster: &Client, name: &str, owner: &str) -> Fallible<()> {
+    let alter = format!("ALTER DATABASE {}", quote_ident(name));
+    cluster.batch_execute(&format!("{alter} OWNER TO {}", quote_ident(owner))).await?;
+    let limit =
+        format!("SELECT datconnlimit FROM pg_database WHERE datname = {}", escape_literal(name));
+    if last_row(cluster, &limit).await? == ["0"] {
+        cluster.batch_execute(&format!("{alter} CONNECTION LIMIT -1")).await?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use parquet::arrow::ArrowWriter;
 use parquet::basic::Compression;
 use parquet::file::properties::WriterProperties;
 use shardforge_client::v1;
+use shardforge_core::api::program_sql::with_catalog_names;
 use shardforge_core::value::codec::text::RenderOptions;
 use shardforge_core::value::datum::Datum;
 use shardforge_core::value::types::DataType;
@@ -27,7 +28,7 @@ use crate::security::Fallible;
 
 /// Returns the query for the columns of a table that COPY takes.
 const QUERY_OF_TABLE: &str = "SELECT format('SELECT %s FROM %s', string_agg(quote_ident(attname), ', ' ORDER BY attnum), \
-    $1::text::regclass::text) FROM pg_catalog.pg_attribute \
+    $1::text::regclass::text) FROM pg_attribute \
     WHERE attrelid = $1::text::regclass AND 0 < attnum AND NOT attisdropped AND attgenerated = ''";
 /// A row group of Parquet stays in memory until it has this size.
 const GROUP_BYTES: usize = 64 << 20;
@@ -85,7 +86,7 @@ impl Export {
 
     fn sql(&self, api: &Api<'_>) -> Fallible<String> {
         let Some(table) = &self.table else { return Ok(self.query.clone().unwrap_or_default()) };
-        let (sql, parameters) = (QUERY_OF_TABLE.to_owned(), vec![table.as_str().into()]);
+        let (sql, parameters) = (with_catalog_names(QUERY_OF_TABLE), vec![table.as_str().into()]);
         let answer = api.call(v1::BulkRequest { sql, parameters, ..Default::default() })?;
         let batch = StreamReader::try_new(answer, None)?.next().transpose()?;
         let text = batch

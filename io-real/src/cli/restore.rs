@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use shardforge_core::base::conninfo::ConnectionInfo;
 use shardforge_core::base::identifier::{escape_literal, quote_ident};
 use shardforge_core::sql::store::history::LiveRows;
 use tokio_postgres::Client;
@@ -160,18 +161,11 @@ impl Restore {
         }
         let (scratch, old) = self.load(database, None, target, point).await?;
         let mut problems = dump::create_database(&old, &cluster, name).await?;
-        let set_limit = async |count: i32| {
-            cluster
-                .batch_execute(&format!(
-                    "ALTER DATABASE {} CONNECTION LIMIT {count}",
-                    quote_ident(name)
-                ))
-                .await
-        };
         let copy = async {
             let client = dump::with_settings(self.cluster.connect(Some(name)).await?).await?;
-            set_limit(0).await?; // so that no application uses it before it is complete
-            dump::copy(&scratch.info(database)?, &[], &client, OnError::List(&mut problems)).await
+            let owner = dump::database_owner(&old).await?;
+            copy_database(&scratch.info(database)?, &client, &owner, &mut problems).await?;
+            dump::open_database(&cluster, name, &owner).await
         };
         if let Err(error) = copy.await {
             cluster
@@ -179,7 +173,6 @@ impl Restore {
                 .await?;
             return Err(error);
         }
-        set_limit(-1).await?;
         Ok(problems)
     }
 
@@ -223,7 +216,8 @@ impl Restore {
             links.clear();
             rename(&old, &oid, [&old_name, name]).await?;
         }
-        let parts = texts::<2>(&old, &PARTS.replace("{}", &oid)).await?;
+        let mut parts = texts::<2>(&old, &PARTS.replace("{}", &oid)).await?;
+        parts.retain(|[_, kind]| kind == "TABLE" || kind == "SEQUENCE");
         let tables = Vec::from_iter(
             parts.iter().filter(|own| own[1] == "TABLE").map(|own| format!("--table={}", own[0])),
         );
@@ -236,6 +230,7 @@ impl Restore {
             &source,
             &flags(&["--section=pre-data", "--section=data", "--no-publications"]),
             &client,
+            &parts,
             OnError::Stop,
         )
         .await?;
@@ -244,10 +239,23 @@ impl Restore {
             &source,
             &flags(&["--section=post-data", "--no-publications"]),
             &client,
+            &[],
             OnError::RollBack(&mut problems),
         )
         .await?;
-        for statement in links {
+        for [statement, parent, owner] in links {
+            // The owner of a parent can read the rows.
+            let query = format!(
+                "SELECT relowner::regrole FROM pg_class WHERE oid = to_regclass({})",
+                escape_literal(&parent)
+            );
+            if last_row(&client, &query).await? != [owner] {
+                problems.push(format!(
+                    "the link to {}, which is missing or has another owner now",
+                    parent.escape_debug()
+                ));
+                continue;
+            }
             OnError::RollBack(&mut problems).run(&client, &statement).await?;
         }
         client.batch_execute("COMMIT").await?;
@@ -255,13 +263,48 @@ impl Restore {
     }
 }
 
-/// Separates a table from its parents. Returns the statements that undo this.
-async fn detach(client: &Client, table: &str) -> Fallible<Vec<String>> {
+/// Copies a database into one that does not belong to its `owner` yet. The privileges precede the rows, whose checks need them.
+async fn copy_database(
+    source: &ConnectionInfo,
+    client: &Client,
+    owner: &str,
+    problems: &mut Vec<String>,
+) -> Fallible<()> {
+    dump::copy(source, &["--section=pre-data"], client, &[], OnError::List(problems)).await?;
     let query = format!(
-        "SELECT inhparent::regclass, inhrelid::regclass, pg_get_expr(relpartbound, oid) FROM pg_inherits JOIN pg_class ON oid = inhrelid WHERE oid = {table}"
+        "SELECT oid::regnamespace FROM pg_namespace WHERE nspowner = 'pg_database_owner'::regrole AND NOT has_schema_privilege({}, oid, 'USAGE')",
+        escape_literal(owner)
+    );
+    let schemas = texts::<1>(client, &query).await?;
+    for [schema] in &schemas {
+        client
+            .batch_execute(&format!("GRANT USAGE ON SCHEMA {schema} TO {}", quote_ident(owner)))
+            .await?;
+    }
+    dump::copy(
+        source,
+        &["--section=data", "--section=post-data"],
+        client,
+        &[],
+        OnError::List(problems),
+    )
+    .await?;
+    for [schema] in &schemas {
+        client
+            .batch_execute(&format!("REVOKE USAGE ON SCHEMA {schema} FROM {}", quote_ident(owner)))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Separates a table from its parents. Returns the statements that undo this, each with the parent and its owner.
+async fn detach(client: &Client, table: &str) -> Fallible<Vec<[String; 3]>> {
+    let query = format!(
+        "SELECT inhparent::regclass, inhrelid::regclass, pg_get_expr(relpartbound, oid), (SELECT p.relowner::regrole FROM pg_class p WHERE p.oid = inhparent) \
+        FROM pg_inherits JOIN pg_class ON oid = inhrelid WHERE oid = {table}"
     );
     let mut links = Vec::new();
-    for [parent, child, bound] in texts(client, &query).await? {
+    for [parent, child, bound, owner] in texts(client, &query).await? {
         let (unlink, link) = match bound.is_empty() {
             true => (format!("{child} NO INHERIT {parent}"), format!("{child} INHERIT {parent}")),
             false => (
@@ -270,7 +313,7 @@ async fn detach(client: &Client, table: &str) -> Fallible<Vec<String>> {
             ),
         };
         client.batch_execute(&format!("ALTER TABLE {unlink}")).await?;
-        links.push(format!("ALTER TABLE {link};"));
+        links.push([format!("ALTER TABLE {link};"), parent, owner]);
     }
     Ok(links)
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use shardforge_client::{BulkCall, ClientConfig, ClientError, v1};
+use shardforge_core::api::program_sql::CONFINE_CODE;
 use tokio::runtime::{Builder, Runtime};
 
 use super::exit::{Exit, fail};
@@ -45,7 +46,9 @@ impl Node {
 
 impl Api<'_> {
     /// Starts a call.
-    pub(super) fn call(&self, request: v1::BulkRequest) -> Fallible<Transfer<'_>> {
+    pub(super) fn call(&self, mut request: v1::BulkRequest) -> Fallible<Transfer<'_>> {
+        let options = request.options.insert(self.config.options.clone());
+        options.settings.insert(CONFINE_CODE.0.to_owned(), CONFINE_CODE.1.to_owned());
         let call = self.runtime.block_on(BulkCall::start(&self.config, request))?;
         Ok(Transfer { call, runtime: self.runtime, unread: Bytes::new() })
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use shardforge_core::api::message::{
     ApiAnswer, ApiCall, ApiEvent, ApiRequest, ApiStatement, CallOptions,
 };
+use shardforge_core::api::program_sql::SESSION_SETTINGS;
 use shardforge_core::auth::origin::ClientOrigin;
 use shardforge_core::auth::token::Credential;
 use shardforge_core::base::error::{SqlError, sqlstate};
@@ -145,16 +146,12 @@ async fn inspect(
     database: &str,
     queries: Vec<ApiStatement>,
 ) -> Result<ApiAnswer, SqlError> {
-    // No function of a role may take the place of a built-in one.
-    let settings = [
-        ("search_path", "pg_catalog"),
-        ("standard_conforming_strings", "on"),
-        ("default_transaction_read_only", "on"),
-        ("statement_timeout", "10min"),
-    ];
+    let settings = SESSION_SETTINGS
+        .into_iter()
+        .chain([("default_transaction_read_only", "on"), ("statement_timeout", "10min")]);
     let options = CallOptions {
         database: database.to_owned(),
-        settings: settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+        settings: settings.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         ..CallOptions::default()
     };
     let (origin, call) = (ClientOrigin::default(), ApiCall::Inspect(queries));

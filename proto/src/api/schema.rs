@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use shardforge_core::api::message::{ApiAnswer, ApiCall};
+use shardforge_core::api::program_sql::SESSION_SETTINGS;
 
 use super::request::{self, Checked};
 use super::result::fields;
@@ -50,8 +51,7 @@ pub fn call(v1::SchemaRequest { database, schema, table }: v1::SchemaRequest) ->
         parameters: vec![schema.as_str().into(), table.as_str().into()],
         parameter_sets: Vec::new(),
     });
-    // No function of another role may take the place of a built-in one.
-    let settings = [("search_path".to_owned(), "pg_catalog".to_owned())].into();
+    let settings = SESSION_SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
     let options = v1::QueryOptions {
         database,
         isolation: "repeatable read".into(),

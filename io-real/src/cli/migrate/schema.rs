@@ -219,8 +219,10 @@ pub(super) async fn copy(
         info,
         &["--schema-only", "--no-publications"],
         &session.await?,
+        &[],
         OnError::List(&mut problems),
     )
     .await?;
+    dump::open_database(cluster, name, &dump::database_owner(source).await?).await?;
     Ok(problems)
 }

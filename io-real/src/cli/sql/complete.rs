@@ -12,15 +12,16 @@ use rustyline::highlight::Highlighter;
 use rustyline::hint::Hinter;
 use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
+use shardforge_core::api::program_sql::with_catalog_names;
 
 use super::wire::Waiter;
 use crate::cli::endpoint::Endpoint;
 
 const NAMES_TIMEOUT: Duration = Duration::from_secs(5);
 /// The tables of the user come first, so the limit drops those of the catalog.
-const NAMES: &str = "SELECT c.oid::pg_catalog.regclass::text, pg_catalog.quote_ident(a.attname), c.oid < 16384 \
-    FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid \
-    WHERE c.relkind IN ('r', 'p', 'v', 'm') AND 0 < a.attnum AND NOT a.attisdropped ORDER BY 3 LIMIT 100000";
+const NAMES: &str = "SELECT c.oid::regclass::text, quote_ident(a.attname), c.oid < 16384 \
+    FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid \
+    WHERE c.relkind::text ~ '[rpvm]' AND 0 < a.attnum AND NOT a.attisdropped ORDER BY 3 LIMIT 100000";
 
 const KEYWORDS: &str = "ADD ALL ALTER ANALYZE AND AS ASC BEGIN BETWEEN BIGINT BOOLEAN BY CALL CASCADE CASE CHECK COLUMN \
     COMMENT COMMIT CONFLICT CONSTRAINT COPY CREATE CROSS DATABASE DEFAULT DELETE DESC DISTINCT DO DROP ELSE END EXCEPT \
@@ -73,7 +74,9 @@ async fn read_names(endpoint: &Endpoint) -> Option<Vec<Name>> {
         let (table, column) = (row.try_get(0).ok()?, row.try_get(1).ok()?);
         Some(Name { table, column, is_catalog: row.try_get(2).ok()? })
     };
-    Some(client.query(NAMES, &[]).await.ok()?.iter().filter_map(name).collect())
+    Some(
+        client.query(&with_catalog_names(NAMES), &[]).await.ok()?.iter().filter_map(name).collect(),
+    )
 }
 
 fn is_name_part(c: char) -> bool {

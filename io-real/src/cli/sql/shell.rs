@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use pgwire::messages::PgWireBackendMessage as Backend;
 use pgwire::messages::response::TransactionStatus;
 use pgwire::messages::simplequery::Query;
+use shardforge_core::api::program_sql::with_catalog_names;
 
 use super::backslash::COMMANDS;
 use super::command::Extension;
@@ -273,7 +274,9 @@ impl Shell<'_> {
     /// Returns the result of a query of the catalog.
     pub(super) fn fetch(&mut self, sql: &str) -> Result<Rows, Stop> {
         let mut unused = Input::stdin(&self.waiter);
-        Ok(self.ask(sql, Transfer::new(&mut unused, None), true)?.unwrap_or_default())
+        Ok(self
+            .ask(&with_catalog_names(sql), Transfer::new(&mut unused, None), true)?
+            .unwrap_or_default())
     }
 
     fn ask(

@@ -106,7 +106,7 @@ formats! {
     /// The number of the node's last start.
     INCARNATION: "incarnation", version 1, oldest 1;
     /// The cluster as `init` has created it: `node::identity::ClusterRecord`.
-    CLUSTER: "cluster", version 2, oldest 1;
+    CLUSTER: "cluster", version 2, oldest 2;
     /// The newest cluster version that the node has used.
     CLUSTER_VERSION: "cluster-version", version 1, oldest 1;
     /// The addresses of the other nodes.

@@ -122,10 +122,11 @@ impl<'a> RunningCall<'a> {
                 sqlstate::INVALID_AUTHORIZATION,
                 "a token cannot be renewed without the password",
             )),
-            ApiCall::Login => Ok((
-                Vec::new(),
-                self.caller.token(self.instance.services.clock.now().wall.unix_ms() / 1_000),
-            )),
+            ApiCall::Login => {
+                let services = &self.instance.services;
+                let now_s = services.clock.now().wall.unix_ms() / 1_000;
+                Ok((Vec::new(), self.caller.token(&services.config.cluster_secret, now_s)))
+            }
             ApiCall::Authorize(clearance, name) => {
                 self.authorize(clearance, name)?;
                 Ok((Vec::new(), self.caller.principal.oid.to_string()))

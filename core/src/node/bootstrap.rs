@@ -179,7 +179,7 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
     let Some(txns) = shared.txns.borrow().clone() else { return };
     let source = txns;
     topology::activate(shared).await;
-    let instance = publish::start_sql(shared, Rc::clone(&source), record.id.0 as u64);
+    let instance = publish::start_sql(shared, Rc::clone(&source), &record);
     *shared.instance.borrow_mut() = Some(Rc::clone(&instance));
     let mut logged = None;
     loop {
@@ -275,6 +275,7 @@ mod tests {
             voters: vec![founder, me],
             data_shards: 1,
             superuser: None,
+            secret: shardforge_base::auth::secret::ClusterSecret::new(&[0; 32], ClusterId(1)),
             version: shardforge_base::format::ClusterVersion::NEWEST,
             factor: 3,
         };

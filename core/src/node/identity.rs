@@ -13,14 +13,13 @@ use serde::{Deserialize, Serialize};
 
 use super::message::DiskMark;
 use super::old_disk::StartHistory;
-use shardforge_base::codec::{CodecError, from_postcard, from_versioned, split_version};
+use shardforge_base::auth::secret::ClusterSecret;
+use shardforge_base::codec::{CodecError, from_versioned};
 use shardforge_base::format::{self, ClusterVersion, Format};
 use shardforge_base::id::{ClusterId, Incarnation, NodeId};
 use shardforge_kv::raft::MemberInfo;
 use shardforge_kv::shard::map::{DATA_SHARDS_MAX, ShardMap};
-use shardforge_kv::shard::topology::{
-    FACTOR_MAX, Member, NodeRecord, Replicas, ShardRecord, Topology,
-};
+use shardforge_kv::shard::topology::{Member, NodeRecord, Replicas, ShardRecord, Topology};
 use shardforge_sql::protocol::ScramVerifier;
 
 /// Keys of the node records in the log, and their formats.
@@ -51,32 +50,11 @@ pub struct ClusterRecord {
     pub version: ClusterVersion,
     /// The first replication factor.
     pub factor: u8,
+    /// The key for tokens and mock verifiers.
+    pub secret: ClusterSecret,
 }
 
 impl ClusterRecord {
-    /// Decodes a record of any supported version.
-    ///
-    /// # Errors
-    ///
-    /// [`CodecError`] if the bytes are not a record.
-    pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        let (1, body) = split_version(format::CLUSTER, bytes)? else {
-            return from_versioned(format::CLUSTER, bytes);
-        };
-        let (id, founder, members, voters, data_shards, superuser): (
-            _,
-            _,
-            BTreeMap<_, _>,
-            Vec<_>,
-            _,
-            _,
-        ) = from_postcard(body)?;
-        // The factor was not stored. It has limited the voters only if there were more members.
-        let factor = if voters.len() < members.len() { voters.len() } else { voters.len().max(3) };
-        let (version, factor) = (ClusterVersion::FIXED, factor.try_into().unwrap_or(FACTOR_MAX));
-        Ok(Self { id, founder, members, voters, data_shards, superuser, version, factor })
-    }
-
     /// Returns revision 0 of the topology.
     pub(super) fn topology(&self) -> Topology {
         let node = |member: &Member| NodeRecord { member: member.clone(), ..NodeRecord::default() };
@@ -134,7 +112,7 @@ impl Identity {
         identity.marks = read(records, KEY_MARKS)?.unwrap_or_default();
         identity.version = read(records, KEY_VERSION)?.unwrap_or_default();
         if let Some(bytes) = records.get(&KEY_CLUSTER.0) {
-            let cluster = ClusterRecord::decode(bytes)?;
+            let cluster: ClusterRecord = from_versioned(format::CLUSTER, bytes)?;
             identity.version = identity.version.max(cluster.version);
             identity.peers.clone_from(&cluster.members);
             identity.cluster = Some(cluster);

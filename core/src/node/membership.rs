@@ -17,6 +17,7 @@ use super::config::CoreConfig;
 use super::identity::{ClusterRecord, Identity, KEY_PEERS};
 use super::message::Hello;
 use super::window::ReplayWindow;
+use shardforge_base::auth::secret::ClusterSecret;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{ClusterId, NodeId};
@@ -286,6 +287,7 @@ impl Membership {
             superuser,
             version: versions.map(|hello| hello.version_max).fold(self.version_max, Ord::min),
             factor: config.replication_factor.try_into().unwrap_or(FACTOR_MAX),
+            secret: ClusterSecret::new(&config.secret, id),
         })
     }
 }

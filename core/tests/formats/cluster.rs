@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use shardforge_core::base::codec::to_versioned;
+use shardforge_core::auth::secret::ClusterSecret;
 use shardforge_core::base::format::{self, ClusterVersion};
 use shardforge_core::base::id::{ClusterId, Incarnation, NodeId, ShardId};
 use shardforge_core::base::key::HashRange;
@@ -31,7 +31,7 @@ fn members() -> BTreeMap<NodeId, Member> {
     (1..=3).map(|machine| (NodeId::machine(machine), member(machine))).collect()
 }
 
-fn cluster(version: u8) -> ClusterRecord {
+fn cluster() -> ClusterRecord {
     ClusterRecord {
         id: ClusterId(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef),
         founder: NodeId::machine(1),
@@ -44,8 +44,9 @@ fn cluster(version: u8) -> ClusterRecord {
             stored_key: Bytes::from_static(&[1; 32]),
             server_key: Bytes::from_static(&[2; 32]),
         }),
-        version: if version == 1 { ClusterVersion::FIXED } else { ClusterVersion::ELASTIC },
-        factor: if version == 1 { 3 } else { 5 },
+        version: ClusterVersion::ELASTIC,
+        factor: 5,
+        secret: ClusterSecret::new(&[3; 32], ClusterId(4)),
     }
 }
 
@@ -111,14 +112,7 @@ pub fn cases() -> [Case; 10] {
     [
         versioned(format::NODE_ID, NodeId::machine(2)),
         versioned(format::INCARNATION, Incarnation(300)),
-        Case {
-            format: format::CLUSTER,
-            encode: Box::new(|| to_versioned(format::CLUSTER, &cluster(2)).to_vec()),
-            check: Box::new(|version, bytes| match ClusterRecord::decode(bytes) {
-                Ok(found) if found == cluster(version) => Ok(()),
-                other => Err(format!("{other:?}")),
-            }),
-        },
+        versioned(format::CLUSTER, cluster()),
         versioned(format::CLUSTER_VERSION, ClusterVersion::ELASTIC),
         versioned(format::PEERS, members()),
         Case {

@@ -18,7 +18,7 @@ use shardforge_proto::pgwire::{SCRAM_SHA_256, SCRAM_SHA_256_PLUS};
 use std::sync::Arc;
 
 /// Iterations for new verifiers, by the rule of thumb in RFC 7677, section 4. The RFC recommends at least 4096.
-pub const ITERATIONS: u32 = 15_000;
+pub const ITERATIONS: u32 = shardforge_core::auth::scram::ITERATIONS;
 const SALT_BYTES: usize = 16;
 
 /// The proof was wrong or a message was malformed. Clients get the same error for both.

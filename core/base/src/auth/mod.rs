@@ -7,4 +7,5 @@ pub mod origin;
 pub mod principal;
 pub mod privilege;
 pub mod scram;
+pub mod secret;
 pub mod token;

@@ -8,16 +8,21 @@ use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::map::stable_hash;
-use crate::rng::Rng;
+use super::principal::Principal;
+use super::secret::ClusterSecret;
+use crate::rng::{Rng, SecretRng};
 
 /// Minimum number of PBKDF2 iterations in a verifier.
 pub const ITERATIONS_MIN: u32 = 4_096;
-/// Number of iterations in the mock verifiers of unknown users. Must equal that of new verifiers.
+/// Number of iterations in a new verifier.
 pub const ITERATIONS: u32 = 15_000;
 /// Maximum number of iterations in a verifier. The client has to run them.
 const ITERATIONS_MAX: u32 = 10_000_000;
 const KEY_BYTES: usize = 32;
+/// Length of the salt of a new verifier.
+const SALT_BYTES: usize = 16;
+/// Maximum length of a salt. A client gets it before its login.
+const SALT_BYTES_MAX: usize = 1_024;
 
 /// A stored verifier. The fields have the names of the RFC.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -33,21 +38,37 @@ pub struct Verifier {
 }
 
 /// Returns a verifier for a user that does not exist or has no password. No password matches it, because its keys are
-/// random. The result depends only on `secret` and the name. If the secret never changes, a client cannot distinguish
-/// it from the verifier of an existing user.
-pub fn mock(secret: u64, user: &str) -> Verifier {
-    // The hash keeps the secret from a client that compares the salts of several names.
-    let digest = Sha256::new().chain_update(secret.to_be_bytes()).chain_update(user).finalize();
-    let mut rng = Rng::new(stable_hash(&digest));
+/// random.
+///
+/// It has the iterations and the salt length of one of the roles, so each shape is as frequent among unknown names as among
+/// existing ones. Rendezvous hashing chooses that role: a new role changes the choice only for its own share of the names.
+pub fn mock<'a>(
+    secret: &ClusterSecret,
+    user: &str,
+    roles: impl Iterator<Item = &'a Principal>,
+) -> Verifier {
+    let key = secret.sign(&[b"mock", user.as_bytes()]);
+    let choice = SecretRng::new(&key, 0).next_u64();
+    let (iterations, salt_bytes) = roles
+        .filter(|role| role.login)
+        .filter_map(|role| Some((role.oid, role.verifier.as_ref()?)))
+        .max_by_key(|(oid, _)| Rng::new(choice ^ u64::from(*oid)).next_u64())
+        .map_or((ITERATIONS, SALT_BYTES), |(_, model)| (model.iterations, model.salt.len()));
+    // Another shape has another salt, as after a new password.
+    let mut rng = SecretRng::new(&key, u64::from(iterations) << 32 | salt_bytes as u64);
     let mut draw = |len: usize| -> Bytes {
         (0..len.div_ceil(8)).flat_map(|_| rng.next_u64().to_be_bytes()).take(len).collect()
     };
-    let (salt, stored_key, server_key) = (draw(16), draw(KEY_BYTES), draw(KEY_BYTES));
-    Verifier { salt, iterations: ITERATIONS, stored_key, server_key }
+    Verifier {
+        salt: draw(salt_bytes),
+        iterations,
+        stored_key: draw(KEY_BYTES),
+        server_key: draw(KEY_BYTES),
+    }
 }
 
 /// Parses PostgreSQL's text form, `SCRAM-SHA-256$iterations:salt$StoredKey:ServerKey` in Base64. Returns `None` if
-/// the text is invalid or the number of iterations is out of range.
+/// the text is invalid or the number of iterations or the length of the salt is out of range.
 pub fn parse(text: &str) -> Option<Verifier> {
     let rest = text.strip_prefix("SCRAM-SHA-256$")?;
     let (head, keys) = rest.split_once('$')?;
@@ -62,7 +83,7 @@ pub fn parse(text: &str) -> Option<Verifier> {
     let sound = (ITERATIONS_MIN..=ITERATIONS_MAX).contains(&verifier.iterations)
         && verifier.stored_key.len() == KEY_BYTES
         && verifier.server_key.len() == KEY_BYTES
-        && !verifier.salt.is_empty();
+        && (1..=SALT_BYTES_MAX).contains(&verifier.salt.len());
     sound.then_some(verifier)
 }
 
@@ -81,19 +102,12 @@ pub(super) fn keyed(key: &[u8]) -> Hmac<Sha256> {
     Hmac::new_from_slice(key).unwrap_or_else(|_| unreachable!("HMAC takes keys of any length"))
 }
 
-/// ClientKey. It is sufficient to log in.
-pub type ClientKey = [u8; KEY_BYTES];
-
 impl Verifier {
-    /// Whether a key is that of the password. A comparison of hashes need not take constant time.
-    pub(super) fn accepts(&self, key: &ClientKey) -> bool {
-        Sha256::digest(key)[..] == self.stored_key[..]
-    }
-
-    /// Returns the key of a password, or `None` if the password is wrong. It takes some milliseconds.
-    pub fn key_of(&self, password: &str) -> Option<ClientKey> {
-        let [key, _] = keys(password, &self.salt, self.iterations, async || ()).now_or_never()?;
-        self.accepts(&key).then_some(key)
+    /// Whether a password is right. It takes some milliseconds. A comparison of hashes need not take constant time.
+    pub fn accepts(&self, password: &str) -> bool {
+        keys(password, &self.salt, self.iterations, async || ())
+            .now_or_never()
+            .is_some_and(|[client_key, _]| Sha256::digest(client_key)[..] == self.stored_key[..])
     }
 }
 
@@ -103,7 +117,7 @@ async fn keys(
     salt: &[u8],
     iterations: u32,
     pause: impl AsyncFn(),
-) -> [ClientKey; 2] {
+) -> [[u8; KEY_BYTES]; 2] {
     let key = keyed(stringprep::saslprep(password).as_deref().unwrap_or(password).as_bytes());
     let mut last =
         key.clone().chain_update(salt).chain_update(1_u32.to_be_bytes()).finalize().into_bytes();
@@ -134,6 +148,13 @@ mod tests {
 
     #[test]
     fn a_mock_is_the_same_for_the_same_user_only() {
+        let mock = |entropy, user| {
+            mock(
+                &ClusterSecret::new(&[entropy; 32], crate::id::ClusterId(1)),
+                user,
+                std::iter::empty(),
+            )
+        };
         assert_eq!(mock(1, "a"), mock(1, "a"));
         assert_ne!(mock(1, "a").salt, mock(1, "b").salt);
         assert_ne!(mock(1, "a").salt, mock(2, "a").salt);
@@ -149,6 +170,7 @@ mod tests {
         assert_eq!(&verifier.salt[..], &(0..16).collect::<Vec<u8>>()[..]);
         assert_eq!(&verifier.server_key[..], &[0xff; 32]);
         assert_eq!(parse("md5abc"), None);
+        assert_eq!(parse(&text.replace("AAEC", &"AAEC".repeat(400))), None);
         assert_eq!(parse(&text.replace("4096", "1")), None);
     }
 }

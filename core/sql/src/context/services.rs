@@ -19,11 +19,12 @@ use super::telemetry::Telemetry;
 use crate::protocol::{ClientReply, ClientRequest};
 use crate::store::cache::CatalogCache;
 use shardforge_base::auth::origin::TlsRule;
+use shardforge_base::auth::secret::ClusterSecret;
 use shardforge_base::border::{self, PanicSite};
 use shardforge_base::buggify::Faults;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::heap::{HeapAccount, HeapMeter};
-use shardforge_base::id::{Incarnation, NodeId};
+use shardforge_base::id::{ClusterId, Incarnation, NodeId};
 use shardforge_base::rng::SecretRng;
 use shardforge_base::{limit, stack, work};
 use shardforge_kv::knob;
@@ -47,7 +48,7 @@ pub struct InstanceConfig {
     pub insecure: bool,
     /// The clients that must use TLS.
     pub tls_rule: TlsRule,
-    /// Seed for cancel keys, mock verifiers and `random()`.
+    /// Seed for cancel keys and `random()`.
     pub seed: u64,
     /// Planted bugs, for tests of the tests.
     pub faults: Faults,
@@ -61,9 +62,11 @@ pub struct InstanceConfig {
     pub server: ServerSettings,
     /// The node.
     pub node_services: Rc<dyn NodeServices>,
-    /// The same on all nodes and after a restart, so that an unknown role always gets the same salt.
-    pub cluster_secret: u64,
-    /// Makes those numbers unpredictable.
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// Signs tokens, and determines the salts of unknown roles.
+    pub cluster_secret: ClusterSecret,
+    /// Makes the numbers from `seed` unpredictable.
     pub secret: [u8; 32],
     /// The same for all cells of the node.
     pub common: Arc<CommonServices>,

@@ -104,7 +104,7 @@ pub(crate) async fn perform(
 
 /// Returns a number that differs between clusters.
 pub(crate) fn system_identifier(services: &Services) -> u32 {
-    stable_hash(&services.config.cluster_secret.to_be_bytes()) as u32
+    stable_hash(&(services.config.cluster.0 as u64).to_be_bytes()) as u32
 }
 
 /// Returns the clock history as text. A stale transaction gets null if the system shard does not answer soon.

@@ -1,7 +1,7 @@
 //! The rules of a login for all protocols: TLS, certificates, passwords, tokens, the limit of failures, and audit records.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use crate::context::wire::moment_micros;
 use shardforge_base::auth::audit::AuditRecord;
 use shardforge_base::auth::origin::{ClientOrigin, FailedLogins};
 use shardforge_base::auth::principal::{Principal, SUPERUSER_OID};
-use shardforge_base::auth::scram::{self, ClientKey, Verifier};
+use shardforge_base::auth::scram::{self, Verifier};
+use shardforge_base::auth::secret::ClusterSecret;
 use shardforge_base::auth::token::{BearerToken, Credential};
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_base::sync::ShortLock;
@@ -36,7 +37,7 @@ pub(super) struct Logins {
     /// Failed tokens have their own count. It only limits their audit records, because a token cannot be guessed.
     failed_tokens: ShortLock<FailedLogins>,
     /// The successful logins of calls, by [`LoginAttempt::digest`].
-    recent: RefCell<BTreeMap<[u8; 32], Option<ClientKey>>>,
+    recent: RefCell<BTreeSet<[u8; 32]>>,
     recent_since: Cell<Mono>,
     /// Passwords use one worker at a time.
     deriving: Mutex<()>,
@@ -72,18 +73,15 @@ pub struct Identified {
     pub(super) is_job: bool,
     /// See `SecurityContext::refuses_routines`.
     pub(super) refuses_routines: bool,
-    /// Set after a password.
-    key: Option<ClientKey>,
+    /// Whether its password was checked.
+    has_password: bool,
 }
 
 impl Identified {
     /// Returns a bearer token for the role.
-    pub fn token(&self, now_s: u64) -> String {
-        BearerToken::issue(
-            &self.principal.name,
-            self.principal.verifier.as_ref().zip(self.key),
-            now_s,
-        )
+    pub fn token(&self, secret: &ClusterSecret, now_s: u64) -> String {
+        let verifier = self.principal.verifier.as_ref().filter(|_| self.has_password);
+        BearerToken::issue(secret, &self.principal.name, verifier, now_s)
     }
 }
 
@@ -117,7 +115,8 @@ impl LoginAttempt<'_> {
             .principal(self.user)
             .filter(is_usable)
             .and_then(|role| role.verifier.clone());
-        Ok(Some(verifier.unwrap_or_else(|| scram::mock(config.cluster_secret, self.user))))
+        let roles = self.catalog.principals().map(Rc::as_ref);
+        Ok(Some(verifier.unwrap_or_else(|| scram::mock(&config.cluster_secret, self.user, roles))))
     }
 
     /// Takes the result of a password. After too many failures, the error does not depend on it.
@@ -188,18 +187,17 @@ impl LoginAttempt<'_> {
         hash.finalize().into()
     }
 
-    /// Returns the key of a right password.
+    /// Fails with 28P01 if a password is wrong.
     async fn check_password(
         &self,
         verifier: Verifier,
         password: &str,
         digest: [u8; 32],
-    ) -> Result<Option<ClientKey>, SqlError> {
+    ) -> Result<(), SqlError> {
         let Instance { logins, services, .. } = self.instance;
-        let recent =
-            || self.check_failures().map(|()| logins.recent.borrow().get(&digest).copied());
-        if let Some(key) = recent()? {
-            return Ok(key);
+        let is_recent = || self.check_failures().map(|()| logins.recent.borrow().contains(&digest));
+        if is_recent()? {
+            return Ok(());
         }
         if WAITING_MAX < Rc::strong_count(&logins.waiting) {
             let message = "too many passwords are waiting to be checked";
@@ -208,25 +206,22 @@ impl LoginAttempt<'_> {
         }
         let _place = Rc::clone(&logins.waiting);
         let _turn = logins.deriving.lock().await;
-        if let Some(key) = recent()? {
-            return Ok(key);
+        if is_recent()? {
+            return Ok(());
         }
         let (password, is_usable) = (
             password.to_owned(),
             verifier.iterations <= PLAIN_ITERATIONS_MAX && !password.contains('\0'),
         );
-        let key = services
-            .compute(move || Ok(is_usable.then(|| verifier.key_of(&password)).flatten()))
-            .await?;
-        self.judge(key.is_some()).map(|()| key)
+        self.judge(services.compute(move || Ok(is_usable && verifier.accepts(&password))).await?)
     }
 
-    /// Checks the credential of a call. Returns the key if that is a password.
+    /// Checks the credential of a call. Returns whether a password was checked.
     async fn check(
         &self,
         credential: &Credential,
         token: Option<&BearerToken>,
-    ) -> Result<Option<ClientKey>, SqlError> {
+    ) -> Result<bool, SqlError> {
         let (logins, now) = (&self.instance.logins, self.instance.services.clock.now());
         if RECENT_FOR <= now.mono.since(logins.recent_since.get())
             || RECENT_MAX <= logins.recent.borrow().len()
@@ -240,15 +235,17 @@ impl LoginAttempt<'_> {
         };
         let verifier = self.challenge()?;
         let digest = self.digest(verifier.as_ref(), password);
+        let secret = &self.instance.services.config.cluster_secret;
         let is_valid = |verifier: &_| {
-            token.is_some_and(|it| it.is_valid(verifier, now.wall.unix_ms() / 1_000))
+            token.is_some_and(|token| token.is_valid(secret, verifier, now.wall.unix_ms() / 1_000))
         };
-        let key = match (verifier, password) {
-            (None, _) => None,
+        let has_password = match (verifier, password) {
+            (None, _) => false,
             (Some(verifier), Some(password)) => {
-                self.check_password(verifier, password, digest).await?
+                self.check_password(verifier, password, digest).await?;
+                true
             }
-            (Some(verifier), None) if is_valid(&verifier) => None,
+            (Some(verifier), None) if is_valid(&verifier) => false,
             (Some(_), None) if *credential == Credential::None => {
                 return Err(SqlError::new(
                     sqlstate::INVALID_AUTHORIZATION,
@@ -265,10 +262,10 @@ impl LoginAttempt<'_> {
             }
         };
         self.principal()?;
-        if logins.recent.borrow_mut().insert(digest, key).is_none() {
+        if logins.recent.borrow_mut().insert(digest) {
             self.record("API, ");
         }
-        Ok(key)
+        Ok(has_password)
     }
 }
 
@@ -307,7 +304,8 @@ impl Instance {
         let attempt = LoginAttempt { instance: self, catalog: &state.catalog, origin, user };
         // An error of a stale catalog may be wrong, so the client tries elsewhere.
         let checked = attempt.check(credential, token.as_ref()).await;
-        let key = checked.map_err(|error| if state.is_stale { no_majority() } else { error })?;
+        let has_password =
+            checked.map_err(|error| if state.is_stale { no_majority() } else { error })?;
         Ok(Identified {
             principal: attempt.principal()?,
             address: origin.address.clone(),
@@ -315,7 +313,7 @@ impl Instance {
             is_job: false,
             refuses_routines: false,
             state,
-            key,
+            has_password,
         })
     }
 
@@ -331,7 +329,7 @@ impl Instance {
             is_job: false,
             refuses_routines: false,
             state: LoginCatalog { catalog, is_stale: false },
-            key: None,
+            has_password: false,
         })
     }
 }

@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 
 use super::proxy::NodeProxy;
 use crate::node::effect::{Effect, LogLevel};
+use crate::node::identity::ClusterRecord;
 use crate::node::moves;
 use crate::node::outbox::Outbox;
 use crate::node::shared::Shared;
@@ -100,8 +101,9 @@ pub(in crate::node) fn start_transactions(shared: &Rc<Shared>, map: ShardMap) ->
 pub(in crate::node) fn start_sql(
     shared: &Rc<Shared>,
     source: Rc<TxnSource>,
-    cluster_secret: u64,
+    record: &ClusterRecord,
 ) -> Rc<Instance> {
+    let ClusterRecord { id: cluster, secret: cluster_secret, .. } = *record;
     let (node, incarnation, core) = (shared.me(), shared.incarnation.get(), shared.config.clone());
     let (server, common) =
         (shared.tuning.borrow().sql.clone(), CommonServices::new(shared.step.now().wall));
@@ -111,6 +113,7 @@ pub(in crate::node) fn start_sql(
         insecure: core.insecure,
         tls_rule: core.tls_rule,
         secret: core.secret,
+        cluster,
         cluster_secret,
         seed,
         faults: core.faults,

@@ -1,102 +1,48 @@
 //! The text of a statement without its literals and comments, for statistics, logs and traces.
 //!
-//! Unlike `normalize` it accepts every text, also one that is cut off, and its result is never parsed.
+//! Unlike `normalize` it accepts every text, also one that is cut off, and its result is never parsed. It has the
+//! parser's tokens, and shows only names and signs. All that follows a lexical error counts as one value.
+
+use sqlparser::tokenizer::Token;
+
+use crate::lexer::leading_tokens;
 
 /// The length at which a result ends.
 const BYTES_MAX: usize = 4_096;
+/// The rest of a longer text is not read.
+const TEXT_BYTES_MAX: usize = 64 << 10;
 
-fn is_word(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..)
-}
-
-fn run_of(bytes: &[u8], belongs: impl Fn(u8) -> bool) -> usize {
-    bytes.iter().position(|byte| !belongs(*byte)).unwrap_or(bytes.len())
-}
-
-/// Returns the length of a string or name with its quotes.
-pub(crate) fn quoted_len(bytes: &[u8], has_escapes: bool) -> usize {
-    let mut at = 1;
-    while let Some(found) = bytes.get(at..).and_then(|rest| memchr::memchr2(bytes[0], b'\\', rest))
-    {
-        at += found + 1;
-        match bytes[at - 1] {
-            b'\\' => at += usize::from(has_escapes),
-            quote if bytes.get(at) == Some(&quote) => at += 1,
-            _ => return at,
-        }
-    }
-    bytes.len()
-}
-
-fn comment_len(bytes: &[u8]) -> usize {
-    let (mut at, mut depth) = (2, 1_usize);
-    while 0 < depth && at < bytes.len() {
-        (at, depth) = match bytes[at..] {
-            [b'/', b'*', ..] => (at + 2, depth + 1),
-            [b'*', b'/', ..] => (at + 2, depth - 1),
-            _ => (at + 1, depth),
-        };
-    }
-    at
-}
-
-/// Returns the length of a parameter, or of a string in dollar quotes.
-fn dollar_len(bytes: &[u8]) -> usize {
-    let name = 1 + run_of(&bytes[1..], |byte| is_word(byte) && byte != b'$');
-    match bytes.split_at_checked(name + 1).filter(|(tag, _)| tag[name] == b'$') {
-        Some((tag, rest)) => {
-            memchr::memmem::find(rest, tag).map_or(bytes.len(), |at| at + 2 * tag.len())
-        }
-        None => name,
-    }
-}
-
-#[derive(Clone, Copy, Eq, PartialEq)]
-pub(crate) enum TextPiece {
-    Space,
-    Value,
-    /// A string with escapes. A string on the next line continues it.
-    Escaped,
-    Other,
-}
-
-/// Returns the kind and the length of the first token.
-pub(crate) fn piece(bytes: &[u8], last: TextPiece) -> (TextPiece, usize) {
-    match bytes {
-        [b'-', b'-', ..] => {
-            (TextPiece::Space, run_of(bytes, |byte| !matches!(byte, b'\n' | b'\r')))
-        }
-        [b'/', b'*', ..] => (TextPiece::Space, comment_len(bytes)),
-        [b'e' | b'E', b'\'', ..] => (TextPiece::Escaped, 1 + quoted_len(&bytes[1..], true)),
-        [b'\'', ..] if last == TextPiece::Escaped => (TextPiece::Escaped, quoted_len(bytes, true)),
-        [b'\'', ..] => (TextPiece::Value, quoted_len(bytes, false)),
-        [b'"', ..] => (TextPiece::Other, quoted_len(bytes, false)),
-        [b'$', ..] => (TextPiece::Value, dollar_len(bytes)),
-        [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => {
-            (TextPiece::Value, run_of(bytes, |byte| byte.is_ascii_alphanumeric() || byte == b'.'))
-        }
-        [byte, ..] if byte.is_ascii_whitespace() => (TextPiece::Space, 1),
-        _ => (TextPiece::Other, run_of(bytes, is_word).max(1)),
-    }
+/// Whether a token with this text is a name, a keyword or a sign.
+fn is_shown(token: &Token, text: &str) -> bool {
+    matches!(token, Token::Word(_))
+        || text.bytes().all(|byte| byte.is_ascii_punctuation() && !matches!(byte, b'\'' | b'$'))
 }
 
 /// Replaces all literals and parameters by `$1`, `$2`…, and each gap by one blank. A list after IN keeps only its first item.
-pub fn fingerprint(mut text: &str) -> String {
+pub fn fingerprint(text: &str) -> String {
+    // `BEGIN;` and `COMMIT;` are frequent, and are not in the cache of plans.
+    if text.len() < BYTES_MAX && text.bytes().all(|byte| byte.is_ascii_alphabetic()) {
+        return text.to_owned();
+    }
+    let text = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
+    let (tokens, is_complete) = leading_tokens(text);
+    let pieces = tokens.map(|(token, bytes)| (is_shown(&token, &text[bytes.clone()]), bytes));
+    let unread = (!is_complete).then_some((false, text.len()..text.len()));
     let (mut out, mut values) = (String::with_capacity(text.len().min(BYTES_MAX)), 0_u32);
-    let (mut last, mut words, mut has_gap) = (TextPiece::Space, [";"; 2], false);
+    let mut words = [";"; 2];
+    let mut last_end = 0;
     // Where the first item of a list ends; whether the statement changes a setting, and has reached its value.
     let (mut list_end, mut may_set, mut sets, mut is_setting_value) = (None, false, false, false);
-    while !text.is_empty() && out.len() < BYTES_MAX {
-        let token;
-        let (kind, length) = piece(text.as_bytes(), last);
-        (token, text) = text.split_at(text.ceil_char_boundary(length));
-        if kind == TextPiece::Space {
-            has_gap = !out.is_empty();
-            continue;
+    for (is_shown, bytes) in pieces.chain(unread) {
+        if BYTES_MAX <= out.len() {
+            break;
         }
+        let has_gap = !out.is_empty() && last_end < bytes.start;
+        last_end = bytes.end;
+        let token = &text[bytes];
         let is = |word: &str| token.eq_ignore_ascii_case(word);
-        out.extend(std::mem::take(&mut has_gap).then_some(' '));
-        if kind == TextPiece::Other && (!is_setting_value || is(";") || is(",")) {
+        out.extend(has_gap.then_some(' '));
+        if is_shown && (!is_setting_value || is(";") || is(",")) {
             out.push_str(&token[..token.floor_char_boundary(BYTES_MAX)]);
             list_end = list_end.filter(|_| is(","));
         } else if let Some(end) = list_end {
@@ -114,7 +60,7 @@ pub fn fingerprint(mut text: &str) -> String {
         };
         sets = may_set && (sets || is("set"));
         is_setting_value = sets && (is_setting_value || is("=") || is("to"));
-        (last, words) = (kind, [words[1], token]);
+        words = [words[1], token];
     }
     out.truncate(out.trim_end_matches([';', ' ']).len());
     out
@@ -135,7 +81,10 @@ mod tests {
                 r"values ('7\', '7''7', E'7\'7', $$7'7$$, $é$7$$7$é$, $7)",
                 "values ($1, $2, $3, $4, $5, $6)",
             ),
-            ("select e'7'\n'\\'7'", "select $1 $2"),
+            ("select e'7'\n'\\'7'", "select $1"),
+            ("select 1_7, 1.1_7, 1e-7, .7_7, 0x7_7", "select $1, $2, $3, $4, $5"),
+            ("select x'7', n'7', u&'7' uescape '!', '!'", "select $1, $2, $3, $4"),
+            ("select 1a7, b", "select $1 $2"),
             (
                 "where a in (7, '7', $7) and f(7, 7) in (7, b)",
                 "where a in ($1) and f($2, $3) in ($4, b)",

@@ -57,6 +57,20 @@ pub(crate) fn tokenize(text: &str, origin: Origin) -> Result<(Scan, Vec<TokenWit
         return Err(SqlError::new(sqlstate::CHARACTER_NOT_IN_REPERTOIRE, message));
     }
     let mut lexer = Lexer { text, origin, position: 1, ..Lexer::default() };
+    read_all(&mut lexer)?;
+    Ok((Scan { text: text.to_owned(), places: lexer.places, end: lexer.position }, lexer.tokens))
+}
+
+/// Returns the tokens before the first error with their bytes, and whether the text has no error.
+pub(crate) fn leading_tokens(text: &str) -> (impl Iterator<Item = (Token, Range<usize>)>, bool) {
+    let mut lexer = Lexer { text, position: 1, ..Lexer::default() };
+    let is_complete = read_all(&mut lexer).is_ok();
+    let tokens = lexer.tokens.into_iter().zip(lexer.places);
+    (tokens.map(|(token, place)| (token.token, place.bytes)), is_complete)
+}
+
+fn read_all(lexer: &mut Lexer<'_>) -> Result<(), SqlError> {
+    let text = lexer.text;
     let (dialect, mut raw) =
         (Postgres::default(), Vec::with_capacity(text.len().min(limit::STATEMENT_TOKENS_MAX) / 2));
     let masked = crate::backslash::masked(text);
@@ -100,7 +114,7 @@ pub(crate) fn tokenize(text: &str, origin: Origin) -> Result<(Scan, Vec<TokenWit
     if lexer.has_unicode {
         lexer.decode_unicode()?;
     }
-    Ok((Scan { text: text.to_owned(), places: lexer.places, end: lexer.position }, lexer.tokens))
+    Ok(())
 }
 
 /// Returns the value of a string in any notation, or `None` for other tokens.

@@ -160,6 +160,21 @@ fn a_statement_with_valid_syntax_gets_no_syntax_error() {
     }
 }
 
+#[test]
+fn a_worker_encrypts_and_decrypts_long_data() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(&client, "create extension pgcrypto");
+    for (bytes, jobs) in [(100, 0), (10_000, 2)] {
+        let before = world.jobs;
+        let sealed = format!("encrypt(repeat('x', {bytes})::bytea, 'k', '3des')");
+        let replies =
+            world.query(&client, &format!("select length(decrypt_iv({sealed}, 'k', '', '3des'))"));
+        assert!(replies.contains(&bytes.to_string()), "{replies}");
+        assert_eq!(world.jobs - before, jobs);
+    }
+}
+
 /// These answers differ from PostgreSQL's. With OpenSSL 3 it has no Blowfish, so that case is the cipher's first published test vector.
 #[test]
 fn extensions_have_their_documented_limits() {

@@ -12,10 +12,12 @@ use crate::replication::functions::{self as slots, SlotCall};
 use shardforge_base::error::SqlError;
 use shardforge_kv::txn::advisory::AdvisoryKind;
 use shardforge_value::datum::{Datum, Row};
-use shardforge_value::functions::{FunctionId, crypt, pgp_convert};
+use shardforge_value::functions::{FunctionId, cipher_convert, crypt, pgp_convert};
 
 /// Maximum duration of `pg_sleep`.
 const SLEEP_SECONDS_MAX: f64 = 86_400.0 * 365.0;
+/// A worker encrypts or decrypts longer data.
+const INLINE_CIPHER_BYTES_MAX: usize = 2 << 10;
 
 /// What a function does that may wait.
 #[derive(Clone, Copy)]
@@ -23,6 +25,7 @@ pub(crate) enum WaitingCall {
     Routine,
     Sleep,
     Crypt,
+    Cipher,
     Query,
     Pgp,
     Blockers,
@@ -34,7 +37,7 @@ pub(crate) enum WaitingCall {
 }
 
 /// Returns what the function with this OID does, or `None` if it never waits. A function here must be declared as a
-/// volatile function of the session, unless it calls a routine or is `crypt`.
+/// volatile function of the session, unless it calls a routine or belongs to `pgcrypto`.
 pub(crate) fn implementation(oid: u32) -> Option<WaitingCall> {
     let session = |shared| AdvisoryKind { shared, in_transaction: false };
     let transaction = |shared| AdvisoryKind { shared, in_transaction: true };
@@ -83,6 +86,7 @@ pub(crate) fn implementation(oid: u32) -> Option<WaitingCall> {
         }
         _ if FunctionId(oid) == FunctionId::QUERY_ROWS => WaitingCall::Query,
         _ if FunctionId(oid) == FunctionId::CRYPT => WaitingCall::Crypt,
+        _ if FunctionId(oid).is_cipher() => WaitingCall::Cipher,
         _ if FunctionId(oid).is_pgp() => WaitingCall::Pgp,
         _ if FunctionId(oid).is_routine() => WaitingCall::Routine,
         _ => return None,
@@ -111,6 +115,14 @@ impl WaitingCall {
             Self::Blockers => Box::pin(blocking::processes(&args, context)).await,
             Self::Crypt => {
                 context.services.compute(move || crypt(args[0].get()?, args[1].get()?)).await
+            }
+            Self::Cipher if args[0].size_bytes() <= INLINE_CIPHER_BYTES_MAX => {
+                context.pause_if_spent().await;
+                cipher_convert(name, &args)
+            }
+            Self::Cipher => {
+                let name = name.to_owned();
+                context.services.compute(move || cipher_convert(&name, &args)).await
             }
             Self::LargeObject => Box::pin(large_object_calls::perform(name, &args, context)).await,
             Self::Pgp => {

@@ -198,6 +198,7 @@ pub(super) fn has_effect(def: &FunctionDef) -> bool {
     def.volatility == Volatility::Volatile
         || id.is_routine()
         || id == FunctionId::CRYPT
+        || id.is_cipher()
         || id.is_pgp()
 }
 

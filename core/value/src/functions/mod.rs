@@ -89,6 +89,7 @@ mod tests;
 pub(crate) use digest::md5_hex;
 
 pub use arguments::{Arguments, FromArguments, FromDatum};
+pub use cipher::cipher_convert;
 pub use form::FormFunction;
 pub use hook::BindHook;
 pub use password::crypt;

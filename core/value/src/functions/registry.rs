@@ -70,6 +70,11 @@ impl FunctionId {
     /// A system column in an expression that is only printed.
     pub const SYSTEM_COLUMN: Self = Self(9572);
 
+    /// Whether it encrypts or decrypts with a plain cipher. The evaluation waits while a worker converts long data.
+    pub fn is_cipher(self) -> bool {
+        matches!(self.0, 15003..=15006)
+    }
+
     /// Whether it encrypts or decrypts an OpenPGP message. The evaluation waits while a worker does that.
     pub fn is_pgp(self) -> bool {
         matches!(self.0, 15010..=15027)
@@ -191,7 +196,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::binary_string::FUNCTIONS,
     super::encoding::FUNCTIONS,
     super::bit_string::FUNCTIONS,
-    super::cipher::FUNCTIONS,
+    super::cipher::DECLARATIONS,
     super::citext::FUNCTIONS,
     super::collation::FUNCTIONS,
     super::comparison::FUNCTIONS,

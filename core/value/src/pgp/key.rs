@@ -1,4 +1,7 @@
-//! Keys of RSA and Elgamal, which encrypt the key of a message. The time of their arithmetic depends on the numbers.
+//! Keys of RSA and Elgamal, which encrypt the key of a message.
+//!
+//! The time of their arithmetic depends on the numbers. So a number from a message gets a random factor before it is raised to the
+//! secret exponent (Kocher, "Timing Attacks on Implementations of Diffie-Hellman, RSA, DSS, and Other Systems", 1996, section 10).
 
 use num_bigint::BigUint;
 use sha1::{Digest, Sha1};
@@ -10,6 +13,8 @@ use super::cipher::{PgpCipher, random};
 use super::packet::{PacketInput, corrupt, failure, packet, packets, tag};
 
 const ELGAMAL: u8 = 16;
+/// Length of the random exponent that blinds a message of Elgamal.
+const BLINDING_BYTES: usize = 32;
 
 /// The subkey for encryption.
 pub(super) struct PgpKey {
@@ -109,7 +114,12 @@ impl PgpKey {
     }
 
     /// Returns the cipher in the body of such a packet.
-    pub(super) fn open(&self, body: &[u8], password: Option<&[u8]>) -> Result<PgpCipher, SqlError> {
+    pub(super) fn open(
+        &self,
+        body: &[u8],
+        password: Option<&[u8]>,
+        rng: &mut SecretRng,
+    ) -> Result<PgpCipher, SqlError> {
         let (mut input, exponent) = (PacketInput(body), self.exponent(password)?);
         let (head, modulus) = (input.take(10)?, &self.public[0]);
         if head[0] != 3
@@ -118,10 +128,19 @@ impl PgpKey {
         {
             return Err(failure("Wrong key"));
         }
-        let mut plain = self.power(&input.number()?, &exponent);
-        if self.algorithm == ELGAMAL {
-            plain = plain.modinv(modulus).ok_or_else(corrupt)? * input.number()? % modulus;
-        }
+        let sealed = input.number()?;
+        let blinded_power = |factor: BigUint| self.power(&(factor * &sealed % modulus), &exponent);
+        let (dividend, divisor) = if let [_, generator, power] = &self.public[..] {
+            let once = BigUint::from_bytes_be(&random(BLINDING_BYTES, rng));
+            (
+                self.power(power, &once) * input.number()?,
+                blinded_power(self.power(generator, &once)),
+            )
+        } else {
+            let once = BigUint::from_bytes_be(&random(modulus.bits() as usize / 8 - 1, rng));
+            (blinded_power(self.power(&once, &self.public[1])), once)
+        };
+        let plain = divisor.modinv(modulus).ok_or_else(corrupt)? * dividend % modulus;
         // All failures from here on have one message, which reveals nothing about the padding.
         let padded = plain.to_bytes_be();
         let end = padded.iter().position(|byte| *byte == 0).filter(|at| 8 < *at && padded[0] == 2);

@@ -34,6 +34,7 @@ pub mod password;
 pub mod peer;
 pub mod ports;
 pub mod real;
+mod repeated;
 #[cfg(feature = "rocksdb")]
 pub mod rocks;
 pub mod security;

@@ -33,6 +33,7 @@ use super::scram::{Scram, Step};
 use crate::config::is_loopback;
 use crate::driver::NodeHandle;
 use crate::ports::{AnyStream, ByteStream, Listener};
+use crate::repeated;
 use crate::security::tls::Handshake;
 
 /// Time limit from the connection to the end of the login.
@@ -82,7 +83,7 @@ pub async fn serve<L: Listener>(
         let stream = match accepted {
             Ok(stream) => stream,
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a client");
+                repeated::warn("cannot accept a client", "", error);
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -91,7 +92,7 @@ pub async fn serve<L: Listener>(
         let counts = Vec::from_iter(open.iter().map(|own| Arc::strong_count(own) - 1));
         if admission.connections_max <= counts.iter().sum() {
             node_handle.metrics().connections_refused.inc();
-            tracing::warn!(client = stream.peer_name(), "client refused: too many connections");
+            repeated::warn("client refused", &stream.peer_name(), "too many connections");
             continue;
         }
         let cell = place_connection(&counts, cells.direct_max).0;
@@ -103,7 +104,7 @@ pub async fn serve<L: Listener>(
         match L::detach(stream) {
             // This fails only if the cell has ended, and the node then halts.
             Ok(stream) => _ = cells.queues[cell - 1].send((stream, place)),
-            Err(error) => tracing::warn!(%error, "cannot accept a client"),
+            Err(error) => repeated::warn("cannot accept a client", "", error),
         }
     }
 }
@@ -118,7 +119,7 @@ pub async fn serve_arrivals(
             Ok(stream) => {
                 drop(tokio::task::spawn_local(admit(Box::new(stream), Rc::clone(&cell), place)))
             }
-            Err(error) => tracing::warn!(%error, "cannot accept a client"),
+            Err(error) => repeated::warn("cannot accept a client", "", error),
         }
     }
 }
@@ -134,7 +135,7 @@ async fn admit(stream: AnyStream, node_handle: Rc<dyn NodeHandle>, admission: Ar
         Ok(None) => {}
         Err(reason) => {
             node_handle.metrics().connections_refused.inc();
-            tracing::warn!(client, %reason, "client refused");
+            repeated::warn("client refused", &client, reason);
         }
     }
 }
@@ -467,7 +468,7 @@ impl Client {
     /// Reports a protocol violation to the session, or to the client if it is not logged in.
     fn break_off(&mut self, error: ProtocolError) {
         self.node_handle.metrics().connections_refused.inc();
-        tracing::warn!(client = self.name, reason = %error, "client disconnected: protocol violation");
+        repeated::warn("client disconnected: protocol violation", &self.name, &error);
         if self.connection.login() == Login::Done {
             self.request(ClientRequest::ProtocolViolation(error.message));
         } else {
@@ -477,11 +478,10 @@ impl Client {
 
     fn refuse(&mut self, error: SqlError) {
         self.node_handle.metrics().connections_refused.inc();
-        tracing::warn!(
-            client = self.name,
-            user = self.user,
-            reason = error.message,
-            "client refused"
+        repeated::warn(
+            "client refused",
+            &self.name,
+            format!("{} for user {:?}", error.message, self.user),
         );
         self.send_fatal(error);
     }

@@ -30,6 +30,7 @@ use super::quic::{self, Quic};
 use super::stream::{Greeted, Remote, greet};
 use crate::metrics::Metrics;
 use crate::ports::{ByteStream, Listener};
+use crate::repeated;
 use crate::security::Fallible;
 use crate::security::tls::Tls;
 use crate::stream::Examined;
@@ -168,7 +169,7 @@ async fn accept<L: Listener>(
         let stream = match listener.accept().await {
             Ok(stream) => stream,
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a peer connection");
+                repeated::warn("cannot accept a peer connection", "", error);
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -226,7 +227,7 @@ impl Gate {
             });
             match admitted {
                 Ok((connection, permit)) => drop(tokio::spawn(then(connection, permit))),
-                Err(reason) => tracing::warn!(peer, %reason, "peer connection closed"),
+                Err(reason) => repeated::warn("peer connection closed", &peer, reason),
             }
         };
         greetings.push_back((name, tokio::spawn(greeting)));
@@ -299,7 +300,7 @@ pub(super) fn invalid(error: FrameError) -> Status {
 /// Logs the end of a stream of frames, unless its sender has ended it.
 pub(super) fn log_end(peer: &str, status: &Status) {
     if status.code() != tonic::Code::Cancelled {
-        tracing::warn!(peer, reason = status.message(), "peer stream closed");
+        repeated::warn("peer stream closed", peer, status.message());
     }
 }
 

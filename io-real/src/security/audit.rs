@@ -24,6 +24,7 @@ use shardforge_core::auth::audit::AuditRecord;
 
 use super::{Fallible, sha256};
 use crate::disk::{make_directory, sync_directory};
+use crate::repeated::{self, Merger, without_port};
 
 const FILE_NAME: &str = "audit.jsonl";
 /// Logins and denials that are not written yet.
@@ -31,6 +32,10 @@ const ATTEMPTS_MAX: usize = 16_384;
 /// Other records that are not written yet, and the number from which on changes of the catalog wait.
 const RESERVED_MAX: usize = 65_536;
 const BACKLOG: usize = 8_192;
+/// Different denials that are merged in one period. Each further one has its own record, so that none can be hidden.
+const DENIALS_MAX: usize = 1_024;
+/// Different failed logins in one period. Further ones are counted without their role and address.
+const FAILURES_MAX: usize = 100;
 const LINE_BYTES_MAX: u64 = 64 << 10;
 /// Records of this time share one sync.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -48,6 +53,8 @@ pub struct AuditLog {
     queue: Option<Sender<Queued>>,
     unwritten: Arc<Unwritten>,
     lost: Counter,
+    denials: Merger<AuditRecord>,
+    failures: Merger<AuditRecord>,
 }
 
 /// The numbers of the records that are not durable yet. They limit the queue.
@@ -91,16 +98,51 @@ impl AuditLog {
         let mut writer = ChainWriter { folder: folder.into(), ..ChainWriter::default() };
         let is_torn = writer.resume()?;
         let ((queue, inbox), unwritten) = (mpsc::channel(), Arc::<Unwritten>::default());
-        let log =
-            Self { queue: Some(queue), unwritten: Arc::clone(&unwritten), lost: lost.clone() };
+        let log = Self {
+            queue: Some(queue),
+            unwritten: Arc::clone(&unwritten),
+            lost: lost.clone(),
+            ..Self::default()
+        };
         let run = move || writer.run(&inbox, &unwritten, &lost);
         thread::Builder::new().name("audit".into()).spawn(run)?;
         log.note("start", "", "", if is_torn { "an incomplete record was removed" } else { "" });
         Ok(log)
     }
 
-    /// Queues a record. Counts it as lost if its part of the queue is full.
+    /// Queues a record, unless it repeats a denial or a failed login of this period. A failed login is also a warning.
     pub fn append(&self, record: AuditRecord) {
+        let merged =
+            || AuditRecord { place: without_port(&record.place), count: 0, ..record.clone() };
+        let is_first = match record.event {
+            "denied" => {
+                let denial = merged();
+                !self.denials.has_space(&denial, DENIALS_MAX)
+                    || self.denials.note(&denial, record.count, self.repetition_writer())
+            }
+            "login failed" => {
+                let reason = format!("{} for user {:?}", record.detail, record.user);
+                repeated::warn("client refused", &record.place, reason);
+                let mut failure = merged();
+                if !self.failures.has_space(&failure, FAILURES_MAX) {
+                    failure = AuditRecord::new(record.event, "", "", &record.detail);
+                }
+                self.failures.note(&failure, record.count, self.repetition_writer())
+            }
+            _ => true, // each success has its own record
+        };
+        if is_first {
+            self.enqueue(record);
+        }
+    }
+
+    fn repetition_writer(&self) -> impl Fn(AuditRecord, u64) + Send + use<> {
+        let log = self.clone();
+        move |record, count| log.enqueue(AuditRecord { count, ..record })
+    }
+
+    /// Queues a record. Counts it as lost if its part of the queue is full.
+    fn enqueue(&self, record: AuditRecord) {
         let Some(queue) = &self.queue else { return };
         let ((unwritten, most), count) = (self.unwritten.of(&record), record.count);
         let add = |waiting: usize| (waiting < most).then_some(waiting + 1);
@@ -123,6 +165,8 @@ impl AuditLog {
 
     /// Appends the record `stop`, and waits a short time for the file.
     pub fn close(&self) {
+        self.denials.end_period(self.repetition_writer());
+        self.failures.end_period(self.repetition_writer());
         self.note("stop", "", "", "");
         let (waiter, written) = mpsc::sync_channel(0);
         if let Some(queue) = &self.queue

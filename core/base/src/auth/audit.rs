@@ -2,6 +2,43 @@
 //!
 //! A record describes one fact, and each name has its own field. So a long statement cannot push a fact out of a record.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The time in which equal events are merged.
+pub const MERGE_PERIOD: Duration = Duration::from_secs(5);
+
+/// The events of one period. The first of each kind is written at once, and its repetitions become one entry at the end.
+#[derive(Debug, Default)]
+pub struct Repetitions<E>(BTreeMap<E, u64>);
+
+impl<E: Clone + Ord> Repetitions<E> {
+    /// Notes `count` equal events. Returns `true` if they are the first of their kind, which the caller must write.
+    pub fn note(&mut self, event: &E, count: u64) -> bool {
+        if let Some(repeats) = self.0.get_mut(event) {
+            *repeats += count;
+            return false;
+        }
+        self.0.insert(event.clone(), 0);
+        true
+    }
+
+    /// Whether the period has had such an event.
+    pub fn contains(&self, event: &E) -> bool {
+        self.0.contains_key(event)
+    }
+
+    /// Returns the number of different events.
+    pub fn kinds(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns the events that were repeated, each with the number of its repetitions.
+    pub fn into_repeated(self) -> impl Iterator<Item = (E, u64)> {
+        self.0.into_iter().filter(|(_, count)| 0 < *count)
+    }
+}
+
 /// One event. The shell adds its number, its time and its hash.
 #[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd, serde::Serialize)]
 pub struct AuditRecord {

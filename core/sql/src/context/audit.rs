@@ -9,7 +9,6 @@
 //! * A statement does not succeed before the records of its changes are queued.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -17,15 +16,13 @@ use super::execution::ExecContext;
 use super::services::Services;
 use crate::store::difference::Difference;
 use crate::store::items::ItemNames;
-use shardforge_base::auth::audit::AuditRecord;
+use shardforge_base::auth::audit::{AuditRecord, MERGE_PERIOD, Repetitions};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_base::time::Mono;
 use shardforge_kv::recovery::error::ErrorFamily;
 use shardforge_planner::catalog::snapshot::Catalog;
 
-/// The time in which equal denials are merged, and for which the limits of a session apply.
-const PERIOD: Duration = Duration::from_secs(5);
 /// How long a statement waits for space in the queue of the audit log, and how often it checks.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 const QUEUE_POLL: Duration = Duration::from_millis(10);
@@ -36,7 +33,7 @@ const RECORD_ROWS: usize = 16;
 #[derive(Debug, Default)]
 pub(crate) struct SessionAudit {
     /// The denials that have a record, each with the number of its repetitions since then.
-    denials: RefCell<BTreeMap<AuditRecord, u64>>,
+    denials: RefCell<Repetitions<AuditRecord>>,
     denials_end: Cell<Mono>,
     /// The end of the period for changes, and their number in it.
     changes: Cell<(Mono, usize)>,
@@ -60,13 +57,12 @@ impl SessionAudit {
         let record = AuditRecord::new("denied", user, database, reason);
         let record = AuditRecord { role: role.to_owned(), ..record };
         let mut denials = self.denials.borrow_mut();
-        if let Some(repeats) = denials.get_mut(&record) {
-            *repeats += 1;
+        if !denials.note(&record, 1) {
             return;
         }
-        if denials.is_empty() {
+        if denials.kinds() == 1 {
             let (audit, weak) = (Rc::clone(self), Rc::downgrade(services));
-            self.denials_end.set(services.clock.now().mono + PERIOD);
+            self.denials_end.set(services.clock.now().mono + MERGE_PERIOD);
             let end = services.clock.sleep_until(self.denials_end.get());
             services.clock.spawn_detached(async move {
                 end.await;
@@ -75,20 +71,19 @@ impl SessionAudit {
                 }
             });
         }
-        denials.insert(record.clone(), 0);
         services.config.node_services.audit(record);
     }
 
     /// Writes one record for each denial that was repeated, with the number of repetitions.
     pub(crate) fn end_period(&self, services: &Services) {
-        for (record, count) in self.denials.take().into_iter().filter(|(_, count)| 0 < *count) {
+        for (record, count) in self.denials.take().into_repeated() {
             services.config.node_services.audit(AuditRecord { count, ..record });
         }
     }
 
     /// Waits for the end of the period if the session has had too many different denials in it.
     pub(crate) async fn pace_denials(&self, services: &Services) {
-        if limit::AUDITED_DENIALS_MAX <= self.denials.borrow().len() {
+        if limit::AUDITED_DENIALS_MAX <= self.denials.borrow().kinds() {
             services.clock.sleep_until(self.denials_end.get()).await;
         }
     }
@@ -100,7 +95,7 @@ impl SessionAudit {
             services.clock.sleep_until(end).await;
         }
         let now = services.clock.now().mono;
-        self.changes.set(if now < end { (end, count + 1) } else { (now + PERIOD, 1) });
+        self.changes.set(if now < end { (end, count + 1) } else { (now + MERGE_PERIOD, 1) });
     }
 }
 

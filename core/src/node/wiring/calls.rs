@@ -16,7 +16,7 @@ use super::super::message::PeerMessage;
 use super::super::shared::Shared;
 use super::inspected;
 use crate::node::closing;
-use crate::node::effect::{Counted, Effect, LogLevel};
+use crate::node::effect::{Counted, Effect};
 use crate::node::membership::Peer;
 use crate::node::moves;
 use crate::node::{boot, overrides, scrub};
@@ -413,9 +413,6 @@ impl NodeServices for NodeCalls {
         let Some(shared) = self.0.upgrade() else { return };
         shared.outbox.push(Effect::Count(Counted::FailedLogin));
         if let Some(record) = record {
-            let AuditRecord { user, place, detail, .. } = &record;
-            shared
-                .log(LogLevel::Warn, format!("client {place} refused: {detail} for user {user:?}"));
             self.audit(record);
         }
     }

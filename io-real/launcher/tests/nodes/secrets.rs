@@ -146,7 +146,7 @@ fn a_flood_of_the_audit_log_loses_no_grant() {
     let node = &mut secure(1, "security.client_auth_required = true").nodes[0];
     node.run("cert client ann --certs certs").exits(0);
     let run = |role, script: &str| node.psql_command(&certificate(role)).feed(script).exits(0);
-    let deny = |count: usize, suffix| {
+    let deny = |count: usize, suffix: &str| {
         let create = format!("execute format('create table pg_catalog.t%s ()', {suffix})");
         let body = format!("begin {create}; exception when others then end");
         run("ann", &format!("do $$ begin for i in 1..{count} loop {body}; end loop; end $$"));
@@ -165,7 +165,8 @@ fn a_flood_of_the_audit_log_loses_no_grant() {
     let file = files(&node.data, AUDIT_FILES).pop().unwrap();
     fs::rename(&file, file.with_file_name("aside")).unwrap();
     fs::create_dir(&file).unwrap();
-    (0..66).for_each(|_| deny(250, "i"));
+    // Equal denials of different sessions would be merged, and would not fill the queue.
+    (0..66).for_each(|round| deny(250, &format!("i + 250 * {round}")));
     run("postgres", &"grant select on t to ann;\nrevoke select on t from ann;\n".repeat(100));
     let roles = "public, postgres, pg_monitor, pg_checkpoint, pg_read_all_data, pg_write_all_data, \
                  pg_read_all_stats, pg_read_all_settings, pg_signal_backend";

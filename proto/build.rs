@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use prost::Message;
 
 const PUBLIC: &str = "shardforge/v1/database.proto";
-const FILES: [&str; 4] =
-    ["shardforge/v1/bulk.proto", "shardforge/v1/peer.proto", "shardforge/v1/admin.proto", PUBLIC];
+const BULK: &str = "shardforge/v1/bulk.proto";
+const FILES: [&str; 4] = [BULK, "shardforge/v1/peer.proto", "shardforge/v1/admin.proto", PUBLIC];
 
 /// The messages that HTTP also reads as JSON and MessagePack.
 const REQUESTS: &str = "QueryRequest QueryOptions Statement BatchRequest TransactionRequest PrepareRequest StreamQueryRequest";
@@ -23,9 +23,12 @@ fn main() -> Result<(), Box<dyn Error>> {
         out.join("database.bin"),
         protox::compile([PUBLIC], ["proto"])?.encode_to_vec(),
     )?;
+    let mut shapes = protox::compile([PUBLIC, BULK], ["proto"])?;
+    shapes.file.iter_mut().for_each(|file| file.source_code_info = None);
+    std::fs::write(out.join("shapes.bin"), shapes.encode_to_vec())?;
     let mut config = tonic_prost_build::Config::new();
     // `Bytes` shares the received buffer, so messages are not copied.
-    config.bytes(["."]).btree_map(["."]);
+    config.bytes(["."]).btree_map(["."]).enable_type_names();
     for (names, attribute) in [
         (REQUESTS, "#[derive(serde::Deserialize)] #[serde(default, deny_unknown_fields)]"),
         (RESPONSES, "#[derive(serde::Serialize)]"),

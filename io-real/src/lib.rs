@@ -39,6 +39,7 @@ mod repeated;
 pub mod rocks;
 pub mod security;
 pub mod shell;
+pub mod strangers;
 mod stream;
 pub mod tcp;
 pub mod telemetry;

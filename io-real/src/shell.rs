@@ -114,6 +114,7 @@ where
     if let Some(listener) = ports.peer {
         let (mut server, inbound) = Server::new(identity, &metrics);
         (server.tls, server.quic) = (tls, setting.quic.clone());
+        server.strangers = setting.admission.strangers.clone();
         tokio::spawn(serve(listener, server, until(end.clone())));
         let security = Rc::new(setting.security);
         if setting.is_founder {
@@ -124,7 +125,14 @@ where
     }
     if let Some(listener) = ports.http {
         let serving = node_handle.serving();
-        tokio::spawn(http::serve(listener, metrics.registry(), serving, until(end.clone())));
+        let strangers = setting.admission.strangers.clone();
+        tokio::spawn(http::serve(
+            listener,
+            strangers,
+            metrics.registry(),
+            serving,
+            until(end.clone()),
+        ));
     }
     let api = ports.api.map(|(listener, settings, runtime)| {
         let states = [node_handle.serving(), setting.stop.clone()];

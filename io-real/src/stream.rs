@@ -1,7 +1,8 @@
-//! A connection whose first bytes were already examined, or whose certificate must stay valid.
+//! A connection whose first bytes were already examined, whose bytes are counted until its login, or whose certificate must stay valid.
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::ports::{AnyStream, ByteStream};
 use crate::security::tls::Verified;
+use crate::strangers::Visit;
 
 pub(crate) struct Examined {
     /// Bytes that are read before those of the stream.
@@ -17,12 +19,18 @@ pub(crate) struct Examined {
     pub(crate) peer: Option<Verified>,
     /// Counts the connection until it is closed.
     pub(crate) permit: Option<OwnedSemaphorePermit>,
+    visit: Option<Arc<Visit>>,
     stream: AnyStream,
 }
 
 impl Examined {
     pub(crate) fn new(stream: AnyStream, peer: Option<Verified>) -> Self {
-        Self { unread: Bytes::new(), peer, permit: None, stream }
+        Self { unread: Bytes::new(), peer, permit: None, visit: None, stream }
+    }
+
+    /// Returns a stream that charges each received byte until the login. A library may keep all of them.
+    pub(crate) fn metered(stream: impl ByteStream, visit: &Arc<Visit>) -> AnyStream {
+        Box::new(Self { visit: Some(Arc::clone(visit)), ..Self::new(Box::new(stream), None) })
     }
 
     fn valid(&mut self) -> io::Result<Pin<&mut AnyStream>> {
@@ -52,7 +60,12 @@ impl AsyncRead for Examined {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.unread.is_empty() {
-            return self.valid()?.poll_read(context, buffer);
+            let before = buffer.filled().len();
+            let polled = self.valid()?.poll_read(context, buffer);
+            if let Some(visit) = &self.visit {
+                visit.charge(buffer.filled().len() - before);
+            }
+            return polled;
         }
         let taken = self.unread.len().min(buffer.remaining());
         buffer.put_slice(&self.unread.split_to(taken));

@@ -42,7 +42,13 @@ pub fn api_request(data: &[u8]) {
                 encoding.decode(body.clone()).and_then(request::page),
             ]
         });
-        for error in calls.filter_map(Result::err).chain(neon::decode(&body).err()) {
+        let measured = Encoding::ALL
+            .map(|encoding| crate::api::footprint::measure(encoding, "BatchRequest", &body).err());
+        for error in calls
+            .filter_map(Result::err)
+            .chain(measured.into_iter().flatten())
+            .chain(neon::decode(&body).err())
+        {
             assert!(matches!(codes(&error).1, 400 | 413), "{error}");
         }
     }

@@ -11,12 +11,13 @@ use super::parked::{ParkedSession, unknown_id};
 use super::server::{ApiServer, CallControl, cancelled};
 use super::statements::ResultPart;
 use shardforge_base::auth::audit::AuditRecord;
+use shardforge_base::auth::privilege;
 use shardforge_base::auth::token::Credential;
 use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::Token;
 use shardforge_base::time::Mono;
-use shardforge_planner::catalog::authorize::{Authority, Reach};
+use shardforge_planner::catalog::authorize::{Authority, Operation, Reach};
 use shardforge_planner::catalog::security::MONITOR;
 use shardforge_sql::session::instance::Instance;
 use shardforge_sql::session::login::Identified;
@@ -173,11 +174,18 @@ impl<'a> RunningCall<'a> {
         };
         let needed = match clearance {
             Clearance::Any => return Ok(()),
+            Clearance::Connect if !role.superuser && role.options.connection_limit == Some(0) => {
+                audit("denied");
+                let message = format!("too many connections for role \"{}\"", role.name);
+                return Err(SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, message));
+            }
+            Clearance::Connect if role.superuser || self.has_open_database() => return Ok(()),
             Clearance::Monitor if authority.reaches(MONITOR, Reach::Privileges) => return Ok(()),
             Clearance::Superuser if authority.is_superuser() => {
                 audit("operator");
                 return Ok(());
             }
+            Clearance::Connect => "the privilege CONNECT",
             Clearance::Monitor => "the privileges of pg_monitor",
             Clearance::Superuser => "a superuser",
         };
@@ -186,6 +194,18 @@ impl<'a> RunningCall<'a> {
             sqlstate::INSUFFICIENT_PRIVILEGE,
             format!("permission denied: {name} needs {needed}"),
         ))
+    }
+
+    /// Whether some database accepts sessions of the caller's role.
+    fn has_open_database(&self) -> bool {
+        let catalog = &*self.caller.state.catalog;
+        catalog.databases().any(|database| {
+            let authority =
+                Authority { catalog, database: database.oid, role: self.caller.principal.oid };
+            !database.is_closed
+                && database.connection_limit != Some(0)
+                && authority.authorize(Operation::Whole(privilege::CONNECT), database.oid).is_ok()
+        })
     }
 
     async fn run(&mut self, statements: &[ApiStatement]) -> Performed {

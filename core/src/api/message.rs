@@ -82,6 +82,8 @@ pub enum ApiCall {
 pub enum Clearance {
     /// A login.
     Any,
+    /// The right to open a session in some database.
+    Connect,
     /// The privileges of `pg_monitor`.
     Monitor,
     /// It must be a superuser.

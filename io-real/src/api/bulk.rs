@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
-use prost::Message;
+use prost::{Message, Name};
 use shardforge_core::api::message::{ApiCall, ApiResult};
 use shardforge_core::auth::token::Credential;
 use shardforge_core::base::error::SqlError;
+use shardforge_proto::api::encoding::Encoding;
 use shardforge_proto::api::error::{invalid, shortened_error};
+use shardforge_proto::api::footprint;
 use shardforge_proto::api::result::{ValueStyle, result_set};
 use shardforge_proto::bulk::{self, FrameKind, MAGIC, PAYLOAD_BYTES_MAX, take_frame};
 use shardforge_proto::v1;
@@ -70,8 +72,11 @@ async fn perform(
     caller.credential = timeout(login_timeout, frames.credential()).await.map_err(late)??;
     let memory = caller.identify().await?;
     let bytes_max = PAYLOAD_BYTES_MAX.min(caller.gateway.admission.message_bytes_max);
+    memory.resize(bytes_max)?;
     let request = timeout(login_timeout, frames.expect(FrameKind::Request, bytes_max));
-    let request = v1::BulkRequest::decode(request.await.map_err(late)??).map_err(invalid)?;
+    let request = request.await.map_err(late)??;
+    memory.resize(footprint::measure(Encoding::Protobuf, v1::BulkRequest::NAME, &request)?)?;
+    let request = v1::BulkRequest::decode(request).map_err(invalid)?;
     let (load, options) = match bulk::call(request)? {
         (ApiCall::Load(load), options) => (load, options),
         export => return send_export(Export::start(caller, export)?, out).await,

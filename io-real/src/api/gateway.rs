@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use prometheus_client::registry::Registry;
 use shardforge_core::api::bulk::LoadPiece;
@@ -22,17 +23,23 @@ use shardforge_core::base::id::Token;
 use shardforge_core::base::trace::TraceParent;
 use shardforge_core::node::admin::{CallEvent, OperatorCall, OperatorEvent, OperatorRequest};
 use shardforge_core::node::input::Input;
+use shardforge_proto::api::encoding::Compression;
+use shardforge_proto::api::footprint::COPIES;
 use shardforge_proto::api::request::{self, Checked};
 use shardforge_proto::api::result::{ValueStyle, result_sets};
 use shardforge_proto::v1::admin_event::Event;
 use shardforge_proto::v1::admin_request::Call;
 use shardforge_proto::{admin, v1};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
+use super::guard::FREE_BYTES;
 use super::history::History;
 use super::link::Link;
 use super::uploads::{Reservation, UploadBudget};
 use crate::front::pgwire::Admission;
+
+/// The small bodies that may be arriving without a reservation, on connections that have had a login.
+const FREE_BODIES_MAX: usize = 1_024;
 
 /// The settings of the API port that the SQL port does not have.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -61,6 +68,7 @@ pub(crate) struct Gateway {
     pub(super) serving: watch::Receiver<bool>,
     /// Becomes true when the node begins to drain.
     pub(super) stop: watch::Receiver<bool>,
+    pub(super) free_bodies: Arc<Semaphore>,
     uploads: Arc<UploadBudget>,
     errands: mpsc::UnboundedSender<Errand>,
     tokens: AtomicU64,
@@ -81,6 +89,7 @@ impl Gateway {
                 history,
                 serving,
                 stop,
+                free_bodies: Arc::new(Semaphore::new(FREE_BODIES_MAX)),
                 uploads: Arc::default(),
                 errands,
                 tokens: AtomicU64::new(0),
@@ -114,12 +123,21 @@ pub(super) struct Caller {
     pub(super) trace_parent: Option<TraceParent>,
     /// The deadline of gRPC.
     pub(super) timeout: Option<Duration>,
+    /// Covers a large request.
+    pub(super) memory: Option<Arc<Reservation>>,
 }
 
 impl Caller {
     /// Starts a call. Dropping its events cancels it.
     pub(super) fn start(&self, checked: Checked) -> Result<Events, SqlError> {
         let (call, mut options) = checked?;
+        // The login of a new connection is a call of its own. So a long first call does not count as a stranger's.
+        if !self.link.visit.is_over() && !matches!(call, ApiCall::Login | ApiCall::Authorize(..)) {
+            let login = ApiCall::Authorize(Clearance::Any, "");
+            let mut events = self.start(Ok((login, CallOptions::default())))?;
+            events.postponed = Some(Box::new((self.clone(), call, options)));
+            return Ok(events);
+        }
         options.trace_parent = self.trace_parent;
         options.timeout = options.timeout.into_iter().chain(self.timeout).min();
         let request = ApiRequest {
@@ -138,6 +156,8 @@ impl Caller {
             token,
             events,
             is_answered: false,
+            postponed: None,
+            _memory: self.memory.clone(),
         })
     }
 
@@ -154,10 +174,30 @@ impl Caller {
         self.call(Ok((call, CallOptions::default()))).await
     }
 
-    /// Only checks the credential. Returns the role's means to receive a large request.
+    /// Checks the credential and the right to connect. Returns the role's means to receive a large request.
     pub(super) async fn identify(&self) -> Result<Reservation, SqlError> {
-        let oid = self.ask(ApiCall::Authorize(Clearance::Any, "")).await?.id;
+        let oid = self.ask(ApiCall::Authorize(Clearance::Connect, "a large request")).await?.id;
         Ok(self.gateway.uploads.open(oid.parse().map_err(|_| unanswered())?))
+    }
+
+    /// Sets the memory of the request. More than a small amount needs a login, and counts for the role until the end of the call.
+    pub(super) async fn reserve(&mut self, bytes: usize) -> Result<(), SqlError> {
+        if self.memory.is_none() && COPIES * FREE_BYTES < bytes {
+            self.memory = Some(Arc::new(self.identify().await?));
+        }
+        self.memory.as_ref().map_or(Ok(()), |memory| memory.resize(bytes.max(COPIES * FREE_BYTES)))
+    }
+
+    /// Decompresses a body. The largest possible result is reserved first.
+    pub(super) async fn expand(
+        &mut self,
+        compression: Compression,
+        body: &[u8],
+    ) -> Result<Bytes, SqlError> {
+        let bytes_max = self.gateway.admission.message_bytes_max;
+        self.reserve(body.len() + bytes_max).await?;
+        let plain = compression.decompress(body, bytes_max)?;
+        self.reserve(COPIES * plain.len()).await.map(|()| plain)
     }
 
     pub(super) async fn log_in(&self) -> Result<v1::LoginResponse, SqlError> {
@@ -230,6 +270,9 @@ pub(super) struct Events {
     token: Token,
     events: mpsc::UnboundedReceiver<ApiEvent>,
     is_answered: bool,
+    /// The call that starts after this login.
+    postponed: Option<Box<(Caller, ApiCall, CallOptions)>>,
+    _memory: Option<Arc<Reservation>>,
 }
 
 impl Events {
@@ -249,8 +292,18 @@ impl Stream for Events {
         }
         let event = ready!(self.events.poll_recv(task))
             .unwrap_or_else(|| ApiEvent::Answer(Err(unanswered())));
-        self.link.state().is_trusted |= !matches!(event, ApiEvent::Answer(Err(_)));
         self.is_answered = matches!(event, ApiEvent::Answer(_));
+        if matches!(event, ApiEvent::Answer(Ok(_))) {
+            self.link.visit.end();
+            if let Some(postponed) = self.postponed.take() {
+                let (caller, call, options) = *postponed;
+                match caller.start(Ok((call, options))) {
+                    Ok(events) => *self = events,
+                    Err(error) => return Poll::Ready(Some(ApiEvent::Answer(Err(error)))),
+                }
+                return self.poll_next(task);
+            }
+        }
         if !self.is_answered {
             // If the node has stopped, the next event reports it.
             let _ = self.errands.send(Errand::Give(Input::ApiDrained(self.token)));

@@ -39,6 +39,7 @@ type Reply<T> = Result<Response<T>, Status>;
 type Items<T> = BoxStream<'static, Result<T, Status>>;
 
 pub(super) fn router(gateway: &Gateway) -> Router {
+    // `guard` decompresses the requests. The service only announces gzip, and accepts its header.
     let mut database = DatabaseServiceServer::new(Database)
         .accept_compressed(Gzip)
         .max_decoding_message_size(gateway.admission.message_bytes_max);
@@ -157,7 +158,7 @@ async fn heartbeat(
         && caller.link.is_stranger()
         && (caller.credential != Credential::None || caller.origin.identity.is_some())
     {
-        caller.identify().await?;
+        caller.ask(ApiCall::Authorize(Clearance::Any, "")).await?;
     }
     let pulse = caller.operate(GetPulse).await?;
     Ok(v1::HeartbeatResponse {

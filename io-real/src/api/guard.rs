@@ -3,6 +3,7 @@
 //! # Invariants
 //!
 //! - A caller without a login never makes the node keep or decode more than [`FREE_BYTES`] for a request.
+//! - The memory of a larger request is reserved before it is read, decompressed or decoded.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,16 +23,22 @@ use percent_encoding::percent_decode_str;
 use shardforge_core::auth::token::Credential;
 use shardforge_core::base::error::{SqlError, sqlstate};
 use shardforge_core::base::trace::TraceParent;
+use shardforge_proto::api::encoding::{Compression, Encoding};
 use shardforge_proto::api::error::{invalid, status, too_large};
-use tokio::sync::OwnedSemaphorePermit;
+use shardforge_proto::api::footprint::{self, COPIES};
 use tower::ServiceExt;
 
 use super::gateway::Caller;
-use super::link::Link;
+use super::link::{Charge, Link};
 use super::{cookie, http};
 
 /// A larger body is only read after a login.
 pub(super) const FREE_BYTES: usize = 16 << 10;
+/// The memory of a request's task and stream, and that of a header without its text.
+const REQUEST_BYTES: usize = 16 << 10;
+const HEADER_BYTES: usize = 128;
+/// The flag of compression and the length, before a message of gRPC.
+const GRPC_HEAD_BYTES: usize = 5;
 const REFLECTION_PATH: &str = "/grpc.reflection.";
 const HEALTH_WATCH_PATH: &str = "/grpc.health.v1.Health/Watch";
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -52,14 +59,27 @@ pub(super) fn unescaped(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
-/// Answers a request with the router of HTTP or that of gRPC.
+fn is_grpc(head: &Parts) -> bool {
+    header(&head.headers, "content-type").starts_with("application/grpc")
+}
+
+/// Returns the memory of a request without its body. HTTP/2 compresses headers, so the received bytes do not cover them.
+pub(super) fn request_bytes(request: &Request<Body>) -> usize {
+    let headers = request.headers().iter();
+    let sizes =
+        headers.map(|(name, value)| HEADER_BYTES + name.as_str().len() + COPIES * value.len());
+    REQUEST_BYTES + sizes.sum::<usize>()
+}
+
+/// Answers a request with the router of HTTP or that of gRPC. `charge` lasts until the end of the response.
 pub(super) async fn handle(
     mut caller: Caller,
     routers: Arc<[Router; 2]>,
     request: Request<Body>,
+    charge: Option<Charge>,
 ) -> Response {
     let ((mut head, body), link) = (request.into_parts(), Arc::clone(&caller.link));
-    let is_grpc = header(&head.headers, "content-type").starts_with("application/grpc");
+    let is_grpc = is_grpc(&head);
     let page = head
         .headers
         .get("origin")
@@ -94,11 +114,11 @@ pub(super) async fn handle(
             .headers_mut()
             .insert("x-content-type-options", HeaderValue::from_static("nosniff"));
     }
-    response.map(|body| counted(body, link, permit.ok().flatten()))
+    response.map(|body| counted(body, link, (permit.ok(), charge)))
 }
 
 /// Counts a body as unsent. It holds `permit` until its end.
-fn counted(body: Body, link: Arc<Link>, permit: Option<OwnedSemaphorePermit>) -> Body {
+fn counted(body: Body, link: Arc<Link>, permit: impl Send + 'static) -> Body {
     if body.is_end_stream() {
         return body; // an error of gRPC must end with its headers
     }
@@ -156,11 +176,39 @@ async fn admit(
     if head.uri.path().starts_with(REFLECTION_PATH) || head.uri.path() == http::LOAD_PATH {
         return Ok(body);
     }
-    let is_compressed = ["content-encoding", "grpc-encoding"]
-        .iter()
-        .any(|name| !matches!(header(&head.headers, name), "" | "identity"));
-    let read = tokio::time::timeout(BODY_TIMEOUT, read(caller, body, is_compressed)).await;
-    read.unwrap_or_else(|_| Err(invalid("the request has not arrived in time"))).map(Body::from)
+    let read = tokio::time::timeout(BODY_TIMEOUT, read(caller, body)).await;
+    let bytes = read.unwrap_or_else(|_| Err(invalid("the request has not arrived in time")))?;
+    if is_grpc(head)
+        && let Some(message) = footprint::request_of_rpc(head.uri.path())
+    {
+        return measured_frame(caller, head, message, bytes).await.map(Body::from);
+    }
+    Ok(bytes.into())
+}
+
+/// Reserves the memory for the message of an RPC. Returns its frame without compression.
+async fn measured_frame(
+    caller: &mut Caller,
+    head: &Parts,
+    message: &str,
+    mut frame: Vec<u8>,
+) -> Result<Vec<u8>, SqlError> {
+    // The library would decode further messages too.
+    let (&[flag, ..], payload) = frame
+        .split_first_chunk::<GRPC_HEAD_BYTES>()
+        .filter(|([_, length @ ..], payload)| u32::from_be_bytes(*length) as usize == payload.len())
+        .ok_or_else(|| invalid("the call needs exactly one message"))?;
+    if flag != 0 {
+        if header(&head.headers, "grpc-encoding") != Compression::Gzip.name() {
+            return Ok(frame); // the library refuses it, and names the encodings that it accepts
+        }
+        let plain = caller.expand(Compression::Gzip, payload).await?;
+        frame = [&[0][..], &(plain.len() as u32).to_be_bytes(), &plain].concat();
+    }
+    caller
+        .reserve(footprint::measure(Encoding::Protobuf, message, &frame[GRPC_HEAD_BYTES..])?)
+        .await?;
+    Ok(frame)
 }
 
 /// Whether the request is from a page of this port, which is the console. Without TLS here, a proxy may have ended it.
@@ -230,22 +278,23 @@ fn deadline(text: &str) -> Option<Duration> {
     })
 }
 
-async fn read(caller: &Caller, mut body: Body, is_compressed: bool) -> Result<Vec<u8>, SqlError> {
-    let (gateway, mut bytes, mut held) = (&caller.gateway, Vec::new(), None);
+async fn read(caller: &mut Caller, mut body: Body) -> Result<Vec<u8>, SqlError> {
+    let bytes_max = caller.gateway.admission.message_bytes_max;
+    // Before its first login, a connection counts in the budget of strangers.
+    let is_uncounted = caller.link.visit.is_over() && !body.is_end_stream();
+    let permit = is_uncounted.then(|| Arc::clone(&caller.gateway.free_bodies).try_acquire_owned());
+    if matches!(permit, Some(Err(_))) {
+        caller.reserve(REQUEST_BYTES + COPIES * FREE_BYTES).await?;
+    }
+    let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame.map_err(|_| invalid("the request is incomplete"))?.into_data() else {
             continue;
         };
-        if gateway.admission.message_bytes_max < bytes.len() + data.len() {
-            return Err(too_large(gateway.admission.message_bytes_max));
-        } else if is_compressed || FREE_BYTES < bytes.len() + data.len() {
-            let mut memory = match held.take() {
-                Some(memory) => memory,
-                None => caller.identify().await?,
-            };
-            memory.grow_to(bytes.len() + data.len())?;
-            held = Some(memory);
+        if bytes_max < bytes.len() + data.len() {
+            return Err(too_large(bytes_max));
         }
+        caller.reserve(COPIES * (bytes.len() + data.len())).await?;
         bytes.extend_from_slice(&data);
     }
     Ok(bytes)

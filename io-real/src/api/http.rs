@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, get, on};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use prost::Message;
+use prost::{Message, Name};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ use shardforge_proto::api::encoding::{Compression, Encoding, preferred};
 use shardforge_proto::api::error::{codes, invalid};
 use shardforge_proto::api::request::{self, Checked};
 use shardforge_proto::api::result::{result_set, result_sets, stream_item};
-use shardforge_proto::api::{cluster, neon, openapi, schema, status};
+use shardforge_proto::api::{cluster, footprint, neon, openapi, schema, status};
 use shardforge_proto::bulk::{self, ARROW_STREAM};
 use shardforge_proto::v1;
 use tokio::time::Instant;
@@ -138,7 +138,7 @@ struct Exchange {
 impl Exchange {
     async fn read(request: Request, encoding: Encoding) -> Result<Self, Failure> {
         let (mut head, body) = request.into_parts();
-        let caller: Caller =
+        let mut caller: Caller =
             head.extensions.remove().ok_or_else(|| invalid("the request has no caller"))?;
         let bytes_max = caller.gateway.admission.message_bytes_max;
         let mut body = to_bytes(body, bytes_max).await.map_err(invalid)?;
@@ -150,12 +150,12 @@ impl Exchange {
                     invalid("Content-Encoding must be gzip or lz4"),
                 )
             };
-            body = Compression::named(coding).ok_or_else(unknown)?.decompress(&body, bytes_max)?;
+            body = caller.expand(Compression::named(coding).ok_or_else(unknown)?, &body).await?;
         }
         Ok(Self { caller, head, body, encoding })
     }
 
-    fn message<T: Message + DeserializeOwned + Default>(&mut self) -> Result<T, Failure> {
+    async fn message<T: Name + DeserializeOwned + Default>(&mut self) -> Result<T, Failure> {
         let unknown = || {
             Failure(
                 Some(StatusCode::UNSUPPORTED_MEDIA_TYPE),
@@ -165,6 +165,7 @@ impl Exchange {
         let encoding = sent(&self.head.headers)
             .or(self.body.is_empty().then_some(Encoding::Json))
             .ok_or_else(unknown)?;
+        self.caller.reserve(footprint::measure(encoding, T::NAME, &self.body)?).await?;
         Ok(encoding.decode(std::mem::take(&mut self.body))?)
     }
 
@@ -298,7 +299,7 @@ async fn close_session(exchange: Exchange) -> Answer {
 }
 
 async fn query(mut exchange: Exchange) -> Answer {
-    let request: v1::QueryRequest = exchange.message()?;
+    let request: v1::QueryRequest = exchange.message().await?;
     if wants_arrow(&exchange.head.uri, &exchange.head.headers) {
         return export(exchange.caller, request).await;
     } else if request.streaming_response {
@@ -364,19 +365,19 @@ async fn load(request: Request, encoding: Encoding) -> Answer {
 }
 
 async fn page(mut exchange: Exchange) -> Answer {
-    let checked = request::page(exchange.message()?);
+    let checked = request::page(exchange.message().await?);
     exchange.stream(checked).await
 }
 
 async fn batch(mut exchange: Exchange) -> Answer {
-    let checked = request::batch(exchange.message()?);
+    let checked = request::batch(exchange.message().await?);
     let results =
         result_sets(exchange.caller.call(checked).await?.results, exchange.encoding.style());
     exchange.reply(&v1::BatchResponse { results })
 }
 
 async fn begin(mut exchange: Exchange) -> Answer {
-    let request = exchange.message()?;
+    let request = exchange.message().await?;
     exchange.reply(&exchange.caller.begin(request, exchange.encoding.style()).await?)
 }
 
@@ -386,7 +387,7 @@ async fn end(exchange: Exchange, ending: Ending) -> Answer {
 }
 
 async fn prepare(mut exchange: Exchange) -> Answer {
-    let v1::PrepareRequest { transaction_id, prepared_name } = exchange.message()?;
+    let v1::PrepareRequest { transaction_id, prepared_name } = exchange.message().await?;
     if !transaction_id.is_empty() && transaction_id != exchange.id() {
         return Err(invalid("the path names another transaction than the body").into());
     }
@@ -442,7 +443,8 @@ async fn tables(exchange: Exchange) -> Answer {
 }
 
 /// The host in the driver's URL is not used.
-async fn neon_query(exchange: Exchange) -> Answer {
+async fn neon_query(mut exchange: Exchange) -> Answer {
+    exchange.caller.reserve(footprint::measure(Encoding::Json, "", &exchange.body)?).await?;
     let ((statements, is_batch), headers) = (neon::decode(&exchange.body)?, &exchange.head.headers);
     let url: Uri = header(headers, NEON_URL)
         .parse()

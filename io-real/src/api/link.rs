@@ -8,6 +8,8 @@ use shardforge_core::base::error::{SqlError, sqlstate};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use crate::strangers::Visit;
+
 /// Unsent responses of a connection above which its further calls are refused.
 const OWN_BYTES_MAX: usize = 64 << 20;
 /// Unsent responses of all connections above which the slowest readers are disconnected.
@@ -27,8 +29,6 @@ pub(super) struct Backlog {
 
 #[derive(Default)]
 pub(super) struct LinkState {
-    /// Whether a call has had valid credentials.
-    pub(super) is_trusted: bool,
     /// The calls that the core has not answered.
     pub(super) calls: usize,
     /// Since when the client has taken none of the waiting responses.
@@ -37,15 +37,17 @@ pub(super) struct LinkState {
 }
 
 pub(super) struct Link {
+    /// Ends when a call has had valid credentials.
+    pub(super) visit: Arc<Visit>,
     state: Mutex<LinkState>,
     backlog: Arc<Backlog>,
     open_streams: Arc<Semaphore>,
 }
 
 impl Link {
-    pub(super) fn new(backlog: Arc<Backlog>) -> Arc<Self> {
+    pub(super) fn new(backlog: Arc<Backlog>, visit: Arc<Visit>) -> Arc<Self> {
         let open_streams = Arc::new(Semaphore::new(OPEN_STREAMS_MAX));
-        Arc::new(Self { state: Mutex::default(), backlog, open_streams })
+        Arc::new(Self { visit, state: Mutex::default(), backlog, open_streams })
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, LinkState> {
@@ -54,8 +56,14 @@ impl Link {
 
     /// Whether the connection has not logged in, and is not about to.
     pub(super) fn is_stranger(&self) -> bool {
-        let state = self.state();
-        !state.is_trusted && state.calls == 0
+        !self.visit.is_over() && self.state().calls == 0
+    }
+
+    /// Counts memory of a connection without a login until the result is dropped. Returns `None` after the login.
+    pub(super) fn charge(&self, bytes: impl FnOnce() -> usize) -> Option<Charge> {
+        let bytes = (!self.visit.is_over()).then(bytes)?;
+        self.visit.charge(bytes);
+        Some(Charge(Arc::clone(&self.visit), bytes))
     }
 
     /// Whether it must read responses before it starts further calls.
@@ -68,7 +76,10 @@ impl Link {
     pub(super) fn burden(&self) -> (bool, u128) {
         let state = self.state();
         let waited_ms = state.stalled_since.map_or(0, |since| since.elapsed().as_millis());
-        (!state.is_trusted && 0 < state.unsent_bytes, state.unsent_bytes as u128 * (waited_ms + 1))
+        (
+            !self.visit.is_over() && 0 < state.unsent_bytes,
+            state.unsent_bytes as u128 * (waited_ms + 1),
+        )
     }
 
     /// Counts a stream that needs no login until the result is dropped. Fails with 53300 if there are too many.
@@ -93,11 +104,21 @@ impl Link {
         state.unsent_bytes += bytes.len();
         state.stalled_since.get_or_insert_with(Instant::now);
         drop(state);
+        self.visit.charge(bytes.len());
         let earlier = self.backlog.bytes.fetch_add(bytes.len(), Ordering::Relaxed);
         if UNSENT_BYTES_MAX < earlier + bytes.len() {
             self.backlog.overflow.notify_one();
         }
         Bytes::from_owner(Unsent(bytes, Arc::clone(self)))
+    }
+}
+
+/// Bytes that count for a connection without a login.
+pub(super) struct Charge(Arc<Visit>, usize);
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.0.refund(self.1);
     }
 }
 
@@ -111,6 +132,7 @@ impl AsRef<[u8]> for Unsent {
 
 impl Drop for Unsent {
     fn drop(&mut self) {
+        self.1.visit.refund(self.0.len());
         let mut state = self.1.state();
         state.unsent_bytes -= self.0.len();
         state.stalled_since = (0 < state.unsent_bytes).then(Instant::now);
@@ -138,11 +160,14 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::strangers::{Port, Strangers};
 
     fn waiting(bytes: usize, is_trusted: bool) -> (Arc<Link>, Vec<Bytes>) {
-        let link = Link::new(Arc::default());
+        let link = Link::new(Arc::default(), Strangers::default().enter(Port::Api, ""));
         let pieces = link.pieces(vec![0; bytes].into());
-        link.state().is_trusted = is_trusted;
+        if is_trusted {
+            link.visit.end();
+        }
         link.state().stalled_since = Some(Instant::now() - Duration::from_secs(60));
         (link, pieces)
     }

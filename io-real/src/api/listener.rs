@@ -27,13 +27,13 @@ use super::link::{Backlog, Link, UNSENT_BYTES_MAX};
 use super::{bulk, grpc, guard, history, http};
 use crate::config::is_loopback;
 use crate::front::TLS_RECORD;
-use crate::ports::{AnyStream, Listener};
+use crate::ports::{AnyStream, ByteStream, Listener};
+use crate::repeated;
 use crate::security::Fallible;
 use crate::security::tls::Verified;
+use crate::strangers::Port;
 use crate::stream::Examined;
 
-/// Connections without a login. The oldest one gives way to a new one.
-const STRANGERS_MAX: usize = 512;
 /// Simultaneous calls of one connection.
 const STREAMS_MAX: u32 = 128;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
@@ -66,8 +66,8 @@ pub(crate) async fn serve<L: Listener>(
             }
             _ = end.wait_for(|end| *end) => break,
         };
-        let Ok(stream) =
-            accepted.inspect_err(|error| tracing::warn!(%error, "cannot accept on the API port"))
+        let Ok(stream) = accepted
+            .inspect_err(|error| repeated::warn("cannot accept on the API port", "", error))
         else {
             sleep(POLL_EVERY).await;
             continue;
@@ -75,26 +75,34 @@ pub(crate) async fn serve<L: Listener>(
         open.retain(|(_, task)| !task.is_finished());
         // The SQL port may use most file descriptors.
         let is_full = gateway.admission.connections_max / 4 <= open.len();
-        if is_full || STRANGERS_MAX <= open.iter().filter(|(link, _)| link.is_stranger()).count() {
+        let strangers = &gateway.admission.strangers;
+        if is_full && !strangers.displace(Port::Api) {
             // Otherwise one role could keep all others out with idle connections.
-            let unused = || open.iter().position(|(link, _)| link.state().calls == 0);
-            let Some(oldest) = open.iter().position(|(link, _)| link.is_stranger()).or_else(unused)
-            else {
+            let Some(oldest) = open.iter().position(|(link, _)| link.state().calls == 0) else {
                 continue;
             };
             open.remove(oldest).1.abort();
         }
-        let link = Link::new(Arc::clone(&backlog));
+        let visit = strangers.enter(Port::Api, &stream.peer_name());
+        let link = Link::new(Arc::clone(&backlog), Arc::clone(&visit));
         let served = connection(
-            Box::new(stream),
+            Examined::metered(stream, &visit),
             Arc::clone(&gateway),
             Arc::clone(&link),
             Arc::clone(&routers),
         );
-        let logged = served.map(|ended| {
+        let running_visit = Arc::clone(&visit);
+        let logged = served.map(move |ended| {
+            running_visit.end(); // `open` keeps the link until the next connection
             ended.unwrap_or_else(|reason| tracing::debug!(%reason, "API connection closed"))
         });
-        open.push((link, tokio::spawn(logged)));
+        let task = tokio::spawn(logged);
+        visit.runs_in(task.abort_handle());
+        open.push((link, task));
+        if is_full {
+            // The displaced connection frees its file descriptor.
+            tokio::task::yield_now().await;
+        }
     }
     drop(listener);
     recorder.abort();
@@ -163,12 +171,15 @@ async fn connection(
         credential: Credential::None,
         timeout: None,
         trace_parent: None,
+        memory: None,
     };
     if first == MAGIC[0] {
         return bulk::serve(caller, Box::new(Examined::new(stream, verified))).await;
     }
     let service = tower::service_fn(move |request: Request<_>| {
-        guard::handle(caller.clone(), Arc::clone(&routers), request.map(Body::new))
+        let request = request.map(Body::new);
+        let charge = caller.link.charge(|| guard::request_bytes(&request));
+        guard::handle(caller.clone(), Arc::clone(&routers), request, charge)
             .map(Ok::<_, Infallible>)
     });
     let mut builder = Builder::new(TokioExecutor::new());

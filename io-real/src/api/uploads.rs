@@ -1,5 +1,6 @@
-//! The memory of the large requests and Arrow batches that are being received.
+//! The memory of large requests, from their arrival to the end of their calls, and of Arrow batches.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use shardforge_core::api::budget::RoleBudget;
@@ -15,7 +16,7 @@ pub(super) struct UploadBudget(Mutex<Roles>);
 impl UploadBudget {
     /// Returns an empty reservation of the role with this OID.
     pub(super) fn open(self: &Arc<Self>, role: u32) -> Reservation {
-        Reservation { budget: Arc::clone(self), role, bytes: 0 }
+        Reservation { budget: Arc::clone(self), role, bytes: AtomicUsize::new(0) }
     }
 
     fn roles(&self) -> MutexGuard<'_, Roles> {
@@ -27,26 +28,34 @@ impl UploadBudget {
 pub(super) struct Reservation {
     budget: Arc<UploadBudget>,
     role: u32,
-    bytes: usize,
+    /// Changes only under the lock of the budget.
+    bytes: AtomicUsize,
 }
 
 impl Reservation {
     /// Reserves at least so many bytes. Fails with 53200 if the role has too much.
-    pub(super) fn grow_to(&mut self, bytes: usize) -> Result<(), SqlError> {
-        if self.bytes < bytes {
-            if !self.budget.roles().take(self.role, bytes - self.bytes) {
-                let message = "too many large requests of this role are arriving";
-                return Err(SqlError::new(sqlstate::OUT_OF_MEMORY, message));
-            }
-            self.bytes = bytes;
+    pub(super) fn grow_to(&self, bytes: usize) -> Result<(), SqlError> {
+        self.resize(bytes.max(self.bytes.load(Ordering::Relaxed)))
+    }
+
+    /// Reserves exactly so many bytes. Fails with 53200 if the role has too much.
+    pub(super) fn resize(&self, bytes: usize) -> Result<(), SqlError> {
+        let mut roles = self.budget.roles();
+        let held = self.bytes.load(Ordering::Relaxed);
+        if bytes <= held {
+            roles.release(self.role, held - bytes);
+        } else if !roles.take(self.role, bytes - held) {
+            let message = "too many large requests of this role are arriving or running";
+            return Err(SqlError::new(sqlstate::OUT_OF_MEMORY, message));
         }
+        self.bytes.store(bytes, Ordering::Relaxed);
         Ok(())
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.budget.roles().release(self.role, self.bytes);
+        self.budget.roles().release(self.role, self.bytes.load(Ordering::Relaxed));
     }
 }
 
@@ -57,7 +66,7 @@ mod tests {
     #[test]
     fn a_dropped_reservation_is_released() {
         let (budget, half) = (Arc::<UploadBudget>::default(), 16 * limit::CLIENT_MESSAGE_BYTES_MAX);
-        let [mut first, mut second] = [1, 1].map(|role| budget.open(role));
+        let [first, second] = [1, 1].map(|role| budget.open(role));
         first.grow_to(half).unwrap();
         assert!(second.grow_to(1).is_err());
         drop(first);

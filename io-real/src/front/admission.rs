@@ -11,6 +11,7 @@ use super::pgwire::LOGIN_DEADLINE;
 use crate::ports::AnyStream;
 use crate::security::Fallible;
 use crate::security::tls::{Handshake, Tls};
+use crate::strangers::Strangers;
 use crate::stream::Examined;
 
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
@@ -29,6 +30,8 @@ pub struct Admission {
     pub message_bytes_max: usize,
     /// The certificates.
     pub tls: Option<Arc<Tls>>,
+    /// The connections without a login, of all ports.
+    pub strangers: Strangers,
 }
 
 impl Admission {
@@ -39,6 +42,7 @@ impl Admission {
             login_timeout: LOGIN_DEADLINE,
             message_bytes_max: limit::CLIENT_MESSAGE_BYTES_MAX,
             tls: None,
+            strangers: Strangers::default(),
         }
     }
 

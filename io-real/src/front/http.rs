@@ -9,11 +9,20 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto::Builder;
+use hyper_util::service::TowerToHyperService;
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 
-use crate::metrics;
-use crate::ports;
+use crate::ports::{AnyStream, ByteStream, Listener};
+use crate::strangers::{Port, Strangers};
+use crate::stream::Examined;
+use crate::{metrics, repeated};
+
+/// Time for the one request of a connection and for its response.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+const BUFFER_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Clone)]
 struct Shown {
@@ -21,36 +30,10 @@ struct Shown {
     serving: watch::Receiver<bool>,
 }
 
-/// Adapts a listener to axum.
-struct Incoming<L>(L);
-
-impl<L: ports::Listener> axum::serve::Listener for Incoming<L> {
-    type Io = L::Stream;
-    type Addr = String;
-
-    async fn accept(&mut self) -> (L::Stream, String) {
-        loop {
-            match self.0.accept().await {
-                Ok(stream) => {
-                    let name = ports::ByteStream::peer_name(&stream);
-                    return (stream, name);
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept on the HTTP port");
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
-            }
-        }
-    }
-
-    fn local_addr(&self) -> std::io::Result<String> {
-        self.0.local_addr()
-    }
-}
-
 /// Serves until `stop` completes.
-pub async fn serve<L: ports::Listener>(
-    listener: L,
+pub async fn serve<L: Listener>(
+    mut listener: L,
+    strangers: Strangers,
     registry: Registry,
     serving: watch::Receiver<bool>,
     stop: impl Future<Output = ()> + Send + 'static,
@@ -61,10 +44,33 @@ pub async fn serve<L: ports::Listener>(
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(show_readiness))
         .with_state(shown);
-    let served = axum::serve(Incoming(listener), router).with_graceful_shutdown(stop).await;
-    if let Err(error) = served {
-        tracing::error!(%error, "HTTP port failed");
+    let mut stop = std::pin::pin!(stop);
+    loop {
+        let accepted = tokio::select! {
+            biased;
+            () = &mut stop => return,
+            accepted = listener.accept() => accepted,
+        };
+        match accepted {
+            Ok(stream) => {
+                let visit = strangers.enter(Port::Metrics, &stream.peer_name());
+                let exchange = answer(Examined::metered(stream, &visit), router.clone());
+                visit.runs_in(tokio::spawn(exchange).abort_handle());
+            }
+            Err(error) => {
+                repeated::warn("cannot accept on the HTTP port", "", error);
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        }
     }
+}
+
+async fn answer(stream: AnyStream, router: Router) {
+    let mut builder = Builder::new(TokioExecutor::new()).http1_only();
+    builder.http1().keep_alive(false).max_buf_size(BUFFER_BYTES_MAX);
+    let served = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
+    // A failure concerns only this client.
+    let _ = tokio::time::timeout(EXCHANGE_TIMEOUT, served).await;
 }
 
 async fn show_metrics(State(shown): State<Shown>, headers: HeaderMap) -> impl IntoResponse {

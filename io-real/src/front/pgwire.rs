@@ -35,6 +35,8 @@ use crate::driver::NodeHandle;
 use crate::ports::{AnyStream, ByteStream, Listener};
 use crate::repeated;
 use crate::security::tls::Handshake;
+use crate::strangers::{Port, Visit};
+use crate::stream::Examined;
 
 /// Time limit from the connection to the end of the login.
 pub const LOGIN_DEADLINE: Duration = Duration::from_secs(10);
@@ -52,9 +54,11 @@ const ROOM_PAUSE: Duration = Duration::from_millis(1);
 const RESET_CHECK_PAUSES: u32 = 100;
 /// Pause after `accept` has failed, for example because no file descriptors are free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The memory of a parameter of the start-up packet, without its text.
+const PARAMETER_BYTES: usize = 128;
 
 /// A connection on its way to a session cell. `Admission::connections_max` bounds their number.
-pub type Arrival = (std::net::TcpStream, Arc<Admission>);
+pub type Arrival = (std::net::TcpStream, Arc<Admission>, Arc<Visit>);
 
 /// How new connections reach the session cells. The default has none.
 #[derive(Default)]
@@ -90,20 +94,26 @@ pub async fn serve<L: Listener>(
         };
         node_handle.metrics().connections.inc();
         let counts = Vec::from_iter(open.iter().map(|own| Arc::strong_count(own) - 1));
-        if admission.connections_max <= counts.iter().sum() {
+        let is_full = admission.connections_max <= counts.iter().sum();
+        if is_full && !admission.strangers.displace(Port::Sql) {
             node_handle.metrics().connections_refused.inc();
             repeated::warn("client refused", &stream.peer_name(), "too many connections");
             continue;
         }
         let cell = place_connection(&counts, cells.direct_max).0;
         let place = Arc::clone(&open[cell]);
+        let visit = admission.strangers.enter(Port::Sql, &stream.peer_name());
+        if is_full {
+            // The displaced connection frees its file descriptor.
+            tokio::task::yield_now().await;
+        }
         if cell == 0 {
-            tokio::task::spawn_local(admit(Box::new(stream), Rc::clone(&node_handle), place));
+            spawn_client(stream, &node_handle, place, &visit);
             continue;
         }
         match L::detach(stream) {
             // This fails only if the cell has ended, and the node then halts.
-            Ok(stream) => _ = cells.queues[cell - 1].send((stream, place)),
+            Ok(stream) => _ = cells.queues[cell - 1].send((stream, place, visit)),
             Err(error) => repeated::warn("cannot accept a client", "", error),
         }
     }
@@ -114,24 +124,40 @@ pub async fn serve_arrivals(
     mut arrivals: mpsc::UnboundedReceiver<Arrival>,
     cell: Rc<dyn NodeHandle>,
 ) {
-    while let Some((stream, place)) = arrivals.recv().await {
+    while let Some((stream, place, visit)) = arrivals.recv().await {
         match tokio::net::TcpStream::from_std(stream) {
-            Ok(stream) => {
-                drop(tokio::task::spawn_local(admit(Box::new(stream), Rc::clone(&cell), place)))
-            }
+            Ok(stream) => spawn_client(stream, &cell, place, &visit),
             Err(error) => repeated::warn("cannot accept a client", "", error),
         }
     }
 }
 
-async fn admit(stream: AnyStream, node_handle: Rc<dyn NodeHandle>, admission: Arc<Admission>) {
+fn spawn_client(
+    stream: impl ByteStream,
+    node_handle: &Rc<dyn NodeHandle>,
+    admission: Arc<Admission>,
+    visit: &Arc<Visit>,
+) {
+    let stream = Examined::metered(stream, visit);
+    let client = admit(stream, Rc::clone(node_handle), admission, Arc::clone(visit));
+    visit.runs_in(tokio::task::spawn_local(client).abort_handle());
+}
+
+async fn admit(
+    stream: AnyStream,
+    node_handle: Rc<dyn NodeHandle>,
+    admission: Arc<Admission>,
+    visit: Arc<Visit>,
+) {
     let (client, deadline) = (stream.peer_name(), Instant::now() + admission.login_timeout);
     // In a box, so that an idle connection does not keep the memory of its handshake.
     match timeout_at(deadline, Box::pin(admission.negotiate(stream)))
         .await
         .unwrap_or_else(|_| Err("login timed out".into()))
     {
-        Ok(Some(negotiated)) => Client::new(negotiated, node_handle, admission).run(deadline).await,
+        Ok(Some(negotiated)) => {
+            Client::new(negotiated, node_handle, admission, visit).run(deadline).await
+        }
         Ok(None) => {}
         Err(reason) => {
             node_handle.metrics().connections_refused.inc();
@@ -144,6 +170,7 @@ struct Client {
     /// Its references count the open connections.
     admission: Arc<Admission>,
     node_handle: Rc<dyn NodeHandle>,
+    visit: Arc<Visit>,
     connection: Rc<Connection>,
     name: String,
     local_name: String,
@@ -189,6 +216,7 @@ impl Client {
         Negotiated { stream, received, handshake }: Negotiated,
         node_handle: Rc<dyn NodeHandle>,
         admission: Arc<Admission>,
+        visit: Arc<Visit>,
     ) -> Self {
         let name = stream.peer_name();
         Self {
@@ -205,6 +233,7 @@ impl Client {
             done: false,
             has_refused: false,
             admission,
+            visit,
         }
     }
 
@@ -238,6 +267,7 @@ impl Client {
         loop {
             match self.connection.login() {
                 Login::Done => {
+                    self.visit.end();
                     self.decoder.authenticated();
                     self.decoder.message_bytes_max = Some(self.admission.message_bytes_max);
                     return true;
@@ -288,7 +318,8 @@ impl Client {
                 if let Some(options) = negotiate {
                     self.connection.append(|out| pgwire::negotiate_version(&options, out));
                 }
-                if let ClientRequest::Startup { user, .. } = &request {
+                if let ClientRequest::Startup { user, parameters, .. } = &request {
+                    self.visit.charge(parameters.len() * PARAMETER_BYTES);
                     self.user.clone_from(user);
                 }
                 self.open_session();

@@ -4,11 +4,10 @@
 //! to the node's thread. If these are full, flow control stops the sender. All transports share the limits for
 //! connections ([`Gate`]) and the checks of frames ([`Reception`]).
 
-use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, stream};
@@ -33,13 +32,14 @@ use crate::ports::{ByteStream, Listener};
 use crate::repeated;
 use crate::security::Fallible;
 use crate::security::tls::Tls;
+use crate::strangers::{Port, Strangers, Visit};
 use crate::stream::Examined;
 
 /// The most received frames that wait for the node.
 const INBOUND_FRAMES_MAX: usize = 64;
 /// The most bytes of received frames that wait for the node. Further frames wait in their streams.
 const INBOUND_BYTES_MAX: usize = 2 * limit::PEER_FRAME_BYTES_MAX;
-/// The most established connections, and the most that are in their handshake.
+/// The most established connections.
 pub(super) const CONNECTIONS_MAX: usize = 256;
 /// The most calls and streams of one connection.
 const STREAMS_MAX: u32 = 64;
@@ -109,6 +109,8 @@ pub struct Server {
     pub quic: Option<Quic>,
     /// The certificates. `None` means no TLS.
     pub tls: Option<Arc<Tls>>,
+    /// Counts the connections that are in their handshake.
+    pub strangers: Strangers,
 }
 
 impl Server {
@@ -119,7 +121,7 @@ impl Server {
         let inbound = Inbound { frames: Frames(inbound_frames), calls: inbound_calls };
         let inlet = Inlet { frames, permits: Arc::new(Semaphore::new(INBOUND_BYTES_MAX)) };
         let peers = PeerService { identity, inlet, copies_used: metrics.peer_copies_used.clone() };
-        (Self { peers, calls, quic: None, tls: None }, inbound)
+        (Self { peers, calls, quic: None, tls: None, strangers: Strangers::default() }, inbound)
     }
 }
 
@@ -130,7 +132,7 @@ pub async fn serve<L: Listener>(
     stop: impl Future<Output = ()> + Send,
 ) {
     let (accepted, incoming) = mpsc::channel(1);
-    let gate = Arc::new(Gate::new());
+    let gate = Arc::new(Gate::new(server.strangers));
     let over_udp = server
         .quic
         .map(|port| tokio::spawn(quic::accept(port, Arc::clone(&gate), server.peers.clone())));
@@ -175,7 +177,7 @@ async fn accept<L: Listener>(
             }
         };
         let (accepted, service, name) = (accepted.clone(), service.clone(), stream.peer_name());
-        let greeting = greet(Box::new(stream), tls.clone());
+        let greeting = |visit: &Arc<Visit>| greet(Examined::metered(stream, visit), tls.clone());
         gate.admit(name.clone(), greeting, move |greeted, permit| async move {
             match greeted {
                 Greeted::Grpc(mut stream) => {
@@ -196,41 +198,40 @@ async fn accept<L: Listener>(
 /// Limits the handshakes and the established connections of all transports.
 pub(super) struct Gate {
     permits: Arc<Semaphore>,
-    greetings: Mutex<VecDeque<(String, JoinHandle<()>)>>,
+    strangers: Strangers,
 }
 
 impl Gate {
-    fn new() -> Self {
-        Self { permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)), greetings: Mutex::default() }
+    fn new(strangers: Strangers) -> Self {
+        Self { permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)), strangers }
     }
 
     /// Runs the handshake of a new connection in a task. `then` gets the connection and the permit that counts it.
-    pub(super) fn admit<C: Send + 'static, F: Future<Output = ()> + Send + 'static>(
+    pub(super) fn admit<
+        C: Send + 'static,
+        H: Future<Output = Fallible<C>> + Send + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    >(
         &self,
         peer: String,
-        handshake: impl Future<Output = Fallible<C>> + Send + 'static,
+        handshake: impl FnOnce(&Arc<Visit>) -> H,
         then: impl FnOnce(C, OwnedSemaphorePermit) -> F + Send + 'static,
     ) {
-        let mut greetings = self.greetings.lock().unwrap_or_else(PoisonError::into_inner);
-        greetings.retain(|(_, task)| !task.is_finished());
-        // The oldest one is closed, so that idle connections cannot keep a node out.
-        if CONNECTIONS_MAX <= greetings.len()
-            && let Some((peer, oldest)) = greetings.pop_front()
-        {
-            tracing::warn!(peer, "peer refused: too many new connections");
-            oldest.abort();
-        }
-        let (permits, name) = (Arc::clone(&self.permits), peer.clone());
+        let visit = self.strangers.enter(Port::Peer, &peer);
+        let handshake = handshake(&visit);
+        let permits = Arc::clone(&self.permits);
+        let running_visit = Arc::clone(&visit);
         let greeting = async move {
             let admitted = handshake.await.and_then(|connection| {
                 Ok((connection, permits.try_acquire_owned().map_err(|_| "too many connections")?))
             });
+            running_visit.end();
             match admitted {
                 Ok((connection, permit)) => drop(tokio::spawn(then(connection, permit))),
                 Err(reason) => repeated::warn("peer connection closed", &peer, reason),
             }
         };
-        greetings.push_back((name, tokio::spawn(greeting)));
+        visit.runs_in(tokio::spawn(greeting).abort_handle());
     }
 }
 

@@ -3,6 +3,7 @@
 pub mod cluster;
 pub mod encoding;
 pub mod error;
+pub mod footprint;
 pub mod neon;
 pub mod openapi;
 pub mod request;

@@ -12,9 +12,9 @@ use crate::v1::parameter::Kind;
 use crate::v1::{self, Parameter};
 
 /// Statements and sets of parameters in one call.
-const EXECUTIONS_MAX: usize = 100_000;
+pub(super) const EXECUTIONS_MAX: usize = 100_000;
 /// Parameters in one call. Each takes far more memory than its bytes in the request.
-const VALUES_MAX: usize = 500_000;
+pub(super) const VALUES_MAX: usize = 500_000;
 
 /// A call with its options.
 pub type Checked = Result<(ApiCall, CallOptions), SqlError>;

@@ -34,10 +34,14 @@ pub(in crate::peer) async fn accept(quic: Quic, gate: Arc<Gate>, service: PeerSe
         } else {
             let name = incoming.remote_address().to_string();
             let handshake = greet(quic.clone(), incoming, service.clone());
-            gate.admit(name.clone(), handshake, move |receiver, permit| async move {
-                log_end(&name, &receiver.run().await);
-                drop(permit);
-            });
+            gate.admit(
+                name.clone(),
+                |_| handshake,
+                move |receiver, permit| async move {
+                    log_end(&name, &receiver.run().await);
+                    drop(permit);
+                },
+            );
         }
     }
 }

@@ -5,6 +5,7 @@
 
 http       statements, transactions, cursors and encodings, with Python and curl
 hostile    strangers, other roles, limits, slow readers and callers that vanish
+floods     the memory, the log lines and the facts that clients without a login or a privilege can get
 limits     the number of parameters, idle connections, and the spellings of a password
 grpcio     all RPCs on a cluster that grows and shrinks
 grpcurl    the same; needs grpcurl
@@ -34,6 +35,7 @@ HERE = pathlib.Path(__file__).resolve().parent
 sys.dont_write_bytecode = True
 sys.path.append(str(HERE.parents[1] / "scripts"))
 from calls import SERVICE, Failed, Grpcio, Grpcurl, Http, basic, fails, field
+from floods import CHECKS
 from nodes import command, prepared, until
 
 SECRET = "pl@nted:s3cret"
@@ -279,6 +281,12 @@ def reflections(node):
     until(lambda: is_answered(watch(b"")))
 
 
+def floods():
+    with founded(1, "network.connection_timeout_sec = 300\n") as (root, node):
+        for check in CHECKS:
+            check(root, node)
+
+
 def limits():
     # The node inherits it, and so do later tests of this process.
     resource.setrlimit(resource.RLIMIT_NOFILE, (256, 256))
@@ -403,7 +411,7 @@ def manager():
                 assert expected in report
 
 
-TESTS = {"grpcio": lambda: rpcs(Grpcio), "grpcurl": lambda: rpcs(Grpcurl), **{it.__name__: it for it in (http, hostile, limits, neon, manager)}}
+TESTS = {"grpcio": lambda: rpcs(Grpcio), "grpcurl": lambda: rpcs(Grpcurl), **{it.__name__: it for it in (http, hostile, floods, limits, neon, manager)}}
 if not sys.argv[1:] or not set(sys.argv[1:]) <= set(TESTS):
     sys.exit(__doc__)
 for chosen in sys.argv[1:]:

@@ -4,4 +4,4 @@ set -euo pipefail
 source "$(dirname -- "${BASH_SOURCE[0]}")/../env.sh"
 
 cargo_suite build --quiet --example transfers
-TRANSFERS_BIN=$suite/examples/transfers clients/api/run.py http hostile grpcio manager limits
+TRANSFERS_BIN=$suite/examples/transfers clients/api/run.py http hostile floods grpcio manager limits

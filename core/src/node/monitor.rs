@@ -240,6 +240,10 @@ fn examine_statements(shared: &Shared, problems: &mut Problems) {
     if !alarms.is_empty() {
         problems.insert(Problem::Replication, alarms[..alarms.len().min(5)].join("; "));
     }
+    let alarms = instance.services.job_alarms.borrow();
+    if !alarms.is_empty() {
+        problems.insert(Problem::Job, alarms[..alarms.len().min(5)].join("; "));
+    }
     let (count, last) = instance.services.common.panics.get();
     if 0 < count && shared.step.now().mono.since(last) < PANIC_ALARM {
         let context =

@@ -86,6 +86,7 @@ pub fn cases() -> [Case; 4] {
             error: Some("23505".into()),
             failed_at: 14,
             failures: 15,
+            attempts: 16,
         }),
         described(ReplicationSlots([("search".to_owned(), slot)].into())),
     ]

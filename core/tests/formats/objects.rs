@@ -99,6 +99,7 @@ pub(crate) fn table(mut table: TableDescriptor, version: u8) -> TableDescriptor 
             since: 3,
             replaces: Some(16_440),
             session: (7, Wall(9)),
+            attempts: Default::default(),
         }),
         ..IndexOptions::default()
     };
@@ -114,7 +115,11 @@ pub(crate) fn table(mut table: TableDescriptor, version: u8) -> TableDescriptor 
         enabled: true,
         clauses: Default::default(),
     });
-    table.jobs.extend((6 < version).then_some(TableJob { object: 16_446, session: (8, Wall(10)) }));
+    table.jobs.extend((6 < version).then_some(TableJob {
+        object: 16_446,
+        session: (8, Wall(10)),
+        attempts: Default::default(),
+    }));
     partitioned(table, version)
 }
 

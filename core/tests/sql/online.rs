@@ -270,3 +270,44 @@ fn a_primary_key_from_an_index_writes_no_row() {
     );
     assert_eq!(world.row_versions(), before);
 }
+
+#[test]
+fn a_raised_error_ends_a_build_whatever_its_code_is() {
+    for (code, has_client) in
+        [("08000", true), ("40001", true), ("55P03", true), ("57P03", false), ("57014", false)]
+    {
+        let (mut world, [builder, operator, _]) = start();
+        world.query(&operator, &format!("create sequence calls; create function f(v int) returns int immutable language plpgsql
+            as $$ begin perform nextval('calls'); raise sqlstate '{code}'; end $$"));
+        world.query(&operator, "begin; delete from t where id = 1");
+        send_waiting(&mut world, &builder, "create index concurrently i on t (f(v))");
+        if !has_client {
+            builder.disconnect();
+        }
+        complete(&mut world, &operator, "commit");
+        let state = "select nextval('calls'), (select count(*) from pg_stat_progress_create_index), (select count(*) from shardforge_alarms)";
+        assert_eq!(
+            world.query(&operator, state),
+            format!("2|0|{}\nSELECT 1\n", u8::from(!has_client)),
+            "{code}"
+        );
+        complete(&mut world, &operator, "drop index i");
+        assert_eq!(world.query(&operator, state), "3|0|0\nSELECT 1\n");
+    }
+}
+
+#[test]
+fn a_job_that_its_owner_may_not_continue_ends_with_an_alarm() {
+    let (mut world, [client, operator, _]) = start();
+    world.query(&client, "create role ann; create schema s; create materialized view s.m as select pg_sleep(1)::text with no data;
+        alter materialized view s.m owner to ann");
+    complete(&mut world, &client, "refresh materialized view s.m");
+    let refresh = "REFRESH MATERIALIZED VIEW CONCURRENTLY s.m";
+    send_waiting(&mut world, &client, refresh);
+    client.disconnect();
+    later(&mut world, &client);
+    assert_eq!(world.query(&operator, "table shardforge_jobs"), "SELECT 0\n");
+    assert!(world.query(&operator, "table shardforge_alarms").contains(refresh));
+    complete(&mut world, &operator, refresh);
+    assert_eq!(world.query(&operator, "table shardforge_alarms"), "SELECT 0\n");
+}

@@ -420,6 +420,7 @@ impl Reading<'_> {
                 prepared_transactions_max: self.value("sql.max_prepared_transactions")?,
                 statement_timeout: self.seconds("sql.query_timeout_sec")?,
                 default_isolation: self.text("sql.default_isolation")?,
+                runs_jobs: self.value("sql.run_jobs")?,
                 plans_max: self.value("sql.statement_cache_size")?,
                 login_timeout: self.seconds("network.connection_timeout_sec")?,
                 api_idle_timeout: self.seconds("network.api_idle_timeout_sec")?,

@@ -134,6 +134,7 @@ pub const KEYS: &[Key] = &[
     key("sql.query_disk_size", Kind::Bytes(MIB, TIB), "32GB", Change::AtOnce),
     key("sql.total_disk_size", Kind::Bytes(MIB, TIB), "8GB", Change::AtOnce),
     key("sql.auto_analyze", Kind::Flag, "true", Change::AtOnce),
+    key("sql.run_jobs", Kind::Flag, "true", Change::AtRestart),
     key("sql.max_connections", Kind::Integer(1, 20_000), "", Change::AtOnce),
     key("sql.max_prepared_transactions", Kind::Integer(0, 20_000), "0", Change::AtOnce),
     key("sql.statement_cache_size", Kind::Integer(1, 1_000_000), "4096", Change::AtOnce),

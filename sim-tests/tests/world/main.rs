@@ -11,6 +11,7 @@ mod fragments;
 mod gateways;
 mod idle;
 mod install;
+mod jobs;
 mod locks;
 mod lost;
 mod majority;

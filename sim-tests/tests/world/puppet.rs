@@ -11,6 +11,7 @@ use shardforge_io_sim::{ClientScript, Next, Outcome, World};
 
 #[derive(Default)]
 struct State {
+    database: Option<&'static str>,
     query: Option<String>,
     /// Rows as `a|b`, separated by commas, or an SQLSTATE.
     answer: Option<String>,
@@ -23,6 +24,10 @@ struct State {
 pub(crate) struct Puppet(Rc<RefCell<State>>);
 
 impl ClientScript for Puppet {
+    fn database(&self) -> String {
+        self.0.borrow().database.unwrap_or("postgres").to_owned()
+    }
+
     fn next(&mut self, _: Mono, outcome: Outcome) -> Next {
         let mut state = self.0.borrow_mut();
         let line = |row: Vec<Option<String>>| Vec::from_iter(row.into_iter().flatten()).join("|");
@@ -69,6 +74,14 @@ impl Puppet {
     pub(crate) fn at(world: &mut World, machine: u32) -> Self {
         let (puppet, answer) = Self::log_in(world, machine, &[]);
         assert_eq!(answer, "connected");
+        puppet
+    }
+
+    pub(crate) fn in_database(world: &mut World, machine: u32, database: &'static str) -> Self {
+        let puppet = Self::default();
+        puppet.0.borrow_mut().database = Some(database);
+        world.add_client_at(NodeId::machine(machine), &[], Box::new(puppet.clone()));
+        assert_eq!(puppet.answer(world), "connected");
         puppet
     }
 

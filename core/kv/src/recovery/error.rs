@@ -85,6 +85,8 @@ pub enum Problem {
     TimestampOffset,
     /// A statement has panicked recently.
     StatementPanic,
+    /// A job has failed without its client, or the node runs no jobs.
+    Job,
     /// The shard is too large, and one hash has nearly all its bytes.
     Indivisible(ShardId),
     /// The link to this node uses gRPC although QUIC is configured.
@@ -138,7 +140,7 @@ impl DatabaseError {
             | Problem::WrongClock
             | Problem::ClockStep
             | Problem::TimestampOffset => ErrorFamily::Configuration,
-            Problem::StatementPanic => ErrorFamily::Query,
+            Problem::StatementPanic | Problem::Job => ErrorFamily::Query,
         }
     }
 
@@ -162,6 +164,7 @@ impl DatabaseError {
             | Problem::Replication
             | Problem::Indivisible(_)
             | Problem::StatementPanic
+            | Problem::Job
             | Problem::InvalidConfiguration => RecoveryStrategy::Wait,
         }
     }

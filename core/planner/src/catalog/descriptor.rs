@@ -288,6 +288,9 @@ pub struct TableJob {
     pub object: u32,
     /// The process number and the start of the session that does the work.
     pub session: (u32, Wall),
+    /// It is a property.
+    #[serde(skip)]
+    pub attempts: super::index::JobAttempts,
 }
 
 impl TableDescriptor {

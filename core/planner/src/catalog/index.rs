@@ -81,6 +81,18 @@ pub struct IndexBuild {
     pub replaces: Option<u32>,
     /// The process number and the start of the session that does the work.
     pub session: (u32, Wall),
+    /// It is a property.
+    #[serde(skip)]
+    pub attempts: JobAttempts,
+}
+
+/// How often the cluster has run a job without its client.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct JobAttempts {
+    /// The attempts that have begun, without those that a failure of the cluster has ended.
+    pub count: u8,
+    /// Whether the cluster has ended the job. Only a client starts it again.
+    pub is_abandoned: bool,
 }
 
 /// The phases of an invalid index. Writers remove the entries of old rows in all of them.

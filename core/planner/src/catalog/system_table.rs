@@ -287,6 +287,12 @@ impl Described for TableDescriptor {
             all.field("revised case", at, &mut index.options.is_revised[2]);
             all.field("omits weights", at, &mut index.options.omits_weights);
             all.field("index collation", at, &mut index.options.collation);
+            if let Some(build) = &mut index.options.build {
+                all.field("build attempts", at, &mut build.attempts);
+            }
+        }
+        for (at, job) in self.jobs.iter_mut().enumerate() {
+            all.field("job attempts", at, &mut job.attempts);
         }
     }
 

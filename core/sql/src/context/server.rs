@@ -82,6 +82,8 @@ pub struct ServerSettings {
     pub sessions_max: usize,
     /// Most transactions of the cluster that wait for COMMIT PREPARED.
     pub prepared_transactions_max: usize,
+    /// Whether the node continues jobs and runs subscriptions. Only read at the start.
+    pub runs_jobs: bool,
     /// Limits of analytic queries.
     pub analytic: AnalyticSettings,
     /// Whether the `consistency_level` of new sessions is `bounded_staleness`.
@@ -100,6 +102,7 @@ impl Default for ServerSettings {
             plans_max: 4_096,
             analytic: AnalyticSettings::default(),
             sessions_max: 1_000,
+            runs_jobs: true,
             prepared_transactions_max: 0,
             login_timeout: Duration::from_secs(10),
             api_idle_timeout: Duration::from_secs(30),

@@ -105,6 +105,8 @@ pub struct Services {
     pub(crate) served_pages: Cell<usize>,
     /// A sentence for each lagging slot and each stopped subscription, if this node leads the system shard.
     pub replication_alarms: RefCell<Vec<String>>,
+    /// A sentence for each abandoned job, if this node leads the system shard.
+    pub job_alarms: RefCell<Vec<String>>,
     /// Whether a task starts the workers of subscriptions.
     pub(crate) is_supervising: Cell<bool>,
     /// Opens sessions in this cell.
@@ -143,6 +145,7 @@ impl Services {
             telemetry: Telemetry::default(),
             served_pages: Cell::new(0),
             replication_alarms: RefCell::default(),
+            job_alarms: RefCell::default(),
             opener: OnceCell::new(),
             is_supervising: Cell::new(false),
             rng: RefCell::new(rng),

@@ -101,11 +101,19 @@ pub(super) fn begin(
     context: &ExecContext,
 ) {
     let (index, session) = (&mut table.indexes[at], session_of(context));
-    let first =
-        IndexBuild { phase: BuildPhase::DeleteOnly, since: table.version, replaces, session };
+    let first = IndexBuild {
+        phase: BuildPhase::DeleteOnly,
+        since: table.version,
+        replaces,
+        session,
+        attempts: Default::default(),
+    };
     index.options.build = Some(match index.options.build {
         Some(IndexBuild { phase: BuildPhase::Failed, replaces, .. }) => {
             IndexBuild { replaces, ..first }
+        }
+        Some(ended) if ended.attempts.is_abandoned => {
+            IndexBuild { session, attempts: first.attempts, ..ended }
         }
         Some(running) => IndexBuild { session, ..running },
         None => first,
@@ -163,6 +171,11 @@ impl IndexJob {
         matches!(self.next, Step::Wait(..))
     }
 
+    /// Whether its next step computes entries, and so runs the code of the index.
+    pub(crate) fn is_filling(&self) -> bool {
+        matches!(self.next, Step::Fill(..))
+    }
+
     /// Takes one step in a new transaction at READ COMMITTED. Returns `None` if the job is complete.
     ///
     /// # Errors
@@ -212,7 +225,9 @@ impl IndexJob {
                 let owner = context.as_owner(&catalog, table.owner);
                 match fill_batch(&access, at, (span.clone(), count), &owner).await {
                     Ok(batch) => self.filled(batch, count, table.indexes[at].unique),
-                    Err(error) if error.state == sqlstate::LOCK_NOT_AVAILABLE => {
+                    Err(error)
+                        if error.state == sqlstate::LOCK_NOT_AVAILABLE && !error.is_raised =>
+                    {
                         self.pause = longer * u32::from(count == 1);
                         Step::Fill(span, count.div_ceil(4))
                     }

@@ -562,6 +562,7 @@ pub(super) fn await_copies(old: &TableDescriptor, new: &mut TableDescriptor) {
                 since: new.version,
                 replaces: None,
                 session: Default::default(),
+                attempts: Default::default(),
             });
         }
     }

@@ -36,6 +36,7 @@ mod index;
 pub(crate) mod index_job;
 mod inherit;
 mod inheritance;
+pub(crate) mod job_attempts;
 mod large_object;
 mod like;
 mod linguistic;

@@ -54,10 +54,11 @@ pub(crate) async fn record(
     };
     let Some(locked) = lock::bind_against(context, None, find).await? else { return Ok(None) };
     let Some(object) = object(&locked.value) else { return Ok(None) };
-    let (job, mut new) = (
-        TableJob { object, session: index_job::session_of(context) },
-        without(&locked.value, object),
-    );
+    let running =
+        locked.value.jobs.iter().find(|job| job.object == object && !job.attempts.is_abandoned);
+    let attempts = running.map(|job| job.attempts).unwrap_or_default();
+    let job = TableJob { object, session: index_job::session_of(context), attempts };
+    let mut new = without(&locked.value, object);
     new.jobs.push(job);
     alter::replace(context, &locked, &new).await.map(|()| Some((new.oid, job)))
 }
@@ -67,8 +68,9 @@ pub(crate) async fn remove(
     (table, job): (u32, TableJob),
     context: &ExecContext,
 ) -> Result<(), SqlError> {
+    let is_same = |stored: &TableJob| (stored.object, stored.session) == (job.object, job.session);
     let find = |catalog: &Catalog| {
-        Ok(catalog.table_by_oid(table).filter(|own| own.jobs.contains(&job)).cloned())
+        Ok(catalog.table_by_oid(table).filter(|table| table.jobs.iter().any(is_same)).cloned())
     };
     let Some(locked) = lock::bind_against(context, None, find).await? else { return Ok(()) };
     alter::replace(context, &locked, &without(&locked.value, job.object)).await

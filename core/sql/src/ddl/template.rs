@@ -151,7 +151,8 @@ pub(super) async fn copy(
 
 fn has_job(table: &TableDescriptor) -> bool {
     let mut builds = table.indexes.iter().filter_map(|own| own.options.build);
-    table.open_jobs().next().is_some() || builds.any(|own| own.phase != BuildPhase::Failed)
+    table.open_jobs().any(|(job, _)| !job.attempts.is_abandoned)
+        || builds.any(|own| own.phase != BuildPhase::Failed)
 }
 
 /// Fails with 0A000 unless each row can stay in the copy of its partition.

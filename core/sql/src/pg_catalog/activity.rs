@@ -193,6 +193,7 @@ pub(super) fn index_builds(source: &Source<'_>) -> Vec<Row> {
             table.indexes.iter().filter_map(|own| Some((own.oid, own.options.build?)))
         {
             let phase = match build.phase {
+                _ if build.attempts.is_abandoned => continue,
                 BuildPhase::DeleteOnly => "waiting for writers before build",
                 BuildPhase::WriteOnly => "building index",
                 BuildPhase::Replaced => "waiting for readers before marking dead",
@@ -224,7 +225,7 @@ pub(super) fn index_builds(source: &Source<'_>) -> Vec<Row> {
 pub(super) fn table_jobs(source: &Source<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     for table in source.catalog.present().tables(source.database) {
-        for (job, constraint) in table.open_jobs() {
+        for (job, constraint) in table.open_jobs().filter(|(job, _)| !job.attempts.is_abandoned) {
             let line = Line::nulls(source.view)
                 .int4("pid", job.session.0 as i32)
                 .oid("relid", table.oid)

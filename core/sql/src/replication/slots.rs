@@ -142,7 +142,7 @@ impl ReplicationSlots {
 }
 
 /// Runs work in a transaction. Repeats it after a conflict or an unknown outcome.
-pub(super) async fn commit<T>(
+pub(crate) async fn commit<T>(
     services: &Services,
     work: impl AsyncFn(&Transaction) -> Result<T, SqlError>,
 ) -> Result<T, SqlError> {
@@ -161,6 +161,20 @@ pub(super) async fn commit<T>(
         }
     }
     Box::pin(attempt()).await
+}
+
+/// As [`commit`], and waits for a majority for some minutes. The work is dropped after that.
+pub(crate) async fn commit_when_available(
+    services: &Services,
+    work: impl AsyncFn(&Transaction) -> Result<(), SqlError>,
+) {
+    const TRIES_MAX: usize = 100;
+    for _ in 0..TRIES_MAX {
+        if commit(services, &work).await.is_ok() {
+            return;
+        }
+        services.clock.sleep(knob::build_check_every()).await;
+    }
 }
 
 /// The use of a slot by a session. Dropping it starts to release the slot.

@@ -2,14 +2,15 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::future::poll_fn;
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 
-use super::instance::{Entrance, Instance};
+use super::dialogue::Dialogue;
+use super::instance::Instance;
 use super::login::Identified;
-use super::replies::NoClient;
 use super::run::{Completion, Request};
 use super::session::Session;
 use super::transaction::Block;
@@ -17,8 +18,9 @@ use crate::context::execution::ExecContext;
 use crate::context::modes::Modes;
 use crate::context::temporary::is_temporary;
 use crate::ddl::index_job::{IndexJob, give_up};
+use crate::ddl::job_attempts::JobId;
 use crate::ddl::table_job;
-use crate::protocol::ClientRequest;
+use crate::protocol::{ClientReply, ClientRequest};
 use crate::replication::upkeep::SlotUpkeep;
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -31,9 +33,16 @@ use shardforge_planner::catalog::index::BuildPhase;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::revision::FunctionRevision;
 
-/// Whether an error comes from the state of the cluster or of the connection, and not from the rows or the user.
+/// Whether an error comes from other transactions, the cluster or the connection. A routine can raise any code, so its errors never do.
 fn is_transient(error: &SqlError) -> bool {
-    matches!(&error.state.0, [b'4', b'0', ..] | [b'0', b'8', ..] | b"53000" | b"57P03" | b"72000")
+    !error.is_raised
+        && matches!(&error.state.0, [b'4', b'0', ..] | b"08006" | b"53000" | b"57P03" | b"72000")
+}
+
+/// Whether the node has refused a job for the present: it is read-only, full or stopping, or a lock was not free.
+fn is_postponed(error: &SqlError) -> bool {
+    !error.is_raised
+        && matches!(&error.state.0, b"25006" | b"53100" | b"53300" | b"55P03" | b"57P01")
 }
 
 impl Session {
@@ -43,6 +52,9 @@ impl Session {
             let Err(error) = self.run_index_job(IndexJob::new(*index)).await else { continue };
             if is_transient(&error) || self.services.source.lacks_majority() {
                 return Err(error.hint("The cluster continues the build. DROP INDEX ends it."));
+            }
+            if self.leaves_cleanup(&error) {
+                return Err(error);
             }
             self.begin_cleanup();
             for index in &indexes[done..] {
@@ -54,6 +66,20 @@ impl Session {
             return Err(error);
         }
         Ok(())
+    }
+
+    /// Whether [`Instance::resume`] decides on a job after this error. No client receives the error then, so it needs an alarm.
+    fn leaves_cleanup(&self, error: &SqlError) -> bool {
+        self.is_job && (error.is_raised || error.state != sqlstate::QUERY_CANCELED)
+    }
+
+    /// Subtracts a counted attempt if a missing majority or leader has ended it.
+    fn excuse_attempt(&self, job: JobId, error: &SqlError) {
+        let is_unavailable =
+            matches!(&error.state.0, b"57P03" | b"40003") || self.services.source.lacks_majority();
+        if is_unavailable && !error.is_raised {
+            job.refund_attempt(&self.services);
+        }
     }
 
     /// Gives a statement that has failed or was cancelled a little time for further steps. Without a client it waits as its other
@@ -84,6 +110,18 @@ impl Session {
         let recorded = self
             .job_step(Duration::ZERO, async |context| table_job::record(statement, context).await)
             .await?;
+        let counted = recorded
+            .filter(|_| self.is_job)
+            .map(|(relation, job)| JobId { relation, object: job.object });
+        if self.is_job {
+            let refusal = || {
+                SqlError::new(
+                    sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                    "the statement is no job any more",
+                )
+            };
+            counted.ok_or_else(refusal)?.begin_attempt(&self.services).await?;
+        }
         let progress = (recorded.map_or(0, |(_, job)| job.object), 0);
         self.services.common.change_progress(self.process, |own| *own = progress);
         self.objects.has_table_job.set(true);
@@ -91,7 +129,10 @@ impl Session {
         self.objects.has_table_job.set(false);
         let (Err(error), Some(job)) = (&result, recorded) else { return result };
         self.transactions.abort(&self.services, Block::Idle).await;
-        if !self.services.source.lacks_majority() {
+        if let Some(counted) = counted {
+            self.excuse_attempt(counted, error);
+        }
+        if !self.services.source.lacks_majority() && !self.leaves_cleanup(error) {
             self.begin_cleanup();
             if self
                 .job_step(Duration::ZERO, async |context| table_job::remove(job, context).await)
@@ -105,7 +146,13 @@ impl Session {
     }
 
     async fn run_index_job(&mut self, mut job: IndexJob) -> Result<(), SqlError> {
+        let id = JobId::of_index(job.index);
+        let mut is_counted = false;
         loop {
+            if self.is_job && job.is_filling() && !is_counted {
+                id.begin_attempt(&self.services).await?;
+                is_counted = true;
+            }
             let progress = (job.index, job.rows);
             self.services.common.change_progress(self.process, |own| *own = progress);
             let (began, begun) =
@@ -115,6 +162,9 @@ impl Session {
             let waits = matches!(&step, Ok(Some(next)) if next.is_waiting());
             let now = self.services.clock.now().wall;
             self.activity.build_waits_since.update(|since| waits.then(|| since.unwrap_or(now)));
+            if is_counted && let Err(error) = &step {
+                self.excuse_attempt(id, error);
+            }
             let Some(next) = step? else {
                 return Ok(());
             };
@@ -159,9 +209,9 @@ impl Session {
             self.transactions.abort(&services, Block::Idle).await;
             (attempts, pause) = (attempts + 1, knob::build_retry_pause());
             if knob::build_attempts_max() <= attempts
-                || !result
-                    .as_ref()
-                    .is_err_and(|error| matches!(&error.state.0, [b'4', b'0', ..] | b"53000"))
+                || !result.as_ref().is_err_and(|error| {
+                    !error.is_raised && matches!(&error.state.0, [b'4', b'0', ..] | b"53000")
+                })
             {
                 return result;
             }
@@ -169,9 +219,11 @@ impl Session {
     }
 }
 
-/// A job that has not ended.
+/// A job that is not complete.
 #[derive(PartialEq)]
 struct Unfinished {
+    id: JobId,
+    is_abandoned: bool,
     database: String,
     /// The statement that continues it.
     sql: String,
@@ -188,9 +240,11 @@ fn unfinished(catalog: &Catalog) -> Vec<Unfinished> {
         {
             let name = |own| format!("{}.{}", quote_ident(&table.schema), quote_ident(own));
             let builds = table.indexes.iter().filter_map(|index| {
-                let build =
-                    index.options.build.filter(|build| build.phase != BuildPhase::Failed)?;
-                Some((format!("REINDEX INDEX CONCURRENTLY {}", name(&index.name)), build.session))
+                let build = index.options.build.filter(|build| {
+                    build.phase != BuildPhase::Failed || build.attempts.is_abandoned
+                })?;
+                let sql = format!("REINDEX INDEX CONCURRENTLY {}", name(&index.name));
+                Some((JobId::of_index(index.oid), sql, build.session, build.attempts))
             });
             let jobs = table.open_jobs().map(|(job, constraint)| {
                 let sql = match constraint.map(quote_ident) {
@@ -199,9 +253,11 @@ fn unfinished(catalog: &Catalog) -> Vec<Unfinished> {
                     }
                     None => format!("REFRESH MATERIALIZED VIEW CONCURRENTLY {}", name(&table.name)),
                 };
-                (sql, job.session)
+                (JobId { relation: table.oid, object: job.object }, sql, job.session, job.attempts)
             });
-            all.extend(builds.chain(jobs).map(|(sql, session)| Unfinished {
+            all.extend(builds.chain(jobs).map(|(id, sql, session, attempts)| Unfinished {
+                id,
+                is_abandoned: attempts.is_abandoned,
                 database: database.name.clone(),
                 sql,
                 owner: table.owner,
@@ -224,10 +280,21 @@ impl Instance {
             loop {
                 services.clock.sleep(knob::build_check_every()).await;
                 SlotUpkeep::start(&slots, services);
+                if !services.config.server.runs_jobs {
+                    let alarm = "sql.run_jobs is off: this node continues no jobs and runs no subscriptions";
+                    services.job_alarms.replace(vec![alarm.to_owned()]);
+                    continue;
+                } else if services.source.is_oracle_remote() {
+                    services.job_alarms.take();
+                    checked = None;
+                    continue;
+                }
                 let version = services.config.node_services.cluster_version();
-                let Some(catalog) = services.catalog.newest().filter(|own| {
-                    checked != Some((own.version(), version)) && !services.source.is_oracle_remote()
-                }) else {
+                let Some(catalog) = services
+                    .catalog
+                    .newest()
+                    .filter(|own| checked != Some((own.version(), version)))
+                else {
                     continue;
                 };
                 if ClusterVersion::PARTITIONS <= version {
@@ -237,6 +304,10 @@ impl Instance {
                     self.rebuild_outdated(&catalog, &mut tried);
                 }
                 let mut builds = unfinished(&catalog);
+                let alarms = builds.extract_if(.., |job| job.is_abandoned).map(|job| {
+                    format!("a job has failed in database {}: drop its object, or correct it and run {}", quote_ident(&job.database), job.sql)
+                });
+                services.job_alarms.replace(alarms.collect());
                 checked = builds.is_empty().then_some((catalog.version(), version));
                 while let Some(owner) = builds.first().map(|build| build.owner) {
                     let own: Vec<_> = builds.extract_if(.., |build| build.owner == owner).collect();
@@ -256,19 +327,37 @@ impl Instance {
         })
     }
 
-    async fn resume(self: &Rc<Self>, build: Unfinished) -> Result<(), SqlError> {
+    /// Continues a job unless it has a session. Abandons it after an error that another attempt would repeat.
+    async fn resume(self: &Rc<Self>, job: Unfinished) -> Result<(), SqlError> {
         let services = &self.services;
-        let has_session = services
-            .all_sessions()
-            .await
-            .iter()
-            .any(|own| (own.process, own.connected) == build.session && own.state == "active");
-        if has_session
-            || !unfinished(&*services.catalog.refresh(&services.source).await?).contains(&build)
-        {
+        let has_session = async |job: &Unfinished| {
+            let sessions = services.all_sessions().await;
+            sessions.iter().any(|session| {
+                (session.process, session.connected) == job.session && session.state == "active"
+            })
+        };
+        let current = async || {
+            services.catalog.refresh(&services.source).await.map(|catalog| unfinished(&catalog))
+        };
+        if has_session(&job).await || !current().await?.contains(&job) {
             return Ok(());
         }
-        self.run_maintenance(Some(build.owner), build.database, build.sql).await
+        match self.run_maintenance(Some(job.owner), job.database.clone(), job.sql.clone()).await {
+            Err(error) if !is_transient(&error) && !is_postponed(&error) => {}
+            other => return other,
+        }
+        // A new name or owner may be the cause of the error.
+        let is_same = |now: &Unfinished| {
+            (now.id, &now.database, &now.sql, now.owner)
+                == (job.id, &job.database, &job.sql, job.owner)
+        };
+        if let Some(failed) = current().await?.into_iter().find(is_same)
+            && !has_session(&failed).await
+        {
+            failed.id.abandon(services, failed.session).await?;
+            services.catalog.refresh(&services.source).await?;
+        }
+        Ok(())
     }
 
     /// Upgrades the tables with inline partitions. A table whose upgrade fails is not tried again before a restart.
@@ -341,12 +430,15 @@ impl Instance {
             &[("application_name", "schema change")],
         )?;
         caller.refuses_routines = role.is_none();
-        let (handle, task) = self.connect(Entrance::Call(caller), Rc::new(NoClient));
-        handle.request(startup);
-        handle.request(ClientRequest::Query(sql));
-        handle.request(ClientRequest::Terminate);
-        task.await;
-        Ok(())
+        let dialogue = Dialogue::open(self, caller);
+        dialogue.send([startup, ClientRequest::Query(sql), ClientRequest::Terminate]);
+        let mut result = Ok(());
+        while let Some(reply) = poll_fn(|task| dialogue.poll_reply(task)).await {
+            if let ClientReply::Error(error) | ClientReply::Fatal(error) = reply {
+                result = result.and(Err(error));
+            }
+        }
+        result
     }
 
     /// Returns the caller and the first message for a session in which the node works for a role.

@@ -233,7 +233,7 @@ impl Replies {
 }
 
 /// Drops all replies.
-pub(super) struct NoClient;
+struct NoClient;
 
 impl ReplySink for NoClient {
     fn send(&self, _: Vec<ClientReply>) {}

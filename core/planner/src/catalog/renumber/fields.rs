@@ -83,7 +83,7 @@ fields! {
     TableTuning: follow(clustered, replica, statistics), keep(parameters, is_unlogged);
     StatisticsObject: define(oid) follow(expressions, schema) each_role(owner),
         keep(name, columns, kinds, target);
-    TableJob: follow(object), keep(session);
+    TableJob: follow(object), keep(session, attempts);
     TableLineage: follow(table) sources(sources), keep();
 
     IndexDescriptor: define(oid) follow(columns, options), keep(id, name, unique, primary, constraint);
@@ -93,7 +93,7 @@ fields! {
             is_covering, is_revised, omits_weights, is_adopted_key, class_parameters, bound);
     IndexCollation: , keep(rules, version);
     IndexTuning: follow(collations), keep(parameters, statistics);
-    IndexBuild: follow(replaces), keep(phase, since, session);
+    IndexBuild: follow(replaces), keep(phase, since, session, attempts);
 
     ViewDescriptor: define(oid) database(database) role(owner)
         follow(columns, query, tables, uses, settings), keep(schema, name);

@@ -62,9 +62,10 @@ pub(super) async fn run(worker: &Worker) -> SqlError {
     };
     let Err(error) = own.follow().await;
     if own.batch.0 == 0
-        || ["08", "40", "530", "531", "55P", "57", "58"]
-            .iter()
-            .any(|class| error.state.as_str().starts_with(class))
+        || !error.is_raised
+            && ["08", "40", "530", "531", "55P", "57", "58"]
+                .iter()
+                .any(|class| error.state.as_str().starts_with(class))
     {
         return error;
     }
@@ -164,6 +165,9 @@ impl<'a> Applier<'a> {
             self.flush().await?;
             let progress = self.worker.update(|own| {
                 own.copied.retain(|_, snapshot| own.position < *snapshot);
+                if 0 < self.batch.0 {
+                    own.attempts = 0;
+                }
                 if own.failed_at < own.position {
                     (own.error, own.failures) = (None, 0);
                 }
@@ -251,6 +255,7 @@ impl<'a> Applier<'a> {
             self.reach(position, time).await?;
         }
         if self.batch.0 == 0 {
+            Box::pin(self.worker.begin_attempt()).await?;
             self.local.query("BEGIN; SET CONSTRAINTS ALL DEFERRED").await?;
             let old = std::mem::replace(
                 &mut self.catalog,
@@ -277,7 +282,7 @@ impl<'a> Applier<'a> {
 
     /// Whether the open transaction applies to a table of the publisher. The table has a mapping then.
     fn applies(&mut self, oid: u32) -> Result<bool, SqlError> {
-        let Worker { services, subscription, database, progress } = self.worker;
+        let Worker { services, subscription, database, progress, .. } = self.worker;
         if subscription.skip_lsn == self.last.0 {
             return Ok(false);
         }

@@ -42,6 +42,7 @@ pub(super) async fn run(worker: &Worker) -> Result<(), SqlError> {
         waiting.len().min(knob::subscription_copies_max()),
         services.catalog.refresh(&services.source).await?,
     );
+    worker.begin_attempt().await?;
     let all = Copies {
         worker,
         catalog,
@@ -59,7 +60,7 @@ impl Copies<'_> {
         let progress = self.worker.update(|own| {
             own.uncopied.remove(&table);
             own.copied.insert(table, self.snapshot.1);
-            (own.error, own.failures) = (None, 0);
+            (own.error, own.failures, own.attempts) = (None, 0, 0);
         });
         local.commit(&progress).await.map(|()| *is_sound = true)
     }

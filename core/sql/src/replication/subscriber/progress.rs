@@ -5,7 +5,7 @@
 //! * A transaction that applies changes also writes the position. So each change is applied once.
 //! * It commits only if its worker was the last one to start, and if the definition has not changed since.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -27,6 +27,9 @@ use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, TableDescripto
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::subscription::Subscription;
 use shardforge_planner::catalog::system_table::{Described, SystemTable};
+
+/// A subscription is disabled after so many attempts in a row that have ended without a result.
+pub(super) const ATTEMPTS_MAX: u8 = 5;
 
 /// What a subscription has applied. Positions are LSNs of the publisher, and times are those of `timestamptz`.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -57,6 +60,8 @@ pub struct SubscriptionProgress {
     pub failed_at: u64,
     /// The workers that have failed since one has stored a later position or a copy.
     pub failures: u32,
+    /// The workers that have begun to write rows since the last commit of rows, and have ended by a crash or a panic or still run.
+    pub attempts: u8,
 }
 
 impl Described for SubscriptionProgress {
@@ -78,7 +83,8 @@ impl SubscriptionProgress {
             own.tables.iter().filter(|table| self.revision < *table.1).map(|table| *table.0),
         );
         self.uncopied.retain(|oid| own.tables.get(oid).is_some_and(|revision| 0 < *revision));
-        Self { oid: own.oid, revision: own.revision, ..self }
+        let attempts = if self.revision == own.revision { self.attempts } else { 0 };
+        Self { oid: own.oid, revision: own.revision, attempts, ..self }
     }
 
     /// Locks the definition and the stored progress, and replaces that. Fails with 40001 if the definition has another revision.
@@ -118,7 +124,11 @@ pub(crate) async fn advance(
     let new = SubscriptionProgress::decode(encoded).map_err(|_| {
         SqlError::new(sqlstate::INVALID_BINARY_REPRESENTATION, "invalid position of a subscription")
     })?;
-    new.edit(txn, database, |old| (old.turn == new.turn).then(|| new.clone())).await.map(drop)
+    let replace = |old: SubscriptionProgress| {
+        let attempts = old.attempts.min(new.attempts);
+        (old.turn == new.turn).then(|| SubscriptionProgress { attempts, ..new.clone() })
+    };
+    new.edit(txn, database, replace).await.map(drop)
 }
 
 /// Removes the positions of dropped subscriptions. Returns an alarm for each subscription that an error has stopped.
@@ -133,7 +143,10 @@ pub(in crate::replication) async fn check(
             Some((database, database.subscriptions.iter().find(|own| own.oid == progress.oid)?))
         }) {
             Some((database, own))
-                if progress.error.is_some() && (own.is_enabled || own.disables_on_error) =>
+                if progress.error.is_some()
+                    && (own.is_enabled
+                        || own.disables_on_error
+                        || ATTEMPTS_MAX <= progress.attempts) =>
             {
                 alarms.push(format!(
                     "subscription {} has stopped in database {}: see shardforge_subscriptions",
@@ -161,6 +174,8 @@ pub(super) struct Worker {
     pub(super) subscription: Subscription,
     /// What its next commit stores.
     pub(super) progress: RefCell<SubscriptionProgress>,
+    /// Whether it has begun to count its attempt.
+    is_counted: Cell<bool>,
 }
 
 impl Worker {
@@ -174,7 +189,52 @@ impl Worker {
             database: Rc::clone(database),
             subscription: subscription.clone(),
             progress: RefCell::default(),
+            is_counted: Cell::new(false),
         }
+    }
+
+    /// Stores that this worker begins to write rows, and so to run the code of their tables. Only the first call does that.
+    pub(super) async fn begin_attempt(&self) -> Result<(), SqlError> {
+        if self.is_counted.replace(true) {
+            return Ok(());
+        }
+        let new = self.update(|progress| progress.attempts += 1);
+        let count = |old: SubscriptionProgress| {
+            // An earlier worker may have subtracted its attempt meanwhile.
+            let attempts = new.attempts.min(old.attempts.saturating_add(1));
+            (old.turn == new.turn).then_some(SubscriptionProgress { attempts, ..old })
+        };
+        slots::commit(&self.services, async |txn| new.edit(txn, &self.database, count).await)
+            .await
+            .map(drop)
+    }
+
+    /// Lets the attempt of this worker remain counted after its end.
+    pub(super) fn keep_attempt(&self) {
+        self.is_counted.set(false);
+    }
+
+    /// Subtracts the attempt of a worker that has ended in order. A later worker may have begun.
+    pub(super) async fn refund_attempt(&self) {
+        if !self.is_counted.take() {
+            return;
+        }
+        let key = self.progress.borrow().key();
+        slots::commit_when_available(&self.services, async |txn| {
+            let wait = LockWait::Timeout(knob::request_timeout());
+            if let Some(old) = rows::lock::<SubscriptionProgress>(txn, key.clone(), wait).await?
+                && let Some(attempts) = old.value.attempts.checked_sub(1)
+            {
+                rows::replace(
+                    txn,
+                    &old,
+                    &SubscriptionProgress { attempts, ..(*old.value).clone() },
+                )
+                .await?;
+            }
+            Ok(())
+        })
+        .await;
     }
 
     /// Fails with 42501 if the checks and triggers of a partition would run with rights that its owner lacks.

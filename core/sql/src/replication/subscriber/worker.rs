@@ -9,17 +9,18 @@ use std::time::Duration;
 use futures_util::future::select;
 
 use super::link::Link;
-use super::progress::{SubscriptionProgress, Worker};
+use super::progress::{ATTEMPTS_MAX, SubscriptionProgress, Worker};
 use super::{apply, copy};
 use crate::context::services::Services;
 use crate::replication::slots;
-use shardforge_base::error::SqlError;
+use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::identifier::quote_ident;
 use shardforge_kv::knob;
 use shardforge_planner::catalog::snapshot::Catalog;
 
 fn has_work(services: &Services) -> bool {
-    !services.source.is_oracle_remote()
+    services.config.server.runs_jobs
+        && !services.source.is_oracle_remote()
         && services
             .catalog
             .newest()
@@ -60,13 +61,17 @@ async fn supervise(services: Rc<Services>) {
                 let (worker, running) =
                     (Worker::new(&services, database, own), Rc::clone(&running));
                 services.clock.spawn_detached(async move {
-                    worker
+                    let has_panicked = worker
                         .services
                         .contained(pin!(select(
                             Box::pin(worker.run()),
                             Box::pin(worker.outdated())
                         )))
-                        .await;
+                        .await
+                        .is_none();
+                    if !has_panicked {
+                        worker.refund_attempt().await;
+                    }
                     running.borrow_mut().remove(&worker.subscription.oid);
                 });
             }
@@ -98,15 +103,23 @@ impl Worker {
             slots::commit(services, async |txn| first.edit(txn, &self.database, take).await)
                 .await?,
         );
-        let (kind, error) = match Box::pin(copy::run(self)).await {
-            Ok(()) => (0, Box::pin(apply::run(self)).await),
-            Err(error) => (1, error),
+        let is_exhausted = ATTEMPTS_MAX <= self.progress.borrow().attempts;
+        let (kind, error) = if is_exhausted {
+            (0, exhausted())
+        } else {
+            match Box::pin(copy::run(self)).await {
+                Ok(()) => (0, Box::pin(apply::run(self)).await),
+                Err(error) => (1, error),
+            }
         };
+        if error.state == sqlstate::INTERNAL_ERROR && !error.is_raised {
+            self.keep_attempt();
+        }
         // Another attempt may succeed, or names the transaction that fails.
         let failures = self.progress.borrow().failures.saturating_add(1);
         // After a change of the leader, the previous worker may still have the slot.
-        let is_transient =
-            ["40", "57", "55006"].iter().any(|class| error.state.as_str().starts_with(class));
+        let is_transient = !error.is_raised
+            && ["40", "57", "55006"].iter().any(|class| error.state.as_str().starts_with(class));
         let is_reported = 3 < failures || !is_transient;
         let record = |mut old: SubscriptionProgress| {
             (old.failed_at, old.failures) =
@@ -118,7 +131,7 @@ impl Worker {
             (old.turn == turn).then_some(old)
         };
         slots::commit(services, async |txn| first.edit(txn, &self.database, record).await).await?;
-        if !is_transient && own.disables_on_error {
+        if is_exhausted || !is_transient && own.disables_on_error {
             Link::inside(services, own.owner, &self.database.name, &[])
                 .await?
                 .query(format!("ALTER SUBSCRIPTION {} DISABLE", quote_ident(&own.name)))
@@ -128,6 +141,13 @@ impl Worker {
         }
         Ok(())
     }
+}
+
+fn exhausted() -> SqlError {
+    let message =
+        format!("{ATTEMPTS_MAX} attempts in a row have ended with a crash or an internal error");
+    SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .hint("Check the triggers, constraints and indexes of the tables. Then run ALTER SUBSCRIPTION ... ENABLE.")
 }
 
 fn described(error: &SqlError) -> String {

@@ -65,6 +65,8 @@ mod plan_choice;
 mod properties;
 #[path = "sql/protocol.rs"]
 mod protocol;
+#[path = "sql/quotas.rs"]
+mod quotas;
 #[path = "sql/referenced_changes.rs"]
 mod referenced_changes;
 #[path = "sql/references.rs"]

@@ -492,7 +492,7 @@ fn objects() -> (SchemaDescriptor, TypeDescriptor, ViewDescriptor) {
 }
 
 fn comment() -> CommentDescriptor {
-    CommentDescriptor { class: 1259, object: 16_384, part: 2, text: "key".to_owned() }
+    CommentDescriptor { class: 1259, object: 16_384, part: 2, text: "key".to_owned(), author: 10 }
 }
 
 fn extension() -> ExtensionDescriptor {

@@ -421,6 +421,8 @@ impl Reading<'_> {
                 statement_timeout: self.seconds("sql.query_timeout_sec")?,
                 default_isolation: self.text("sql.default_isolation")?,
                 runs_jobs: self.value("sql.run_jobs")?,
+                role_catalog_bytes: self.value("sql.role_catalog_size")?,
+                total_catalog_bytes: self.value("sql.total_catalog_size")?,
                 plans_max: self.value("sql.statement_cache_size")?,
                 login_timeout: self.seconds("network.connection_timeout_sec")?,
                 api_idle_timeout: self.seconds("network.api_idle_timeout_sec")?,

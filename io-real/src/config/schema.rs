@@ -133,6 +133,8 @@ pub const KEYS: &[Key] = &[
     key("sql.total_memory_size", Kind::Bytes(MIB, TIB), "512MB", Change::AtOnce),
     key("sql.query_disk_size", Kind::Bytes(MIB, TIB), "32GB", Change::AtOnce),
     key("sql.total_disk_size", Kind::Bytes(MIB, TIB), "8GB", Change::AtOnce),
+    key("sql.role_catalog_size", Kind::Bytes(MIB, TIB), "64MB", Change::AtOnce),
+    key("sql.total_catalog_size", Kind::Bytes(MIB, TIB), "256MB", Change::AtOnce),
     key("sql.auto_analyze", Kind::Flag, "true", Change::AtOnce),
     key("sql.run_jobs", Kind::Flag, "true", Change::AtRestart),
     key("sql.max_connections", Kind::Integer(1, 20_000), "", Change::AtOnce),

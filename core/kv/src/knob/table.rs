@@ -319,6 +319,8 @@ knobs! {
     tables_at_once: usize = 128, 1..=2;
     /// How many object numbers a node reserves at once.
     object_block: u64 = 32, 1..=8;
+    /// Object numbers are below this one. The higher bits mark the OIDs of array types.
+    objects_end: u64 = 1 << 30, 1 << 29..=1 << 30;
     /// How many sequence values a node reserves at once, in addition to the sequence's own CACHE.
     sequence_block: i64 = 64, 1..=16;
     /// A block that is used up within this time is followed by one of twice its size, up to a limit.

@@ -38,6 +38,7 @@ pub mod system_views;
 pub mod text_search;
 pub mod tuning;
 pub mod update;
+mod usage;
 mod uses;
 pub mod vector_index;
 pub mod view_settings;

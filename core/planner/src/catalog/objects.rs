@@ -74,6 +74,8 @@ pub struct CommentDescriptor {
     pub part: u32,
     /// The text.
     pub text: String,
+    /// The role that has written it, and for whose quota it counts. That role may have been dropped.
+    pub author: u32,
 }
 
 /// An extension that was created in a database.

@@ -125,6 +125,7 @@ pub struct UserType {
 pub struct Catalog {
     pub(super) version: u64,
     pub(super) source: CatalogRows,
+    pub(super) usage: super::usage::CatalogUsage,
     pub(super) databases: SharedMap<String, Rc<DatabaseDescriptor>>,
     /// The default collations of the databases that have one, by their OIDs.
     pub(super) default_collations: SharedMap<u32, Rc<super::collation::CollationDefinition>>,

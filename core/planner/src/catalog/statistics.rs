@@ -98,6 +98,8 @@ impl Described for TableStatistics {
 #[derive(Debug, Default)]
 struct TableActivity {
     statistics: Option<Arc<TableStatistics>>,
+    /// Their stored size.
+    bytes: usize,
     /// Rows that this node has changed since the last analysis, and how many of them are new.
     changed: f64,
     added: f64,
@@ -198,7 +200,18 @@ impl StatisticsCache {
         }
     }
 
+    /// Returns the stored size of the statistics of the tables whose OIDs pass a test.
+    pub fn bytes_of(&self, is_counted: impl Fn(u32) -> bool) -> usize {
+        self.tables
+            .lock()
+            .iter()
+            .filter(|(oid, _)| is_counted(**oid))
+            .map(|(_, table)| table.bytes)
+            .sum()
+    }
+
     pub fn put(&self, new: TableStatistics) {
+        let bytes = new.encode().len();
         let mut tables = self.tables.lock();
         let own = tables.entry(new.table).or_default();
         // Small steps add up, so the order of magnitude counts too.
@@ -210,6 +223,7 @@ impl StatisticsCache {
         }
         (own.statistics, own.changed, own.added) = (Some(Arc::new(new)), 0.0, 0.0);
         own.counters.since_analysis = 0;
+        own.bytes = bytes;
     }
 
     /// Returns a table that should be analyzed now. It is not returned again before a pause.

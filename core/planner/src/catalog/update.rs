@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::descriptor::{DatabaseDescriptor, SequenceDescriptor, TableDescriptor};
+use super::descriptor::{DatabaseDescriptor, FIRST_USER_OID, SequenceDescriptor, TableDescriptor};
 use super::objects::{
     CommentDescriptor, DefaultSetting, ExtensionDescriptor, RangeDefinition, SchemaDescriptor,
     TableLineage, TypeDescriptor, TypeShape, ViewDescriptor,
@@ -18,6 +18,7 @@ use super::routine::RoutineDescriptor;
 use super::security::Protection;
 use super::snapshot::{Catalog, Relation, UserType};
 use super::system_table::{Described, SystemTable, TABLES};
+use super::usage::RowCharge;
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::codec::CodecError;
 use shardforge_base::key::Key;
@@ -129,11 +130,27 @@ impl Catalog {
     /// Adds or removes a row and its objects. Returns the OIDs that it defines.
     fn set_row(&mut self, id: &RowId, row: &Bytes, is_added: bool) -> Result<Vec<u32>, CodecError> {
         let mut links = RowLinks::default();
-        match TABLES[id.0] {
-            SystemTable::Types => self.set_type(Described::decode(row)?, is_added, &mut links),
+        let charge = match TABLES[id.0] {
+            SystemTable::Types => {
+                let ty = TypeDescriptor::decode(row)?;
+                let fields =
+                    if let TypeShape::Composite(fields) = &ty.shape { fields.len() } else { 0 };
+                let charge = RowCharge::defining(
+                    ty.definition.oid,
+                    ty.owner,
+                    fields + ty.definition.labels.len(),
+                );
+                self.set_type(ty, is_added, &mut links);
+                charge
+            }
             SystemTable::Tables => {
                 let table = self.complete_table(Described::decode(row)?, &mut links);
+                let constraints = table.checks.len() + table.foreign_keys.len();
+                let parts =
+                    table.columns.len() + table.indexes.len() + table.triggers.len() + constraints;
+                let charge = RowCharge::defining(table.oid, table.owner, parts);
                 self.set_table(&Rc::new(table), is_added, &mut links);
+                charge
             }
             SystemTable::Views => {
                 let mut view = ViewDescriptor::decode(row)?;
@@ -143,7 +160,13 @@ impl Catalog {
                     !view.settings.defaults.is_empty() || !view.settings.triggers.is_empty();
                 self.view_tables
                     .set(view.oid, (is_added && has_parts).then(|| Rc::new(view.as_table())));
+                let charge = RowCharge::defining(
+                    view.oid,
+                    view.owner,
+                    view.columns.len() + view.tables.len(),
+                );
                 self.set_relation(Relation::View(Rc::new(view)), is_added);
+                charge
             }
             SystemTable::Routines => {
                 let mut own = RoutineDescriptor::decode(row)?;
@@ -153,10 +176,13 @@ impl Catalog {
                 if !own.form.is_callable() && own.form.linguistic_kind().is_none() {
                     self.operators.set(own.oid, is_added.then_some(own.oid));
                 }
+                let charge = RowCharge::defining(own.oid, own.owner, own.parameters.len());
                 self.routines.set(own.oid, is_added.then(|| Rc::new(own)));
+                charge
             }
             table => self.set_independent(table, &id.1, row, is_added)?, // they have no links
-        }
+        };
+        self.usage.set(charge, row.len(), is_added);
         self.source.rows.set(id.clone(), is_added.then(|| row.clone()));
         for oid in links.uses {
             self.source.users.set((oid, id.clone()), is_added.then_some(()));
@@ -170,49 +196,67 @@ impl Catalog {
         key: &Key,
         row: &[u8],
         is_added: bool,
-    ) -> Result<(), CodecError> {
+    ) -> Result<RowCharge, CodecError> {
+        let charge;
         match table {
             SystemTable::Databases => {
                 let own = DatabaseDescriptor::decode(row)?;
+                charge = RowCharge::defining(own.oid, own.owner, 0);
                 let collation = own.collation.clone().filter(|_| is_added);
                 self.default_collations.set(own.oid, collation.map(Rc::new));
                 self.databases.set(own.name.clone(), is_added.then(|| Rc::new(own)));
             }
             SystemTable::Principals => {
                 let own = Principal::decode(row)?;
+                charge = RowCharge::to(own.oid);
                 Rc::make_mut(&mut self.security).roles.set(own.oid, is_added.then(|| Rc::new(own)));
             }
             SystemTable::Protections => {
                 let own = Protection::decode(row)?;
+                let (database, object, _) = own.of;
+                charge = RowCharge::to(if object < FIRST_USER_OID { database } else { object });
                 Rc::make_mut(&mut self.security).protections.set(own.of, is_added.then_some(own));
             }
             SystemTable::Schemas => {
                 let own = SchemaDescriptor::decode(row)?;
+                // A built-in schema has the same OID in all databases.
+                charge = if own.oid < FIRST_USER_OID {
+                    RowCharge::to(own.database)
+                } else {
+                    RowCharge::defining(own.oid, own.owner, 0)
+                };
                 self.schemas.set((own.database, own.name.clone()), is_added.then(|| Rc::new(own)));
             }
             SystemTable::Sequences => {
                 let own = SequenceDescriptor::decode(row)?;
+                charge = RowCharge::defining(own.oid, own.owner, 0);
                 self.set_relation(Relation::Sequence(Rc::new(own)), is_added);
             }
             SystemTable::Comments => {
                 let own = CommentDescriptor::decode(row)?;
+                charge = RowCharge::to(own.author);
                 self.comments
                     .set((own.object, own.class, own.part), is_added.then(|| Rc::new(own)));
             }
             SystemTable::Extensions => {
                 let own = ExtensionDescriptor::decode(row)?;
+                charge = RowCharge::to(own.database);
                 self.extensions.set(key.clone(), is_added.then(|| Rc::new(own)));
             }
             SystemTable::DefaultSettings => {
-                self.settings.set(key.clone(), is_added.then_some(DefaultSetting::decode(row)?));
+                let setting = DefaultSetting::decode(row)?;
+                charge =
+                    RowCharge::to(if setting.role == 0 { setting.database } else { setting.role });
+                self.settings.set(key.clone(), is_added.then_some(setting));
             }
             SystemTable::Lineage => {
                 let own = TableLineage::decode(row)?;
+                charge = RowCharge::to(own.table);
                 self.lineage.set(own.table, is_added.then(|| Rc::new(own)));
             }
             _ => unreachable!("{table:?} has links, or is no part of a snapshot"), // see `TABLES`
         }
-        Ok(())
+        Ok(charge)
     }
 
     /// Replaces a stored type, which only has the number of a user-defined type, by the whole type.

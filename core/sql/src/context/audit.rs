@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use super::execution::ExecContext;
 use super::services::Services;
+use super::transaction::quota::check_growth;
 use crate::store::difference::Difference;
 use crate::store::items::ItemNames;
 use shardforge_base::auth::audit::{AuditRecord, MERGE_PERIOD, Repetitions};
@@ -112,7 +113,7 @@ impl ExecContext {
     ///
     /// # Errors
     ///
-    /// Those of `work`; 53100 if the audit log cannot be written and the role is no superuser.
+    /// Those of `work`; 53400 beyond the quota of the catalog; 53100 if the audit log cannot be written and the role is no superuser.
     pub(crate) async fn audited<T>(
         &self,
         command: &'static str,
@@ -121,7 +122,15 @@ impl ExecContext {
         let before = self.open.catalog().await?;
         let collector = self.open.txn.collect_edits();
         let output = work.await?;
-        let difference = Difference::of(collector.finish(), &before)?;
+        let edits = collector.finish();
+        if edits.iter().any(|edit| edit.new.is_some()) && !self.authority(&before).is_superuser() {
+            check_growth(
+                &self.services,
+                [&before, &*self.open.catalog().await?],
+                [&*self.facts.user],
+            )?;
+        }
+        let difference = Difference::of(edits, &before)?;
         let after = match self.open.held_catalog() {
             Some(held) => held,
             None if difference.needs_names() => self.open.catalog().await?,

@@ -338,7 +338,7 @@ impl ExecContext {
         self.services
             .common
             .numbers
-            .object(&self.services.source)
+            .object(&self.services.source, &self.facts.user)
             .await
             .inspect(|number| self.nesting.new_numbers.borrow_mut().push(*number))
     }

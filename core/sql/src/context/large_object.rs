@@ -23,6 +23,8 @@ use shardforge_planner::catalog::system_table::Described;
 
 /// The work for one page, in rows.
 const PAGE_ROWS: usize = 4;
+/// The OIDs that a new object tries.
+const DRAWS_MAX: usize = 1_000;
 
 fn missing(id: LargeObjectId) -> SqlError {
     SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("large object {} does not exist", id.oid))
@@ -168,10 +170,14 @@ pub(super) async fn create(oid: u32, context: &ExecContext) -> Result<LargeObjec
             ));
         }
     }
-    // The loop ends with the numbers of the cluster. A given OID uses one too, so that a restore refuses this cluster.
-    loop {
+    for draw in 0..DRAWS_MAX {
         context.begin_wait().await;
-        let drawn = services.common.numbers.object(&services.source).await?;
+        let random = services.random() as u32;
+        let drawn = services
+            .common
+            .numbers
+            .large_object(&services.source, &context.facts.user, random, 0 < draw)
+            .await?;
         let id = context.large_object(if oid == 0 { drawn } else { oid });
         if id.find(txn, CommandNumber::NEWEST).await?.is_none()
             && Box::pin(lock(id, context)).await?.is_none()
@@ -186,6 +192,7 @@ pub(super) async fn create(oid: u32, context: &ExecContext) -> Result<LargeObjec
                 .detail(format!("Key (oid)=({oid}) already exists.")));
         }
     }
+    Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "the database has too many large objects"))
 }
 
 /// An object whose row the transaction has locked.
@@ -292,8 +299,13 @@ impl<'a> LockedLargeObject<'a> {
         open.change_catalog()?;
         self.object.has_comment = !text.is_empty();
         // A client can choose the OID of any other object. So the comment belongs to a part of the database.
-        let row =
-            CommentDescriptor { class: CLASS, object: self.id.database, part: self.id.oid, text };
+        let row = CommentDescriptor {
+            class: CLASS,
+            object: self.id.database,
+            part: self.id.oid,
+            text,
+            author: self.context.facts.user.oid,
+        };
         match self.object.has_comment {
             true => rows::put(&open.txn, table, row.key(), row.encode(), wait).await?,
             false => _ = rows::remove(&open.txn, table, row.key(), wait).await?,

@@ -82,6 +82,10 @@ pub struct ServerSettings {
     pub sessions_max: usize,
     /// Most transactions of the cluster that wait for COMMIT PREPARED.
     pub prepared_transactions_max: usize,
+    /// The size of the catalog that a role can have, unless it is a superuser.
+    pub role_catalog_bytes: usize,
+    /// The size of the catalog above which only superusers add to it.
+    pub total_catalog_bytes: usize,
     /// Whether the node continues jobs and runs subscriptions. Only read at the start.
     pub runs_jobs: bool,
     /// Limits of analytic queries.
@@ -103,6 +107,8 @@ impl Default for ServerSettings {
             analytic: AnalyticSettings::default(),
             sessions_max: 1_000,
             runs_jobs: true,
+            role_catalog_bytes: 64 << 20,
+            total_catalog_bytes: 256 << 20,
             prepared_transactions_max: 0,
             login_timeout: Duration::from_secs(10),
             api_idle_timeout: Duration::from_secs(30),

@@ -28,6 +28,7 @@ use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::system_table::Described;
 
 mod authority;
+pub(crate) mod quota;
 mod savepoint;
 mod tables;
 

@@ -31,7 +31,7 @@ use shardforge_planner::catalog::lookup::CatalogScope;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::statistics::TableStatistics;
 use shardforge_planner::catalog::statistics::expression_id;
-use shardforge_planner::catalog::system_table::SystemTable;
+use shardforge_planner::catalog::system_table::{Described, SystemTable};
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
 use shardforge_value::vector::batch::VECTOR_ROWS;
@@ -74,7 +74,34 @@ async fn collect(
             services.compute(move || Ok(shared.0.expression(&shared.1, &expr, (id, &ty)))).await?,
         );
     }
+    if exceeds_quota(services, catalog, table.owner, &statistics) {
+        for column in &mut statistics.columns {
+            (column.common, column.bounds) = Default::default();
+        }
+    }
     Ok(statistics)
+}
+
+/// Whether new statistics are too large for their owner. Each node keeps all statistics, so they have the same limits as the catalog.
+fn exceeds_quota(
+    services: &Services,
+    catalog: &Catalog,
+    owner: u32,
+    new: &TableStatistics,
+) -> bool {
+    if catalog.security.roles.get(&owner).is_some_and(|role| role.superuser) {
+        return false;
+    }
+    let server = services.server.borrow();
+    let cache = &services.common.statistics;
+    let bytes = new.encode().len();
+    let total = bytes + cache.bytes_of(|oid| oid != new.table);
+    let is_owned = |oid| {
+        oid != new.table && catalog.table_by_oid(oid).is_some_and(|table| table.owner == owner)
+    };
+    server.total_catalog_bytes < total
+        || server.role_catalog_bytes < total
+            && server.role_catalog_bytes < bytes + cache.bytes_of(is_owned)
 }
 
 /// Returns the expressions that the indexes of a table have computed for all rows, if they call no routine.

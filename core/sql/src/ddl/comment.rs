@@ -111,7 +111,7 @@ pub(super) async fn set(
 ) -> Result<(), SqlError> {
     context.open.change_catalog()?;
     let (txn, wait) = (&context.open.txn, context.facts.wait);
-    let row = CommentDescriptor { class, object, part, text };
+    let row = CommentDescriptor { class, object, part, text, author: context.facts.user.oid };
     let table = CommentDescriptor::TABLE;
     // An empty comment on `public` hides the one that it has at first.
     match row.text.is_empty() && object != CommentDescriptor::PUBLIC {
@@ -258,7 +258,13 @@ pub(super) async fn on_column(
     text: &str,
 ) -> Result<(), SqlError> {
     let (part, text) = (u32::from(column) + 1, text.to_owned());
-    let row = CommentDescriptor { class: CLASS, object: table, part, text };
+    let row = CommentDescriptor {
+        class: CLASS,
+        object: table,
+        part,
+        text,
+        author: context.facts.user.oid,
+    };
     let (txn, wait) = (&context.open.txn, context.facts.wait);
     rows::put(txn, CommentDescriptor::TABLE, row.key(), row.encode(), wait).await?;
     Ok(())

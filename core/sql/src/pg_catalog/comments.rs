@@ -113,7 +113,7 @@ fn on_public(context: &ExecContext, catalog: &Catalog) -> Option<std::rc::Rc<Com
     let stored = catalog.comments_on(object).filter(|own| [0, database].contains(&own.part)).last();
     let text = stored.map_or("standard public schema", |own| &own.text).to_owned();
     let class = views::view("pg_catalog", "pg_namespace")?.oid;
-    (!text.is_empty()).then(|| CommentDescriptor { class, object, part: 0, text }.into())
+    (!text.is_empty()).then(|| CommentDescriptor { class, object, part: 0, text, author: 0 }.into())
 }
 
 /// Returns the rows of `pg_description` or `pg_shdescription`.

@@ -32,10 +32,7 @@ async fn changes(
     source: &CatalogRows,
     txn: &Transaction,
 ) -> Result<(RowChanges, Vec<RowId>), TxnError> {
-    let mut own = RowChanges::new();
-    for (at, table) in TABLES.iter().enumerate() {
-        own.extend(txn.own_writes(&table.span()).into_iter().map(|(key, row)| ((at, key), row)));
-    }
+    let own = own_changes(txn);
     let spans: Vec<(usize, Span)> = match txn.catalog_writes_since(source.at).await? {
         Some(keys) => {
             let table_of = |key: &Key| TABLES.iter().position(|it| it.span().contains(&key.0));
@@ -58,4 +55,14 @@ async fn changes(
     work::charge(work::ROW * changes.len() as u64);
     changes.retain(|id, row| source.rows.get(id) != row.as_ref());
     Ok((changes, uncommitted))
+}
+
+/// Returns the rows of the catalog that a transaction has written.
+pub(crate) fn own_changes(txn: &Transaction) -> RowChanges {
+    let mut changes = RowChanges::new();
+    for (at, table) in TABLES.iter().enumerate() {
+        changes
+            .extend(txn.own_writes(&table.span()).into_iter().map(|(key, row)| ((at, key), row)));
+    }
+    changes
 }

@@ -14,6 +14,7 @@ use bytes::Bytes;
 
 use super::bootstrap::OBJECT_COUNTER;
 use super::rows;
+use shardforge_base::auth::principal::Principal;
 use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::{Key, Span};
@@ -37,6 +38,8 @@ const SKIPPED: u64 = 1_000_000;
 #[derive(Debug, Default)]
 pub struct Numbers {
     objects: ShortLock<VecDeque<u32>>,
+    /// Determines the OID of the last large object.
+    large_object: ShortLock<Option<u32>>,
     sequences: ShortLock<BTreeMap<u32, Block>>,
     /// The sequences whose next block is being reserved. Further sessions wait for it.
     refills: ShortLock<BTreeMap<u32, Weak<NodeMutex<()>>>>,
@@ -75,13 +78,17 @@ impl Numbers {
     ///
     /// # Errors
     ///
-    /// Those of the transaction that reserves the block.
-    pub async fn object(&self, source: &Rc<TxnSource>) -> Result<u32, SqlError> {
+    /// 54000 if the role may reserve no further block; those of the transaction that reserves it.
+    pub async fn object(&self, source: &Rc<TxnSource>, role: &Principal) -> Result<u32, SqlError> {
         loop {
             if let Some(number) = self.objects.lock().pop_front() {
                 return Ok(number);
             }
-            let first = retried(IfUnknown::Repeat, || take_objects(source)).await?;
+            let first = retried(IfUnknown::Repeat, || take_objects(source, role)).await?;
+            let first = first.ok_or_else(|| {
+    SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, format!("no OIDs are left for role \"{}\"", role.name))
+        .hint("Use another role, or move the databases to a new cluster with `shardforge migrate`.")
+})?;
             let block = first..first + knob::object_block();
             if let Some(inspector) = source.inspector.get() {
                 let counter = SystemTable::Counters.key(OBJECT_COUNTER);
@@ -89,6 +96,29 @@ impl Numbers {
             }
             self.objects.lock().extend(block.filter_map(|n| u32::try_from(n).ok()));
         }
+    }
+
+    /// Returns an OID for a large object, which may be in use. These OIDs ascend from a random one, and are above those of other objects.
+    /// With `jumps` they begin at `random` again.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Self::object`].
+    pub async fn large_object(
+        &self,
+        source: &Rc<TxnSource>,
+        role: &Principal,
+        random: u32,
+        jumps: bool,
+    ) -> Result<u32, SqlError> {
+        if self.large_object.lock().is_none() {
+            // A restore refuses a cluster that has used a number.
+            self.object(source, role).await?;
+        }
+        let mut last = self.large_object.lock();
+        let next = last.filter(|_| !jumps).map_or(random, |last| last + 1) % (1 << 30);
+        *last = Some(next);
+        Ok(1 << 30 | next)
     }
 
     /// Returns the next value of a sequence. Returns `None` if the block is used up, or if the sequence was
@@ -348,7 +378,10 @@ where
     }
 }
 
-async fn take_objects(source: &Rc<TxnSource>) -> Result<u64, TxnError> {
+/// Reserves a block, and returns its first number. Returns `None` if too few are left.
+///
+/// A role gets a block only while more numbers are left than it has reserved so far. The last ones are for superusers.
+async fn take_objects(source: &Rc<TxnSource>, role: &Principal) -> Result<Option<u64>, TxnError> {
     let txn = source.begin(TxnOptions::default());
     txn.begin_statement().await?;
     let key = SystemTable::Counters.key(OBJECT_COUNTER);
@@ -358,11 +391,30 @@ async fn take_objects(source: &Rc<TxnSource>) -> Result<u64, TxnError> {
         return Err(TxnError::Corrupted("counter of objects".to_owned()));
     };
     let first = u64::from_be_bytes(bytes);
+    let mut needed = knob::object_block();
+    if !role.superuser {
+        let key = SystemTable::Counters.key(&[*b"role", role.oid.to_be_bytes()].concat());
+        let found = rows::get(&txn, SystemTable::Counters, key.clone(), Some(lock_wait())).await?;
+        needed +=
+            found.and_then(|found| found.row[..].try_into().ok()).map_or(0, u64::from_be_bytes);
+        rows::put(
+            &txn,
+            SystemTable::Counters,
+            key,
+            needed.to_be_bytes().to_vec().into(),
+            lock_wait(),
+        )
+        .await?;
+        needed += knob::objects_end() / 256;
+    }
+    if knob::objects_end().saturating_sub(first) < needed {
+        return txn.rollback().await.map(|()| None);
+    }
     let next = (first + knob::object_block()).to_be_bytes().to_vec().into();
     shardforge_kv::mark!(ObjectsReserving, shardforge_base::id::SYSTEM_SHARD);
     rows::put(&txn, SystemTable::Counters, key, next, lock_wait()).await?;
     txn.commit().await?;
-    Ok(first)
+    Ok(Some(first))
 }
 
 async fn take_values(

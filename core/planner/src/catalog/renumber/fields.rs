@@ -267,7 +267,7 @@ impl HasOids for DataType {
 
 impl HasOids for CommentDescriptor {
     fn renumber(&mut self, map: &mut Renumbering<'_>) {
-        let Self { class, object, part, text: _ } = self;
+        let Self { class, object, part, text: _, author: _ } = self;
         match (*class, *object) {
             (LARGE_OBJECTS, _) => map.database(object),
             (_, Self::PUBLIC) => map.database(part),

@@ -187,6 +187,13 @@ impl OpenTransaction {
         self.check_cluster_version(services).await?;
         let Some(used) = self.authority.used.take() else { return Ok(false) };
         let (first, database) = (used.first.present(), used.database);
+        if used
+            .roles
+            .iter()
+            .any(|&role| !Authority { catalog: first, database, role }.is_superuser())
+        {
+            self.confirm_quota(services).await?;
+        }
         let Some(now) = newer_catalog(first.version(), services).await? else {
             return Ok(used.restricts);
         };

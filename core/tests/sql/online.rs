@@ -311,3 +311,31 @@ fn a_job_that_its_owner_may_not_continue_ends_with_an_alarm() {
     complete(&mut world, &operator, refresh);
     assert_eq!(world.query(&operator, "table shardforge_alarms"), "SELECT 0\n");
 }
+
+#[test]
+fn a_publication_does_not_wait_for_a_new_table_and_no_slot_misses_its_rows() {
+    for (has_slot, tables, expected) in [
+        (false, "all tables", "COMMIT"),
+        (true, "table t", "COMMIT"),
+        (true, "all tables", "ERROR 40001"),
+    ] {
+        let (mut world, [creator, publisher, _]) = start();
+        if has_slot {
+            complete(
+                &mut world,
+                &publisher,
+                "select pg_create_logical_replication_slot('s', 'pgoutput')",
+            );
+        }
+        world.query(
+            &creator,
+            "begin isolation level read committed; create table fresh as select 1 as id",
+        );
+        assert_eq!(
+            world.query(&publisher, &format!("create publication p for {tables}")),
+            "CREATE PUBLICATION\n"
+        );
+        let answer = world.query(&creator, "commit");
+        assert!(answer.starts_with(expected), "{tables}: {answer}");
+    }
+}

@@ -1,6 +1,6 @@
 //! The open transaction of a session: its timestamp, its catalog, and schema changes that a rollback must revert.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -23,11 +23,14 @@ use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{Isolation, LockWait, TxnOptions};
 use shardforge_planner::catalog::counters::{RowCounts, RowEvent};
-use shardforge_planner::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
+use shardforge_planner::catalog::descriptor::{
+    DatabaseDescriptor, SequenceDescriptor, TableDescriptor,
+};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::system_table::Described;
 
 mod authority;
+mod publications;
 pub(crate) mod quota;
 mod savepoint;
 mod tables;
@@ -66,6 +69,8 @@ pub struct OpenTransaction {
     changed_catalog: Cell<bool>,
     /// Tables whose storage this transaction has created, and whether their rows are written as a bulk load.
     new_tables: RefCell<BTreeMap<TableId, bool>>,
+    /// The committed descriptor of the database with which it has created its first table.
+    first_database: OnceCell<Rc<DatabaseDescriptor>>,
     /// Tables whose shards refuse the locked descriptor, by oid. The number is the lowest accepted version.
     fenced: RefCell<BTreeMap<u32, (Locked<TableDescriptor>, u32)>>,
     bulk_keys: RefCell<BulkKeys>,
@@ -138,6 +143,7 @@ impl OpenTransaction {
             changed_catalog: Cell::new(false),
             new_tables: RefCell::default(),
             changed_rows: RefCell::default(),
+            first_database: OnceCell::new(),
             fenced: RefCell::default(),
             bulk_keys: RefCell::default(),
             undo_numbers: RefCell::default(),

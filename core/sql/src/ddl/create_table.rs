@@ -426,7 +426,9 @@ impl<'a> Draft<'a> {
             names::hold_type(context, column.user_type()).await?;
         }
         names::claim(context, &self.table.schema, &self.table.name, self.table.oid).await?;
-        super::hold::publications(context, &self.table).await?;
+        if !crate::context::temporary::is_temporary(&self.table.schema) {
+            context.open.note_publications(&context.facts.database, context.facts.wait).await?;
+        }
         for index in &self.table.indexes {
             names::claim(context, &self.table.schema, &index.name, index.oid).await?;
         }

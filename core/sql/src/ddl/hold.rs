@@ -87,23 +87,6 @@ pub(super) async fn relation(context: &ExecContext, oid: u32) -> Result<(), SqlE
     Ok(())
 }
 
-/// Keeps the publications of the database as they are, and whether it records changes. No fence reaches a new table.
-pub(super) async fn publications(
-    context: &ExecContext,
-    new: &TableDescriptor,
-) -> Result<(), SqlError> {
-    if !crate::context::temporary::is_temporary(&new.schema) {
-        rows::share(
-            &context.open.txn,
-            SystemTable::Databases,
-            context.facts.database.key(),
-            context.facts.wait,
-        )
-        .await?;
-    }
-    Ok(())
-}
-
 /// Whether an OID is that of a type of the system views which the program of another node may lack.
 pub(super) fn is_too_new(context: &ExecContext, oid: u32) -> bool {
     (is_standard_domain(oid) || shardforge_planner::catalog::system_views::by_type(oid).is_some())

@@ -14,7 +14,7 @@ use crate::store::rows;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
-use shardforge_kv::replica::request::TableUse;
+use shardforge_kv::replica::request::{LockMode, TableUse};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::Name;
 use shardforge_parser::ast::{
@@ -167,10 +167,15 @@ pub(super) async fn reassign(
     Ok(())
 }
 
-/// Waits for the transactions that create tables or change publications.
+/// Waits for the transactions that change publications, and for the running commits of new tables.
 pub(super) async fn lock_database(
     context: &ExecContext,
 ) -> Result<rows::Locked<DatabaseDescriptor>, SqlError> {
+    context
+        .open
+        .txn
+        .lock_object(context.facts.database.oid, LockMode::NoKeyExclusive, context.facts.wait)
+        .await?;
     let locked =
         lock::bind(context, |catalog| Ok(catalog.database(&context.facts.database.name).cloned()))
             .await?;

@@ -1,7 +1,7 @@
 //! Creates a replication slot. The first one of a database makes its transactions record their changes.
 //!
 //! It sets a flag of the database, and then gives one table after the other a new version. The shards refuse writers with an earlier
-//! one. A transaction that creates a table shares the lock of its database, so it ends before the flag is set, or reads it.
+//! one. A transaction that creates a table shares the lock of its database, so it ends before the flag is set, or checks it at its commit.
 
 use std::rc::Rc;
 
@@ -17,12 +17,12 @@ use shardforge_base::format::ClusterVersion;
 use shardforge_base::limit;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::knob;
-use shardforge_kv::replica::request::TableUse;
+use shardforge_kv::replica::request::{LockMode, TableUse};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::LockWait;
 use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, TableDescriptor};
-use shardforge_planner::catalog::system_table::Described;
+use shardforge_planner::catalog::system_table::{Described, SystemTable};
 
 /// Creates a slot. Returns a transaction whose snapshot has exactly the commits that the slot does not get.
 ///
@@ -200,6 +200,10 @@ pub(super) async fn set_recording(
     records_changes: bool,
     wait: LockWait,
 ) -> Result<(), SqlError> {
+    if records_changes {
+        txn.begin_definitions(SystemTable::definitions).await?;
+        txn.lock_object(database.oid, LockMode::Exclusive, wait).await?;
+    }
     let locked = rows::lock::<DatabaseDescriptor>(txn, database.key(), wait).await?;
     let locked = locked
         .filter(|own| own.value.oid == database.oid)

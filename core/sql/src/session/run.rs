@@ -148,6 +148,13 @@ impl Session {
         if services.source.lacks_majority() && checked.is_ok() && self.has_implicit_writes() {
             checked = Box::pin(self.await_majority()).await.map(drop);
         }
+        if let Some(open) =
+            self.transactions.open.as_ref().filter(|open| open.depends_on_publications())
+            && checked.is_ok()
+        {
+            let confirmed = Box::pin(open.confirm_publications(&services, self.lock_wait()));
+            checked = Self::guarded(&self.inbox, self.statement_expiry(), confirmed).await;
+        }
         if let Err(error) = checked {
             self.transactions.abort(&services, Block::Idle).await;
             return Err(error);

@@ -105,7 +105,8 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-fn draw() -> String {
+/// Returns a new password.
+pub(crate) fn draw() -> String {
     let mut text = String::with_capacity(LENGTH);
     while text.len() < LENGTH {
         let mut bytes = [0; LENGTH];

@@ -24,6 +24,7 @@ use crate::mirror::Mirrors;
 use crate::peer::{Frames, Identity, Links, Quic, Server, Transport, admin, serve};
 use crate::ports::{Completions, CoreNode, LogDisk, Network, Observer, Stores};
 use crate::security::Security;
+use crate::security::superuser::serve_requests;
 
 /// What a node consists of.
 pub struct Parts<N, S, L> {
@@ -111,6 +112,10 @@ where
     let node_handle: Rc<dyn NodeHandle> = Rc::clone(&driver) as Rc<dyn NodeHandle>;
     let (ended, end) = watch::channel(false);
 
+    if let Some(Mirrors { data, .. }) = &setting.mirrors {
+        let audit = setting.security.audit.clone();
+        tokio::task::spawn_local(serve_requests(Rc::clone(&node_handle), data.clone(), audit));
+    }
     if let Some(listener) = ports.peer {
         let (mut server, inbound) = Server::new(identity, &metrics);
         (server.tls, server.quic) = (tls, setting.quic.clone());

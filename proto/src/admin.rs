@@ -5,13 +5,14 @@
 
 use std::time::Duration;
 
+use shardforge_core::auth::scram;
 use shardforge_core::base::error::{SqlError, sqlstate};
 use shardforge_core::base::id::ShardId;
 use shardforge_core::base::key::HashRange;
 use shardforge_core::node::admin::{
     CallEvent, CancelRemoval, Finalize, GetStatus, Init, InitProgress, Initialised, MergeShards,
-    OperatorEvent, OperatorRequest, RemovalProgress, RemoveNode, ReserveNumber, SetFactor,
-    SplitShard,
+    OperatorEvent, OperatorRequest, RemovalProgress, RemoveNode, ReserveNumber, RestoreSuperuser,
+    SetFactor, SplitShard,
 };
 use shardforge_core::shard::merge::Merge;
 use shardforge_core::shard::split::Split;
@@ -47,6 +48,11 @@ pub fn request_to_wire(request: &OperatorRequest) -> Result<Call, SqlError> {
         }
         OperatorRequest::ReserveNumber(ReserveNumber) => {
             Call::ReserveNumber(admin_request::ReserveNumber {})
+        }
+        OperatorRequest::RestoreSuperuser(RestoreSuperuser(verifier)) => {
+            Call::RestoreSuperuser(v1::RestoreSuperuserRequest {
+                verifier: scram::to_text(verifier),
+            })
         }
         OperatorRequest::RemoveNode(RemoveNode { machine, timeout }) => {
             let seconds = timeout.as_millis().div_ceil(1_000).max(1);
@@ -93,6 +99,11 @@ pub fn request_from_wire(call: Call) -> Result<OperatorRequest, SqlError> {
         }
         Call::Status(_) => return Ok(GetStatus.into()),
         Call::ReserveNumber(_) => return Ok(ReserveNumber.into()),
+        Call::RestoreSuperuser(request) => {
+            let verifier =
+                scram::parse(&request.verifier).ok_or_else(|| invalid("invalid verifier"))?;
+            return Ok(RestoreSuperuser(verifier).into());
+        }
         Call::Leave(it) => {
             let seconds = if it.wait_seconds == 0 { LEAVE_SECONDS } else { it.wait_seconds };
             let timeout = Duration::from_secs(seconds.into());
@@ -147,6 +158,9 @@ pub fn event_to_wire(call: &Call, event: OperatorEvent) -> Result<Event, SqlErro
             Event::Status(status::to_wire(answer?, with_settings))
         }
         OperatorEvent::ReserveNumber(Answer(answer)) => Event::ReservedNumber(answer?),
+        OperatorEvent::RestoreSuperuser(Answer(answer)) => {
+            Event::RestoreSuperuser(v1::RestoreSuperuserResponse { changes: answer? })
+        }
         OperatorEvent::RemoveNode(Progress(RemovalProgress { total, left, obstacle })) => {
             let (total, left) = (total as u64, left as u64);
             Event::LeaveProgress(v1::LeaveProgress { total, left, obstacle })
@@ -205,6 +219,9 @@ pub fn event_from_wire(request: &OperatorRequest, event: Event) -> Result<Operat
         }))),
         (Of::GetStatus(_), Event::Status(it)) => To::GetStatus(Answer(Ok(status::from_wire(it)?))),
         (Of::ReserveNumber(_), Event::ReservedNumber(it)) => To::ReserveNumber(Answer(Ok(it))),
+        (Of::RestoreSuperuser(_), Event::RestoreSuperuser(response)) => {
+            To::RestoreSuperuser(Answer(Ok(response.changes)))
+        }
         (Of::RemoveNode(_), Event::LeaveProgress(it)) => {
             let count = |count: u64| u32::try_from(count).map(|it| it as usize).map_err(invalid);
             let (total, left) = (count(it.total)?, count(it.left)?);

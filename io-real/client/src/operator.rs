@@ -144,7 +144,7 @@ async fn relay<C: OperatorCall>(
         }
         Call::Leave(it) => Event::Leave(api.leave_cluster(it).await?.into_inner()),
         Call::Command(it) => Event::Command(api.execute_admin_command(it).await?.into_inner()),
-        Call::Init(_) | Call::ReserveNumber(_) => {
+        Call::Init(_) | Call::ReserveNumber(_) | Call::RestoreSuperuser(_) => {
             let message = "this call needs the peer port";
             return Err(refused(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)));
         }

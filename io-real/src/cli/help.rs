@@ -94,6 +94,10 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     ("sim", &["sim --seed 7 --html run.html", "sim --sql schema.sql --workload transfer.sql"]),
+    (
+        "restore-superuser",
+        &["restore-superuser --data d1", "restore-superuser --peer-addr db1:7432 --certs certs"],
+    ),
     ("cert init", &["cert init --certs certs"]),
     ("cert node", &["cert node 1 db1.example 10.0.0.1 --certs certs"]),
     ("cert client", &["cert client ann --certs certs"]),

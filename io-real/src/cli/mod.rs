@@ -27,6 +27,7 @@ mod service;
 mod sim;
 pub mod sql;
 mod start;
+mod superuser;
 mod topology;
 mod transfer;
 
@@ -85,6 +86,8 @@ enum Command {
     Import(import::Import),
     /// Runs a cluster in the simulator, with failing nodes, disks and networks.
     Sim(sim::Sim),
+    /// Let the role postgres log in again, with a new password; needs the data directory or its certificate
+    RestoreSuperuser(reach::Target),
     /// Create certificates
     Cert(secure::Cert),
     /// Examine the audit log of a node
@@ -210,6 +213,7 @@ pub fn run() -> Exit {
         Command::Export(flags) => transfer::reported(flags.run()),
         Command::Import(flags) => transfer::reported(flags.run()),
         Command::Sim(flags) => flags.run(),
+        Command::RestoreSuperuser(target) => superuser::restore(&target),
         Command::Cert(flags) => flags.run(),
         Command::Audit(flags) => flags.run(),
         Command::Init(flags) => operator::init(&flags.target, flags.timeout),

@@ -272,6 +272,13 @@ pub(super) struct Target {
 }
 
 impl Target {
+    /// Returns the data directory, unless the flags name an address.
+    pub(super) fn directory(&self) -> Fallible<Option<PathBuf>> {
+        (self.peer_addr.is_none() && self.reach.url().is_none())
+            .then(|| self.reach.data())
+            .transpose()
+    }
+
     /// Returns the peer address and the certificates for it. `None` if the flags lead to no usable peer port.
     fn peer(&self) -> Fallible<Option<(String, Option<Trust>)>> {
         if let Some(address) = &self.peer_addr {

@@ -92,7 +92,11 @@ pub async fn answer(
     // The calls of `init` share one file for the new password, so they run one after the other.
     let password_file = Rc::new(tokio::sync::Mutex::new(()));
     while let Some(AdminCall { call, request, events, remote }) = calls.recv().await {
-        let is_permitted = remote.identity.as_ref().is_none_or(|identity| identity == OPERATOR);
+        // Without TLS any local user reaches this port, and must not get a password that way.
+        let needs_identity =
+            matches!(request, OperatorRequest::RestoreSuperuser(_)) && security.directory.is_some();
+        let is_permitted =
+            remote.identity.as_ref().map_or(!needs_identity, |identity| identity == OPERATOR);
         // Only the name of the call: its arguments may be secret.
         security.audit.note(
             if is_permitted { "operator" } else { "denied" },

@@ -8,4 +8,5 @@ mod directory;
 mod durability;
 mod garbage;
 mod smoke;
+mod superuser;
 mod support;

@@ -351,8 +351,9 @@ pub(super) async fn set_default(
     })
     .await?;
     if let Some(Setting { name, value: Some(value), .. }) = setting {
-        // A wrong value would prevent all logins.
-        Settings::new("").start_up(name, value)?;
+        let mut of_login = Settings::new("");
+        of_login.use_server(&context.services.server);
+        of_login.start_up(name, value)?;
         let new = DefaultSetting { role, database, name: name.clone(), value: value.clone() };
         rows::put(
             &context.open.txn,

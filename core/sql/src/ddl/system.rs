@@ -69,7 +69,6 @@ fn check(
         return refused(&format!("Use {instead} instead."));
     }
     if !name.contains('.') {
-        // A wrong value would prevent all logins.
         return Settings::new("").set_for_system(name, value);
     }
     let node = &context.services.config.node_services;

@@ -38,6 +38,7 @@ mod session;
 mod simple;
 mod snapshot;
 mod startup;
+mod superuser;
 mod temporary;
 mod transaction;
 mod two_phase;

@@ -10,7 +10,7 @@ use super::login::{LoginAttempt, LoginCatalog};
 use super::majority::no_majority;
 use super::session::{End, Flow, Session, violation};
 use crate::context::common::SessionList;
-use crate::protocol::{ClientReply, ClientRequest, ScramVerifier};
+use crate::protocol::{ClientReply, ClientRequest, NoticeSeverity, ScramVerifier};
 use shardforge_base::auth::origin::ClientOrigin;
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::auth::privilege;
@@ -101,13 +101,19 @@ impl Session {
         }
         self.settings.use_isolation(catalog, is_client);
         // Stored defaults were authorized when they were set.
-        self.settings.use_system(catalog).map_err(End::Fatal)?;
+        let mut skipped = self.settings.use_system(catalog);
         for own in catalog.settings.values().filter(|own| {
             is_client
                 && [0, found.oid].contains(&own.database)
                 && [0, self.user.oid].contains(&own.role)
         }) {
-            self.settings.start_up(&own.name, &own.value).map_err(End::Fatal)?;
+            skipped.extend(self.settings.start_up(&own.name, &own.value).err());
+        }
+        for error in skipped {
+            self.tell(
+                NoticeSeverity::Warning,
+                error.hint("The stored default is ignored. Remove it with RESET."),
+            );
         }
         match entrance {
             Entrance::Call(caller) if caller.is_job => {

@@ -15,6 +15,7 @@ use super::merge::MergeShards;
 use super::salvage::{Salvage, TakeInventory};
 use super::split::SplitShard;
 use super::status::{ClusterStatus, GetStatus};
+use super::superuser::RestoreSuperuser;
 use super::{CancelRemoval, Finalize, RemovalProgress, RemoveNode, ReserveNumber, SetFactor};
 use crate::api::message::Clearance;
 use crate::node::salvage::Inventory;
@@ -143,6 +144,8 @@ operator_calls! {
     SplitShard => NoProgress, Split;
     /// `shardforge shard merge`: replaces two shards by one.
     MergeShards => NoProgress, Merge;
+    /// `shardforge restore-superuser`: lets the role `postgres` log in again. Not available on the API port.
+    RestoreSuperuser => NoProgress, Vec<String>;
     /// The heartbeat of the API. Not available on the peer port.
     GetPulse => NoProgress, Pulse;
     /// The topology and the shard map of the API. Not available on the peer port.

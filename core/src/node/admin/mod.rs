@@ -16,6 +16,7 @@ mod remove;
 mod salvage;
 mod split;
 mod status;
+mod superuser;
 
 pub use call::{CallEvent, NoProgress, OperatorCall, OperatorEvent, OperatorRequest};
 pub(super) use call::{handle, refused};
@@ -32,3 +33,4 @@ pub use salvage::{Salvage, TakeInventory};
 pub use split::SplitShard;
 pub(super) use status::known_status;
 pub use status::{ClusterStatus, GetStatus, NodeStatus, ReplicaStatus, Resizing, ShardStatus};
+pub use superuser::RestoreSuperuser;

@@ -76,18 +76,23 @@ impl Settings {
     }
 
     /// Takes the values of ALTER SYSTEM. Call this before the defaults of the database and the role are applied.
-    pub(crate) fn use_system(&mut self, catalog: &Catalog) -> Result<(), SqlError> {
+    /// Returns the errors of the values that it has skipped.
+    pub(crate) fn use_system(&mut self, catalog: &Catalog) -> Vec<SqlError> {
+        let mut errors = Vec::new();
         for own in catalog.settings.values().filter(|own| own.is_of_system()) {
             // The others are keys of the configuration.
             let Some(at) = find(&own.name) else { continue };
-            self.set_for_system(&own.name, Some(&own.value))?;
+            if let Err(error) = self.set_for_system(&own.name, Some(&own.value)) {
+                errors.push(error);
+                continue;
+            }
             let value = self.now.known[at].clone();
             self.store(Scope::Session, |values| {
                 values.known[at].clone_from(&value);
                 values.of_system.extend(value.clone());
             });
         }
-        Ok(())
+        errors
     }
 }
 

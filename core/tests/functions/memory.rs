@@ -173,9 +173,9 @@ fn no_cast_takes_more_memory_than_the_budget() {
     let wide = [DataType::Char(Some(WIDTH)), DataType::from_oid(oid::BIT, WIDTH as i32).unwrap()];
     let targets = [&sources[..], &wide, &wide.clone().map(DataType::array_of)].concat();
     for from in &sources {
-        // For some types `hostile` has only strings, which are cast as `text`.
+        // For some types `hostile` has no values, or only strings, which are cast as `text`.
         if *from != DataType::Text
-            && matches!(trial.values(from.oid(), SIZES[0])[0], Datum::Text(_))
+            && matches!(trial.values(from.oid(), SIZES[0]), [] | [Datum::Text(_), ..])
         {
             continue;
         }

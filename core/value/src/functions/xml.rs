@@ -101,6 +101,7 @@ functions!(
     #[sql(9675 xmlpi(TEXT, TEXT) -> XML, Immutable, lax, internal)]
     fn instruction(name: &str, content: &[Datum]) -> Outcome {
         let name = escaped_name(name, false);
+        check_size(name.len())?;
         let (state, reason) = match content.first().map(Datum::as_str) {
             _ if name.eq_ignore_ascii_case("xml") => {
                 ("42601", format!("target name cannot be \"{name}\""))

@@ -156,6 +156,10 @@ impl<'a> PathParser<'a> {
         }
         let (is_negated, mut words) = (self.eat('!'), Vec::new());
         while words.is_empty() || self.eat('|') {
+            if LEVELS_MAX <= words.len() {
+                let message = "lquery level has too many variants";
+                return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+            }
             let start = self.rest;
             words.push(&start[..self.label()?.len() + self.take(|c| FLAGS.contains(&c)).len()]);
         }

@@ -4,7 +4,7 @@
 //! keys are ordered by length and then by bytes, and one blank follows each colon and comma. Equal values
 //! have equal text, except for trailing zeros of numbers.
 //!
-//! Most functions scan the text and copy parts of it. Only comparison and containment build a tree, which
+//! Most functions scan the text and copy parts of it. Only a few, such as containment, build a tree, which
 //! borrows from the text. A tree of owned values would take fifty times the memory of a text such as
 //! `[1,1,1]`.
 

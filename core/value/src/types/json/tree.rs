@@ -1,7 +1,8 @@
-//! JSON values as trees that borrow from the text, for comparison and containment.
+//! JSON values as trees that borrow from the text, for containment, and the comparison of two texts.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::slice::Iter;
 
 use super::canon::key_order;
 use super::scan::{Fault, JsonKind, JsonScanner, charge};
@@ -11,6 +12,10 @@ use shardforge_base::error::SqlError;
 
 /// Number of pairs of scalars that are compared for one unit of work.
 const PAIRS_PER_UNIT: usize = 4;
+/// Elements and members of a tree. Each takes 32 or 56 bytes.
+const ENTRIES_MAX: usize = 2 << 20;
+/// The entries of a longer text are counted before its tree is built.
+const LONG_BYTES: usize = 16 << 10;
 
 /// A JSON value.
 #[derive(Clone, Debug)]
@@ -34,31 +39,78 @@ pub enum Json<'a> {
 /// # Errors
 ///
 /// 22P02 if the text is not JSON, 54001 if it nests too deeply, 22P05 for characters that text cannot
-/// contain.
+/// contain, 54000 if it has too many parts.
 pub fn parse<'a>(text: &'a str, type_name: &str) -> Result<Json<'a>, SqlError> {
     charge(text);
+    let lengths = if LONG_BYTES < text.len() { container_lengths(text) } else { Ok(Vec::new()) };
+    let lengths = lengths.map_err(|fault| fault.error(type_name))?;
+    if ENTRIES_MAX < lengths.iter().map(|length| *length as usize).sum() {
+        return Err(Fault::Size.error(type_name));
+    }
     let mut scanner = JsonScanner::new(text);
-    let value = read(&mut scanner, 0).and_then(|value| scanner.end().map(|()| value));
+    let value =
+        read(&mut scanner, &mut lengths.iter(), 0).and_then(|value| scanner.end().map(|()| value));
     value.map_err(|fault| fault.error(type_name))
 }
 
-fn read<'a>(scanner: &mut JsonScanner<'a>, depth: usize) -> Result<Json<'a>, Fault> {
+/// Returns the number of entries of each array and object, in the order of their opening brackets.
+fn container_lengths(text: &str) -> Result<Vec<u32>, Fault> {
+    fn count(
+        scanner: &mut JsonScanner<'_>,
+        lengths: &mut Vec<u32>,
+        depth: usize,
+    ) -> Result<(), Fault> {
+        let Some(close) = closing_bracket(scanner.kind()?) else {
+            return scanner.value().map(drop);
+        };
+        scanner.open(depth)?;
+        let at = lengths.len();
+        let mut first = true;
+        lengths.push(0);
+        while scanner.more(close, &mut first)? {
+            if close == b'}' {
+                scanner.key()?;
+            }
+            lengths[at] += 1;
+            count(scanner, lengths, depth + 1)?;
+        }
+        Ok(())
+    }
+    let mut lengths = Vec::new();
+    count(&mut JsonScanner::new(text), &mut lengths, 0).map(|()| lengths)
+}
+
+fn closing_bracket(kind: JsonKind) -> Option<u8> {
+    match kind {
+        JsonKind::Array => Some(b']'),
+        JsonKind::Object => Some(b'}'),
+        JsonKind::String | JsonKind::Number | JsonKind::Bool | JsonKind::Null => None,
+    }
+}
+
+/// Reads a value. `lengths` is the rest of [`container_lengths`], or empty.
+fn read<'a>(
+    scanner: &mut JsonScanner<'a>,
+    lengths: &mut Iter<'_, u32>,
+    depth: usize,
+) -> Result<Json<'a>, Fault> {
+    let mut capacity = || lengths.next().map_or(0, |length| *length as usize);
     let mut first = true;
     Ok(match scanner.kind()? {
         JsonKind::Array => {
             scanner.open(depth)?;
-            let mut items = Vec::new();
+            let mut items = Vec::with_capacity(capacity());
             while scanner.more(b']', &mut first)? {
-                items.push(read(scanner, depth + 1)?);
+                items.push(read(scanner, lengths, depth + 1)?);
             }
             Json::Array(items)
         }
         JsonKind::Object => {
             scanner.open(depth)?;
-            let mut members = Vec::new();
+            let mut members = Vec::with_capacity(capacity());
             while scanner.more(b'}', &mut first)? {
                 let key = scanner.key()?.text().ok_or(Fault::Character)?;
-                members.push((key, read(scanner, depth + 1)?));
+                members.push((key, read(scanner, lengths, depth + 1)?));
             }
             Json::Object(members)
         }
@@ -83,10 +135,53 @@ pub fn compare(left: &str, right: &str) -> Ordering {
         (_, "[]") => return Ordering::Greater,
         _ => {} // compare the values
     }
-    match (parse(left, "json"), parse(right, "json")) {
-        (Ok(left), Ok(right)) => left.cmp(&right),
-        // Every datum was checked when it was created. For other texts, any fixed order will do.
-        _ => left.cmp(right),
+    let order = || ComparedText::new(left)?.compare_next(&mut ComparedText::new(right)?);
+    // Every datum was checked when it was created. For other texts, any fixed order will do.
+    order().unwrap_or_else(|_| left.cmp(right))
+}
+
+/// One side of a comparison. It has no tree, because a comparison cannot refuse a large value.
+struct ComparedText<'a> {
+    scanner: JsonScanner<'a>,
+    lengths: std::vec::IntoIter<u32>,
+}
+
+impl<'a> ComparedText<'a> {
+    fn new(text: &'a str) -> Result<Self, Fault> {
+        charge(text);
+        Ok(Self { scanner: JsonScanner::new(text), lengths: container_lengths(text)?.into_iter() })
+    }
+
+    /// Reads a scalar, or the opening bracket of a container. A container is returned empty, with its length.
+    fn head(&mut self) -> Result<(Json<'a>, Option<u32>), Fault> {
+        let empty = match self.scanner.kind()? {
+            JsonKind::Array => Json::Array(Vec::new()),
+            JsonKind::Object => Json::Object(Vec::new()),
+            _ => return Ok((read(&mut self.scanner, &mut [].iter(), 0)?, None)), // a scalar
+        };
+        // The count of the entries has checked the depth.
+        self.scanner.open(0)?;
+        Ok((empty, self.lengths.next()))
+    }
+
+    /// Compares the next values of two texts in the order of [`Json`].
+    fn compare_next(&mut self, other: &mut Self) -> Result<Ordering, Fault> {
+        let close = closing_bracket(self.scanner.kind()?);
+        let mut order = self.head()?.cmp(&other.head()?);
+        let Some(close) = close else { return Ok(order) };
+        let mut first = [true; 2];
+        while order.is_eq()
+            && self.scanner.more(close, &mut first[0])?
+                & other.scanner.more(close, &mut first[1])?
+        {
+            if close == b'}' {
+                order = self.scanner.key()?.text().cmp(&other.scanner.key()?.text());
+            }
+            if order.is_eq() {
+                order = self.compare_next(other)?;
+            }
+        }
+        Ok(order)
     }
 }
 

@@ -143,7 +143,11 @@ impl fmt::Display for Numeric {
             f.write_str("0")?;
         } else {
             write!(f, "{}", self.digits[0])?;
-            write_decimals(f, digits(weight - 1), weight as usize * 4)?;
+            let stored = (self.digits.len() - 1).min(weight as usize);
+            write_decimals(f, digits(weight - 1), stored * 4)?;
+            if stored < weight as usize {
+                f.write_str(&"0000".repeat(weight as usize - stored))?;
+            }
         }
         if 0 < self.dscale {
             f.write_str(".")?;

@@ -12,7 +12,6 @@ use crate::execute::write::TableWriter;
 use crate::store::large_object::{
     LARGE_OBJECT_TABLES, LargeObject, LargeObjectId, LargeObjectScan, OBJECTS, PAGE_BYTES,
 };
-use crate::store::numbers::Restarted;
 use crate::store::rows;
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -117,11 +116,11 @@ pub(super) async fn copy(
         if let Some((from, to)) =
             old.sequence_by_oid(relation.oid()).zip(catalog.sequence_by_oid(oid))
         {
-            let (services, mut position) = (&context.services, Restarted::new(Rc::clone(to)));
+            let services = &context.services;
             let (value, is_called) =
                 services.common.numbers.state(&services.source, txn, from).await?;
-            position.set(value, is_called);
-            position.write(txn).await?;
+            context.open.restart_sequence(Rc::clone(to));
+            context.open.set_restarted(oid, value, is_called);
         }
     }
     // A routine in an index may read other tables.

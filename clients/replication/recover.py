@@ -131,6 +131,7 @@ def owner(folder):
         assert f"--take-over {number}" in command("backup", "continuous", folder, "--url", second.url, code=1, timeout=60)
         (folder / "cluster").unlink()
         backup(second, "--take-over", 1, code=1)
+        command("backup", "incremental", folder, "--url", second.url, "--take-over", number, code=2)
         outputs = [backup(second, "--take-over", number) for _ in range(3)]
         assert re.findall(r"removed backup=(\S+)", "".join(outputs)) == re.findall(r"wrote backup=(\S+)", outputs[0])
         backup(first, code=1)

@@ -1,5 +1,6 @@
 //! The cluster that a target belongs to, and the removal of that cluster's old backups.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use object_store::ObjectStoreExt;
@@ -46,6 +47,16 @@ impl Target {
     pub async fn of_cluster(self, cluster: Option<i64>) -> Fallible<Self> {
         let cluster = if cluster.is_some() { cluster } else { self.owner().await? };
         Ok(Self { cluster, ..self })
+    }
+
+    /// Returns the clusters whose full backups the searches skip.
+    pub async fn skipped_clusters(&self) -> Fallible<BTreeSet<i64>> {
+        let mut clusters = BTreeSet::new();
+        for folder in self.folders(&["full"]).await? {
+            let cluster = self.manifest(&folder).await.ok().and_then(|manifest| manifest.cluster);
+            clusters.extend(cluster.filter(|_| cluster != self.cluster));
+        }
+        Ok(clusters)
     }
 
     /// Makes a cluster the owner. Fails if the target belongs to another one than `former`.

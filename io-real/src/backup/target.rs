@@ -220,7 +220,7 @@ impl Target {
         };
         let manifest: Manifest = serde_json::from_str(json)?;
         if manifest.folder != folder || !DATA_DIRECTORY.supports(manifest.format & !HAS_CHANGES) {
-            return Err(format!("{folder} was renamed, or written in another format: restore it with the program that wrote it").into());
+            return Err(format!("{folder} was renamed, or written in another format: only the program that wrote it can read it, and new backups need another target").into());
         }
         Ok(manifest)
     }

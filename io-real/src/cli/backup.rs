@@ -86,6 +86,8 @@ impl Backup {
             self.slot.get_or_insert_with(|| slot_of(&self.target));
         } else if self.every.or(self.full_every).is_some() {
             return fail(Exit::Usage, "--every and --full-every need `backup continuous`");
+        } else if self.extent == Extent::Incremental && self.take_over.is_some() {
+            return fail(Exit::Usage, "--take-over needs `backup full` or `backup continuous`");
         }
         perform(async {
             let client = self

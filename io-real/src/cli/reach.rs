@@ -214,7 +214,9 @@ fn add_password(endpoint: &mut Endpoint, data: Option<&Path>) {
         match std::fs::read_to_string(&file) {
             Ok(text) => {
                 endpoint.config.password(text.trim_end());
-                format!("set PGPASSWORD, because the password in {name} is not the present one")
+                format!(
+                    "set PGPASSWORD or run `shardforge restore-superuser`, because the password in {name} is not valid"
+                )
             }
             Err(_) => format!(
                 "set PGPASSWORD, because {name} is missing or not readable \

@@ -36,9 +36,14 @@ pub(super) struct Verify {
 
 impl Verify {
     async fn open(&self) -> Fallible<Target> {
-        Target::open(&self.target, false, self.key_file.as_deref())?
-            .of_cluster(self.of_cluster)
-            .await
+        let target = Target::open(&self.target, false, self.key_file.as_deref())?;
+        let target = target.of_cluster(self.of_cluster).await?;
+        for cluster in target.skipped_clusters().await? {
+            eprintln!(
+                "shardforge: the target also has backups of another cluster: read them with --of-cluster {cluster}"
+            );
+        }
+        Ok(target)
     }
 
     pub(super) fn run(self) -> Exit {

@@ -14,7 +14,7 @@ use super::exit::Exit;
 use super::local::RunningNode;
 use super::reach::Target;
 use crate::config::security_directory;
-use crate::disk::DataDirectory;
+use crate::disk::{DataDirectory, write_durably};
 use crate::front::scram;
 use crate::password::{self, NewPassword};
 use crate::security::Fallible;
@@ -56,9 +56,10 @@ async fn by_directory(data: &Path) -> Fallible<()> {
     {
         return Err(format!("{} is no data directory of this user: check --data, and run the command as the user of the node", data.display()).into());
     }
+    DataDirectory::check_format(data)?;
     let password = NewPassword::prepare(&security_directory(data))?;
     let request = request_file(data);
-    fs::write(&request, to_text(&stored(password.verifier())))?;
+    write_durably(&request, to_text(&stored(password.verifier())).as_bytes())?;
     let file = password.keep()?;
     let deadline = Instant::now() + TIMEOUT;
     while request.exists() {

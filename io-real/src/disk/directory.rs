@@ -173,6 +173,16 @@ impl DataDirectory {
         Ok(file)
     }
 
+    /// Checks that this program can use a directory. It takes no lock.
+    ///
+    /// # Errors
+    ///
+    /// [`DirectoryError`] if the format is another one, or cannot be read.
+    pub fn check_format(path: &Path) -> Result<(), DirectoryError> {
+        Self::read_version(path, |source| DirectoryError::Io { path: path.to_owned(), source })
+            .map(drop)
+    }
+
     /// Returns the directory's format version, or `None` if it is new.
     fn read_version(
         path: &Path,

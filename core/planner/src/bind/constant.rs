@@ -1,6 +1,7 @@
 //! Binds literals.
 
 use super::binder::Typed;
+use shardforge_base::budget;
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::Literal;
 use shardforge_value::datum::Datum;
@@ -14,7 +15,12 @@ pub(super) fn literal(literal: &Literal, position: u32) -> Result<Typed, SqlErro
     let (datum, ty) = match literal {
         Literal::Null => (Datum::Null, DataType::Unknown),
         Literal::Bool(value) => (Datum::Bool(*value), DataType::Bool),
-        Literal::String(text) => (Datum::text(text), DataType::Unknown),
+        Literal::String(text) => {
+            // The literal of a view is not in the text of the statement, but each plan has a copy.
+            budget::cover_text(text.len());
+            budget::build(text.len());
+            (Datum::text(text), DataType::Unknown)
+        }
         Literal::Number(digits) => return number(digits, position),
     };
     Ok(Typed::new(Expr::Const(datum, ty.clone()), ty, position))

@@ -14,6 +14,7 @@ use crate::catalog::lookup::extension_of;
 use crate::catalog::objects::{TypeRules, TypeShape};
 use crate::catalog::routine::RoutineDescriptor;
 use crate::catalog::stored::{Resolutions, StoredSql, call_key, type_key};
+use shardforge_base::budget;
 use shardforge_base::codec::Reader;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Name, ObjectName, TypeName};
@@ -335,6 +336,7 @@ impl<'a> Binder<'a> {
                 let message = format!("the stored value '{}' does not fit type {to}", key.0);
                 SqlError::new(sqlstate::DATATYPE_MISMATCH, message)
             })?;
+            budget::build(datum.size_bytes());
             return Ok(constant(datum));
         }
         let cast = cast_to(value, to, context)?;

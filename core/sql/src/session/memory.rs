@@ -18,8 +18,8 @@ impl Prepared {
             Work::Planned(slot) => slot.borrow().as_ref().map(|plan| plan.bytes),
             Work::Empty | Work::Utility => None,
         };
-        // The literals are in the text, in the tree and in the plan.
-        3 * self.text.len() + planned.unwrap_or(TREE_BYTES_PER_BYTE * self.text.len())
+        // The literals are in the text and in the tree. The plan has counted its copies.
+        2 * self.text.len() + planned.unwrap_or(TREE_BYTES_PER_BYTE * self.text.len())
     }
 
     /// Keeps a plan for the next execution, unless it is larger than the last one and the session has no memory left.

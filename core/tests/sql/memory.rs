@@ -1,6 +1,6 @@
 //! Compares the memory of statements, and of what they leave behind, with the count of the allocator.
 
-use shardforge_core::base::limit;
+use shardforge_core::base::{budget, limit};
 
 use crate::harness::{Client, World};
 
@@ -49,6 +49,67 @@ fn a_value_that_expands_is_refused_before_its_memory_is_taken() {
         assert!(replies.contains("ERROR 54000"), "{sql}: {replies:.200}");
         assert!(peak < limit::QUERY_MEMORY_MAX as u64, "{sql}: {peak}");
     }
+}
+
+#[test]
+fn the_copies_of_a_definition_are_refused_before_their_memory_is_taken() {
+    let (mut world, client) = start();
+    let literal = "a".repeat(200_000);
+    let list = |item| numbered(item, ",", 1_000);
+    for sql in [
+        format!("create domain long text default '{literal}'; create domain short text"),
+        format!("create table checked (check ('{literal}' is not null)); create table bare ()"),
+        format!("create table shorts ({})", list("c# short")),
+        format!("create type longs as ({})", numbered("c# long", ",", 256)),
+        format!("create view shown as select {}", list("null::long as c#")),
+        format!("prepare p ({}) as select 1", list("text")),
+        "create table parted (key text) partition by list (key)".to_owned(),
+    ] {
+        run(&mut world, &client, &sql);
+    }
+    let values = list("repeat(repeat('a', 1000), 200)");
+    for sql in [
+        format!("create table t ({})", list("c# long")),
+        format!("create table t ({})", list("like checked including all")),
+        "create table t (like shown)".to_owned(),
+        "create table t of longs".to_owned(),
+        "create table t as table shown".to_owned(),
+        "create materialized view t as table shown".to_owned(),
+        format!("alter domain short set default '{literal}'"),
+        format!("alter table bare {}", list("add c# text default repeat(repeat('a', 1000), 1000)")),
+        format!("create table t partition of parted for values in ({values})"),
+        format!("execute p ({values})"),
+    ] {
+        let mut replies = String::new();
+        let peak = allocation_counter::measure(|| replies = world.query(&client, &sql)).bytes_max;
+        assert!(replies.contains("ERROR 54000"), "{sql:.60}: {replies:.200}");
+        assert!(peak < 128 << 20, "{sql:.60}: {peak}");
+    }
+}
+
+#[test]
+fn the_default_of_a_parameter_counts_for_each_call() {
+    let (mut world, client) = start();
+    let literal = "a".repeat(20_000);
+    run(
+        &mut world,
+        &client,
+        &format!("create function f(a text = '{literal}') returns int return 1"),
+    );
+    budget::take_peak_bytes();
+    run(&mut world, &client, &format!("prepare p as select {}", numbered("f()", ",", 50)));
+    // Each call has the text and its value.
+    assert!(2 * 50 * literal.len() <= budget::take_peak_bytes());
+}
+
+#[test]
+fn the_planner_does_not_read_a_long_body_for_each_call() {
+    let (mut world, client) = start();
+    let literal = "a".repeat(200_000);
+    run(&mut world, &client, &format!("create function long() returns text return '{literal}'"));
+    let sql = format!("prepare p as select {}", numbered("long()", ",", 500));
+    let allocated = allocation_counter::measure(|| run(&mut world, &client, &sql)).bytes_total;
+    assert!(allocated < 50 << 20, "{allocated}");
 }
 
 #[test]

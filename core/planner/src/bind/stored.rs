@@ -11,6 +11,7 @@ use super::table::relation_scope;
 use crate::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use crate::catalog::index::BoundIndex;
 use crate::catalog::stored::StoredSql;
+use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::{ast, parse_expression};
 use shardforge_value::expr::Expr;
@@ -104,6 +105,8 @@ pub fn bind_stored(
     kind: StoredKind<'_>,
     names: &dyn Names,
 ) -> Result<Bound, SqlError> {
+    // A statement can use one text many times, and a long literal is a single token.
+    budget::build(stored.size_bytes());
     let mut binder = Binder::new(names, &[]);
     binder.resolver = NameResolver::of(stored)?;
     let bound = parse_expression(&stored.text).and_then(|expr| binder.of_kind(&expr, kind));

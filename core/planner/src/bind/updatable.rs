@@ -108,7 +108,10 @@ impl Binder<'_> {
         below: &ColumnDescriptor,
     ) -> Option<StoredSql> {
         let scope = self.names.scope().filter(|_| below.generated.is_none());
-        view.settings.defaults.get(&at).cloned().or_else(|| default_of(below.rules, scope?.catalog))
+        let of_view = view.settings.defaults.get(&at).cloned();
+        of_view
+            .or_else(|| default_of(below.rules, scope?.catalog))
+            .inspect(|default| budget::build(default.size_bytes()))
     }
 
     fn view_selection(

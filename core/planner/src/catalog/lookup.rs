@@ -6,6 +6,7 @@ use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::{Name, ObjectName, RoutineKind};
 use shardforge_value::functions::{self, FunctionDef, FunctionId};
 use shardforge_value::types::DataType;
+use std::cell::Cell;
 use std::rc::Rc;
 
 /// The words of the statements that change rows or may do so. A handler must undo notifications too.
@@ -251,9 +252,23 @@ impl<'a> CatalogScope<'a> {
     }
 
     /// Whether a routine may change rows: it is volatile, and its text contains such a statement or names a routine.
-    pub fn may_write(self, routine: &RoutineDescriptor) -> bool {
+    ///
+    /// `searched_bytes` sums the work for one statement. Beyond a limit, each volatile routine counts as a writer.
+    pub fn may_write(self, routine: &RoutineDescriptor, searched_bytes: &Cell<usize>) -> bool {
+        const SEARCHED_BYTES_MAX: usize = 32 << 20;
+        /// The search for words takes as long as so many searches for a name.
+        const WORD_SEARCHES: usize = 16;
+        let exceeds_limit = |searches: usize| {
+            searched_bytes.update(|bytes| {
+                bytes + searches * (routine.options.body.len() + size_of::<String>())
+            });
+            SEARCHED_BYTES_MAX < searched_bytes.get()
+        };
         if routine.options.volatility != 'v' {
             return false;
+        }
+        if exceeds_limit(WORD_SEARCHES) {
+            return true;
         }
         let body = routine.options.body.to_lowercase();
         body.split(|c: char| !c.is_alphanumeric() && c != '_')
@@ -264,7 +279,9 @@ impl<'a> CatalogScope<'a> {
                 .flat_map(|own| own.routines.keys())
                 .any(|(_, name)| !name.is_empty())
             || self.catalog.present().routines(self.database).any(|other| {
-                other.form.linguistic_kind().is_none() && body.contains(&other.name.to_lowercase())
+                exceeds_limit(1)
+                    || other.form.linguistic_kind().is_none()
+                        && body.contains(&other.name.to_lowercase())
             })
     }
 

@@ -127,6 +127,12 @@ pub(crate) fn arbiter_key(position: u32) -> (u32, String) {
 }
 
 impl StoredSql {
+    /// Returns the length of its text and of its literals. Its encoding is not shorter.
+    pub fn size_bytes(&self) -> usize {
+        let literals = self.resolved.literals.values().map(|literal| literal.value.len());
+        self.text.len() + literals.sum::<usize>()
+    }
+
     /// Whether the text has a COLLATE clause. Its bound form does not show that.
     pub fn names_collation(&self) -> bool {
         self.resolved.routines.keys().any(|(_, name)| name == "COLLATE")

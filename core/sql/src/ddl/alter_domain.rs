@@ -5,6 +5,7 @@
 use std::rc::Rc;
 
 use super::check::{CheckDraft, has_constraint};
+use super::definition_size::DefinitionSize;
 use super::{default, fill, lock, names};
 use crate::context::execution::ExecContext;
 use crate::execute::evaluator::Evaluator;
@@ -54,6 +55,7 @@ pub(super) async fn alter(
         let Some(table) = lock::bind(context, find).await? else { continue };
         let mut next =
             TableDescriptor { version: table.value.version + 1, ..(*table.value).clone() };
+        let mut size = DefinitionSize::default();
         for (at, column) in next.columns.iter_mut().enumerate() {
             match (usage(column), &demand) {
                 (None, _) | (_, Demand::Nothing) => {}
@@ -63,6 +65,7 @@ pub(super) async fn alter(
             if column.rules.domain == Some(oid) && column.generated.is_none() {
                 if column.default == old.default && !column.repeats_default {
                     column.default.clone_from(&new.default);
+                    size.add_column(column)?;
                 } else {
                     column.keep_default(new.default.as_ref());
                 }
@@ -70,6 +73,7 @@ pub(super) async fn alter(
         }
         rows::replace(&context.open.txn, &table, &next).await?;
         context.open.catalog_changed();
+        context.pause_if_spent().await;
     }
     context.absorb_notices(&owner);
     replace(

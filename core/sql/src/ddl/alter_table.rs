@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use super::change::{TableChange, owned_sequences};
 use super::create_table::Draft;
+use super::definition_size::DefinitionSize;
 use super::inheritance;
 use super::{alter_column, depend, drop, foreign_key, lock, names, sequence};
 use super::{parameters, tuning, typed_table};
@@ -99,6 +100,8 @@ async fn apply_all(mut change: TableChange<'_>, alter: &AlterTable) -> Result<()
             sqlstate::UNDEFINED_COLUMN if is_added => error.without_position(),
             _ => error,
         })?;
+        let mut size = DefinitionSize::default();
+        change.new.columns.iter().try_for_each(|column| size.add_column(column))?;
     }
     change.finish().await
 }

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use super::check::CheckDraft;
+use super::definition_size::DefinitionSize;
 use super::foreign_key::{self, ReferenceDraft};
 use super::index::key_options;
 use super::{comment, default, definition, names, sequence, temporary};
@@ -117,6 +118,8 @@ pub(super) struct Draft<'a> {
     pub(super) commented: Vec<u32>,
     /// New foreign keys.
     pub(super) references: Vec<ReferenceDraft>,
+    /// The size of the new columns and of the copied parts.
+    pub(super) size: DefinitionSize,
 }
 
 impl<'a> Draft<'a> {
@@ -155,6 +158,7 @@ impl<'a> Draft<'a> {
             comments,
             references: Vec::new(),
             ambiguous: Vec::new(),
+            size: DefinitionSize::default(),
         }
     }
 

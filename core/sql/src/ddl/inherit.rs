@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use super::change::TableChange;
 use super::create_table::Draft;
+use super::definition_size::DefinitionSize;
 use super::names;
 use super::partition_rules::{self, index_in, is_same_index, objects};
 use super::{alter_column, alter_table, foreign_key, lock};
@@ -188,6 +189,10 @@ pub(super) async fn replaced(
         } else if change.new.inheritance.parents.contains(&new.oid) {
             follow_parent(&mut change, (old, &new), how).await?;
         }
+        // Each child has parsed its copy of a new default.
+        let mut size = DefinitionSize::default();
+        change.new.columns.iter().try_for_each(|column| size.add_column(column))?;
+        context.pause_if_spent().await;
         Box::pin(change.finish()).await?;
     }
     Ok(())

@@ -24,7 +24,7 @@ impl Draft<'_> {
             && let Some(DataType::Row(row)) = self.catalog.data_type(own.definition.oid, -1)
         {
             self.context.authorize(self.catalog, Operation::Whole(privilege::USAGE), row.oid)?;
-            let columns = super::typed_table::columns_of(&row, self.catalog);
+            let columns = super::typed_table::columns_of(&row, self.catalog)?;
             return columns.iter().try_for_each(|own| self.copy_column(own, like).map(drop));
         }
         let found = names::find(self.context, self.catalog, &like.source)?.ok_or_else(|| {
@@ -52,8 +52,10 @@ impl Draft<'_> {
                     self.table.columns[at].default = expr;
                 }
                 if like.including.contains(&LikePart::Constraints) {
-                    self.copied_checks
-                        .extend(table.checks.iter().map(|own| table.check_in(&self.table, own)));
+                    for check in &table.checks {
+                        self.size.add_part(&check.name, [&check.expr])?;
+                        self.copied_checks.push(table.check_in(&self.table, check));
+                    }
                 }
                 self.copy_keys(table, like)
             }
@@ -126,6 +128,7 @@ impl Draft<'_> {
     fn copy_keys(&mut self, from: &TableDescriptor, like: &TableLike) -> Result<(), SqlError> {
         if like.including.contains(&LikePart::Indexes) {
             for index in &from.indexes {
+                self.size.add_part(&index.name, index.options.stored())?;
                 let copied = super::partition_rules::index_in(&self.table, from, index);
                 if index.constraint {
                     self.key(None, copied.columns, index.is_declared_key(), copied.options)?;
@@ -141,6 +144,7 @@ impl Draft<'_> {
             .filter(|_| like.including.contains(&LikePart::Statistics))
             .cloned()
         {
+            self.size.add_part(&own.name, &own.expressions)?;
             own.columns.iter_mut().for_each(|id| *id = from.id_in(&self.table, *id));
             own.expressions
                 .iter_mut()

@@ -51,6 +51,7 @@ pub(super) async fn create(
     for (column, rules) in draft.table.columns.iter_mut().zip(rules) {
         column.rules = rules;
         column.reset_default(&catalog);
+        draft.size.add_column(column)?;
     }
     super::tuning::set_parameters(&mut draft.table, &create.options)?;
     draft.table.materialized = Some(MaterializedView {

@@ -142,6 +142,7 @@ impl Draft<'_> {
         column: ColumnDescriptor,
         has_default: bool,
     ) -> Result<(), SqlError> {
+        self.size.add_column(&column)?;
         let local_count = self.table.columns.len() - self.table.inheritance.columns.len();
         let Some(own) = self.table.columns.get_mut(at) else {
             self.table.columns.push(column);

@@ -21,6 +21,7 @@ mod database;
 mod default;
 mod define;
 mod definition;
+mod definition_size;
 mod depend;
 mod dispatch;
 mod domain;

@@ -22,6 +22,7 @@ use shardforge_planner::catalog::operator_class::OperatorClass;
 use shardforge_planner::catalog::partition::Partitioning;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
+use shardforge_value::types::bounds::InputSize;
 
 /// Maximum number of partitions of a table.
 const PARTITIONS_MAX: usize = 4_096;
@@ -172,8 +173,9 @@ pub(super) async fn bound(
         PartitionBound::Hash(modulus, remainder) => PartitionBound::Hash(*modulus, *remainder),
         PartitionBound::List(exprs) => {
             let mut all = Vec::new();
+            let mut size = InputSize::default();
             for expr in exprs {
-                all.push(value(expr, &own.key.columns[0]).await?);
+                all.push(size.counted(value(expr, &own.key.columns[0]).await?)?);
             }
             PartitionBound::List(all)
         }

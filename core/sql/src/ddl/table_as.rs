@@ -165,6 +165,7 @@ async fn table(
         (column.rules, column.default) = (field.rules, default_of(field.rules, &catalog));
         column.rules.domain.take_if(|oid| super::hold::is_too_new(context, *oid));
         column.tuning.collation = shardforge_planner::bind::column_collation(field)?;
+        draft.size.add_column(&column)?;
         draft.table.columns.push(column);
     }
     let oid = draft.table.oid;

@@ -1,5 +1,6 @@
 //! Typed tables: a composite type defines their columns.
 
+use super::definition_size::DefinitionSize;
 use super::names;
 use crate::context::execution::ExecContext;
 use crate::execute::planned;
@@ -30,20 +31,25 @@ pub(super) async fn link(
     table.of_type = Some(row.oid);
     names::hold_type(context, table.of_type).await?;
     let catalog = context.open.catalog().await?;
-    Ok(columns_of(row, &catalog))
+    columns_of(row, &catalog)
 }
 
 /// Returns a column for each field of a composite type.
-pub(super) fn columns_of(row: &RowType, catalog: &Catalog) -> Vec<ColumnDescriptor> {
+pub(super) fn columns_of(
+    row: &RowType,
+    catalog: &Catalog,
+) -> Result<Vec<ColumnDescriptor>, SqlError> {
+    let mut size = DefinitionSize::default();
     let mut columns = Vec::new();
     for ((name, ty), id) in row.fields.iter().zip(0..) {
         let mut column = ColumnDescriptor::new(id, name, ty.clone());
         column.rules = row.rules_at(columns.len());
         column.tuning.collation = catalog.field_collation(row, columns.len());
         column.reset_default(catalog);
+        size.add_column(&column)?;
         columns.push(column);
     }
-    columns
+    Ok(columns)
 }
 
 /// ALTER TABLE … OF, or NOT OF without a name.

@@ -365,8 +365,8 @@ fn bind_and_optimize(
         needs: RefCell::default(),
         tables,
         calls_writers,
+        searched_bytes: Cell::new(0),
         volatility,
-
         outputs,
     };
     let bound = bind::bind(statement, hints, &names)?;
@@ -430,6 +430,8 @@ struct Recorder<'a> {
     resolved: Option<&'a Resolutions>,
     collation: Option<u32>,
     calls_writers: Cell<bool>,
+    /// The work of finding that out.
+    searched_bytes: Cell<usize>,
     /// That of the most volatile routine: `i`, `s` or `v`.
     volatility: Cell<Option<char>>,
     outputs: RefCell<Vec<Vec<ast::Name>>>,
@@ -494,7 +496,10 @@ impl Names for Recorder<'_> {
     }
 
     fn note_routine(&self, routine: &RoutineDescriptor) {
-        self.calls_writers.set(self.calls_writers.get() || self.facts.lookup().may_write(routine));
+        self.calls_writers.set(
+            self.calls_writers.get()
+                || self.facts.lookup().may_write(routine, &self.searched_bytes),
+        );
         self.volatility.update(|known| known.max(Some(routine.options.volatility)));
     }
 

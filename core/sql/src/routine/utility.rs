@@ -23,6 +23,7 @@ use shardforge_parser::ast::{
 use shardforge_planner::bind::rules_in;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
+use shardforge_value::types::bounds::InputSize;
 use shardforge_value::types::record::RowType;
 
 impl CallFrame {
@@ -131,11 +132,11 @@ impl CallFrame {
         }
         let (facts, mut values) = (PlanFacts::of(context).await?, Vec::new());
         let bare = Rc::new(context.child(Rc::from([])));
+        let mut size = InputSize::default();
         for (at, (arg, ty)) in args.iter().zip(&line.parameters).enumerate() {
             let rules = prepare.types.get(at).map(|own| rules_in(own, &facts)).unwrap_or_default();
-            values.push(
-                restrict_value(ddl::constant(arg, ty, &bare).await?, ty, rules, context).await?,
-            );
+            let value = size.counted(ddl::constant(arg, ty, &bare).await?)?;
+            values.push(restrict_value(value, ty, rules, context).await?);
         }
         let types: Vec<_> = line.parameters.iter().cloned().map(Some).collect();
         let plan =

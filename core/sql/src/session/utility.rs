@@ -27,6 +27,7 @@ use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::plan::Field;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
+use shardforge_value::types::bounds::InputSize;
 
 impl Session {
     /// Runs BEGIN, COMMIT, ROLLBACK, SET, SHOW and other statements that only concern the session. `formats` are those of
@@ -472,9 +473,10 @@ impl Session {
         };
         let context = self.context(open, &Rc::from([]));
         let mut values = Vec::with_capacity(args.len());
+        let mut size = InputSize::default();
         for (at, (arg, ty)) in args.iter().zip(&inner.parameters).enumerate() {
             let (value, rules) = (
-                ddl::constant(arg, ty, &context).await?,
+                size.counted(ddl::constant(arg, ty, &context).await?)?,
                 inner.rules.get(at).copied().unwrap_or_default(),
             );
             values.push(restrict_value(value, ty, rules, &context).await?);

@@ -98,6 +98,32 @@ fn a_confined_session_lends_no_rights_to_the_code_of_a_statement() {
 }
 
 #[test]
+fn a_confined_superuser_loads_a_table_as_its_owner() {
+    let mut scene = Scene::new();
+    scene.run("create table private (); set role m;
+        create table m.curious (id int, seen xml default query_to_xml('table public.private', true, true, ''));
+        create table m.numbered (id int, n serial); revoke insert on m.numbered from m;
+        reset role; set shardforge.confine_code = on");
+    for (table, reply) in [
+        ("t", "COPY 1"),
+        ("parted", "COPY 1"),
+        ("guarded", "COPY 1"),
+        ("numbered", "COPY 1"),
+        ("curious", "42501"),
+    ] {
+        scene.client.send(ClientRequest::Query(format!("copy m.{table} (id) from stdin")));
+        scene.client.send(ClientRequest::CopyData("100\n".into()));
+        scene.client.send(ClientRequest::CopyDone);
+        scene.wait();
+        let replies = new_replies(&mut scene.world, &scene.client);
+        assert!(replies.contains(reply), "{table}: {replies}");
+    }
+    // Its sequence stands for no place.
+    scene.run("drop table m.numbered");
+    assert_eq!(scene.take_places(), OF_INSERT);
+}
+
+#[test]
 fn maintenance_runs_code_as_its_owner() {
     let mut scene = Scene::new();
     scene.fill();
@@ -225,6 +251,18 @@ fn a_deferred_check_runs_as_its_writer() {
     scene.run("set role m; create procedure m.twins() security definer language sql as 'insert into m.t values (1, 7), (2, 7)'; reset role");
     let replies = scene.value("call m.twins()");
     assert!(replies.contains("23P01"), "{replies}");
+}
+
+#[test]
+fn a_deferred_trigger_can_set_the_role_unless_its_session_has_another_one() {
+    let mut scene = Scene::new();
+    scene.run("create table noted (); grant all on noted to m;
+        create function switch() returns trigger language plpgsql as 'begin set local role other; return null; end';
+        create constraint trigger f after insert on noted initially deferred for each row execute function switch()");
+    scene.run("begin; insert into noted default values; set local search_path = m; commit");
+    let replies =
+        scene.value("begin; set role m; insert into noted default values; reset role; commit");
+    assert!(replies.contains("42501"), "{replies}");
 }
 
 #[test]

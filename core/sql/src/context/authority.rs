@@ -280,7 +280,7 @@ false => error,
             return None;
         }
         let mut child = Box::new(self.child(Rc::from([])));
-        child.derive(|outer| kept.clone().on_behalf_of(&outer));
+        child.derive(|outer| kept.clone().resumed_in(&outer));
         Some(child)
     }
 }

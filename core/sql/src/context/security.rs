@@ -153,6 +153,13 @@ impl SecurityContext {
         Self { has_fixed_role: true, caller: outer.caller.or(receiver).or(self.caller), ..self }
     }
 
+    /// Returns the context in which deferred work continues. Another search path alone does not fix its role.
+    pub(super) fn resumed_in(self, outer: &Self) -> Self {
+        let has_fixed_role =
+            self.has_fixed_role || !outer.may_change_role() || self.roles != outer.roles;
+        Self { has_fixed_role, ..self.on_behalf_of(outer) }
+    }
+
     /// Returns the context without the schemas of other ordinary roles and without temporary objects. With them, a
     /// caller could choose what the names in an owner's code refer to.
     pub(super) fn with_trusted_path(self, catalog: &Catalog, database: u32) -> Self {

@@ -108,6 +108,28 @@ impl Session {
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
                 .hint("Use INSERT statements instead."));
         }
+        if !context.withholds_rights(&catalog, table.owner) {
+            return self.receive_copy(copy, table, columns, context).await;
+        }
+        // A check or default can also use the rights of its caller without a routine, as with `query_to_xml`.
+        let owner = {
+            let mut owner = context.as_owner(&catalog, table.owner);
+            owner.nesting.is_read_only = false;
+            Rc::new(owner)
+        };
+        let loaded = self.receive_copy(copy, table, columns, &owner).await;
+        context.absorb_notices(&owner);
+        loaded
+    }
+
+    /// Writes the rows of an authorized COPY FROM, and returns their number.
+    async fn receive_copy(
+        &mut self,
+        copy: &Copy,
+        table: Rc<TableDescriptor>,
+        columns: &[Name],
+        context: &Rc<ExecContext>,
+    ) -> Result<u64, SqlError> {
         let mut sink = CopyIn::new(context, Rc::clone(&table), columns, copy).await?;
         let width = u16::try_from(sink.width()).unwrap_or(u16::MAX);
         let format = u8::from(copy.options.format == CopyFormat::Binary);

@@ -124,6 +124,18 @@ fn a_confined_superuser_loads_a_table_as_its_owner() {
 }
 
 #[test]
+fn a_confined_superuser_lends_no_rights_to_the_functions_of_a_view() {
+    let mut scene = Scene::new();
+    scene.run("set role m; create view m.asking as select query_to_xml('select 1', true, true, '');
+        reset role; table m.asking; set shardforge.confine_code = on; select query_to_xml('select 1', true, true, '')");
+    for sql in ["table m.asking", "select (table m.asking)", "copy (table m.asking) to stdout"] {
+        let replies = scene.value(sql);
+        assert!(replies.contains("42501"), "{sql}: {replies}");
+    }
+    scene.run("set role m; table m.asking");
+}
+
+#[test]
 fn maintenance_runs_code_as_its_owner() {
     let mut scene = Scene::new();
     scene.fill();

@@ -252,6 +252,23 @@ false => error,
             && !Authority { role: owner, ..authority }.is_superuser()
     }
 
+    /// Fails with 42501 if the statement reads a view from whose owner it withholds its rights. The call of a built-in function may
+    /// be a part of that view, and the plan does not record that.
+    pub(crate) fn check_view_owners(&self) -> Result<(), SqlError> {
+        let catalog = self.catalog()?;
+        let access = self.nesting.access.borrow();
+        let requirements = access.iter().flat_map(|access| &access.requirements);
+        let mut views = requirements.filter_map(|needed| catalog.view_by_oid(needed.object));
+        let Some(view) = views.find(|view| self.withholds_rights(&catalog, view.owner)) else {
+            return Ok(());
+        };
+        let message = format!(
+            "view \"{}\" cannot use the rights of a superuser within security-restricted operation",
+            view.name
+        );
+        Err(self.denied(message).hint("Read the view as its owner."))
+    }
+
     /// Returns a context for the maintenance of an object. Its code is confined to the owner.
     pub(crate) fn as_owner(&self, catalog: &Catalog, owner: u32) -> Self {
         self.for_owner(catalog, owner, true)

@@ -200,6 +200,14 @@ impl ClockHistory {
                 steps.truncate(first);
             }
         }
+        // A period ends at the oracle's limit, which is ahead of the clocks. An unreliable period may have begun sooner.
+        let reliable = Vec::from_iter(periods.iter().map(|dated| dated.index));
+        for dated in &mut periods {
+            let next = dated.index + 1;
+            if next < self.0.len() && !reliable.contains(&next) {
+                dated.last_ms = dated.last_ms.saturating_sub(crate::knob::oracle_ahead_ms() + 1);
+            }
+        }
         periods
     }
 
@@ -271,6 +279,8 @@ mod tests {
         for (periods, second, expected) in [
             (ahead, 99, Err(UnmappedTime::Early(at(100)))),
             (ahead, 150, Ok(at(150))),
+            (ahead, 199, Ok(at(199))),
+            (ahead, 200, skipped(200)),
             (ahead, 250, skipped(200)),
             (ahead, 400, skipped(200)),
             (ahead, 520, Ok(at(619))),

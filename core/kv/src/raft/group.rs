@@ -118,7 +118,7 @@ impl GroupConfig {
             // The disk of a follower may have lost entries. Send them again.
             // B220: a leader does not accept that a follower has lost entries.
             allow_log_reversion: Some(bug!(self.faults, 220, false, true)),
-            backoff: format!("{}ms", self.heartbeat_ms * 2),
+            backoff: Some(format!("{}ms", self.heartbeat_ms * 2)),
             // B44: a restarted leader resumes its term and reuses positions of entries that its disk lost.
             enable_leader_restore: Some(bug!(self.faults, 44, true, false)),
             ..Config::default()

@@ -16,7 +16,6 @@ use crate::step::channel::watch;
 use crate::storage::log::LogPosition;
 use shardforge_base::bug;
 use shardforge_base::buggify::Faults;
-use shardforge_base::id::NodeId;
 
 /// The value that openraft passes around as a snapshot.
 pub(super) enum SnapshotHandle {
@@ -27,7 +26,7 @@ pub(super) enum SnapshotHandle {
     Received(Box<dyn SnapshotSink>, Rc<Cell<u64>>),
 }
 
-type RaftSnapshot = Snapshot<CommittedLeader, NodeId, super::message::MemberInfo, SnapshotHandle>;
+type RaftSnapshot = Snapshot<CommittedLeader, super::types::RaftMembership, SnapshotHandle>;
 
 /// Adapter between openraft and the replica's state machine. Clones share it.
 #[derive(Clone)]

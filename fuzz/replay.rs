@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 
 /// Returns the directory of a target's inputs.
 fn corpus(target: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus").join(target)
+    let folders = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
+    let corpus = folders.map(|folder| folder.join("fuzz/corpus")).find(|corpus| corpus.is_dir());
+    corpus.expect("the package is below the workspace").join(target)
 }
 
 /// Calls `body` with each input of the corpus. Returns the number of inputs.

@@ -4,7 +4,7 @@
     benches/macro/scale.py CAMPAIGN curves [--pictures FOLDER]
     benches/macro/scale.py CAMPAIGN fit
 
-CAMPAIGN is the program of `scripts/test.sh build`, target/suite/campaign. `fit` needs Valgrind, and prints lines for costs.toml.
+CAMPAIGN is the program of `scripts/test.sh build`, target/release/campaign. `fit` needs Valgrind, and prints lines for costs.toml.
 """
 
 import argparse

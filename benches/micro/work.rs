@@ -2,7 +2,7 @@
 //!
 //! `cargo bench -p shardforge-benches --bench work`. Functions charge units (`base::work`) before they compute.
 //! One unit should take about 0.1 µs. Each function runs with the expensive arguments of
-//! `core/tests/functions.rs`. The output contains a summary per family and the calls with the largest
+//! `core/tests/functions/main.rs`. The output contains a summary per family and the calls with the largest
 //! deviations.
 
 #![allow(unreachable_pub, reason = "the modules are this binary's own")]

@@ -38,7 +38,7 @@ TRAP = "language plpgsql as $$ begin raise 'an overload ran as %', current_user;
 
 def overloads(node):
     """Returns statements that hide operators, and the built-in functions that the sources of the commands name."""
-    patterns = ["io-real/src/cli/**/*.rs", "io-real/src/backup/*.rs", "io-real/console/pages/*.js", "proto/src/api/schema.rs"]
+    patterns = ["io-real/cli/src/**/*.rs", "io-real/src/backup/*.rs", "io-real/console/pages/*.js", "proto/src/api/schema.rs"]
     lines = [line for pattern in patterns for path in ROOT.glob(pattern) for line in path.read_text().splitlines() if re.search("SELECT|FROM|WHEN", line)]
     names = ",".join(set(re.findall(r"(?<![.\w])([a-z_]+)\(", " ".join(lines))))
     functions = node.sql(

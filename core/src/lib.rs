@@ -4,12 +4,12 @@
 //! Time and seeds are arguments. Actions to perform are returned as values (effects). The crate `shardforge-io-real`
 //! performs them with sockets and disks, and `shardforge-io-sim` in a simulation.
 //!
-//! The core has seven crates. This one contains [`node`] and [`api`], and re-exports the others for the shells.
+//! The core has eleven crates. This one contains [`node`] and [`api`], and re-exports the others for the shells.
 //!
 //! ```text
-//! core ── sql ─┬─ planner ─┬─ parser ─┬─ base
-//!              │           └─ value ──┤
-//!              └─ kv ─────────────────┘
+//! core ── session ── ddl ── execute ── pg-catalog ── sql ─┬─ planner ─┬─ parser ─┬─ base
+//!                                                         │           └─ value ──┤
+//!                                                         └─ kv ─────────────────┘
 //! ```
 //!
 //! # Path of a statement
@@ -20,7 +20,7 @@
 //! | parse the text | [`parser`] | [`Statement`] |
 //! | resolve names and types | [`planner::bind`] | [`BoundStatement`] |
 //! | select indexes and operators | [`planner::optimize`] | [`Plan`] |
-//! | run the plan | `sql::execute` | reads and writes of a [`Transaction`] |
+//! | run the plan | [`execute`] | reads and writes of a [`Transaction`] |
 //! | send them to the leaders of shards | [`txn`] | [`ShardRequest`] |
 //! | check a commit for conflicts | [`replica`] | [`Command`] |
 //! | replicate the command | [`raft`] | a committed log entry |
@@ -116,10 +116,12 @@ pub mod node;
 
 pub use shardforge_base as base;
 pub use shardforge_base::auth;
+pub use shardforge_execute as execute;
 #[cfg(feature = "planted")]
 pub use shardforge_kv::probe;
 pub use shardforge_kv::{knob, mark, mvcc, raft, recovery, replica, shard, step, storage, txn};
 pub use shardforge_parser as parser;
+pub use shardforge_pg_catalog::{fuzz, replication};
 pub use shardforge_planner as planner;
 pub use shardforge_sql as sql;
 pub use shardforge_value as value;

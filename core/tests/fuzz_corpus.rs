@@ -8,7 +8,7 @@ use bytes::Bytes;
 use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::ShardId;
 use shardforge_core::base::time::Mono;
-use shardforge_core::sql::fuzz::sql_text;
+use shardforge_core::fuzz::sql_text;
 use shardforge_core::storage::log::{
     EntryKind, LogConfig, LogEntry, LogFile, LogPosition, LogRecord, LogWriter, NODE, log_segment,
     log_segment_input, recover,

@@ -44,7 +44,7 @@ fn rerun<R: Runner>(script: &str) -> String {
 }
 
 fn check<R: Runner>(module: &str) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(module);
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(module);
     let mut files: Vec<_> =
         fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
@@ -77,7 +77,7 @@ fn mvcc_scripts() {
 #[test]
 fn every_script_of_transactions_is_in_the_list() {
     let runner = include_str!("../kv/src/txn/tests/golden.rs");
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/txn");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/txn");
     let mut count = 0;
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();

@@ -235,7 +235,7 @@ fn add_index(
 }
 
 fn golden_files() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/plan");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/plan");
     let mut files: Vec<PathBuf> = std::fs::read_dir(folder)
         .unwrap()
         .map(|entry| entry.unwrap().path())

@@ -52,7 +52,7 @@ const TOLERATED: &[(&str, &[&str])] = &[
     ("chrono", &["chrono-tz", "display-more", "openraft", "openraft-macros"]),
     ("getrandom", &["rand"]),
     ("iana-time-zone", &["chrono"]),
-    ("libc", &["getrandom", "iana-time-zone", "stacker"]),
+    ("libc", &["getrandom", "iana-time-zone", "shardforge-features", "stacker"]),
     ("rand", &["openraft", "openraft-rt"]),
     ("stacker", &["recursive", "shardforge-base", "shardforge-value"]),
 ];
@@ -93,6 +93,35 @@ fn the_core_links_nothing_impure() {
                 "{tolerated} is tolerated below {allowed:?} only, but {by} asks for it"
             );
         }
+    }
+}
+
+#[test]
+fn each_selection_of_packages_has_the_same_core() {
+    let libraries = |selection: &[&str]| {
+        BTreeSet::from_iter(tree(selection).into_iter().map(|line| line.build))
+    };
+    let needed = libraries(&["-p", "shardforge-core", "-e", "no-dev"]);
+    assert!(needed.iter().any(|build| build.starts_with("openraft ")), "{needed:?}");
+    let selections: [&[&str]; 4] =
+        [&["--workspace"], &["-p", "shardforge-cli"], &["-p", "sim-tests"], &["-p", "core-tests"]];
+    for selection in selections {
+        let selected = libraries(selection);
+        let changed = Vec::from_iter(needed.difference(&selected));
+        assert!(
+            changed.is_empty(),
+            "core/features lacks features that {selection:?} adds to {changed:#?}"
+        );
+    }
+}
+
+#[test]
+fn the_server_links_no_test_and_no_simulated_clock() {
+    let lines = tree(&["-p", "shardforge-cli", "-e", "normal"]);
+    assert!(lines.iter().any(|line| line.name == "tokio"), "the tree was not read");
+    for Line { name, build, .. } in lines {
+        let is_for_tests = ["madsim", "turmoil", "sim-tests"].contains(&name.as_str());
+        assert!(!is_for_tests && !build.contains("test-util"), "{build}");
     }
 }
 
@@ -144,11 +173,13 @@ struct Line {
     depth: usize,
     name: String,
     licence: String,
+    /// The name, the version and the features.
+    build: String,
 }
 
 fn tree(arguments: &[&str]) -> Vec<Line> {
     let output = Command::new(env!("CARGO"))
-        .args(["tree", "--locked", "--prefix", "depth", "--format", "|{p}|{l}|"])
+        .args(["tree", "--locked", "--prefix", "depth", "--format", "|{p}|{l}|{f}|"])
         .args(arguments)
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .output()
@@ -159,13 +190,15 @@ fn tree(arguments: &[&str]) -> Vec<Line> {
     text.lines().filter_map(parse_line).collect()
 }
 
-/// Parses `2|serde v1.0.229|MIT OR Apache-2.0|`. Returns `None` for headings such as `[build-dependencies]`.
+/// Parses `2|serde v1.0.229|MIT OR Apache-2.0|std|`. Returns `None` for headings such as `[build-dependencies]`.
 fn parse_line(line: &str) -> Option<Line> {
     let mut fields = line.split('|');
     let depth = fields.next()?.parse().ok()?;
-    let name = fields.next()?.split(' ').next()?.to_owned();
+    let package = fields.next()?;
+    let name = package.split(' ').next()?.to_owned();
     let licence = fields.next()?.to_owned();
-    Some(Line { depth, name, licence })
+    let build = format!("{package} {}", fields.next()?);
+    Some(Line { depth, name, licence, build })
 }
 
 /// Returns the crates that depend on each crate.

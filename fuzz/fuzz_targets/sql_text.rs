@@ -2,4 +2,4 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| shardforge_core::sql::fuzz::sql_text(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| shardforge_core::fuzz::sql_text(data));

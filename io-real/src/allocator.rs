@@ -144,12 +144,12 @@ unsafe impl GlobalAlloc for CountingAllocator {
 
 /// The accounts of the process. Their counts stay zero unless [`CountingAllocator`] is the global allocator.
 #[derive(Debug)]
-pub(crate) struct AllocatorMeter {
+pub struct AllocatorMeter {
     unused: Mutex<VecDeque<HeapAccount>>,
 }
 
-impl AllocatorMeter {
-    pub(crate) fn new() -> Self {
+impl Default for AllocatorMeter {
+    fn default() -> Self {
         Self { unused: Mutex::new((1..=u16::MAX).map(HeapAccount).collect()) }
     }
 }
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn blocks_of_any_size_count_until_any_thread_frees_them() {
         const TOTAL_BYTES: usize = 32 << 20;
-        let meter = AllocatorMeter::new();
+        let meter = AllocatorMeter::default();
         let account = meter.open();
         for bytes in [96, 5_120, 1 << 20, TOTAL_BYTES] {
             let [half, whole] = [bytes / 2, bytes].map(|size| Layout::array::<u8>(size).unwrap());

@@ -1,11 +1,11 @@
-//! ShardForge's production I/O: sockets, files, clocks, threads and the command line around the core.
+//! ShardForge's production I/O: sockets, files, clocks and threads around the core.
 //!
 //! - [`driver`] runs the event loop: it passes one input to the core and performs all effects.
 //! - [`front`] serves PostgreSQL clients and metrics, [`api`] gRPC and HTTP, and [`peer`] other nodes and operators.
 //! - [`shell`] connects the listeners to a driver. [`ports`] defines the traits between them.
 //! - [`security`] has TLS, the audit log and the encryption of files.
 //! - [`mirror`] writes the files that show the cluster to people.
-//! - [`config`] and [`cli`] read the configuration and the command line.
+//! - [`config`] reads the configuration. The commands are in the crate `shardforge-cli`.
 //!
 //! Without the feature `rocksdb` the crate contains only the network code. Simulations run it over a simulated
 //! network.
@@ -19,8 +19,6 @@ pub mod api;
 #[cfg(feature = "rocksdb")]
 pub mod backup;
 pub mod cells;
-#[cfg(feature = "rocksdb")]
-pub mod cli;
 pub mod clock;
 pub mod config;
 pub mod disk;
@@ -38,16 +36,18 @@ mod repeated;
 #[cfg(feature = "rocksdb")]
 pub mod rocks;
 pub mod security;
+#[cfg(feature = "rocksdb")]
+pub mod server;
 pub mod shell;
 pub mod strangers;
 mod stream;
 pub mod tcp;
 pub mod telemetry;
 #[cfg(feature = "rocksdb")]
-mod temporary;
+pub mod temporary;
 #[cfg(test)]
 mod testing;
 #[cfg(feature = "rocksdb")]
-mod upstream;
+pub mod upstream;
 #[cfg(feature = "rocksdb")]
 mod workers;

@@ -106,7 +106,7 @@ fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Returns a new password.
-pub(crate) fn draw() -> String {
+pub fn draw() -> String {
     let mut text = String::with_capacity(LENGTH);
     while text.len() < LENGTH {
         let mut bytes = [0; LENGTH];

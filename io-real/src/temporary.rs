@@ -17,7 +17,7 @@ const CLEANER: &str = r#"trap '' HUP INT TERM; read -r _; command -p rm -rf -- "
 
 /// A folder that only its owner can read. Dropping it waits until all holders of [`Self::hold`] have ended and the
 /// folder is removed.
-pub(crate) struct Folder {
+pub struct Folder {
     path: PathBuf,
     pipe: Option<PipeWriter>,
     cleaner: Child,
@@ -25,7 +25,7 @@ pub(crate) struct Folder {
 
 impl Folder {
     /// Creates a folder in `TMPDIR`. Fails if that is not writable.
-    pub(crate) fn create(command: &str) -> Fallible<Self> {
+    pub fn create(command: &str) -> Fallible<Self> {
         let mut random = [0; 4];
         scram::random(&mut random);
         let parent = std::path::absolute(std::env::temp_dir()).unwrap_or_else(|_| "/tmp".into());
@@ -42,12 +42,12 @@ impl Folder {
         }
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
     /// Returns a descriptor that keeps the folder as long as it is open.
-    pub(crate) fn hold(&self) -> io::Result<PipeWriter> {
+    pub fn hold(&self) -> io::Result<PipeWriter> {
         self.pipe.as_ref().ok_or(io::ErrorKind::BrokenPipe)?.try_clone()
     }
 }

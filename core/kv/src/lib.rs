@@ -1,6 +1,6 @@
 //! A replicated key-value store with transactions. Keys and rows are plain bytes here.
 //!
-//! A module imports only modules of lower layers. `core/tests/house.rs` checks this.
+//! A module imports only modules of lower layers. `core/tests/house/main.rs` checks this.
 //!
 //! | layer | module | content |
 //! |---|---|---|

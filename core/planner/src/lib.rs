@@ -1,6 +1,6 @@
 //! Converts a syntax tree to a plan. This crate reads no rows and never waits: its catalog is a snapshot in memory.
 //!
-//! A module imports only the modules above it in this table. `core/tests/house.rs` checks this.
+//! A module imports only the modules above it in this table. `core/tests/house/main.rs` checks this.
 //!
 //! | module | content |
 //! |---|---|

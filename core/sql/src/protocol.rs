@@ -15,7 +15,7 @@ use shardforge_kv::replica::sequencer::Notification;
 use shardforge_value::codec::encoding::Encoding;
 
 /// Returns the tag of CommandComplete for a command that counts rows, such as `UPDATE 3`.
-pub(crate) fn counted_tag(command: &str, rows: u64) -> String {
+pub fn counted_tag(command: &str, rows: u64) -> String {
     [command, " ", itoa::Buffer::new().format(rows)].concat()
 }
 
@@ -150,7 +150,7 @@ impl ClientRequest {
 
     /// Converts the text of a Query or Parse from an encoding to UTF-8. If that fails, the message is an [`Self::EncodedText`].
     #[cold]
-    pub(crate) fn decode_text(&mut self, encoding: Encoding) {
+    pub fn decode_text(&mut self, encoding: Encoding) {
         // The bytes of another encoding can be valid UTF-8 by chance.
         if let Some(sql) = self.text().filter(|sql| !sql.is_ascii()).map(std::mem::take) {
             let request = Box::new(std::mem::replace(self, Self::Sync));

@@ -43,7 +43,7 @@ pub enum LoadPiece {
 
 /// Returns the start of a binary load. `is_text` has one entry for each column.
 pub fn binary_header(is_text: &[bool]) -> Vec<u8> {
-    shardforge_sql::execute::copy::binary::mixed_header(is_text)
+    shardforge_execute::copy::binary::mixed_header(is_text)
 }
 
 /// Whether an export sends a column in binary form.

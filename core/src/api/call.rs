@@ -19,8 +19,8 @@ use shardforge_base::id::Token;
 use shardforge_base::time::Mono;
 use shardforge_planner::catalog::authorize::{Authority, Operation, Reach};
 use shardforge_planner::catalog::security::MONITOR;
-use shardforge_sql::session::instance::Instance;
-use shardforge_sql::session::login::Identified;
+use shardforge_session::instance::Instance;
+use shardforge_session::login::Identified;
 
 /// How often a call runs its own transaction before it returns a conflict.
 const ATTEMPTS_MAX: u32 = 8;

@@ -10,8 +10,8 @@ use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_base::time::Mono;
+use shardforge_session::dialogue::Dialogue;
 use shardforge_sql::context::services::Services;
-use shardforge_sql::session::dialogue::Dialogue;
 
 const SWEEP_EVERY: Duration = Duration::from_millis(500);
 

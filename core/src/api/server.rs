@@ -15,7 +15,7 @@ use super::transfer::Intake;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::Token;
 use shardforge_base::limit;
-use shardforge_sql::session::instance::Instance;
+use shardforge_session::instance::Instance;
 
 /// The large results that all calls are collecting.
 const RESULTS_BYTES_MAX: usize = 1 << 30;

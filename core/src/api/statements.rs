@@ -14,8 +14,8 @@ use super::transfer::joined;
 use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::time::Mono;
+use shardforge_session::dialogue::Dialogue;
 use shardforge_sql::protocol::{ClientReply, ClientRequest};
-use shardforge_sql::session::dialogue::Dialogue;
 
 /// The results of a call that is not streamed.
 const RESULT_BYTES_MAX: usize = 16 << 20;

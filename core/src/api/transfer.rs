@@ -13,9 +13,9 @@ use super::message::{ApiEvent, ApiResult, ApiStatement};
 use super::server::CallControl;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::bind::deparse::split_name;
+use shardforge_session::SessionHandle;
+use shardforge_session::dialogue::Dialogue;
 use shardforge_sql::protocol::{ClientRequest, DataRows, FieldDescription};
-use shardforge_sql::session::SessionHandle;
-use shardforge_sql::session::dialogue::Dialogue;
 
 const PIECES_AHEAD: usize = 4;
 

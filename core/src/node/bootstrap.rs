@@ -17,12 +17,12 @@ use super::shared::Shared;
 use super::{boot, topology};
 use shardforge_base::error::SqlError;
 use shardforge_base::id::{ClusterId, NodeId};
+use shardforge_execute::upgrade::upgrade_definitions;
 use shardforge_sql::store::bootstrap::bootstrap;
-use shardforge_sql::upgrade_definitions;
 
 use shardforge_kv::knob;
 use shardforge_kv::storage::log::NODE;
-use shardforge_sql::session::instance::Instance;
+use shardforge_session::instance::Instance;
 
 const RETRY: Duration = Duration::from_millis(50);
 /// How long the only node of a cluster waits for an answer from the addresses of `--join`.

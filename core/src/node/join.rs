@@ -22,7 +22,7 @@ use shardforge_base::id::NodeId;
 use shardforge_kv::shard::placement::NodeReports;
 use shardforge_kv::shard::topology::{NODES_MAX, NodeRecord, NodeState, RECORDS_MAX, Topology};
 use shardforge_kv::storage::log::NODE;
-use shardforge_sql::session::instance::MACHINE_BITS;
+use shardforge_session::instance::MACHINE_BITS;
 
 /// A node stops if it has been refused for so long. A member that has just lost its disk counts as live for a moment.
 const REFUSED_MAX: Duration = Duration::from_secs(6);

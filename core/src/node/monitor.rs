@@ -25,7 +25,7 @@ use shardforge_kv::recovery::health::{HealthChecker, HealthReport, SpaceLevel};
 use shardforge_kv::shard::topology::Topology;
 use shardforge_kv::step::Mutex;
 use shardforge_kv::storage::port::{StorageEffect, StorageError, StorageEvent};
-use shardforge_sql::session::majority::no_majority;
+use shardforge_session::majority::no_majority;
 
 /// The alarm lasts so long after the last panic of a statement.
 const PANIC_ALARM: std::time::Duration = std::time::Duration::from_secs(600);

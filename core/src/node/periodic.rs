@@ -10,7 +10,7 @@ use super::shared::Shared;
 use super::{budgets, fences, join, leaders, monitor, moves, topology};
 use super::{closing, merge, oversize, quiet, split, undersize};
 use shardforge_kv::knob;
-use shardforge_sql::replication::subscriber::worker::check_subscriptions;
+use shardforge_pg_catalog::replication::subscriber::worker::check_subscriptions;
 
 /// Starts the tasks. They run until the node halts.
 pub(super) fn start(shared: &Rc<Shared>) {

@@ -19,11 +19,11 @@ use shardforge_base::limit;
 use shardforge_base::time::Mono;
 use shardforge_kv::recovery::error::ErrorFamily;
 use shardforge_kv::step::StepHandle;
+use shardforge_session::SessionHandle;
+use shardforge_session::instance::{Entrance, Instance};
+use shardforge_session::ports::{ReplySink, UNSENT_BYTES_MAX};
 use shardforge_sql::context::telemetry::Timed;
 use shardforge_sql::protocol::{ClientReply, ClientRequest};
-use shardforge_sql::session::SessionHandle;
-use shardforge_sql::session::instance::{Entrance, Instance};
-use shardforge_sql::session::ports::{ReplySink, UNSENT_BYTES_MAX};
 
 /// Flow control of one client.
 #[derive(Default)]

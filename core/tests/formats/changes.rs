@@ -8,12 +8,12 @@ use shardforge_core::base::format;
 use shardforge_core::base::id::TxnId;
 use shardforge_core::base::time::Wall;
 use shardforge_core::base::timestamp::Timestamp;
-use shardforge_core::sql::replication::record::{
+use shardforge_core::replication::record::{
     RecordedColumn, RecordedEntry, RecordedPublication, RecordedRelation, RecordedRow,
     RecordedTable, RecordedType,
 };
-use shardforge_core::sql::replication::slots::{ReplicationSlot, ReplicationSlots, SlotPhase};
-use shardforge_core::sql::replication::subscriber::progress::SubscriptionProgress;
+use shardforge_core::replication::slots::{ReplicationSlot, ReplicationSlots, SlotPhase};
+use shardforge_core::replication::subscriber::progress::SubscriptionProgress;
 use shardforge_core::txn::change_log::ChangeSummary;
 use shardforge_core::value::datum::Datum;
 use shardforge_core::value::types::DataType;

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use shardforge_core::base::format;
-use shardforge_value::datum::Datum;
-use shardforge_value::expr::{CompareOp, Expr};
-use shardforge_value::types::DataType;
-use shardforge_value::vector::batch::{BatchBuilder, ColumnBatch};
-use shardforge_value::vector::fragment::{Fragment, Morsel, Stage};
-use shardforge_value::vector::join::{JoinSpec, JoinTable, ProbeOutput};
-use shardforge_value::vector::sort::SortColumn;
-use shardforge_value::vector::wire::{from_wire, to_wire};
+use shardforge_core::value::datum::Datum;
+use shardforge_core::value::expr::{CompareOp, Expr};
+use shardforge_core::value::types::DataType;
+use shardforge_core::value::vector::batch::{BatchBuilder, ColumnBatch};
+use shardforge_core::value::vector::fragment::{Fragment, Morsel, Stage};
+use shardforge_core::value::vector::join::{JoinSpec, JoinTable, ProbeOutput};
+use shardforge_core::value::vector::sort::SortColumn;
+use shardforge_core::value::vector::wire::{from_wire, to_wire};
 
 use crate::Case;
 

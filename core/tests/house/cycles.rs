@@ -44,8 +44,8 @@ fn largest_cycle<'a>(files: impl Iterator<Item = (&'a Path, String)>) -> Vec<Str
 
 #[test]
 fn the_executor_has_no_large_import_cycle() {
-    let (root, mut files) = (workspace().join("core/sql/src"), Vec::new());
-    rust_files(&root.join("execute"), &mut files);
+    let (root, mut files) = (workspace().join("core/execute/src"), Vec::new());
+    rust_files(&root, &mut files);
     let cycle = largest_cycle(files.iter().map(|path| {
         (
             path.strip_prefix(&root).expect("below the root"),

@@ -10,11 +10,11 @@ const STATEFUL: &[&str] = &[
     "kv/src/",
     "src/node/",
     "sql/src/store/",
-    "sql/src/session/",
-    "sql/src/ddl/analyze",
-    "sql/src/ddl/index_job",
+    "session/src/",
+    "ddl/src/analyze",
+    "ddl/src/index_job",
     "sql/src/context/vector_cache",
-    "sql/src/execute/write",
+    "execute/src/write",
 ];
 /// Parts of the paths of files that are not.
 const SKIPPED: &[&str] = &["/tests", "/testing", "/property", "/fuzz", "/knob/", "/probe"];
@@ -63,7 +63,7 @@ fn sources(folder: &str) -> impl Iterator<Item = (String, String)> {
 
 #[test]
 fn each_limit_is_drawn_or_fixed_for_a_reason() {
-    let simulator: String = sources("sim-tests/src").map(|(_, text)| text).collect();
+    let simulator: String = sources("io-sim/harness/src").map(|(_, text)| text).collect();
     let (drawn, mut found) = (BTreeSet::from_iter(words(&simulator)), BTreeSet::new());
     for (path, text) in sources("core") {
         if STATEFUL.iter().any(|own| path.starts_with(own))

@@ -10,7 +10,7 @@ use crate::{CRATES, core_files, rust_files, workspace};
 const ROOTS: &[&str] = &["", "core", "docs"];
 
 /// Folders outside of the core with the types that the documentation may name.
-const SOURCES: &[&str] = &["io-real/src", "io-sim/src", "proto/src", "sim-tests/src"];
+const SOURCES: &[&str] = &["io-real/src", "io-sim/src", "proto/src", "io-sim/harness/src"];
 
 /// The texts between backquotes.
 fn quoted(text: &str) -> impl Iterator<Item = &str> {

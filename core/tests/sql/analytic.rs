@@ -257,7 +257,7 @@ fn plans_with_statistics() {
         .lines()
         .map(|sql| format!("> {sql}\n{}\n", world.query(&client, sql)))
         .collect();
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/sql/plans.txt");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/sql/plans.txt");
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &actual).unwrap();
     }

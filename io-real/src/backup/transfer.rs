@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use shardforge_core::base::format::DATA_DIRECTORY;
 use shardforge_core::base::timestamp::Timestamp;
-use shardforge_core::sql::replication::subscriber::link::show_lsn;
+use shardforge_core::replication::subscriber::link::show_lsn;
 use shardforge_core::sql::store::history::LiveRows;
 use shardforge_core::txn::export::{BlockWriter, block_rows};
 use tokio_postgres::Client;

@@ -17,8 +17,9 @@ mod sync;
 #[cfg(test)]
 pub(crate) use files::tests;
 
+pub use directory::write_durably;
 pub use directory::{DataDirectory, DirectoryError, LOG_FOLDER};
-pub(crate) use directory::{make_directory, sync_directory, write_durably};
+pub(crate) use directory::{make_directory, sync_directory};
 pub use files::{LogFiles, LogImage, list_segments};
 pub use space::{RESERVE_BYTES, watch_space};
 pub use sync::{LogReport, LogSync};

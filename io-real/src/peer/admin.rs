@@ -174,7 +174,7 @@ async fn perform(
 }
 
 /// Returns a random id for a new cluster.
-pub(crate) fn draw_cluster_id(entropy: fn(&mut [u8])) -> ClusterId {
+pub fn draw_cluster_id(entropy: fn(&mut [u8])) -> ClusterId {
     let mut id = [0; 16];
     entropy(&mut id);
     ClusterId(u128::from_be_bytes(id))

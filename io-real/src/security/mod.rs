@@ -3,7 +3,7 @@
 pub mod audit;
 pub mod certificates;
 pub mod encryption;
-pub(crate) mod superuser;
+pub mod superuser;
 pub mod tls;
 use std::fs;
 use std::os::unix::fs::MetadataExt;

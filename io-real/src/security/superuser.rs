@@ -15,7 +15,7 @@ use crate::driver::{NodeHandle, call};
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
 /// Returns the path of the request. It contains the verifier of the password.
-pub(crate) fn request_file(data: &Path) -> PathBuf {
+pub fn request_file(data: &Path) -> PathBuf {
     security_directory(data).join("restore-superuser")
 }
 

@@ -18,7 +18,7 @@ const MESSAGE_BYTES_MAX: usize = 1 << 20;
 pub(super) const READY: &[u8] = b"R\0\0\0\x08\0\0\0\0Z\0\0\0\x05I";
 
 /// Reads one small message, and no byte after it. Returns its type and its body. Fails for an ErrorResponse.
-pub(crate) async fn read_message(stream: &mut dyn Socket) -> Fallible<(u8, Vec<u8>)> {
+pub async fn read_message(stream: &mut dyn Socket) -> Fallible<(u8, Vec<u8>)> {
     let (kind, length) = (stream.read_u8().await?, stream.read_u32().await? as usize);
     let mut body = vec![
         0;
@@ -36,7 +36,7 @@ pub(crate) async fn read_message(stream: &mut dyn Socket) -> Fallible<(u8, Vec<u
 }
 
 /// Returns a connection that accepts a command.
-pub(crate) async fn log_in(info: &ConnectionInfo) -> Fallible<Box<dyn Socket>> {
+pub async fn log_in(info: &ConnectionInfo) -> Fallible<Box<dyn Socket>> {
     first_host(info, async |(mut stream, hash)| {
         authenticate(info, &mut stream, hash).await?;
         check_session(info, &mut stream).await.map(|()| stream)
@@ -45,7 +45,7 @@ pub(crate) async fn log_in(info: &ConnectionInfo) -> Fallible<Box<dyn Socket>> {
 }
 
 /// Returns a stream on which a client continues a connection after its own start-up message, which is dropped.
-pub(crate) fn for_client(mut server: Box<dyn Socket>) -> impl Socket {
+pub fn for_client(mut server: Box<dyn Socket>) -> impl Socket {
     let (theirs, mut own) = tokio::io::duplex(MESSAGE_BYTES_MAX);
     tokio::spawn(async move {
         let length = own.read_u32().await? as usize;

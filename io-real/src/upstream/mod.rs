@@ -4,5 +4,5 @@ mod dial;
 mod login;
 mod relay;
 
-pub(crate) use login::{for_client, log_in, read_message};
+pub use login::{for_client, log_in, read_message};
 pub(crate) use relay::Upstreams;

@@ -11,14 +11,14 @@ use std::time::Instant;
 
 use clap::{Parser, ValueEnum};
 use client::Target;
+use shardforge_harness::finding::Judge;
+use shardforge_harness::optional_workloads::Setting;
+use shardforge_harness::scenario::{FINAL_READS, check_history};
+use shardforge_harness::workload::bank::{self, BankClient};
+use shardforge_harness::workload::list_append::{self, ListAppendClient, Shape};
+use shardforge_harness::workload::slots::{self, SlotsClient};
 use shardforge_io_sim::{ClientScript, Rows};
 use shardforge_launcher::Cluster;
-use sim_tests::finding::Judge;
-use sim_tests::optional_workloads::Setting;
-use sim_tests::scenario::{FINAL_READS, check_history};
-use sim_tests::workload::bank::{self, BankClient};
-use sim_tests::workload::list_append::{self, ListAppendClient, Shape};
-use sim_tests::workload::slots::{self, SlotsClient};
 
 /// The workloads have few rows. With more clients most transactions end with a conflict.
 const CLIENTS: usize = 5;

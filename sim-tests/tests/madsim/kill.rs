@@ -1,10 +1,10 @@
 //! Tests that kill and restart nodes while transactions run, on a network that loses, repeats and delays frames.
 
 use shardforge_core::base::rng::Rng;
+use shardforge_harness::named::{Named, Period, Trouble};
+use shardforge_harness::optional_workloads::Setting;
+use shardforge_harness::scenario::Report;
 use shardforge_io_sim::net::Weather;
-use sim_tests::named::{Named, Period, Trouble};
-use sim_tests::optional_workloads::Setting;
-use sim_tests::scenario::Report;
 
 use crate::recovery::{check, in_own_thread, seeds};
 use crate::simulator::Cluster;

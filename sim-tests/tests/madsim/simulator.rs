@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::time::Mono;
+use shardforge_harness::external::{self, Scheduler};
 use shardforge_io_sim::ClientScript;
 use shardforge_io_sim::machines::Machines;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim_madsim::Simulation;
-use sim_tests::external::{self, Scheduler};
 
 use crate::backend::planted;
 use crate::client::drive;

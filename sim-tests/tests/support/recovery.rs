@@ -1,16 +1,16 @@
 //! Tests of the recovery table: partition, disk full, corruption and deadlock. Shared by the targets `madsim` and `turmoil`.
 //!
-//! Each file of `sim-tests/scenarios/` has the faults, and the errors and lines of the log that prove their effect.
+//! Each file of `io-sim/harness/scenarios/` has the faults, and the errors and lines of the log that prove their effect.
 
 use std::ops::Range;
 use std::path::Path;
 use std::process::Command;
 
+use shardforge_harness::external::{self, Scheduler};
+use shardforge_harness::named::Named;
+use shardforge_harness::optional_workloads::Setting;
+use shardforge_harness::scenario::Report;
 use shardforge_io_sim::trace::Trace;
-use sim_tests::external::{self, Scheduler};
-use sim_tests::named::Named;
-use sim_tests::optional_workloads::Setting;
-use sim_tests::scenario::Report;
 
 use crate::simulator::Cluster;
 
@@ -38,8 +38,9 @@ fn a_deadlock_ends_with_a_victim() {
 #[test]
 fn a_seed_gives_the_same_trace_in_another_process() {
     const TEST: &str = "recovery::a_seed_gives_the_same_trace_in_another_process";
-    let (_, clients) =
-        include_str!("../../scenarios/deadlock.toml").split_once("schema =").unwrap();
+    let (_, clients) = include_str!("../../../io-sim/harness/scenarios/deadlock.toml")
+        .split_once("schema =")
+        .unwrap();
     let faults = r#"faults = [
         { at_ms = 100, kind = "damaged-block", nodes = [2] },
         { at_ms = 300, for_ms = 600, kind = "disk-full", nodes = [1, 3] },

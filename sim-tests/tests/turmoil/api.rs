@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use shardforge_client::{ClientConfig, ClientError, ConnectionManager, Socket};
 use shardforge_core::base::id::NodeId;
+use shardforge_harness::external::Scheduler;
 use shardforge_io_real::ports::Network;
-use sim_tests::external::Scheduler;
 
 use crate::client::retry;
 use crate::cluster::API_PORT;

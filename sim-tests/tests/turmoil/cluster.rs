@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use shardforge_core::base::id::NodeId;
 use shardforge_core::node::admin::Init;
+use shardforge_harness::external;
 use shardforge_io_real::api::ApiSettings;
 use shardforge_io_real::front::pgwire::Admission;
 use shardforge_io_real::peer::{Identity, Transport, admin};
@@ -13,7 +14,6 @@ use shardforge_io_real::ports::{Completions, Network};
 use shardforge_io_real::security::Security;
 use shardforge_io_real::shell::{self, Ports, Setting};
 use shardforge_io_sim::machines::Machines;
-use sim_tests::external;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use turmoil::{Builder, Sim};

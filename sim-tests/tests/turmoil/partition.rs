@@ -6,11 +6,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use shardforge_core::base::rng::Rng;
+use shardforge_harness::checker::serial;
+use shardforge_harness::history::History;
+use shardforge_harness::workload::driver::Driver;
+use shardforge_harness::workload::list_append::{ListAppendClient, schema};
 use shardforge_io_sim::Rows;
-use sim_tests::checker::serial;
-use sim_tests::history::History;
-use sim_tests::workload::driver::Driver;
-use sim_tests::workload::list_append::{ListAppendClient, schema};
 use tokio::time::{sleep, timeout};
 
 use crate::backend::lists;

@@ -5,14 +5,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use shardforge_core::node::admin::Init;
+use shardforge_harness::checker::serial;
+use shardforge_harness::history::History;
+use shardforge_harness::workload::driver::Driver;
+use shardforge_harness::workload::list_append::{ListAppendClient, schema};
 use shardforge_io_real::metrics::{Metrics, text};
 use shardforge_io_real::peer::admin;
 use shardforge_io_real::security::certificates::OPERATOR;
 use shardforge_io_sim::Rows;
-use sim_tests::checker::serial;
-use sim_tests::history::History;
-use sim_tests::workload::driver::Driver;
-use sim_tests::workload::list_append::{ListAppendClient, schema};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::time::Mono;
+use shardforge_harness::external::Scheduler;
 use shardforge_io_sim::ClientScript;
 use shardforge_io_sim::machines::Machines;
 use shardforge_io_sim::trace::Trace;
-use sim_tests::external::Scheduler;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::client::drive;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::{CellId, SYSTEM_SHARD};
 use shardforge_core::node::admin::Drain;
+use shardforge_harness::optional_workloads::Extras;
+use shardforge_harness::scenario::{Depth, Run};
 use shardforge_io_sim::World;
-use sim_tests::optional_workloads::Extras;
-use sim_tests::scenario::{Depth, Run};
 
 use crate::elastic::{SECOND, n, start};
 use crate::puppet::Puppet;

@@ -13,6 +13,9 @@ use shardforge_core::node::admin::{
 };
 use shardforge_core::node::effect::HaltReason;
 use shardforge_core::shard::topology::NodeState;
+use shardforge_harness::checker::converged;
+use shardforge_harness::checker::watch::Watch;
+use shardforge_harness::finding::Judge;
 use shardforge_io_sim::degradation::{Damage, Degradation};
 use shardforge_io_sim::parts::{
     AffectedLinks, MessageFault, MessageHarm, PartFault, PeerMessageKind,
@@ -20,9 +23,6 @@ use shardforge_io_sim::parts::{
 use shardforge_io_sim::topology::Change;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{ClientScript, Cluster, Fault, FaultPlan, Next, Outcome, World};
-use sim_tests::checker::converged;
-use sim_tests::checker::watch::Watch;
-use sim_tests::finding::Judge;
 
 use crate::filler::{execute, inject};
 
@@ -64,7 +64,7 @@ pub(crate) fn settle(world: &mut World, nodes: usize) {
     for _ in 0..2 {
         until(world, "the cluster does not settle", |world| {
             world.topology().members().count() == nodes
-                && sim_tests::checker::placed::check(world).is_ok()
+                && shardforge_harness::checker::placed::check(world).is_ok()
         });
         world.run_for(3 * SECOND);
     }

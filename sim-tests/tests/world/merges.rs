@@ -5,11 +5,11 @@ use std::time::Duration;
 use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::id::ShardId;
 use shardforge_core::node::admin::MergeShards;
+use shardforge_harness::checker::converged;
 use shardforge_io_sim::parts::{
     AffectedLinks, MessageFault, MessageHarm, PartFault, PeerMessageKind,
 };
 use shardforge_io_sim::{Cluster, Fault, World};
-use sim_tests::checker::converged;
 
 use crate::elastic::{HOUR, SECOND, call, close, count, join, n, settle, start, until};
 use crate::filler::inject;

@@ -5,9 +5,9 @@ use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::node::admin::SetFactor;
 use shardforge_core::node::message::{PeerMessage, ReplicaOrder};
 use shardforge_core::raft::RaftStatus;
+use shardforge_harness::checker::converged;
 use shardforge_io_sim::topology::Change;
 use shardforge_io_sim::{Fault, World};
-use sim_tests::checker::converged;
 
 use crate::elastic::{HOUR, SECOND, call, close, count, join, n, settle, start, until};
 use crate::filler::inject;
@@ -149,5 +149,5 @@ fn a_late_order_does_not_revive_a_removed_replica() {
 /// `scripts/campaign.sh scale 30 1000` is the long form.
 #[test]
 fn a_cluster_that_grows_by_half_levels_itself_and_stays_still() {
-    assert_eq!(sim_tests::scale::run(6, 16, |line| println!("{line}")), Ok(()));
+    assert_eq!(shardforge_harness::scale::run(6, 16, |line| println!("{line}")), Ok(()));
 }

@@ -4,12 +4,12 @@ use std::ops::Range;
 use std::panic::catch_unwind;
 
 use shardforge_core::base::buggify::Faults;
+use shardforge_harness::checker::drills;
+use shardforge_harness::checker::watch::Watch;
+use shardforge_harness::finding::Judge;
+use shardforge_harness::invariants;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, FaultPlan, World};
-use sim_tests::checker::drills;
-use sim_tests::checker::watch::Watch;
-use sim_tests::finding::Judge;
-use sim_tests::invariants;
 
 use crate::elastic::SECOND;
 use crate::puppet::Puppet;

@@ -1,11 +1,11 @@
 //! The named scenarios, applications of users, and the page of a failure.
 
-use sim_tests::application::Application;
-use sim_tests::finding::Checker;
-use sim_tests::named::{FILES, Named};
-use sim_tests::optional_workloads::Extras;
-use sim_tests::page::Shown;
-use sim_tests::scenario::{self, Depth, Run};
+use shardforge_harness::application::Application;
+use shardforge_harness::finding::Checker;
+use shardforge_harness::named::{FILES, Named};
+use shardforge_harness::optional_workloads::Extras;
+use shardforge_harness::page::Shown;
+use shardforge_harness::scenario::{self, Depth, Run};
 
 fn named(named: Named) -> Run {
     Run { named: Some(named), ..Run::plain(1, Depth::Everything) }

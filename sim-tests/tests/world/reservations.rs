@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use shardforge_core::base::id::{NodeId, SYSTEM_SHARD};
+use shardforge_harness::workload::pollers;
 use shardforge_io_sim::World;
-use sim_tests::workload::pollers;
 
 use crate::elastic::{SECOND, start};
 use crate::puppet::Puppet;

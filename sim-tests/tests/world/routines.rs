@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use shardforge_harness::optional_workloads::{Extra, Extras};
+use shardforge_harness::scenario::{self, Depth, Run};
+use shardforge_harness::workload::routines;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, FaultPlan, World};
-use sim_tests::optional_workloads::{Extra, Extras};
-use sim_tests::scenario::{self, Depth, Run};
-use sim_tests::workload::routines;
 
 use crate::remote::Remote;
 

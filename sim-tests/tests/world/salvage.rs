@@ -6,10 +6,10 @@ use shardforge_core::base::id::ShardId;
 use shardforge_core::base::rng::Rng;
 use shardforge_core::node::admin::{MergeShards, Salvage, SetFactor, SplitShard, TakeInventory};
 use shardforge_core::node::salvage::{Inventory, Loss, SalvagePlan};
+use shardforge_harness::checker::converged;
 use shardforge_io_sim::topology::Change;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan, World};
-use sim_tests::checker::converged;
 
 use crate::elastic::{HOUR, SECOND, call, join, n, settle, until};
 use crate::filler::inject;

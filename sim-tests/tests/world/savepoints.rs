@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use sim_tests::optional_workloads::{Extra, Extras};
-use sim_tests::scenario::{self, Depth, Run};
+use shardforge_harness::optional_workloads::{Extra, Extras};
+use shardforge_harness::scenario::{self, Depth, Run};
 
 fn run(seed: u64, bug: Option<u16>) -> Run {
     let extras = Extras::These(BTreeSet::from([Extra::Savepoints]));

@@ -2,9 +2,9 @@
 //!
 //! Seeds that failed in the past are in `seeds.txt` and run here, too.
 
-use sim_tests::optional_workloads::Extras;
-use sim_tests::page::Shown;
-use sim_tests::scenario::{self, Depth, Report, Run};
+use shardforge_harness::optional_workloads::Extras;
+use shardforge_harness::page::Shown;
+use shardforge_harness::scenario::{self, Depth, Report, Run};
 
 const ONCE_FAILED: &str = include_str!("../../seeds.txt");
 

@@ -22,20 +22,20 @@ const QUERY_BYTES: usize = 1_023;
 
 /// The activity of one session.
 pub struct Activity {
-    pub(crate) advisory: Rc<AdvisoryLocks>,
-    pub(crate) connected: Wall,
+    pub advisory: Rc<AdvisoryLocks>,
+    pub connected: Wall,
     /// The client's `host:port`.
-    pub(crate) client: RefCell<String>,
+    pub client: RefCell<String>,
     /// The `host:port` to which it has connected. Empty for a call of the API.
-    pub(crate) server: RefCell<String>,
+    pub server: RefCell<String>,
     /// The status after the last statement. `None` while one runs.
     idle: Cell<Option<TransactionStatus>>,
-    pub(crate) changed: Cell<Wall>,
+    pub changed: Cell<Wall>,
     /// The text of the statement. It is whole only while the statement runs.
-    pub(crate) query: RefCell<String>,
-    pub(crate) query_start: Cell<Option<Wall>>,
+    pub query: RefCell<String>,
+    pub query_start: Cell<Option<Wall>>,
     /// Since when its build of an index has waited for older transactions.
-    pub(crate) build_waits_since: Cell<Option<Wall>>,
+    pub build_waits_since: Cell<Option<Wall>>,
     open: RefCell<Weak<OpenTransaction>>,
 }
 
@@ -76,13 +76,13 @@ impl Activity {
     }
 
     /// Returns the start of the last statement.
-    pub(crate) fn shown_query(&self) -> String {
+    pub fn shown_query(&self) -> String {
         let query = self.query.borrow();
         query[..query.floor_char_boundary(QUERY_BYTES)].to_owned()
     }
 
     /// Sets the open transaction.
-    pub(crate) fn use_transaction(&self, open: &Rc<OpenTransaction>) {
+    pub fn use_transaction(&self, open: &Rc<OpenTransaction>) {
         *self.open.borrow_mut() = Rc::downgrade(open);
     }
 
@@ -102,7 +102,7 @@ impl Activity {
     }
 
     /// Whether the session waits for a lock.
-    pub(crate) fn awaits_lock(&self) -> bool {
+    pub fn awaits_lock(&self) -> bool {
         self.advisory.is_waiting()
             || self.build_waits_since.get().is_some()
             || self.transaction().is_some_and(|open| open.txn.awaited_lock().is_some())
@@ -112,37 +112,37 @@ impl Activity {
 /// The state of a session at one moment, in the form in which other nodes receive it.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct SessionView {
-    pub(crate) process: u32,
+    pub process: u32,
     /// The role that has logged in.
-    pub(crate) role: u32,
-    pub(crate) database: String,
-    pub(crate) application: String,
-    pub(crate) connected: Wall,
-    pub(crate) changed: Wall,
+    pub role: u32,
+    pub database: String,
+    pub application: String,
+    pub connected: Wall,
+    pub changed: Wall,
     /// Other nodes do not receive it.
     #[serde(skip)]
-    pub(crate) client: String,
-    pub(crate) state: String,
-    pub(crate) query: String,
-    pub(crate) query_start: Option<Wall>,
-    pub(crate) awaits_lock: bool,
-    pub(crate) open: Option<OpenView>,
+    pub client: String,
+    pub state: String,
+    pub query: String,
+    pub query_start: Option<Wall>,
+    pub awaits_lock: bool,
+    pub open: Option<OpenView>,
     /// The advisory locks, and whether each is granted.
-    pub(crate) advisory: Vec<(Key, LockMode, bool)>,
+    pub advisory: Vec<(Key, LockMode, bool)>,
 }
 
 /// The open transaction of a [`SessionView`].
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
-pub(crate) struct OpenView {
-    pub(crate) number: u64,
-    pub(crate) began: Wall,
+pub struct OpenView {
+    pub number: u64,
+    pub began: Wall,
     /// The tables that it uses, and those that it has closed to others (`true`). The system table of descriptors is
     /// among them if it may still write with those of its snapshot.
-    pub(crate) tables: Vec<(TableId, TableUse, bool)>,
-    pub(crate) waits_since: Option<Wall>,
+    pub tables: Vec<(TableId, TableUse, bool)>,
+    pub waits_since: Option<Wall>,
     /// Its id, and the shard that has its blockers. Other nodes derive both with [`SessionView::received_from`].
     #[serde(skip)]
-    pub(crate) waiter: Option<(TxnId, ShardId)>,
+    pub waiter: Option<(TxnId, ShardId)>,
 }
 
 impl SessionView {
@@ -194,7 +194,7 @@ impl SessionView {
     }
 
     /// Returns an upper bound of the encoded size in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let locks = self.advisory.len() + self.open.as_ref().map_or(0, |open| open.tables.len());
         200 + self.application.len() + self.query.len() + 40 * locks
     }
@@ -220,7 +220,7 @@ pub enum InterruptionProof {
 
 impl Services {
     /// Returns the sessions of this node.
-    pub(crate) async fn own_sessions(&self) -> Vec<SessionView> {
+    pub async fn own_sessions(&self) -> Vec<SessionView> {
         let of_cell = |own: Rc<Self>| async move {
             let clients = own.clients.borrow();
             Vec::from_iter(
@@ -231,7 +231,7 @@ impl Services {
     }
 
     /// Returns the sessions of all nodes that answer, in the order of their process numbers.
-    pub(crate) async fn all_sessions(&self) -> Vec<SessionView> {
+    pub async fn all_sessions(&self) -> Vec<SessionView> {
         let mut all = self.config.node_services.other_sessions().await;
         all.extend(self.own_sessions().await);
         all.sort_by_key(|session| session.process);
@@ -288,7 +288,7 @@ impl Services {
 /// Describes a deadlock with the processes of its sessions. Returns `None` if a session of another node is part of it.
 ///
 /// `cycle` is the description of the lock table: `t1.1.5 waits for t1.1.7; t1.1.7 waits for t1.1.5`.
-pub(crate) async fn describe_deadlock(services: &Services, cycle: &str) -> Option<String> {
+pub async fn describe_deadlock(services: &Services, cycle: &str) -> Option<String> {
     let holders = services.source.cells.ask_all(Services::lock_holders).await.concat();
     let process = |holder: &str| holders.iter().find(|(id, ..)| id.to_string() == holder);
     let mut lines = Vec::new();

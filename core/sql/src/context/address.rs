@@ -36,7 +36,7 @@ const ENTRY_BYTES: usize = 80;
 
 /// Returns the `ctid` for the id of a row. Fails with 53200 if the transaction has recorded too many.
 /// With `is_updated` it is that of the row which the statement has just written.
-pub(crate) fn of_row(
+pub fn of_row(
     context: &ExecContext,
     table: u32,
     id: &[u8],
@@ -61,7 +61,7 @@ pub(crate) fn of_row(
 }
 
 /// Returns `xmin` for the id of a row. Fails with 0A000 while a node may update rows without counting.
-pub(crate) fn stamp(context: &ExecContext, id: &[u8]) -> Result<Datum, SqlError> {
+pub fn stamp(context: &ExecContext, id: &[u8]) -> Result<Datum, SqlError> {
     if context.services.config.node_services.cluster_version() < ClusterVersion::ROW_TYPES {
         return Err(SqlError::unsupported("system column \"xmin\" before cluster version 12"));
     }
@@ -87,7 +87,7 @@ pub(super) fn of_written(
 
 /// Records that a statement has given a row this key again or another one, or has deleted it.
 #[inline]
-pub(crate) fn note_replaced(context: &ExecContext, old: &Key, new: Option<&Key>) {
+pub fn note_replaced(context: &ExecContext, old: &Key, new: Option<&Key>) {
     if let Some(all) = &mut context.open.routines.borrow_mut().replacements {
         all.note(old, new, context.open.txn.current_command());
     }
@@ -174,11 +174,7 @@ fn key_of_integer(table: &TableAccess, number: i64) -> Option<Key> {
 }
 
 /// Returns the keys of the rows that can have these addresses. Returns `None` if one is not recorded.
-pub(crate) fn keys(
-    addresses: &[Datum],
-    table: &TableAccess,
-    context: &ExecContext,
-) -> Option<Vec<Key>> {
+pub fn keys(addresses: &[Datum], table: &TableAccess, context: &ExecContext) -> Option<Vec<Key>> {
     let (known, prefix, mut keys) =
         (context.open.addresses.borrow(), table.prefix(IndexId(0)), Vec::new());
     for address in addresses {

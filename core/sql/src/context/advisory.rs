@@ -17,7 +17,7 @@ use shardforge_value::datum::Datum;
 
 /// A call of an advisory lock function.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum AdvisoryCall {
+pub enum AdvisoryCall {
     /// Takes a lock.
     Lock(AdvisoryKind),
     /// Takes a lock unless another session holds it.
@@ -29,7 +29,7 @@ pub(crate) enum AdvisoryCall {
 }
 
 /// Performs a call and returns its result.
-pub(crate) async fn perform(
+pub async fn perform(
     context: &ExecContext,
     call: AdvisoryCall,
     args: &[Datum],

@@ -32,7 +32,7 @@ const RECORD_ROWS: usize = 16;
 
 /// The records of one session in the current period.
 #[derive(Debug, Default)]
-pub(crate) struct SessionAudit {
+pub struct SessionAudit {
     /// The denials that have a record, each with the number of its repetitions since then.
     denials: RefCell<Repetitions<AuditRecord>>,
     denials_end: Cell<Mono>,
@@ -42,7 +42,7 @@ pub(crate) struct SessionAudit {
 
 impl SessionAudit {
     /// Records an error if it is a denial. `names` are the role that has logged in, the current role and the database.
-    pub(crate) fn note_error(
+    pub fn note_error(
         self: &Rc<Self>,
         services: &Rc<Services>,
         error: &SqlError,
@@ -76,14 +76,14 @@ impl SessionAudit {
     }
 
     /// Writes one record for each denial that was repeated, with the number of repetitions.
-    pub(crate) fn end_period(&self, services: &Services) {
+    pub fn end_period(&self, services: &Services) {
         for (record, count) in self.denials.take().into_repeated() {
             services.config.node_services.audit(AuditRecord { count, ..record });
         }
     }
 
     /// Waits for the end of the period if the session has had too many different denials in it.
-    pub(crate) async fn pace_denials(&self, services: &Services) {
+    pub async fn pace_denials(&self, services: &Services) {
         if limit::AUDITED_DENIALS_MAX <= self.denials.borrow().kinds() {
             services.clock.sleep_until(self.denials_end.get()).await;
         }
@@ -102,7 +102,7 @@ impl SessionAudit {
 
 impl ExecContext {
     /// Records an error that a routine catches, if it is a denial.
-    pub(crate) async fn audit_error(&self, error: &SqlError) {
+    pub async fn audit_error(&self, error: &SqlError) {
         let (facts, audit) = (&self.facts, &self.facts.objects.audit);
         let names = [&*facts.roles.login.name, &facts.user.name, &facts.database.name];
         audit.note_error(&self.services, error, names);
@@ -114,7 +114,7 @@ impl ExecContext {
     /// # Errors
     ///
     /// Those of `work`; 53400 beyond the quota of the catalog; 53100 if the audit log cannot be written and the role is no superuser.
-    pub(crate) async fn audited<T>(
+    pub async fn audited<T>(
         &self,
         command: &'static str,
         work: impl Future<Output = Result<T, SqlError>>,
@@ -141,7 +141,7 @@ impl ExecContext {
     }
 
     /// Records changes. Fails with 53100 if the audit log cannot be written and the role is no superuser.
-    pub(crate) async fn audit_changes(
+    pub async fn audit_changes(
         &self,
         command: &'static str,
         changes: impl IntoIterator<Item = AuditRecord>,
@@ -174,7 +174,7 @@ impl ExecContext {
     }
 
     /// Writes a record with the roles and the database of the session.
-    pub(crate) fn audit(&self, event: &'static str, record: AuditRecord) {
+    pub fn audit(&self, event: &'static str, record: AuditRecord) {
         self.services.config.node_services.audit(AuditRecord {
             event,
             user: self.facts.roles.login.name.clone(),

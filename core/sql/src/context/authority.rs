@@ -21,34 +21,34 @@ const ROLES_MAX: usize = 16;
 
 /// What a plan needs to run.
 #[derive(Debug, Default)]
-pub(crate) struct PlanAccess {
-    pub(crate) requirements: BTreeSet<Requirement>,
+pub struct PlanAccess {
+    pub requirements: BTreeSet<Requirement>,
     /// The plan depends on the policies of this role.
-    pub(crate) role: Option<u32>,
-    pub(crate) has_policies: bool,
+    pub role: Option<u32>,
+    pub has_policies: bool,
     /// The tables that it changes through a view with `security_barrier`.
-    pub(crate) barriers: Vec<u32>,
+    pub barriers: Vec<u32>,
     /// The name of the first user's view that it uses.
-    pub(crate) view: Option<String>,
-    pub(crate) checks: Vec<RowCheck>,
+    pub view: Option<String>,
+    pub checks: Vec<RowCheck>,
     /// The number of its lists of assignments.
-    pub(crate) updates: usize,
+    pub updates: usize,
     /// The roles that were authorized with the catalog of the plan. Another catalog has another plan.
     authorized: RefCell<Vec<u32>>,
 }
 
 impl PlanAccess {
-    pub(crate) fn is_for(&self, role: u32) -> bool {
+    pub fn is_for(&self, role: u32) -> bool {
         self.role.is_none_or(|own| own == role)
     }
 
-    pub(crate) fn is_authorized(&self, role: u32) -> bool {
+    pub fn is_authorized(&self, role: u32) -> bool {
         !self.has_policies && self.authorized.borrow().contains(&role)
     }
 }
 
 /// Returns a search path without the schemas on which a role lacks USAGE.
-pub(crate) fn usable_path(path: &Rc<[String]>, authority: Authority<'_>) -> Rc<[String]> {
+pub fn usable_path(path: &Rc<[String]>, authority: Authority<'_>) -> Rc<[String]> {
     let is_usable = |name: &&String| {
         is_temporary(name)
             || authority.catalog.present().schema(authority.database, name).is_none_or(|own| {
@@ -70,17 +70,17 @@ pub(crate) fn usable_path(path: &Rc<[String]>, authority: Authority<'_>) -> Rc<[
 
 impl ExecContext {
     /// Returns the schemas in which the current role finds names.
-    pub(crate) fn path(&self, catalog: &Catalog) -> &Rc<[String]> {
+    pub fn path(&self, catalog: &Catalog) -> &Rc<[String]> {
         self.usable_path
             .get_or_init(|| usable_path(&self.facts.search_path(), self.authority(catalog)))
     }
 
-    pub(crate) fn authority<'a>(&self, catalog: &'a Catalog) -> Authority<'a> {
+    pub fn authority<'a>(&self, catalog: &'a Catalog) -> Authority<'a> {
         Authority { catalog, database: self.facts.database.oid, role: self.facts.user.oid }
     }
 
     /// Authorizes the current role.
-    pub(crate) fn authorize(
+    pub fn authorize(
         &self,
         catalog: &Catalog,
         operation: Operation,
@@ -92,13 +92,13 @@ impl ExecContext {
     }
 
     /// Fails with 42501 unless the current role may call the only built-in function with this name.
-    pub(crate) fn authorize_built_in(&self, name: &str) -> Result<(), SqlError> {
+    pub fn authorize_built_in(&self, name: &str) -> Result<(), SqlError> {
         let oid = candidates(name).first().map_or(u32::MAX, |own| own.oid);
         self.authority(&*self.catalog()?).authorize(Operation::Whole(privilege::EXECUTE), oid)
     }
 
     /// Returns whether a relation stores temporary data. Fails with 0A000 if that belongs to another session.
-    pub(crate) fn check_session(&self, catalog: &Catalog, oid: u32) -> Result<bool, SqlError> {
+    pub fn check_session(&self, catalog: &Catalog, oid: u32) -> Result<bool, SqlError> {
         match catalog.relation_by_oid(oid).filter(|own| is_temporary(own.schema())) {
             None | Some(Relation::View(_)) => Ok(false),
             Some(own) if own.schema() == self.facts.temporary.schema() => Ok(true),
@@ -110,7 +110,7 @@ impl ExecContext {
     }
 
     /// Fails with 42501 in confined code. Its temporary object could hide a table from another role of the session.
-    pub(crate) fn authorize_temporary(&self) -> Result<(), SqlError> {
+    pub fn authorize_temporary(&self) -> Result<(), SqlError> {
         if self.facts.is_confined() {
             return Err(
                 self.denied("cannot create temporary table within security-restricted operation")
@@ -120,7 +120,7 @@ impl ExecContext {
     }
 
     /// Call this before a statement changes the catalog. The commit then checks the privileges again.
-    pub(crate) fn note_definition(&self, catalog: &Rc<Catalog>, may_restrict: bool) {
+    pub fn note_definition(&self, catalog: &Rc<Catalog>, may_restrict: bool) {
         self.open.note_definition(
             catalog,
             (self.facts.database.oid, self.facts.user.oid),
@@ -129,16 +129,16 @@ impl ExecContext {
     }
 
     /// The role whose privileges and policies apply to the plan of the statement.
-    pub(crate) fn plan_role(&self) -> u32 {
+    pub fn plan_role(&self) -> u32 {
         self.nesting.plan_role.unwrap_or(self.facts.user.oid)
     }
 
-    pub(crate) fn denied(&self, message: impl Into<String>) -> SqlError {
+    pub fn denied(&self, message: impl Into<String>) -> SqlError {
         SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message)
     }
 
     /// Authorizes all operations of a plan that was made with this version of the catalog.
-    pub(crate) fn authorize_plan(&self, access: &PlanAccess, version: u64) -> Result<(), SqlError> {
+    pub fn authorize_plan(&self, access: &PlanAccess, version: u64) -> Result<(), SqlError> {
         let (role, mut is_shared) = (
             self.plan_role(),
             !self.open.has_own_catalog() && self.open.txn.catalog_version() == version,
@@ -229,13 +229,13 @@ false => error,
     }
 
     /// Returns the role whose policies apply, if this is a statement of a subscription's worker.
-    pub(crate) fn applier(&self) -> Option<u32> {
+    pub fn applier(&self) -> Option<u32> {
         self.facts.applier.filter(|_| self.nesting.call.is_none())
     }
 
     /// Fails with 40001 if a subscription's worker uses a relation as another role than its owner. The worker has
     /// chosen the role with an earlier catalog.
-    pub(crate) fn check_applied(&self, catalog: &Catalog, oid: u32) -> Result<(), SqlError> {
+    pub fn check_applied(&self, catalog: &Catalog, oid: u32) -> Result<(), SqlError> {
         let owner = catalog.table_by_oid(oid).map(|table| table.owner);
         let owner = owner.or_else(|| catalog.view_by_oid(oid).map(|view| view.owner));
         if owner.is_some_and(|owner| owner != self.facts.user.oid) {
@@ -245,7 +245,7 @@ false => error,
     }
 
     /// Whether a routine runs as its owner although it is SECURITY INVOKER. Confined code of a superuser does not lend its rights.
-    pub(crate) fn withholds_rights(&self, catalog: &Catalog, owner: u32) -> bool {
+    pub fn withholds_rights(&self, catalog: &Catalog, owner: u32) -> bool {
         let authority = self.authority(catalog);
         self.facts.is_confined()
             && authority.is_superuser()
@@ -254,7 +254,7 @@ false => error,
 
     /// Fails with 42501 if the statement reads a view from whose owner it withholds its rights. The call of a built-in function may
     /// be a part of that view, and the plan does not record that.
-    pub(crate) fn check_view_owners(&self) -> Result<(), SqlError> {
+    pub fn check_view_owners(&self) -> Result<(), SqlError> {
         let catalog = self.catalog()?;
         let access = self.nesting.access.borrow();
         let requirements = access.iter().flat_map(|access| &access.requirements);
@@ -270,12 +270,12 @@ false => error,
     }
 
     /// Returns a context for the maintenance of an object. Its code is confined to the owner.
-    pub(crate) fn as_owner(&self, catalog: &Catalog, owner: u32) -> Self {
+    pub fn as_owner(&self, catalog: &Catalog, owner: u32) -> Self {
         self.for_owner(catalog, owner, true)
     }
 
     /// Returns a context for the action of a foreign key. It is confined if the statement is.
-    pub(crate) fn for_action(&self, catalog: &Catalog, owner: u32) -> Self {
+    pub fn for_action(&self, catalog: &Catalog, owner: u32) -> Self {
         self.for_owner(catalog, owner, self.facts.is_confined())
     }
 
@@ -292,7 +292,7 @@ false => error,
     }
 
     /// Returns a context for deferred work that has kept its security context. Returns `None` if this one has the same.
-    pub(crate) fn resume(&self, kept: &SecurityContext) -> Option<Box<Self>> {
+    pub fn resume(&self, kept: &SecurityContext) -> Option<Box<Self>> {
         if std::ptr::eq(kept, &*self.facts) || *kept == *self.facts {
             return None;
         }

@@ -14,7 +14,7 @@ use shardforge_value::types::DataType;
 
 impl OpenView {
     /// Whether a phase of an index build has to wait for this transaction, if the transaction is older.
-    pub(crate) fn delays_build(&self, table: TableId, phase: BuildPhase) -> bool {
+    pub fn delays_build(&self, table: TableId, phase: BuildPhase) -> bool {
         let descriptors = SystemTable::Tables.index_ref().table;
         self.tables.iter().any(|(own, what, _)| {
             *own == descriptors
@@ -46,7 +46,7 @@ impl SessionView {
     }
 
     /// Whether this session, which has closed a table for uses from `from` on, still waits for another one.
-    pub(crate) fn awaits_user(&self, (table, from): (TableId, TableUse), other: &Self) -> bool {
+    pub fn awaits_user(&self, (table, from): (TableId, TableUse), other: &Self) -> bool {
         self.state == "active"
             && self.process != other.process
             && other.tables().iter().any(|(used, what, _)| *used == table && from <= *what)
@@ -66,7 +66,7 @@ impl SessionView {
 }
 
 /// Returns the sessions that a session waits for. Leaves out the holders in a shard that does not answer.
-pub(crate) async fn blockers<'a>(
+pub async fn blockers<'a>(
     session: &SessionView,
     all: &'a [SessionView],
     context: &ExecContext,
@@ -103,7 +103,7 @@ pub(crate) async fn blockers<'a>(
 }
 
 /// `pg_blocking_pids`. With a list of processes as second argument, returns whether one of them is a blocker.
-pub(crate) async fn processes(args: &[Datum], context: &ExecContext) -> Result<Datum, SqlError> {
+pub async fn processes(args: &[Datum], context: &ExecContext) -> Result<Datum, SqlError> {
     context.begin_unrepeatable_wait().await;
     let (process, all) = (args[0].get::<i64>()?, context.services.all_sessions().await);
     let found = match all.iter().find(|own| i64::from(own.process) == process) {

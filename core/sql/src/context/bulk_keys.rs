@@ -23,20 +23,15 @@ const CONSTRAINTS_MAX: usize = 100_000;
 
 /// The constraint for each tag, and the largest bulk key of each index.
 #[derive(Debug, Default)]
-pub(crate) struct BulkKeys {
+pub struct BulkKeys {
     constraints: Vec<(Rc<TableAccess>, usize, ErrorReaders)>,
     largest: BTreeMap<(TableId, IndexId), Key>,
-    pub(crate) written: KeyValueLog,
+    pub written: KeyValueLog,
 }
 
 impl BulkKeys {
     /// Returns the tag for an index, which is given by its position in `indexes`.
-    pub(crate) fn tag(
-        &mut self,
-        access: &Rc<TableAccess>,
-        index: usize,
-        readers: ErrorReaders,
-    ) -> u32 {
+    pub fn tag(&mut self, access: &Rc<TableAccess>, index: usize, readers: ErrorReaders) -> u32 {
         // The transaction may have dropped, added or renamed an index meanwhile.
         let name = |access: &TableAccess| {
             access.descriptor.indexes.get(index).map(|index| index.name.clone())
@@ -61,12 +56,7 @@ impl BulkKeys {
 
     /// Whether all these keys are above all earlier keys of the index, so that they need no check. `keys` are the
     /// first and the last key of an ascending batch. If so, records the last one.
-    pub(crate) fn are_larger(
-        &mut self,
-        table: TableId,
-        index: IndexId,
-        keys: (&Key, &Key),
-    ) -> bool {
+    pub fn are_larger(&mut self, table: TableId, index: IndexId, keys: (&Key, &Key)) -> bool {
         let (first, last) = keys;
         let larger = self.largest.get(&(table, index)).is_none_or(|largest| largest < first);
         if larger {
@@ -76,7 +66,7 @@ impl BulkKeys {
     }
 
     /// Whether a key is above all earlier keys of the index. If so, records it.
-    pub(crate) fn is_larger(&mut self, table: TableId, index: IndexId, key: &Key) -> bool {
+    pub fn is_larger(&mut self, table: TableId, index: IndexId, key: &Key) -> bool {
         match self.largest.get_mut(&(table, index)) {
             Some(largest) if *key <= *largest => false,
             Some(largest) => {
@@ -91,7 +81,7 @@ impl BulkKeys {
     }
 
     /// Returns the error for a duplicate key that a shard has reported.
-    pub(crate) fn duplicate(&self, tag: u32, key: &Key, catalog: &Catalog) -> SqlError {
+    pub fn duplicate(&self, tag: u32, key: &Key, catalog: &Catalog) -> SqlError {
         let constraint = usize::try_from(tag).ok().and_then(|tag| self.constraints.get(tag));
         match constraint {
             Some((access, at, readers)) => self.duplicate_key(access, *at, key, |index| {
@@ -105,7 +95,7 @@ impl BulkKeys {
     }
 
     /// Returns the error 23505 with PostgreSQL's message. It contains the key only if `may_show` returns true.
-    pub(crate) fn duplicate_key(
+    pub fn duplicate_key(
         &self,
         access: &TableAccess,
         index: usize,
@@ -144,11 +134,7 @@ impl BulkKeys {
 }
 
 /// Returns the columns and values of a key in the form `(a, b)=(1, 2)`.
-pub(crate) fn shown_key(
-    table: &TableDescriptor,
-    index: &IndexDescriptor,
-    values: &[Datum],
-) -> String {
+pub fn shown_key(table: &TableDescriptor, index: &IndexDescriptor, values: &[Datum]) -> String {
     let keys = index.columns.iter().map(|key| key.column);
     let name = |key: u16| match table.columns.get(usize::from(key)) {
         Some(column) => quote_ident(&column.name),

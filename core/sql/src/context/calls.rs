@@ -10,19 +10,19 @@ use shardforge_parser::plpgsql::program::SiteSource;
 const CONTEXT_BYTES_MAX: usize = 8 << 10;
 
 /// The place at which a call is. Its text is built only for an error or a notice.
-pub(crate) struct CallPlace {
-    pub(crate) caller: Option<Rc<CallPlace>>,
+pub struct CallPlace {
+    pub caller: Option<Rc<CallPlace>>,
     /// The beginning of its line. A call with an empty title has no line.
-    pub(crate) title: Rc<str>,
+    pub title: Rc<str>,
     /// The line, or 0, and the description of the step. A statement in SQL has a number and no description.
-    pub(crate) step: Cell<(u32, &'static str)>,
+    pub step: Cell<(u32, &'static str)>,
     /// The embedded statement that is running.
-    pub(crate) statement: RefCell<Option<SiteSource>>,
+    pub statement: RefCell<Option<SiteSource>>,
 }
 
 impl CallPlace {
     /// Returns the lines of this call and of those around it.
-    pub(crate) fn lines(&self) -> String {
+    pub fn lines(&self) -> String {
         let mut text = String::new();
         for call in std::iter::successors(Some(self), |call| call.caller.as_deref()) {
             let title = &call.title;
@@ -47,7 +47,7 @@ impl CallPlace {
 
     /// Adds the calls to CONTEXT, unless an inner call has done so. A position becomes one in QUERY.
     #[cold]
-    pub(crate) fn traced(&self, mut error: SqlError) -> SqlError {
+    pub fn traced(&self, mut error: SqlError) -> SqlError {
         let position = error.position.take();
         if std::mem::replace(&mut error.is_traced, true) {
             return error;
@@ -69,7 +69,7 @@ impl super::execution::ExecContext {
     /// Returns the error of a check that `plpgsql.extra_errors` lists, or sends it as a warning if `plpgsql.extra_warnings` does.
     /// `error` gets the name of that setting.
     #[cold]
-    pub(crate) fn extra_check(
+    pub fn extra_check(
         &self,
         check: &str,
         error: impl FnOnce(&str) -> SqlError,

@@ -19,30 +19,30 @@ use shardforge_value::vector::packed::PackedVector;
 
 /// The rows of a span in columns.
 #[derive(Clone, Debug)]
-pub(crate) struct ColumnBlock {
-    pub(crate) span: Span,
-    pub(crate) at: Timestamp,
-    pub(crate) rows: usize,
+pub struct ColumnBlock {
+    pub span: Span,
+    pub at: Timestamp,
+    pub rows: usize,
     /// The keys of the rows. Only a block that has changed once has them.
-    pub(crate) keys: Option<Arc<BlockKeys>>,
+    pub keys: Option<Arc<BlockKeys>>,
     /// By ordinal. Only columns that a scan has needed are present.
-    pub(crate) columns: Vec<Option<Arc<PackedVector>>>,
+    pub columns: Vec<Option<Arc<PackedVector>>>,
 }
 
 /// Keys in one piece of memory.
 #[derive(Debug, Default)]
-pub(crate) struct BlockKeys {
+pub struct BlockKeys {
     bytes: Vec<u8>,
     ends: Vec<u32>,
 }
 
 impl BlockKeys {
-    pub(crate) fn push(&mut self, key: &[u8]) {
+    pub fn push(&mut self, key: &[u8]) {
         self.bytes.extend_from_slice(key);
         self.ends.push(self.bytes.len() as u32);
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         self.ends.iter().scan(0, |start, end| {
             Some(&self.bytes[std::mem::replace(start, *end as usize)..*end as usize])
         })
@@ -63,7 +63,7 @@ impl ColumnBlock {
 }
 
 /// A table, a hash of the definitions of its columns, and the hashes of one shard or of all.
-pub(crate) type TableShape = (TableId, u128, HashRange);
+pub type TableShape = (TableId, u128, HashRange);
 
 #[derive(Debug, Default)]
 struct CachedTable {
@@ -73,19 +73,15 @@ struct CachedTable {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct ColumnCache {
+pub struct ColumnCache {
     tables: BTreeMap<TableShape, CachedTable>,
-    pub(crate) bytes: usize,
+    pub bytes: usize,
     scans: u64,
 }
 
 impl ColumnCache {
     /// Records the columns that a scan needs, and returns its number.
-    pub(crate) fn begin_scan(
-        &mut self,
-        parts: impl Iterator<Item = TableShape>,
-        needed: &[bool],
-    ) -> u64 {
+    pub fn begin_scan(&mut self, parts: impl Iterator<Item = TableShape>, needed: &[bool]) -> u64 {
         self.scans += 1;
         for table in parts {
             let used = &mut self.tables.entry(table).or_default().used;
@@ -99,7 +95,7 @@ impl ColumnCache {
     }
 
     /// Returns the first block that begins at a key or after it.
-    pub(crate) fn block_from(&self, table: TableShape, start: &Key) -> Option<Arc<ColumnBlock>> {
+    pub fn block_from(&self, table: TableShape, start: &Key) -> Option<Arc<ColumnBlock>> {
         self.tables
             .get(&table)?
             .blocks
@@ -110,7 +106,7 @@ impl ColumnCache {
 
     /// Adds a block in the place of those that it overlaps. A scan displaces only what was last used before it. So a
     /// table that is larger than the cache keeps its first blocks.
-    pub(crate) fn insert(
+    pub fn insert(
         &mut self,
         (table, scan): (TableShape, u64),
         block: ColumnBlock,
@@ -167,7 +163,7 @@ impl ColumnCache {
     }
 
     /// Removes the tables for which `keeps` is false.
-    pub(crate) fn retain(&mut self, keeps: impl Fn(TableShape) -> bool) {
+    pub fn retain(&mut self, keeps: impl Fn(TableShape) -> bool) {
         for (_, table) in self.tables.extract_if(.., |shape, _| !keeps(*shape)) {
             self.bytes -= table.blocks.values().map(|block| block.size_bytes()).sum::<usize>();
         }

@@ -16,14 +16,14 @@ use shardforge_kv::txn::types::{CommandNumber, RowWrite};
 use shardforge_value::codec::RowStamp;
 
 /// While this value exists, a statement and its STABLE routines do not find later writes of their transaction.
-pub(crate) struct RunningCommand {
+pub struct RunningCommand {
     context: Rc<ExecContext>,
     earlier: CommandNumber,
 }
 
 impl RunningCommand {
     /// Begins a command that finds all writes so far.
-    pub(crate) fn begin(context: &Rc<ExecContext>) -> Self {
+    pub fn begin(context: &Rc<ExecContext>) -> Self {
         let earlier = context.nesting.command.replace(context.open.txn.begin_command());
         Self { context: Rc::clone(context), earlier }
     }
@@ -37,17 +37,17 @@ impl Drop for RunningCommand {
 
 /// Writes that are collected, so that one request locks many keys.
 #[derive(Default)]
-pub(crate) struct UnsentWrites {
-    pub(crate) writes: RefCell<Vec<RowWrite>>,
+pub struct UnsentWrites {
+    pub writes: RefCell<Vec<RowWrite>>,
     /// Their entries for the change log: the OID and the definition of a table, and a change of it.
-    pub(crate) changes: RefCell<Vec<(u32, Bytes, Bytes)>>,
+    pub changes: RefCell<Vec<(u32, Bytes, Bytes)>>,
     /// The error of an attempt to send them. A routine may catch it, but the statement that has made the writes must fail.
     failure: RefCell<Option<SqlError>>,
 }
 
 impl ExecContext {
     /// Returns the stamp of the rows that the transaction inserts.
-    pub(crate) fn first_stamp(&self) -> RowStamp {
+    pub fn first_stamp(&self) -> RowStamp {
         let known = &self.open.volatile.stamp;
         let stamp = known.get().unwrap_or_else(|| RowStamp::first(self.open.txn.id()));
         known.set(Some(stamp));
@@ -55,7 +55,7 @@ impl ExecContext {
     }
 
     /// Keeps the collected writes of a statement that has failed from all other statements.
-    pub(crate) fn discard_writes(&self) {
+    pub fn discard_writes(&self) {
         self.open.unsent.failure.take();
         self.open.unsent.changes.take();
         self.nesting.discarded.borrow_mut().extend(self.open.unsent.writes.take());
@@ -65,7 +65,7 @@ impl ExecContext {
     ///
     /// Keys are checked in batches or by the commit. PostgreSQL checks them with their row, so a duplicate key among the
     /// rows so far comes before `error`.
-    pub(crate) async fn first_error(&self, error: SqlError) -> SqlError {
+    pub async fn first_error(&self, error: SqlError) -> SqlError {
         let (txn, writes) = (&self.open.txn, self.nesting.discarded.take());
         let is_of_value = matches!(error.state.as_str().get(..2), Some("22" | "23" | "44"));
         if !is_of_value || error.state == sqlstate::UNIQUE_VIOLATION {
@@ -83,7 +83,7 @@ impl ExecContext {
     /// # Errors
     ///
     /// 23505 for a duplicate key, and the errors of locks. An error is repeated until the writes are discarded.
-    pub(crate) async fn send_writes(&self) -> Result<(), SqlError> {
+    pub async fn send_writes(&self) -> Result<(), SqlError> {
         let unsent = &self.open.unsent;
         if let Some(failure) = &*unsent.failure.borrow() {
             return Err(failure.clone());
@@ -102,7 +102,7 @@ impl ExecContext {
     }
 
     /// Converts the error of a write. It names the constraint of a duplicate key.
-    pub(crate) fn write_error(&self, error: TxnError) -> SqlError {
+    pub fn write_error(&self, error: TxnError) -> SqlError {
         match error {
             TxnError::Duplicate { tag, key } => self.open.duplicate(tag, &key),
             other => other.into(),

@@ -15,26 +15,26 @@ use shardforge_base::time::{Mono, Wall};
 use shardforge_planner::catalog::statistics::StatisticsCache;
 
 /// A session of any cell.
-pub(crate) struct ListedSession {
-    pub(crate) cell: CellId,
+pub struct ListedSession {
+    pub cell: CellId,
     /// The role that has logged in.
-    pub(crate) role: u32,
-    pub(crate) database: String,
+    pub role: u32,
+    pub database: String,
     /// The OID of the object that it builds, and the number of rows that are done.
-    pub(crate) progress: (u32, i64),
+    pub progress: (u32, i64),
 }
 
 /// The sessions of a node that have completed their start-up.
 #[derive(Default)]
-pub(crate) struct SessionList {
-    pub(crate) by_process: BTreeMap<u32, ListedSession>,
-    pub(crate) next_count: u32,
+pub struct SessionList {
+    pub by_process: BTreeMap<u32, ListedSession>,
+    pub next_count: u32,
     /// The ended process whose temporary objects are being dropped.
-    pub(crate) swept: Option<u32>,
+    pub swept: Option<u32>,
 }
 
 impl SessionList {
-    pub(crate) fn count_in(&self, database: &str) -> usize {
+    pub fn count_in(&self, database: &str) -> usize {
         self.by_process.values().filter(|own| own.database == database).count()
     }
 }
@@ -43,22 +43,22 @@ impl SessionList {
 #[derive(Default)]
 pub struct CommonServices {
     /// When the node has begun to serve SQL.
-    pub(crate) started: Wall,
-    pub(crate) sessions: ShortLock<SessionList>,
-    pub(crate) failed_logins: ShortLock<FailedLogins>,
+    pub started: Wall,
+    pub sessions: ShortLock<SessionList>,
+    pub failed_logins: ShortLock<FailedLogins>,
     /// The newest version of the catalog that a cell has loaded.
     pub(super) catalog_version: ShortLock<u64>,
-    pub(crate) numbers: Numbers,
+    pub numbers: Numbers,
     pub(super) rowids: SharedCounter,
     /// The time in the last number of a transaction, in microseconds.
     pub(super) numbered_at: ShortLock<i64>,
-    pub(crate) statistics: StatisticsCache,
-    pub(crate) counters: NodeCounters,
-    pub(crate) columns: ShortLock<ColumnCache>,
-    pub(crate) vectors: VectorCache,
+    pub statistics: StatisticsCache,
+    pub counters: NodeCounters,
+    pub columns: ShortLock<ColumnCache>,
+    pub vectors: VectorCache,
     /// Memory that operators which can spill have reserved, in bytes.
-    pub(crate) reserved_bytes: SharedCounter,
-    pub(crate) temporary: FileSpace,
+    pub reserved_bytes: SharedCounter,
+    pub temporary: FileSpace,
     /// The number of panics in statements, and the time of the last one.
     pub panics: ShortLock<(u64, Mono)>,
 }
@@ -73,7 +73,7 @@ impl CommonServices {
     }
 
     /// Changes the progress that the views show for a session.
-    pub(crate) fn change_progress(&self, process: u32, change: impl FnOnce(&mut (u32, i64))) {
+    pub fn change_progress(&self, process: u32, change: impl FnOnce(&mut (u32, i64))) {
         if let Some(own) = self.sessions.lock().by_process.get_mut(&process) {
             change(&mut own.progress);
         }

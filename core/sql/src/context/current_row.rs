@@ -15,7 +15,7 @@ use shardforge_value::datum::{Datum, Row};
 
 /// The connection between the rows of a cursor and those of tables.
 #[derive(Debug, Default)]
-pub(crate) struct CursorTracking {
+pub struct CursorTracking {
     /// For each id, the OIDs of its table and of the descendants of that.
     tables: Vec<Vec<u32>>,
     /// All tables that the query reads.
@@ -26,12 +26,12 @@ pub(crate) struct CursorTracking {
     /// The ids in the current row of a cursor of the session.
     current: RefCell<Option<Row>>,
     /// Whether the transaction of the cursor has ended.
-    pub(crate) is_held: Cell<bool>,
+    pub is_held: Cell<bool>,
 }
 
 impl CursorTracking {
     /// Begins to record the changes of the tables whose ids are among the columns of a plan.
-    pub(crate) fn begin(
+    pub fn begin(
         fields: &[Field],
         used: &[(TableId, TableUse)],
         context: &ExecContext,
@@ -53,7 +53,7 @@ impl CursorTracking {
     }
 
     /// Whether FETCH skips a row, because the cursor locks it and the transaction has changed it since the cursor was opened.
-    pub(crate) fn skips(&self, row: &Row, changes: Option<&Replacements>) -> bool {
+    pub fn skips(&self, row: &Row, changes: Option<&Replacements>) -> bool {
         let Some(changes) = changes.filter(|_| self.is_locking) else { return false };
         row[row.len() - self.tables.len()..].iter().any(|id| {
 matches!(id, Datum::Bytea(id) if changes.has_changed(id[VERSION_BYTES..].to_vec().into(), self.first_change))
@@ -61,18 +61,14 @@ matches!(id, Datum::Bytea(id) if changes.has_changed(id[VERSION_BYTES..].to_vec(
     }
 
     /// Sets the row on which the cursor is.
-    pub(crate) fn set_current(&self, row: Option<&Row>) {
+    pub fn set_current(&self, row: Option<&Row>) {
         self.current.replace(row.map(|row| row[row.len() - self.tables.len()..].to_vec()));
     }
 }
 
 /// Returns `ctid` of the newest version of a cursor's row in a table, or null if the transaction has deleted it.
 /// Fails with 34000 if the cursor does not exist, and with 24000 if it is on no row of the table.
-pub(crate) fn address(
-    context: &ExecContext,
-    name: Option<&str>,
-    table: u32,
-) -> Result<Datum, SqlError> {
+pub fn address(context: &ExecContext, name: Option<&str>, table: u32) -> Result<Datum, SqlError> {
     let name = name.unwrap_or_default();
     let opened =
         context.open.routines.borrow_mut().cursors(context.facts.compartment).get(name).cloned();
@@ -124,7 +120,7 @@ pub(crate) fn address(
 }
 
 /// Fails with 55006 if an open cursor of the transaction reads a table. `verb` names the statement that would change it.
-pub(crate) fn check_no_cursor(
+pub fn check_no_cursor(
     context: &ExecContext,
     table: &TableDescriptor,
     verb: &str,

@@ -19,11 +19,11 @@ const VALUE_BYTES_MAX: usize = 64;
 
 /// The roles that may receive an error: the current one, and the one for which an owner's code runs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct ErrorReaders([u32; 2]);
+pub struct ErrorReaders([u32; 2]);
 
 impl ErrorReaders {
     /// Whether they may read the keys of an index in all rows. An expression needs the whole table.
-    pub(crate) fn may_read_key(
+    pub fn may_read_key(
         self,
         catalog: &Catalog,
         table: &TableDescriptor,
@@ -55,27 +55,27 @@ impl ErrorReaders {
 }
 
 impl ExecContext {
-    pub(crate) fn error_readers(&self) -> ErrorReaders {
+    pub fn error_readers(&self) -> ErrorReaders {
         let role = self.facts.user.oid;
         ErrorReaders([role, self.facts.caller.unwrap_or(role)])
     }
 
     /// Whether an error may contain the values of the columns with these ordinals.
-    pub(crate) fn may_show(&self, table: &TableDescriptor, ordinals: &[usize]) -> bool {
+    pub fn may_show(&self, table: &TableDescriptor, ordinals: &[usize]) -> bool {
         let readers = self.error_readers();
         self.catalog()
             .is_ok_and(|catalog| ordinals.iter().all(|at| readers.may_read(&catalog, table, *at)))
     }
 
     /// Whether an error may contain the keys of an index.
-    pub(crate) fn may_show_key(&self, table: &TableDescriptor, index: &IndexDescriptor) -> bool {
+    pub fn may_show_key(&self, table: &TableDescriptor, index: &IndexDescriptor) -> bool {
         self.catalog()
             .is_ok_and(|catalog| self.error_readers().may_read_key(&catalog, table, index))
     }
 
     /// Returns the detail for a row that an INSERT or an UPDATE cannot store. It has the columns that the role may read
     /// or has assigned. Returns `None` if there are none.
-    pub(crate) fn failing_row(
+    pub fn failing_row(
         &self,
         table: &TableDescriptor,
         command: Rights,
@@ -115,7 +115,7 @@ impl ExecContext {
 }
 
 /// Returns the text of a value in the detail of an error. It is truncated as in PostgreSQL.
-pub(crate) fn shortened(value: &Datum, ty: &DataType) -> String {
+pub fn shortened(value: &Datum, ty: &DataType) -> String {
     if LargeReference::in_column(value, ty).is_some() {
         return "...".to_owned();
     }

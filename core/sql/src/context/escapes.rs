@@ -13,7 +13,7 @@ impl SettingsView {
     }
 
     /// Converts a text for the parser. Returns `None` if strings are standard.
-    pub(crate) fn conforming(&self, text: &str) -> Option<ConformingText> {
+    pub fn conforming(&self, text: &str) -> Option<ConformingText> {
         let mut own = self.is_off("standard_conforming_strings").then(|| conforming(text))?;
         if self.is_off("escape_string_warning") {
             own.warnings.clear();
@@ -24,7 +24,7 @@ impl SettingsView {
 
 impl ExecContext {
     /// Converts the text of DO or EXECUTE for the parser. Fails with 0A000 if the settings forbid one of its strings.
-    pub(crate) fn conforming(&self, text: String) -> Result<String, SqlError> {
+    pub fn conforming(&self, text: String) -> Result<String, SqlError> {
         let Some(own) = self.settings().conforming(&text) else { return Ok(text) };
         own.warnings
             .into_iter()
@@ -33,7 +33,7 @@ impl ExecContext {
     }
 
     /// Converts the result of a function if it is SQL. pg_dump restores such a text with the setting with which it has read it.
-    pub(crate) fn shown_by(&self, function: &str, result: Datum) -> Datum {
+    pub fn shown_by(&self, function: &str, result: Datum) -> Datum {
         let is_sql = function.starts_with("pg_get_")
             && ["def", "expr", "arguments", "default", "sqlbody"]
                 .iter()

@@ -45,21 +45,21 @@ const SETTING_CHANGES_MAX: usize = 10_000;
 
 /// Data of the session that a statement uses. It dereferences to its security context, which is read-only.
 #[derive(Clone)]
-pub(crate) struct SessionState {
-    pub(crate) database: Rc<DatabaseDescriptor>,
-    pub(crate) info: Rc<SessionInfo>,
-    pub(crate) zone: Rc<Zone>,
-    pub(crate) style: TextStyle,
-    pub(crate) settings: SettingsView,
-    pub(crate) wait: LockWait,
-    pub(crate) sequences: Rc<SequenceMemory>,
-    pub(crate) temporary: Rc<TemporaryObjects>,
-    pub(crate) advisory: Rc<AdvisoryLocks>,
-    pub(crate) listener: Rc<Listener>,
-    pub(crate) objects: Rc<SessionObjects>,
-    pub(crate) disabled: DisabledMethods,
+pub struct SessionState {
+    pub database: Rc<DatabaseDescriptor>,
+    pub info: Rc<SessionInfo>,
+    pub zone: Rc<Zone>,
+    pub style: TextStyle,
+    pub settings: SettingsView,
+    pub wait: LockWait,
+    pub sequences: Rc<SequenceMemory>,
+    pub temporary: Rc<TemporaryObjects>,
+    pub advisory: Rc<AdvisoryLocks>,
+    pub listener: Rc<Listener>,
+    pub objects: Rc<SessionObjects>,
+    pub disabled: DisabledMethods,
     /// `work_mem` in bytes, if it is not the default.
-    pub(crate) work_bytes: Option<usize>,
+    pub work_bytes: Option<usize>,
 }
 
 impl std::ops::Deref for SessionState {
@@ -72,17 +72,17 @@ impl std::ops::Deref for SessionState {
 
 impl SessionState {
     /// Returns the security context, for deferred work.
-    pub(crate) fn security(&self) -> Rc<SecurityContext> {
+    pub fn security(&self) -> Rc<SecurityContext> {
         Rc::clone(&self.settings.security)
     }
 
     /// Returns the search path with the schema of temporary objects.
-    pub(crate) fn search_path(&self) -> Rc<[String]> {
+    pub fn search_path(&self) -> Rc<[String]> {
         self.temporary.extend(&self.path)
     }
 
     /// Returns the portals and prepared statements of the client. Confined code has no access to them.
-    pub(crate) fn client_objects(&self) -> Option<&SessionObjects> {
+    pub fn client_objects(&self) -> Option<&SessionObjects> {
         (!self.is_confined()).then_some(&*self.objects)
     }
 
@@ -99,39 +99,39 @@ impl SessionState {
 }
 
 /// The execution context of one statement.
-pub(crate) struct ExecContext {
-    pub(crate) services: Rc<Services>,
-    pub(crate) open: Rc<OpenTransaction>,
-    pub(crate) parameters: Rc<[Datum]>,
-    pub(crate) facts: SessionState,
+pub struct ExecContext {
+    pub services: Rc<Services>,
+    pub open: Rc<OpenTransaction>,
+    pub parameters: Rc<[Datum]>,
+    pub facts: SessionState,
     /// The result of [`Self::path`].
     pub(super) usable_path: OnceCell<Rc<[String]>>,
     /// The result of `statement_timestamp()`.
-    pub(crate) began: Wall,
+    pub began: Wall,
     /// Changed rows that foreign keys must check at the end of the statement.
-    pub(crate) references: RefCell<PendingReferences>,
+    pub references: RefCell<PendingReferences>,
     /// The OIDs of the roles and other objects to which a schema change refers.
-    pub(crate) named_objects: RefCell<Vec<u32>>,
+    pub named_objects: RefCell<Vec<u32>>,
     /// What a schema change has moved to new storage: the OID of a table, and that of one index or `None` for all.
-    pub(crate) moved_keys: RefCell<Vec<(u32, Option<u32>)>>,
+    pub moved_keys: RefCell<Vec<(u32, Option<u32>)>>,
     notices: RefCell<Vec<(NoticeSeverity, SqlError)>>,
     /// The last states of user-defined aggregates.
-    pub(crate) aggregates: RefCell<Vec<super::kept_state::KeptState>>,
+    pub aggregates: RefCell<Vec<super::kept_state::KeptState>>,
     /// The settings after the calls of `set_config` in this statement.
     settings: RefCell<SettingsView>,
     /// These calls, which the session repeats at the end of the statement.
     setting_changes: RefCell<Vec<Setting>>,
     memory_bytes: Cell<usize>,
     /// Whether the expressions for a row have taken more than a slice. Later ones are evaluated stepwise at once.
-    pub(crate) has_long_expressions: Cell<bool>,
-    pub(crate) nesting: Nesting,
+    pub has_long_expressions: Cell<bool>,
+    pub nesting: Nesting,
     /// Memory that operators which can spill have reserved, in bytes.
-    pub(crate) reserved_bytes: Cell<usize>,
+    pub reserved_bytes: Cell<usize>,
     /// Bytes written to temporary files, and those of them that were removed.
-    pub(crate) temporary_bytes: Cell<usize>,
-    pub(crate) removed_bytes: Cell<usize>,
+    pub temporary_bytes: Cell<usize>,
+    pub removed_bytes: Cell<usize>,
     /// The number of its first temporary file.
-    pub(crate) first_file: Cell<u64>,
+    pub first_file: Cell<u64>,
 }
 
 impl std::fmt::Debug for ExecContext {
@@ -141,7 +141,7 @@ impl std::fmt::Debug for ExecContext {
 }
 
 impl ExecContext {
-    pub(crate) fn new(
+    pub fn new(
         services: Rc<Services>,
         open: Rc<OpenTransaction>,
         parameters: Rc<[Datum]>,
@@ -175,7 +175,7 @@ impl ExecContext {
     }
 
     /// Adds a notice. It is sent to the client at the end of the statement.
-    pub(crate) fn notice(&self, severity: NoticeSeverity, notice: SqlError) {
+    pub fn notice(&self, severity: NoticeSeverity, notice: SqlError) {
         let mut notices = self.notices.borrow_mut();
         let notice = match &self.nesting.call {
             Some(call) if !notice.is_traced && notices.len() < NOTICES_MAX => {
@@ -204,12 +204,12 @@ impl ExecContext {
         }
     }
 
-    pub(crate) fn take_notices(&self) -> Vec<(NoticeSeverity, SqlError)> {
+    pub fn take_notices(&self) -> Vec<(NoticeSeverity, SqlError)> {
         self.notices.take()
     }
 
     /// Returns the current settings, with the changes of this statement.
-    pub(crate) fn settings(&self) -> SettingsView {
+    pub fn settings(&self) -> SettingsView {
         self.settings.borrow().clone()
     }
 
@@ -218,7 +218,7 @@ impl ExecContext {
     /// # Errors
     ///
     /// Those of SET; 54000 if the statement changes too many settings.
-    pub(crate) fn change_setting(&self, change: Setting) -> Result<(), SqlError> {
+    pub fn change_setting(&self, change: Setting) -> Result<(), SqlError> {
         if is_for_superusers(&change.name) {
             authorize_change(&change.name, self.authority(&*self.catalog()?))?;
         }
@@ -255,22 +255,22 @@ impl ExecContext {
     }
 
     /// Returns the state of the settings, for [`Self::restore_settings`].
-    pub(crate) fn mark_settings(&self) -> (usize, SettingsView) {
+    pub fn mark_settings(&self) -> (usize, SettingsView) {
         (self.setting_changes.borrow().len(), self.settings())
     }
 
     /// Undoes the changes of settings since a mark.
-    pub(crate) fn restore_settings(&self, (changes, settings): (usize, SettingsView)) {
+    pub fn restore_settings(&self, (changes, settings): (usize, SettingsView)) {
         self.setting_changes.borrow_mut().truncate(changes);
         self.settings.replace(settings);
     }
 
     /// Whether the settings may differ from those of `facts`. A child has the present ones.
-    pub(crate) fn has_changed_settings(&self) -> bool {
+    pub fn has_changed_settings(&self) -> bool {
         !self.setting_changes.borrow().is_empty()
     }
 
-    pub(crate) fn take_setting_changes(&self) -> Vec<Setting> {
+    pub fn take_setting_changes(&self) -> Vec<Setting> {
         self.setting_changes.take()
     }
 
@@ -279,7 +279,7 @@ impl ExecContext {
     /// # Errors
     ///
     /// 53200 if a query exceeds its memory limit.
-    pub(crate) fn charge(&self, bytes: usize) -> Result<(), SqlError> {
+    pub fn charge(&self, bytes: usize) -> Result<(), SqlError> {
         let held = self.memory_bytes.get().saturating_add(bytes);
         budget::check_memory(held)?;
         self.memory_bytes.set(held);
@@ -291,7 +291,7 @@ impl ExecContext {
     /// # Errors
     ///
     /// Those of [`Self::charge`] and of the work.
-    pub(crate) async fn holding<T>(
+    pub async fn holding<T>(
         &self,
         bytes: usize,
         work: impl Future<Output = Result<T, SqlError>>,
@@ -303,36 +303,36 @@ impl ExecContext {
     }
 
     /// Returns the memory charged to the statement in bytes.
-    pub(crate) fn memory_bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.memory_bytes.get()
     }
 
     /// Reduces the charged memory to `bytes`, after operators have ended.
-    pub(crate) fn release_to(&self, bytes: usize) {
+    pub fn release_to(&self, bytes: usize) {
         self.memory_bytes.set(self.memory_bytes.get().min(bytes));
     }
 
     /// Subtracts from the memory that the statement uses.
-    pub(crate) fn release(&self, bytes: usize) {
+    pub fn release(&self, bytes: usize) {
         self.memory_bytes.set(self.memory_bytes.get().saturating_sub(bytes));
     }
 
     /// Records the work for a number of rows. Pauses if the statement has used up its time slice.
-    pub(crate) async fn tick(&self, rows: usize) {
+    pub async fn tick(&self, rows: usize) {
         work::charge(work::ROW * rows as u64);
         self.pause_if_spent().await;
     }
 
     /// Pauses if the statement has used up its time slice. Every loop that computes must call this.
     #[inline]
-    pub(crate) async fn pause_if_spent(&self) {
+    pub async fn pause_if_spent(&self) {
         if work::is_slice_spent() {
             self.services.clock.pause().await;
         }
     }
 
     /// Returns a new, unique object id.
-    pub(crate) async fn new_number(&self) -> Result<u32, SqlError> {
+    pub async fn new_number(&self) -> Result<u32, SqlError> {
         self.pause_if_spent().await;
         self.services.clock.continue_in_foreground();
         self.services
@@ -348,27 +348,27 @@ impl ExecContext {
     /// # Errors
     ///
     /// XX000 if the statement has changed the catalog and not read it again.
-    pub(crate) fn catalog(&self) -> Result<Rc<Catalog>, SqlError> {
+    pub fn catalog(&self) -> Result<Rc<Catalog>, SqlError> {
         self.open
             .held_catalog()
             .ok_or_else(|| SqlError::new(sqlstate::INTERNAL_ERROR, "the catalog is not loaded"))
     }
 
     /// Charges the work of a function that is about to wait.
-    pub(crate) async fn begin_wait(&self) {
+    pub async fn begin_wait(&self) {
         self.tick(WAIT_ROWS).await;
         // A sequence's values are taken in a separate transaction, whose commit holds a latch.
         self.services.clock.continue_in_foreground();
     }
 
     /// As [`Self::begin_wait`], for a function after which the transaction must not be repeated.
-    pub(crate) async fn begin_unrepeatable_wait(&self) {
+    pub async fn begin_unrepeatable_wait(&self) {
         self.begin_wait().await;
         self.open.volatile.forbid_repeat();
     }
 
     /// Creates the context of a routine that this statement calls, or of a statement of this routine.
-    pub(crate) fn child(&self, parameters: Rc<[Datum]>) -> Self {
+    pub fn child(&self, parameters: Rc<[Datum]>) -> Self {
         let mut facts = SessionState { settings: self.settings(), ..self.facts.clone() };
         if self.has_changed_settings() {
             facts.show_roles();
@@ -387,7 +387,7 @@ impl ExecContext {
     }
 
     /// Continues with a security context that is derived from the present one.
-    pub(crate) fn derive(&mut self, change: impl FnOnce(SecurityContext) -> SecurityContext) {
+    pub fn derive(&mut self, change: impl FnOnce(SecurityContext) -> SecurityContext) {
         let security = &mut self.settings.get_mut().security;
         *security = Rc::new(change(SecurityContext::clone(security)));
         self.facts.settings.security = Rc::clone(security);
@@ -396,7 +396,7 @@ impl ExecContext {
     }
 
     /// Takes over the notices of a child, and its changed settings unless it is confined code of another role.
-    pub(crate) fn absorb(&self, child: &Self) -> Result<(), SqlError> {
+    pub fn absorb(&self, child: &Self) -> Result<(), SqlError> {
         self.absorb_notices(child);
         if child.facts.compartment != self.facts.compartment
             || child.facts.is_confined() && child.facts.user.oid != self.facts.user.oid
@@ -407,14 +407,14 @@ impl ExecContext {
     }
 
     /// Drops the changes by SET LOCAL of some settings, so that the caller does not adopt them.
-    pub(crate) fn end_local_settings(&self, is_ended: impl Fn(&str) -> bool) {
+    pub fn end_local_settings(&self, is_ended: impl Fn(&str) -> bool) {
         self.setting_changes
             .borrow_mut()
             .retain(|own| own.scope != SettingScope::Local || !is_ended(&own.name));
     }
 
     /// Continues with the transaction and the settings of another context. Returns the former state.
-    pub(crate) fn continue_in(&mut self, other: &Self) -> Self {
+    pub fn continue_in(&mut self, other: &Self) -> Self {
         let mut new = other.child(Rc::from([]));
         std::mem::swap(&mut new.nesting, &mut self.nesting);
         new.memory_bytes.set(self.memory_bytes());
@@ -423,7 +423,7 @@ impl ExecContext {
     }
 
     /// Takes over the notices of a child.
-    pub(crate) fn absorb_notices(&self, child: &Self) {
+    pub fn absorb_notices(&self, child: &Self) {
         child
             .take_notices()
             .into_iter()
@@ -431,7 +431,7 @@ impl ExecContext {
     }
 
     /// Allows the routines that this statement calls to change rows.
-    pub(crate) fn allow_nested_writes(&self) {
+    pub fn allow_nested_writes(&self) {
         self.nesting.allows_writes.set(true);
         self.open.txn.check_inserts_at_once();
     }
@@ -439,14 +439,14 @@ impl ExecContext {
 
 impl ExecContext {
     /// Whether `session_replication_role` disables triggers and foreign keys.
-    pub(crate) fn is_replica(&self) -> bool {
+    pub fn is_replica(&self) -> bool {
         self.settings.borrow().show("session_replication_role").is_ok_and(|role| role == "replica")
     }
 }
 
 impl ExecContext {
     /// Interrupts the chosen sessions of all nodes, and returns whether there are any. Only privileged roles may choose other roles.
-    pub(crate) async fn interrupt(
+    pub async fn interrupt(
         &self,
         is_chosen: impl Fn(&SessionView) -> bool,
         terminate: bool,
@@ -469,5 +469,15 @@ impl ExecContext {
         }
         self.open.volatile.forbid_repeat();
         Ok(found)
+    }
+}
+
+impl ExecContext {
+    /// Counts rows for `shardforge_jobs`.
+    pub fn note_progress(&self, rows: usize) {
+        if self.facts.objects.has_table_job.get() {
+            let process = self.facts.info.backend_pid.cast_unsigned();
+            self.services.common.change_progress(process, |(_, done)| *done += rows as i64);
+        }
     }
 }

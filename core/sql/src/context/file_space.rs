@@ -15,18 +15,18 @@ const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 /// See the module. A statement is identified by the number of its first file.
 #[derive(Debug, Default)]
-pub(crate) struct FileSpace {
+pub struct FileSpace {
     /// The number of the last file.
-    pub(crate) last_file: SharedCounter,
+    pub last_file: SharedCounter,
     /// The size of all files.
-    pub(crate) bytes: SharedCounter,
+    pub bytes: SharedCounter,
     /// The oldest statement that uses its files, and the end of its precedence.
     oldest: ShortLock<(u64, Mono)>,
 }
 
 impl FileSpace {
     /// Records that a statement reads or writes a file. Returns whether it is the oldest one that does.
-    pub(crate) fn note_use(&self, statement: u64, now: Mono) -> bool {
+    pub fn note_use(&self, statement: u64, now: Mono) -> bool {
         let mut oldest = self.oldest.lock();
         let is_oldest = statement <= oldest.0 || oldest.1 <= now;
         if is_oldest {
@@ -36,7 +36,7 @@ impl FileSpace {
     }
 
     /// Records that a statement has no files left.
-    pub(crate) fn note_end(&self, statement: u64) {
+    pub fn note_end(&self, statement: u64) {
         let mut oldest = self.oldest.lock();
         if oldest.0 == statement {
             *oldest = Default::default();
@@ -44,7 +44,7 @@ impl FileSpace {
     }
 
     /// Whether a statement may write now.
-    pub(crate) fn may_grow(&self, statement: u64, now: Mono, settings: &AnalyticSettings) -> bool {
+    pub fn may_grow(&self, statement: u64, now: Mono, settings: &AnalyticSettings) -> bool {
         self.note_use(statement, now) || self.bytes.get() < settings.shared_disk_bytes as u64
     }
 }

@@ -16,7 +16,7 @@ use shardforge_base::limit;
 
 /// The account of a session or of a request. Dropping it closes the account.
 #[derive(Debug, Default)]
-pub(crate) struct HeapLimit {
+pub struct HeapLimit {
     meter: Option<Arc<dyn HeapMeter>>,
     account: HeapAccount,
     /// The lowest count since the first check of the statement.
@@ -26,7 +26,7 @@ pub(crate) struct HeapLimit {
 }
 
 impl HeapLimit {
-    pub(crate) fn new(services: &Services) -> Self {
+    pub fn new(services: &Services) -> Self {
         let meter = services.config.heap.clone();
         Self {
             account: meter.as_ref().map(|meter| meter.open()).unwrap_or_default(),
@@ -39,13 +39,13 @@ impl HeapLimit {
 
     /// Excludes the memory that earlier statements have left. It is within the quota of a session or of a cache.
     #[inline]
-    pub(crate) fn begin_statement(&self) {
+    pub fn begin_statement(&self) {
         self.base_bytes.set(None);
     }
 
     /// Polls a part of the statement. Fails with 53200 if the part is not complete and the statement holds too much.
     #[inline(always)]
-    pub(crate) fn poll<T>(
+    pub fn poll<T>(
         &self,
         poll: impl FnOnce() -> Poll<Result<T, SqlError>>,
     ) -> Poll<Result<T, SqlError>> {

@@ -11,7 +11,7 @@ const STATE_BYTES_MAX: usize = 1 << 20;
 
 /// What one statement holds.
 #[derive(Default)]
-pub(crate) struct HeldMemory {
+pub struct HeldMemory {
     /// Whether batches are measured. Those of the outermost statement are not, because they exist only once.
     is_nested: bool,
     plan_bytes: Cell<usize>,
@@ -29,23 +29,23 @@ impl HeldMemory {
         Self { is_nested: true, ..Self::default() }
     }
 
-    pub(crate) fn is_nested(&self) -> bool {
+    pub fn is_nested(&self) -> bool {
         self.is_nested
     }
 
     /// Counts a plan of this size, and the copies of its expressions in the operators.
-    pub(crate) fn note_plan(&self, bytes: usize) {
+    pub fn note_plan(&self, bytes: usize) {
         self.plan_bytes.set(2 * bytes);
     }
 
     /// Counts a change of the size of an operator's state, in bytes. A small state never spills.
-    pub(crate) fn note_state(&self, old: usize, new: usize) {
+    pub fn note_state(&self, old: usize, new: usize) {
         self.state_bytes.update(|all| all - old.min(STATE_BYTES_MAX) + new.min(STATE_BYTES_MAX));
     }
 
     /// Counts a batch that the running operator has received or read.
     #[inline]
-    pub(crate) fn note_batch(&self, bytes: impl FnOnce() -> usize) {
+    pub fn note_batch(&self, bytes: impl FnOnce() -> usize) {
         if self.is_nested {
             let (mut batches, depth) = (self.batches.borrow_mut(), self.depth.get());
             if batches.len() <= depth {
@@ -56,7 +56,7 @@ impl HeldMemory {
     }
 
     /// Runs an input of the running operator.
-    pub(crate) fn below<T>(&self, input: impl FnOnce() -> T) -> T {
+    pub fn below<T>(&self, input: impl FnOnce() -> T) -> T {
         self.depth.update(|depth| depth + 1);
         let output = input();
         self.depth.update(|depth| depth - 1);

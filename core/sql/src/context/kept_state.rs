@@ -11,14 +11,14 @@ const KEPT_MAX: usize = 4;
 const KEPT_BYTES_MAX: usize = 2 << 20;
 
 /// The state of an aggregate after some rows. The next frame of a window often begins with the same rows.
-pub(crate) struct KeptState {
+pub struct KeptState {
     aggregate: u32,
     rows: Weak<Array>,
     /// Keeps `rows` alive.
     _held: Option<Arc<Array>>,
-    pub(crate) state: Datum,
+    pub state: Datum,
     /// False before the first row, if that row becomes the state.
-    pub(crate) has_state: bool,
+    pub has_state: bool,
     bytes: usize,
 }
 
@@ -35,11 +35,7 @@ impl KeptState {
     }
 
     /// Removes a state from which the aggregate can continue. Returns it with the number of its rows.
-    pub(crate) fn take(
-        aggregate: u32,
-        rows: &Datum,
-        context: &ExecContext,
-    ) -> Option<(Self, usize)> {
+    pub fn take(aggregate: u32, rows: &Datum, context: &ExecContext) -> Option<(Self, usize)> {
         let (Datum::Array(rows), mut all) = (rows, context.aggregates.borrow_mut()) else {
             return None;
         };
@@ -50,7 +46,7 @@ impl KeptState {
     }
 
     /// Keeps a state, if it is small and the statement has memory for it.
-    pub(crate) fn keep(
+    pub fn keep(
         aggregate: u32,
         rows: &Datum,
         (state, has_state): (&Datum, bool),

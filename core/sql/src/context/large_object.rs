@@ -32,23 +32,23 @@ fn missing(id: LargeObjectId) -> SqlError {
 
 impl ExecContext {
     /// Returns the id of an object in the current database.
-    pub(crate) fn large_object(&self, oid: u32) -> LargeObjectId {
+    pub fn large_object(&self, oid: u32) -> LargeObjectId {
         LargeObjectId { database: self.facts.database.oid, oid }
     }
 
     /// Whether the cluster version permits large objects.
-    pub(crate) fn has_large_objects(&self) -> bool {
+    pub fn has_large_objects(&self) -> bool {
         ClusterVersion::COLLATIONS <= self.services.config.node_services.cluster_version()
     }
 
     /// Whether `lo_compat_privileges` disables the checks of the functions.
-    pub(crate) fn trusts_with_large_objects(&self) -> bool {
+    pub fn trusts_with_large_objects(&self) -> bool {
         self.settings().show("lo_compat_privileges").is_ok_and(|own| own == "on")
     }
 }
 
 /// Returns the row of an object. Fails with 42704 if it does not exist.
-pub(crate) async fn find(
+pub async fn find(
     id: LargeObjectId,
     command: CommandNumber,
     context: &ExecContext,
@@ -196,22 +196,22 @@ pub(super) async fn create(oid: u32, context: &ExecContext) -> Result<LargeObjec
 }
 
 /// An object whose row the transaction has locked.
-pub(crate) struct LockedLargeObject<'a> {
-    pub(crate) id: LargeObjectId,
-    pub(crate) object: LargeObject,
+pub struct LockedLargeObject<'a> {
+    pub id: LargeObjectId,
+    pub object: LargeObject,
     seen: Option<Timestamp>,
     context: &'a ExecContext,
 }
 
 impl<'a> LockedLargeObject<'a> {
     /// Locks an object. Fails with 42704 if it does not exist.
-    pub(crate) async fn new(id: LargeObjectId, context: &'a ExecContext) -> Result<Self, SqlError> {
+    pub async fn new(id: LargeObjectId, context: &'a ExecContext) -> Result<Self, SqlError> {
         let found = Box::pin(lock(id, context)).await?.ok_or_else(|| missing(id))?;
         Ok(Self { id, object: LargeObject::decode(&found)?, seen: found.version, context })
     }
 
     /// Locks an object of the current role. Fails with 42501 for another one, unless `is_trusted` is set.
-    pub(crate) async fn owned(
+    pub async fn owned(
         oid: u32,
         is_trusted: bool,
         context: &'a ExecContext,
@@ -229,7 +229,7 @@ impl<'a> LockedLargeObject<'a> {
     }
 
     /// Writes the row.
-    pub(crate) async fn store(self) -> Result<(), SqlError> {
+    pub async fn store(self) -> Result<(), SqlError> {
         self.write_row(WriteKind::Put(self.object.encode())).await
     }
 
@@ -293,7 +293,7 @@ impl<'a> LockedLargeObject<'a> {
     }
 
     /// Sets the comment, or removes it if the text is empty. The caller must store the row.
-    pub(crate) async fn set_comment(&mut self, text: String) -> Result<(), SqlError> {
+    pub async fn set_comment(&mut self, text: String) -> Result<(), SqlError> {
         let (open, wait, table) =
             (&self.context.open, self.context.facts.wait, CommentDescriptor::TABLE);
         open.change_catalog()?;
@@ -315,7 +315,7 @@ impl<'a> LockedLargeObject<'a> {
     }
 
     /// Removes the object with its pages and its comment.
-    pub(crate) async fn remove(mut self) -> Result<(), SqlError> {
+    pub async fn remove(mut self) -> Result<(), SqlError> {
         if self.object.has_comment {
             Box::pin(self.set_comment(String::new())).await?;
         }

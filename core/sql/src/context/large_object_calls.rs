@@ -20,7 +20,7 @@ const DESCRIPTORS_MAX: usize = 32_768;
 type Outcome = Result<Datum, SqlError>;
 
 /// Returns the result of the function with this name. No argument is null.
-pub(crate) async fn perform(name: &str, args: &[Datum], context: &ExecContext) -> Outcome {
+pub async fn perform(name: &str, args: &[Datum], context: &ExecContext) -> Outcome {
     context.tick(10).await;
     let check_writable = || context.open.check_writable(&format!("{name}()"));
     match name {

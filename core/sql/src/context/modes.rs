@@ -7,17 +7,17 @@ use shardforge_parser::ast::{IsolationLevel, TransactionModes};
 /// The modes of a transaction.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Modes {
-    pub(crate) level: IsolationLevel,
-    pub(crate) read_only: bool,
+    pub level: IsolationLevel,
+    pub read_only: bool,
     /// Accepted without effect: a read-only transaction never waits and never fails because of others.
-    pub(crate) deferrable: bool,
+    pub deferrable: bool,
     /// Whether it reads at a closed timestamp if it is read-only, or if no majority is reachable.
-    pub(crate) allows_stale: bool,
+    pub allows_stale: bool,
 }
 
 impl Modes {
     /// Returns the isolation level that is used. It is at least as strict as the requested one.
-    pub(crate) fn isolation(self) -> Isolation {
+    pub fn isolation(self) -> Isolation {
         match self.level {
             IsolationLevel::ReadUncommitted | IsolationLevel::ReadCommitted => {
                 Isolation::ReadCommitted
@@ -28,7 +28,7 @@ impl Modes {
     }
 
     /// Returns the modes after SET TRANSACTION. Fails with 25001 if a query or a savepoint forbids the change.
-    pub(crate) fn changed(
+    pub fn changed(
         self,
         requested: &TransactionModes,
         has_begun: bool,
@@ -55,7 +55,7 @@ impl Modes {
     }
 
     /// Returns these modes with the changes that a statement requests.
-    pub(crate) fn with(self, requested: &TransactionModes) -> Self {
+    pub fn with(self, requested: &TransactionModes) -> Self {
         Self {
             level: requested.isolation.unwrap_or(self.level),
             read_only: requested.read_only.unwrap_or(self.read_only),
@@ -66,7 +66,7 @@ impl Modes {
 }
 
 /// Returns the name of an isolation level as SHOW displays it.
-pub(crate) fn level_name(level: IsolationLevel) -> &'static str {
+pub fn level_name(level: IsolationLevel) -> &'static str {
     match level {
         IsolationLevel::ReadUncommitted => "read uncommitted",
         IsolationLevel::ReadCommitted => "read committed",
@@ -76,7 +76,7 @@ pub(crate) fn level_name(level: IsolationLevel) -> &'static str {
 }
 
 /// Returns the isolation level with this name in lower case.
-pub(crate) fn level_of(name: &str) -> IsolationLevel {
+pub fn level_of(name: &str) -> IsolationLevel {
     match name {
         "read uncommitted" => IsolationLevel::ReadUncommitted,
         "read committed" => IsolationLevel::ReadCommitted,

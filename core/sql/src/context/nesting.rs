@@ -22,57 +22,57 @@ use super::routines::TransactionControl;
 use std::rc::Rc;
 
 /// An AFTER trigger that fires at the end of the statement.
-pub(crate) struct TriggerEvent {
-    pub(crate) table: Rc<TableDescriptor>,
+pub struct TriggerEvent {
+    pub table: Rc<TableDescriptor>,
     /// The position among the table's triggers.
-    pub(crate) trigger: usize,
-    pub(crate) event: u8,
+    pub trigger: usize,
+    pub event: u8,
     /// That of the statement that has changed the row. The trigger runs with it.
-    pub(crate) security: Rc<SecurityContext>,
-    pub(crate) old: Option<Row>,
-    pub(crate) new: Option<Row>,
+    pub security: Rc<SecurityContext>,
+    pub old: Option<Row>,
+    pub new: Option<Row>,
     /// The old and the new transition table, as arrays of rows. They are set when the trigger fires.
-    pub(crate) tables: Option<Rc<[Datum; 2]>>,
+    pub tables: Option<Rc<[Datum; 2]>>,
 }
 
 /// The OID of a table and an event, with the old and the new rows.
 type TransitionRows = ((u32, u8), [Vec<Datum>; 2]);
 
 #[derive(Default)]
-pub(crate) struct Nesting {
+pub struct Nesting {
     /// The innermost call of a routine around the statement.
-    pub(crate) call: Option<Rc<CallPlace>>,
+    pub call: Option<Rc<CallPlace>>,
     /// Set for a CALL or DO whose code may end the transaction.
-    pub(crate) control: Cell<Option<Rc<TransactionControl>>>,
+    pub control: Cell<Option<Rc<TransactionControl>>>,
     /// The number of triggers around the statement.
-    pub(crate) triggers: usize,
+    pub triggers: usize,
     /// The statement must not change anything.
-    pub(crate) is_read_only: bool,
-    pub(crate) allows_writes: Cell<bool>,
+    pub is_read_only: bool,
+    pub allows_writes: Cell<bool>,
     /// The command as of which the statement reads. With [`CommandNumber::NEWEST`] it has to begin one.
-    pub(crate) command: Cell<CommandNumber>,
+    pub command: Cell<CommandNumber>,
     /// The plan calls VOLATILE routines. So it writes each row before it computes the next one.
-    pub(crate) goes_row_by_row: Cell<bool>,
-    pub(crate) held: HeldMemory,
+    pub goes_row_by_row: Cell<bool>,
+    pub held: HeldMemory,
     /// A routine that the statement has called has changed rows.
-    pub(crate) has_nested_writes: Cell<bool>,
+    pub has_nested_writes: Cell<bool>,
     /// The tables of this statement and those around it. Their definitions must not change.
-    pub(crate) tables: RefCell<Vec<TableId>>,
-    pub(crate) events: RefCell<Vec<TriggerEvent>>,
+    pub tables: RefCell<Vec<TableId>>,
+    pub events: RefCell<Vec<TriggerEvent>>,
     /// The old and new rows for transition tables, by the OID of the table and the event.
-    pub(crate) transitions: RefCell<Vec<TransitionRows>>,
+    pub transitions: RefCell<Vec<TransitionRows>>,
     /// The tables and events whose BEFORE STATEMENT triggers have fired.
-    pub(crate) begun_events: RefCell<Vec<(u32, u8)>>,
+    pub begun_events: RefCell<Vec<(u32, u8)>>,
     /// With a change in WITH: the rows that a part of the statement has replaced.
-    pub(crate) replaced: RefCell<Option<BTreeSet<Key>>>,
+    pub replaced: RefCell<Option<BTreeSet<Key>>>,
     /// For the condition of a policy: the role whose privileges its subqueries have.
-    pub(crate) plan_role: Option<u32>,
+    pub plan_role: Option<u32>,
     /// That of the plan, while it changes rows.
-    pub(crate) access: RefCell<Option<Rc<PlanAccess>>>,
+    pub access: RefCell<Option<Rc<PlanAccess>>>,
     /// The object numbers that the statement has drawn.
-    pub(crate) new_numbers: RefCell<Vec<u32>>,
+    pub new_numbers: RefCell<Vec<u32>>,
     /// The writes that the statement had not passed to its transaction when it failed.
-    pub(crate) discarded: RefCell<Vec<RowWrite>>,
+    pub discarded: RefCell<Vec<RowWrite>>,
 }
 
 impl Nesting {
@@ -90,7 +90,7 @@ impl Nesting {
     }
 
     /// Whether the statement has changes in WITH.
-    pub(crate) fn has_parts(&self) -> bool {
+    pub fn has_parts(&self) -> bool {
         self.replaced.borrow().is_some()
     }
 }

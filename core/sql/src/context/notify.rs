@@ -23,7 +23,7 @@ const CHANGES_MAX: usize = 10_000;
 
 /// A change of the channels on which the session listens.
 #[derive(Clone, Debug)]
-pub(crate) enum ListenChange {
+pub enum ListenChange {
     Listen(String),
     Unlisten(String),
     UnlistenAll,
@@ -31,7 +31,7 @@ pub(crate) enum ListenChange {
 
 /// What a transaction does with notifications when it commits.
 #[derive(Debug, Default)]
-pub(crate) struct PendingNotifications {
+pub struct PendingNotifications {
     notifications: Vec<Rc<Notification>>,
     /// The same notifications, to find duplicates.
     known: BTreeSet<Rc<Notification>>,
@@ -41,13 +41,13 @@ pub(crate) struct PendingNotifications {
 
 /// An earlier state of [`PendingNotifications`].
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct NotificationMark {
+pub struct NotificationMark {
     notifications: usize,
     changes: usize,
 }
 
 impl PendingNotifications {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.notifications.is_empty() && self.changes.is_empty()
     }
 
@@ -56,7 +56,7 @@ impl PendingNotifications {
     /// # Errors
     ///
     /// 22023 for an invalid name or a long payload, and 54000 if the transaction has too many notifications.
-    pub(crate) fn notify(&mut self, channel: &str, payload: &str) -> Result<(), SqlError> {
+    pub fn notify(&mut self, channel: &str, payload: &str) -> Result<(), SqlError> {
         let invalid = |message| Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
         if channel.is_empty() {
             return invalid("channel name cannot be empty");
@@ -87,7 +87,7 @@ impl PendingNotifications {
     /// # Errors
     ///
     /// 54000 if the transaction has too many of them.
-    pub(crate) fn change(&mut self, change: ListenChange) -> Result<(), SqlError> {
+    pub fn change(&mut self, change: ListenChange) -> Result<(), SqlError> {
         if CHANGES_MAX <= self.changes.len() {
             return Err(too_many("too many LISTEN statements in one transaction"));
         }
@@ -96,12 +96,12 @@ impl PendingNotifications {
     }
 
     /// Returns the present state for [`Self::rewind`].
-    pub(crate) fn mark(&self) -> NotificationMark {
+    pub fn mark(&self) -> NotificationMark {
         NotificationMark { notifications: self.notifications.len(), changes: self.changes.len() }
     }
 
     /// Removes everything that was added since a mark.
-    pub(crate) fn rewind(&mut self, mark: NotificationMark) {
+    pub fn rewind(&mut self, mark: NotificationMark) {
         self.changes.truncate(mark.changes);
         for gone in self.notifications.drain(mark.notifications.min(self.notifications.len())..) {
             self.bytes -= size_bytes(&gone);
@@ -110,7 +110,7 @@ impl PendingNotifications {
     }
 
     /// Returns the notifications and the changes, both in order.
-    pub(crate) fn into_parts(self) -> (Vec<Notification>, Vec<ListenChange>) {
+    pub fn into_parts(self) -> (Vec<Notification>, Vec<ListenChange>) {
         drop(self.known);
         (self.notifications.into_iter().map(Rc::unwrap_or_clone).collect(), self.changes)
     }
@@ -121,7 +121,7 @@ fn size_bytes(notification: &Notification) -> usize {
 }
 
 /// Returns an error with SQLSTATE 54000.
-pub(crate) fn too_many(message: &str) -> SqlError {
+pub fn too_many(message: &str) -> SqlError {
     SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
 }
 

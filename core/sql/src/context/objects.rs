@@ -17,37 +17,37 @@ use shardforge_value::datum::Row;
 use shardforge_value::types::DataType;
 
 /// Memory of a syntax tree for each byte of its text, if no plan has measured it.
-pub(crate) const TREE_BYTES_PER_BYTE: usize = 32;
+pub const TREE_BYTES_PER_BYTE: usize = 32;
 
 /// A line of `pg_prepared_statements`. The statement owns it.
 #[derive(Debug)]
-pub(crate) struct PreparedLine {
-    pub(crate) name: String,
-    pub(crate) statement: Rc<str>,
-    pub(crate) created: Wall,
-    pub(crate) parameters: Vec<DataType>,
+pub struct PreparedLine {
+    pub name: String,
+    pub statement: Rc<str>,
+    pub created: Wall,
+    pub parameters: Vec<DataType>,
     /// Whether PREPARE has created it, and not the protocol.
-    pub(crate) from_sql: bool,
+    pub from_sql: bool,
 }
 
 /// A line of `pg_cursors`. The cursor owns it.
 #[derive(Debug)]
-pub(crate) struct CursorLine {
-    pub(crate) name: String,
-    pub(crate) statement: Rc<str>,
-    pub(crate) is_holdable: bool,
-    pub(crate) is_binary: bool,
-    pub(crate) is_scrollable: bool,
-    pub(crate) tracking: CursorTracking,
+pub struct CursorLine {
+    pub name: String,
+    pub statement: Rc<str>,
+    pub is_holdable: bool,
+    pub is_binary: bool,
+    pub is_scrollable: bool,
+    pub tracking: CursorTracking,
     /// The cursor, if it is a portal of the session.
-    pub(crate) portal: OnceCell<Weak<dyn PortalCursor>>,
+    pub portal: OnceCell<Weak<dyn PortalCursor>>,
     /// Whether a routine has closed it. The session removes the portal after the statement.
-    pub(crate) is_closed: Cell<bool>,
-    pub(crate) created: Wall,
+    pub is_closed: Cell<bool>,
+    pub created: Wall,
 }
 
 /// The access of routines to a cursor of the session.
-pub(crate) trait PortalCursor {
+pub trait PortalCursor {
     fn fields(&self) -> &[Field];
 
     /// Whether the cursor is computing rows.
@@ -63,22 +63,22 @@ pub(crate) trait PortalCursor {
 
 /// The objects of a session. Lines disappear together with their owners.
 #[derive(Debug, Default)]
-pub(crate) struct SessionObjects {
-    pub(crate) audit: Rc<SessionAudit>,
+pub struct SessionObjects {
+    pub audit: Rc<SessionAudit>,
     /// The OIDs of the indexes that the session builds after the commit of its statement.
-    pub(crate) index_jobs: RefCell<Vec<u32>>,
+    pub index_jobs: RefCell<Vec<u32>>,
     /// Whether the running statement is recorded in the descriptor of its table.
-    pub(crate) has_table_job: Cell<bool>,
+    pub has_table_job: Cell<bool>,
     /// Whether the statement that has failed had ended a transaction before. It must not be repeated.
-    pub(crate) has_ended_transaction: Cell<bool>,
+    pub has_ended_transaction: Cell<bool>,
     /// How often routines have moved or closed a cursor of the session, or changed a replication slot. A statement that does so must not be repeated.
-    pub(crate) cursor_uses: Cell<u64>,
+    pub cursor_uses: Cell<u64>,
     /// Whether a portal may belong to a cursor that a routine has closed.
-    pub(crate) has_closed_cursors: Cell<bool>,
+    pub has_closed_cursors: Cell<bool>,
     /// The number of cursors for which OPEN has chosen a name.
-    pub(crate) unnamed_cursors: Cell<u64>,
+    pub unnamed_cursors: Cell<u64>,
     /// Its temporary replication slots by name. Dropping a value drops its slot.
-    pub(crate) slots: RefCell<BTreeMap<String, Box<dyn Any>>>,
+    pub slots: RefCell<BTreeMap<String, Box<dyn Any>>>,
     prepared: RefCell<Vec<Weak<PreparedLine>>>,
     cursors: RefCell<Vec<Weak<CursorLine>>>,
     /// Memory of all that the session keeps between statements, in bytes.
@@ -100,26 +100,26 @@ fn lines<T>(list: &RefCell<Vec<Weak<T>>>) -> Vec<Rc<T>> {
 }
 
 impl SessionObjects {
-    pub(crate) fn add_prepared(&self, line: PreparedLine) -> Rc<PreparedLine> {
+    pub fn add_prepared(&self, line: PreparedLine) -> Rc<PreparedLine> {
         add(&self.prepared, line)
     }
 
-    pub(crate) fn add_cursor(&self, line: CursorLine) -> Rc<CursorLine> {
+    pub fn add_cursor(&self, line: CursorLine) -> Rc<CursorLine> {
         add(&self.cursors, line)
     }
 
-    pub(crate) fn prepared(&self) -> Vec<Rc<PreparedLine>> {
+    pub fn prepared(&self) -> Vec<Rc<PreparedLine>> {
         lines(&self.prepared)
     }
 
-    pub(crate) fn cursors(&self) -> Vec<Rc<CursorLine>> {
+    pub fn cursors(&self) -> Vec<Rc<CursorLine>> {
         let mut all = lines(&self.cursors);
         all.retain(|own| !own.is_closed.get());
         all
     }
 
     /// Returns the cursor of the session with a name.
-    pub(crate) fn portal(&self, name: &str) -> Option<(Rc<dyn PortalCursor>, Rc<CursorLine>)> {
+    pub fn portal(&self, name: &str) -> Option<(Rc<dyn PortalCursor>, Rc<CursorLine>)> {
         let mut named = self.cursors().into_iter().filter(|own| own.name == name);
         named.find_map(|own| Some((own.portal.get()?.upgrade()?, own)))
     }
@@ -127,18 +127,18 @@ impl SessionObjects {
 
 /// Memory that a session keeps. It counts towards the maximum of the session until this value is dropped.
 #[derive(Debug)]
-pub(crate) struct KeptMemory {
+pub struct KeptMemory {
     objects: Rc<SessionObjects>,
     bytes: usize,
 }
 
 impl KeptMemory {
-    pub(crate) fn new(objects: &Rc<SessionObjects>) -> Self {
+    pub fn new(objects: &Rc<SessionObjects>) -> Self {
         Self { objects: Rc::clone(objects), bytes: 0 }
     }
 
     /// Returns the memory in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.bytes
     }
 
@@ -147,7 +147,7 @@ impl KeptMemory {
     /// # Errors
     ///
     /// 53200 if the session keeps too much.
-    pub(crate) fn add(&mut self, bytes: usize) -> Result<(), SqlError> {
+    pub fn add(&mut self, bytes: usize) -> Result<(), SqlError> {
         let total = self.objects.kept_bytes.get() + bytes;
         if limit::SESSION_MEMORY_MAX < total {
             let detail = format!(
@@ -162,7 +162,7 @@ impl KeptMemory {
     }
 
     /// Subtracts from the memory.
-    pub(crate) fn remove(&mut self, bytes: usize) {
+    pub fn remove(&mut self, bytes: usize) {
         let bytes = bytes.min(self.bytes);
         self.objects.kept_bytes.set(self.objects.kept_bytes.get() - bytes);
         self.bytes -= bytes;
@@ -176,6 +176,6 @@ impl Drop for KeptMemory {
 }
 
 /// Returns the memory of a search path in bytes. Each plan can have a path of its own.
-pub(crate) fn path_bytes(path: &[String]) -> usize {
+pub fn path_bytes(path: &[String]) -> usize {
     size_of_val(path) + path.iter().map(String::capacity).sum::<usize>()
 }

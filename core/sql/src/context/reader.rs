@@ -8,16 +8,16 @@ use shardforge_kv::txn::types::{CommandNumber, LockWait};
 
 /// A command of a transaction, and the services of the node.
 #[derive(Clone, Copy)]
-pub(crate) struct ReadContext<'a> {
-    pub(crate) services: &'a Services,
-    pub(crate) txn: &'a Transaction,
-    pub(crate) command: CommandNumber,
-    pub(crate) wait: LockWait,
+pub struct ReadContext<'a> {
+    pub services: &'a Services,
+    pub txn: &'a Transaction,
+    pub command: CommandNumber,
+    pub wait: LockWait,
 }
 
 impl ReadContext<'_> {
     /// Charges the work for so many rows, and pauses if the time slice is used up.
-    pub(crate) async fn tick(self, rows: usize) {
+    pub async fn tick(self, rows: usize) {
         work::charge(work::ROW * rows as u64);
         self.services.pause_if_spent().await;
     }
@@ -25,7 +25,7 @@ impl ReadContext<'_> {
 
 impl ExecContext {
     /// Returns the context for the reads of a command.
-    pub(crate) fn reader(&self, command: CommandNumber) -> ReadContext<'_> {
+    pub fn reader(&self, command: CommandNumber) -> ReadContext<'_> {
         ReadContext {
             services: &self.services,
             txn: &self.open.txn,

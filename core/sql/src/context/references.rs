@@ -14,31 +14,31 @@ use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::are_identical;
 
 /// Identifies a foreign key: the number of its table, and its own.
-pub(crate) type ForeignKeyId = (u32, u32);
+pub type ForeignKeyId = (u32, u32);
 
 /// Values of the columns of one foreign key, each once.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct KeyValues {
-    pub(crate) rows: Vec<Row>,
+pub struct KeyValues {
+    pub rows: Vec<Row>,
     encoded: BTreeSet<Vec<u8>>,
 }
 
 impl KeyValues {
     /// Adds the values of a row, unless they are there already.
-    pub(crate) fn add(&mut self, values: Row) {
+    pub fn add(&mut self, values: Row) {
         if self.encoded.insert(encoded(&values)) {
             self.rows.push(values);
         }
     }
 
     /// Adds all values of another list.
-    pub(crate) fn extend(&mut self, others: Self) {
+    pub fn extend(&mut self, others: Self) {
         others.rows.into_iter().for_each(|values| self.add(values));
     }
 }
 
 /// Returns a text that two lists of values of the same types share if they are equal.
-pub(crate) fn encoded(values: &[Datum]) -> Vec<u8> {
+pub fn encoded(values: &[Datum]) -> Vec<u8> {
     let mut key = Vec::with_capacity(16 * values.len());
     values.iter().for_each(|value| encode_key_column(&mut key, value, false));
     key
@@ -46,36 +46,36 @@ pub(crate) fn encoded(values: &[Datum]) -> Vec<u8> {
 
 /// A row that was deleted or updated.
 #[derive(Clone, Debug)]
-pub(crate) struct ReplacedRow {
-    pub(crate) old: Row,
+pub struct ReplacedRow {
+    pub old: Row,
     /// `None` if it was deleted.
-    pub(crate) new: Option<Row>,
+    pub new: Option<Row>,
 }
 
 /// The entries of one index that await their check.
 #[derive(Clone, Debug)]
-pub(crate) struct NewEntries {
-    pub(crate) keys: BTreeSet<Key>,
+pub struct NewEntries {
+    pub keys: BTreeSet<Key>,
     /// That of the first writer. The check computes the expressions of the index with it.
-    pub(crate) security: Rc<SecurityContext>,
+    pub security: Rc<SecurityContext>,
 }
 
 /// What the foreign keys of a statement or transaction still have to check.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PendingReferences {
+pub struct PendingReferences {
     /// New values of foreign keys. A row with this key must exist.
-    pub(crate) added: BTreeMap<ForeignKeyId, KeyValues>,
+    pub added: BTreeMap<ForeignKeyId, KeyValues>,
     /// Values of keys that were removed. No row may refer to them. They are in the order of the foreign key's columns.
-    pub(crate) removed: BTreeMap<ForeignKeyId, KeyValues>,
+    pub removed: BTreeMap<ForeignKeyId, KeyValues>,
     /// New entries of exclusion constraints and deferrable keys, by the OID of the index.
-    pub(crate) entries: BTreeMap<u32, NewEntries>,
+    pub entries: BTreeMap<u32, NewEntries>,
     /// Replaced rows of tables with references, by the number of the table.
     replaced: VecDeque<(u32, Vec<ReplacedRow>)>,
     count: usize,
 }
 
 impl PendingReferences {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.added.is_empty()
             && self.entries.is_empty()
             && self.removed.is_empty()
@@ -83,11 +83,7 @@ impl PendingReferences {
     }
 
     /// Returns the keys of an index that await their check, so that a writer can add some.
-    pub(crate) fn keys_of(
-        &mut self,
-        index: u32,
-        security: Rc<SecurityContext>,
-    ) -> &mut BTreeSet<Key> {
+    pub fn keys_of(&mut self, index: u32, security: Rc<SecurityContext>) -> &mut BTreeSet<Key> {
         &mut self
             .entries
             .entry(index)
@@ -96,7 +92,7 @@ impl PendingReferences {
     }
 
     /// Records a new row, or an updated one with its old values.
-    pub(crate) fn add(&mut self, table: &TableDescriptor, row: &[Datum], old: Option<&[Datum]>) {
+    pub fn add(&mut self, table: &TableDescriptor, row: &[Datum], old: Option<&[Datum]>) {
         for key in &table.foreign_keys {
             let values = values_of(table, key, row);
             let is_new = old.is_none_or(|old| !are_identical(&values_of(table, key, old), &values));
@@ -108,20 +104,20 @@ impl PendingReferences {
     }
 
     /// Records a row to which other rows may refer.
-    pub(crate) fn replace(&mut self, table: u32, row: ReplacedRow) {
+    pub fn replace(&mut self, table: u32, row: ReplacedRow) {
         match self.replaced.back_mut() {
             Some((last, rows)) if *last == table => rows.push(row),
             _ => self.replaced.push_back((table, vec![row])),
         }
     }
 
-    pub(crate) fn take_replaced(&mut self) -> Option<(u32, Vec<ReplacedRow>)> {
+    pub fn take_replaced(&mut self) -> Option<(u32, Vec<ReplacedRow>)> {
         self.replaced.pop_front()
     }
 
     /// Returns the new values if there are so many that they should be checked now. Those of keys that refer to a written
     /// table remain, because a later row of the statement may be the referenced one.
-    pub(crate) fn take_early(
+    pub fn take_early(
         &mut self,
         table: &TableDescriptor,
         is_written: impl Fn(u32) -> bool,
@@ -142,7 +138,7 @@ impl PendingReferences {
 }
 
 /// Returns the values of a foreign key's columns in a row of its table.
-pub(crate) fn values_of(table: &TableDescriptor, key: &ForeignKeyDescriptor, row: &[Datum]) -> Row {
+pub fn values_of(table: &TableDescriptor, key: &ForeignKeyDescriptor, row: &[Datum]) -> Row {
     let value = |id: &u16| {
         let at = table.columns.iter().position(|column| column.id == *id);
         at.and_then(|at| row.get(at)).cloned().unwrap_or(Datum::Null)
@@ -152,7 +148,7 @@ pub(crate) fn values_of(table: &TableDescriptor, key: &ForeignKeyDescriptor, row
 
 /// Which foreign keys SET CONSTRAINTS has deferred in a transaction.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ConstraintModes {
+pub struct ConstraintModes {
     all: Option<bool>,
     /// By the number of the constraint.
     single: BTreeMap<u32, bool>,
@@ -160,24 +156,24 @@ pub(crate) struct ConstraintModes {
 
 impl ConstraintModes {
     /// Whether the check of a foreign key waits for the end of the transaction.
-    pub(crate) fn is_deferred(&self, key: &ForeignKeyDescriptor) -> bool {
+    pub fn is_deferred(&self, key: &ForeignKeyDescriptor) -> bool {
         self.defers(key.oid, key.deferrable.then_some(key.deferred))
     }
 
     /// Whether a constraint is deferred now. `initially` is `None` if it is not deferrable.
-    pub(crate) fn defers(&self, oid: u32, initially: Option<bool>) -> bool {
+    pub fn defers(&self, oid: u32, initially: Option<bool>) -> bool {
         initially.is_some_and(|initially| {
             self.single.get(&oid).copied().or(self.all).unwrap_or(initially)
         })
     }
 
     /// Sets the mode of all deferrable constraints.
-    pub(crate) fn set_all(&mut self, deferred: bool) {
+    pub fn set_all(&mut self, deferred: bool) {
         *self = Self { all: Some(deferred), single: BTreeMap::new() };
     }
 
     /// Sets the mode of one constraint.
-    pub(crate) fn set(&mut self, oid: u32, deferred: bool) {
+    pub fn set(&mut self, oid: u32, deferred: bool) {
         self.single.insert(oid, deferred);
     }
 }

@@ -14,7 +14,7 @@ const ENTRY_BYTES: usize = 200;
 
 /// The changes of one transaction. They have ascending numbers, which a rollback does not make free.
 #[derive(Default)]
-pub(crate) struct Replacements {
+pub struct Replacements {
     /// The ids of the tables, as their keys begin.
     tables: BTreeSet<[u8; 4]>,
     /// By the old key and the number: the command of the write, and the new key unless the row was deleted.
@@ -22,18 +22,18 @@ pub(crate) struct Replacements {
     /// The keys of `changes`, in the order of their numbers.
     log: Vec<(Key, u64)>,
     /// The number of the next change.
-    pub(crate) next: u64,
+    pub next: u64,
     bytes: usize,
 }
 
 impl Replacements {
     /// Begins to record the changes of the table with whose id a key begins.
-    pub(crate) fn watch(&mut self, key: &[u8]) {
+    pub fn watch(&mut self, key: &[u8]) {
         self.tables.extend(key.first_chunk::<4>());
     }
 
     /// Records a change if its table is watched.
-    pub(crate) fn note(&mut self, old: &Key, new: Option<&Key>, command: CommandNumber) {
+    pub fn note(&mut self, old: &Key, new: Option<&Key>, command: CommandNumber) {
         if BYTES_MAX < self.bytes
             || !old.0.first_chunk::<4>().is_some_and(|id| self.tables.contains(id))
         {
@@ -49,7 +49,7 @@ impl Replacements {
     }
 
     /// Removes the changes from a number on.
-    pub(crate) fn roll_back(&mut self, first: u64) {
+    pub fn roll_back(&mut self, first: u64) {
         while let Some(place) = self.log.pop_if(|own| first <= own.1) {
             self.changes.remove(&place);
         }
@@ -66,11 +66,7 @@ impl Replacements {
     }
 
     /// Returns the number of the last change of a key that a command finds.
-    pub(crate) fn last_before(
-        &self,
-        key: &Key,
-        command: CommandNumber,
-    ) -> Result<Option<u64>, SqlError> {
+    pub fn last_before(&self, key: &Key, command: CommandNumber) -> Result<Option<u64>, SqlError> {
         self.check_complete()?;
         let mut all = self
             .changes
@@ -85,7 +81,7 @@ impl Replacements {
     }
 
     /// Returns the present key of the row that had a key before the change `first`. Returns `None` if it was deleted.
-    pub(crate) fn follow(&self, mut key: Key, mut first: u64) -> Result<Option<Key>, SqlError> {
+    pub fn follow(&self, mut key: Key, mut first: u64) -> Result<Option<Key>, SqlError> {
         self.check_complete()?;
         while let Some((place, (_, new))) =
             self.changes.range((key.clone(), first)..(key.clone(), u64::MAX)).next()

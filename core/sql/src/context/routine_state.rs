@@ -20,35 +20,35 @@ use shardforge_value::types::record::RowType;
 const ENTRY_BYTES: usize = 128;
 
 /// The result of OPEN.
-pub(crate) struct CursorRows {
+pub struct CursorRows {
     /// The result of [`RoutineState::next_serial`].
-    pub(crate) serial: u64,
-    pub(crate) ty: Arc<RowType>,
-    pub(crate) rows: Vec<Row>,
-    pub(crate) line: Rc<CursorLine>,
-    pub(crate) _memory: KeptMemory,
+    pub serial: u64,
+    pub ty: Arc<RowType>,
+    pub rows: Vec<Row>,
+    pub line: Rc<CursorLine>,
+    pub _memory: KeptMemory,
 }
 
 impl CursorRows {
     /// Returns a row without the ids of table rows.
-    pub(crate) fn values(&self, at: usize) -> Row {
+    pub fn values(&self, at: usize) -> Row {
         self.rows[at][..self.ty.fields.len()].to_vec()
     }
 }
 
 /// A cursor that a routine has opened.
 #[derive(Clone)]
-pub(crate) struct RoutineCursor {
-    pub(crate) result: Rc<CursorRows>,
+pub struct RoutineCursor {
+    pub result: Rc<CursorRows>,
     /// The number of the current row, from 1.
-    pub(crate) position: i64,
+    pub position: i64,
     /// The number of earlier rows that it has skipped.
-    pub(crate) skipped: i64,
+    pub skipped: i64,
 }
 
 impl RoutineCursor {
     /// Moves the cursor. Returns the indexes of the rows that FETCH returns. Fails with 55000 if NO SCROLL forbids it.
-    pub(crate) fn advance(
+    pub fn advance(
         &mut self,
         direction: FetchDirection,
         changes: Option<&Replacements>,
@@ -98,15 +98,15 @@ impl RoutineCursor {
 }
 
 /// A large object that `lo_open` has opened.
-pub(crate) struct OpenLargeObject {
+pub struct OpenLargeObject {
     /// The result of [`RoutineState::next_serial`].
-    pub(crate) serial: u64,
-    pub(crate) oid: u32,
+    pub serial: u64,
+    pub oid: u32,
     /// That of the code that has opened it. No other one can use the descriptor.
-    pub(crate) compartment: Compartment,
+    pub compartment: Compartment,
     /// The command as of which it is read. It is [`CommandNumber::NEWEST`] if the object may be written.
-    pub(crate) command: CommandNumber,
-    pub(crate) txn: Rc<Transaction>,
+    pub command: CommandNumber,
+    pub txn: Rc<Transaction>,
 }
 
 impl Drop for OpenLargeObject {
@@ -123,24 +123,24 @@ type Cursors = Option<Rc<BTreeMap<Compartment, BTreeMap<String, RoutineCursor>>>
 
 /// The state of one transaction.
 #[derive(Default)]
-pub(crate) struct RoutineState {
+pub struct RoutineState {
     cursors: Cursors,
     large_objects: Option<Rc<LargeObjects>>,
     /// How many cursors and large objects were opened.
     opened: u64,
     /// The deferred triggers, and whether each has fired.
-    pub(crate) events: Vec<(Rc<TriggerEvent>, bool, KeptMemory)>,
+    pub events: Vec<(Rc<TriggerEvent>, bool, KeptMemory)>,
     /// The positions in `events` in the order of firing.
-    pub(crate) fired: Vec<usize>,
+    pub fired: Vec<usize>,
     /// Whether a procedure has begun the transaction, and has run no query in it.
-    pub(crate) is_fresh: bool,
+    pub is_fresh: bool,
     /// Set by the first use of `ctid` or of a cursor.
-    pub(crate) replacements: Option<Box<Replacements>>,
+    pub replacements: Option<Box<Replacements>>,
 }
 
 /// The state at a savepoint. It has a fixed size, because a transaction can have very many.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RoutineSavepoint {
+pub struct RoutineSavepoint {
     opened: u64,
     events: usize,
     replacements: u64,
@@ -149,7 +149,7 @@ pub(crate) struct RoutineSavepoint {
 
 /// The state before a statement.
 #[derive(Clone, Default)]
-pub(crate) struct RoutineMark {
+pub struct RoutineMark {
     cursors: Cursors,
     large_objects: Option<Rc<LargeObjects>>,
     savepoint: RoutineSavepoint,
@@ -157,7 +157,7 @@ pub(crate) struct RoutineMark {
 
 impl RoutineMark {
     /// Returns the memory that it keeps after the state has changed, in bytes.
-    pub(crate) fn size_bytes(&self) -> usize {
+    pub fn size_bytes(&self) -> usize {
         let cursors =
             self.cursors.as_ref().map_or(0, |all| all.values().map(BTreeMap::len).sum::<usize>());
         ENTRY_BYTES * (cursors + self.large_objects.as_ref().map_or(0, |all| all.len()))
@@ -165,20 +165,17 @@ impl RoutineMark {
 }
 
 impl RoutineState {
-    pub(crate) fn cursors(
-        &mut self,
-        compartment: Compartment,
-    ) -> &mut BTreeMap<String, RoutineCursor> {
+    pub fn cursors(&mut self, compartment: Compartment) -> &mut BTreeMap<String, RoutineCursor> {
         Rc::make_mut(self.cursors.get_or_insert_default()).entry(compartment).or_default()
     }
 
     /// Returns the cursors of all compartments.
-    pub(crate) fn all_cursors(&self) -> impl Iterator<Item = &RoutineCursor> {
+    pub fn all_cursors(&self) -> impl Iterator<Item = &RoutineCursor> {
         self.cursors.iter().flat_map(|all| all.values()).flat_map(BTreeMap::values)
     }
 
     /// As [`RoutineCursor::advance`], and also returns the moved cursor. Returns `None` if none has the name.
-    pub(crate) fn advance(
+    pub fn advance(
         &mut self,
         compartment: Compartment,
         name: &str,
@@ -195,23 +192,23 @@ impl RoutineState {
         Ok(Some((own.clone(), places)))
     }
 
-    pub(crate) fn large_objects(&mut self) -> &mut LargeObjects {
+    pub fn large_objects(&mut self) -> &mut LargeObjects {
         let all = Rc::make_mut(self.large_objects.get_or_insert_default());
         work::charge(all.len() as u64 / 16);
         all
     }
 
     /// Returns the number for a new cursor or descriptor. A rollback closes those with later numbers than its savepoint.
-    pub(crate) fn next_serial(&mut self) -> u64 {
+    pub fn next_serial(&mut self) -> u64 {
         self.opened += 1;
         self.opened
     }
 
-    pub(crate) fn has_pending_triggers(&self) -> bool {
+    pub fn has_pending_triggers(&self) -> bool {
         self.fired.len() < self.events.len()
     }
 
-    pub(crate) fn mark(&self) -> RoutineMark {
+    pub fn mark(&self) -> RoutineMark {
         RoutineMark {
             cursors: self.cursors.clone(),
             large_objects: self.large_objects.clone(),
@@ -219,7 +216,7 @@ impl RoutineState {
         }
     }
 
-    pub(crate) fn savepoint(&self) -> RoutineSavepoint {
+    pub fn savepoint(&self) -> RoutineSavepoint {
         RoutineSavepoint {
             opened: self.opened,
             events: self.events.len(),
@@ -229,7 +226,7 @@ impl RoutineState {
     }
 
     /// Returns to a savepoint. As in PostgreSQL, this undoes OPEN, but neither FETCH nor CLOSE.
-    pub(crate) fn roll_back(&mut self, mark: &RoutineSavepoint) {
+    pub fn roll_back(&mut self, mark: &RoutineSavepoint) {
         for at in self.fired.drain(mark.fired.min(self.fired.len())..) {
             self.events[at].1 = false;
         }
@@ -244,7 +241,7 @@ impl RoutineState {
     }
 
     /// Undoes all that a statement has done, before it is repeated.
-    pub(crate) fn rewind(&mut self, mark: RoutineMark) {
+    pub fn rewind(&mut self, mark: RoutineMark) {
         self.roll_back(&mark.savepoint);
         self.cursors = mark.cursors;
         self.large_objects = mark.large_objects;

@@ -4,14 +4,17 @@
 
 use futures_util::future::LocalBoxFuture;
 
+use super::catalog_functions::CatalogFunctions;
 use super::execution::ExecContext;
 use super::modes::Modes;
 use super::nesting::TriggerEvent;
 use shardforge_base::error::SqlError;
 use shardforge_parser::plpgsql::program::RoutineCode;
+use shardforge_planner::bind::LiteralReader;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::plan::Field;
 use shardforge_value::datum::Datum;
+use shardforge_value::expr::Expr;
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -19,7 +22,7 @@ type Pending<'a, T> = LocalBoxFuture<'a, Result<T, SqlError>>;
 
 /// A function for backups, checks or signals.
 #[derive(Clone, Copy)]
-pub(crate) enum Maintenance {
+pub enum Maintenance {
     Interrupt { terminates: bool },
     Reload,
     ResetCounters,
@@ -31,7 +34,13 @@ pub(crate) enum Maintenance {
 }
 
 /// Runs routines for a statement. Each call fails with the errors of the code that it runs.
-pub(crate) trait Routines {
+pub trait Routines {
+    /// Returns the functions that read the catalog or the session.
+    fn catalog_functions(&self) -> &'static CatalogFunctions;
+
+    /// Evaluates an expression that reads no row and does not wait.
+    fn evaluate_constant(&self, expr: &Expr, context: &ExecContext) -> Result<Datum, SqlError>;
+
     /// Returns the result of a routine, or checks a value of a domain.
     fn call<'a>(&self, oid: u32, args: Vec<Datum>, context: &'a ExecContext) -> Pending<'a, Datum>;
 
@@ -80,16 +89,16 @@ pub(crate) trait Routines {
 
 /// Connects a procedure or DO block with the session that polls it. See `docs/decisions/0900-procedures-that-commit.md`.
 #[derive(Default)]
-pub(crate) struct TransactionControl {
+pub struct TransactionControl {
     /// A context with the notices and changes of settings so far, and the request.
-    pub(crate) request: Cell<Option<(Box<ExecContext>, TransactionRequest)>>,
+    pub request: Cell<Option<(Box<ExecContext>, TransactionRequest)>>,
     /// A context with the transaction and the settings after the request.
-    pub(crate) reply: Cell<Option<Rc<ExecContext>>>,
+    pub reply: Cell<Option<Rc<ExecContext>>>,
 }
 
 /// What the session does with the transaction of a procedure.
 #[derive(Clone, Copy)]
-pub(crate) enum TransactionRequest {
+pub enum TransactionRequest {
     Continue,
     /// COMMIT or ROLLBACK. With `chain` the next transaction has the same modes.
     End {
@@ -98,4 +107,10 @@ pub(crate) enum TransactionRequest {
     },
     /// SET TRANSACTION, with modes that were checked.
     Set(Modes),
+}
+
+impl LiteralReader for ExecContext {
+    fn read(&self, cast: &Expr) -> Result<Option<Datum>, SqlError> {
+        self.services.routines.evaluate_constant(cast, self).map(Some)
+    }
 }

@@ -20,18 +20,18 @@ use shardforge_planner::catalog::authorize::Authority;
 use shardforge_planner::catalog::snapshot::{Catalog, DATABASE_OWNER};
 
 /// The parameter with which a client confines all code of its session.
-pub(crate) const CONFINE_CODE: &str = "shardforge.confine_code";
+pub const CONFINE_CODE: &str = "shardforge.confine_code";
 
 /// The role to which code is confined, or `None` for other code. Each compartment has its own cursors and descriptors.
-pub(crate) type Compartment = Option<u32>;
+pub type Compartment = Option<u32>;
 
 /// The roles of a session.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct SessionRoles {
-    pub(crate) login: Rc<Principal>,
-    pub(crate) session: Rc<Principal>,
+pub struct SessionRoles {
+    pub login: Rc<Principal>,
+    pub session: Rc<Principal>,
     /// The role of SET ROLE.
-    pub(crate) current: Rc<Principal>,
+    pub current: Rc<Principal>,
 }
 
 impl SessionRoles {
@@ -42,22 +42,22 @@ impl SessionRoles {
 
 /// The rights of running code, and the schemas in which it finds names.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct SecurityContext {
-    pub(crate) roles: SessionRoles,
+pub struct SecurityContext {
+    pub roles: SessionRoles,
     /// The role whose privileges apply: `current_user`.
-    pub(crate) user: Rc<Principal>,
+    pub user: Rc<Principal>,
     /// The schemas of `path_text` for this role, without that of temporary objects.
-    pub(crate) path: Rc<[String]>,
+    pub path: Rc<[String]>,
     path_text: Rc<str>,
     /// Whether the code runs with the privileges of an owner.
     has_fixed_role: bool,
     /// The role for which it does so, if that role has not called a routine of the owner. It receives the errors.
-    pub(crate) caller: Option<u32>,
-    pub(crate) compartment: Compartment,
+    pub caller: Option<u32>,
+    pub compartment: Compartment,
     /// Whether the node runs its own statements with the rights of a superuser. They must call no routine.
-    pub(crate) refuses_routines: bool,
+    pub refuses_routines: bool,
     /// Set while a subscription applies changes: the role whose policies apply to the statements of its worker.
-    pub(crate) applier: Option<u32>,
+    pub applier: Option<u32>,
 }
 
 impl SecurityContext {
@@ -76,12 +76,12 @@ impl SecurityContext {
         }
     }
 
-    pub(crate) fn is_confined(&self) -> bool {
+    pub fn is_confined(&self) -> bool {
         self.compartment.is_some()
     }
 
     /// Returns its memory in bytes, without that of the roles.
-    pub(crate) fn size_bytes(&self) -> usize {
+    pub fn size_bytes(&self) -> usize {
         size_of::<Self>() + size_of_val(&*self.path) + 2 * self.path_text.len()
     }
 
@@ -123,12 +123,12 @@ impl SecurityContext {
     }
 
     /// Returns the context with a value of `search_path`.
-    pub(crate) fn with_path(self, text: &str) -> Self {
+    pub fn with_path(self, text: &str) -> Self {
         Self { path: search_path_of(text, &self.user.name), path_text: text.into(), ..self }
     }
 
     /// Returns the context that searches a schema before the others.
-    pub(crate) fn with_first_schema(self, schema: &str) -> Self {
+    pub fn with_first_schema(self, schema: &str) -> Self {
         let separator = if self.path.is_empty() { "" } else { ", " };
         let path_text = format!("{}{separator}{}", quote_ident(schema), self.path_text).into();
         let path = [schema.to_owned()].into_iter().chain(self.path.iter().cloned()).collect();
@@ -136,7 +136,7 @@ impl SecurityContext {
     }
 
     /// Returns the context of code that runs as its owner. That code cannot change the role.
-    pub(crate) fn with_owner(self, catalog: &Catalog, owner: u32) -> Self {
+    pub fn with_owner(self, catalog: &Catalog, owner: u32) -> Self {
         Self { has_fixed_role: true, applier: None, ..self.with_user(principal_of(catalog, owner)) }
     }
 
@@ -185,13 +185,13 @@ impl SecurityContext {
 }
 
 /// Returns the role with an OID. One that does not exist has no name and no attributes.
-pub(crate) fn principal_of(catalog: &Catalog, role: u32) -> Rc<Principal> {
+pub fn principal_of(catalog: &Catalog, role: u32) -> Rc<Principal> {
     let found = catalog.present().security.roles.get(&role).cloned();
     found.unwrap_or_else(|| Rc::new(Principal::plain(role, "")))
 }
 
 /// Returns the schemas in a value of `search_path`.
-pub(crate) fn search_path_of(value: &str, user: &str) -> Rc<[String]> {
+pub fn search_path_of(value: &str, user: &str) -> Rc<[String]> {
     let names = search_path::parse(value).unwrap_or_default().into_iter();
     names.map(|name| if name == "$user" { user.to_owned() } else { name }).collect()
 }

@@ -18,7 +18,7 @@ type Outcome = Result<Datum, SqlError>;
 
 /// A call of a sequence function.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum SequenceCall {
+pub enum SequenceCall {
     Nextval,
     Currval,
     Lastval,
@@ -30,7 +30,7 @@ pub(crate) enum SequenceCall {
 }
 
 /// Performs a call and returns its result.
-pub(crate) async fn perform(context: &ExecContext, call: SequenceCall, args: &[Datum]) -> Outcome {
+pub async fn perform(context: &ExecContext, call: SequenceCall, args: &[Datum]) -> Outcome {
     let memory = &context.facts.sequences;
     let not_yet = |what: &str| {
         let message = format!("{what} is not yet defined in this session");

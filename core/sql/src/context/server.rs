@@ -28,7 +28,7 @@ pub const OVERRIDDEN: &str = "ALTER SYSTEM";
 pub type KeyOverrides = BTreeMap<String, String>;
 
 /// Returns the overrides that a catalog contains.
-pub(crate) fn key_overrides(catalog: &Catalog) -> KeyOverrides {
+pub fn key_overrides(catalog: &Catalog) -> KeyOverrides {
     let keys = catalog.settings.values().filter(|own| own.is_of_system() && own.name.contains('.'));
     keys.map(|own| (own.name.clone(), own.value.clone())).collect()
 }

@@ -75,13 +75,13 @@ pub struct InstanceConfig {
 /// A connected client.
 pub struct ClientInfo {
     /// The role that has logged in.
-    pub(crate) role: u32,
-    pub(crate) database: String,
-    pub(crate) application: String,
+    pub role: u32,
+    pub database: String,
+    pub application: String,
     /// The key of its cancel requests.
-    pub(crate) secret: u32,
+    pub secret: u32,
     pub activity: Rc<Activity>,
-    pub(crate) signal: Rc<dyn SessionSignal>,
+    pub signal: Rc<dyn SessionSignal>,
 }
 
 /// The services of a cell.
@@ -89,11 +89,11 @@ pub struct Services {
     pub config: InstanceConfig,
     pub source: Rc<TxnSource>,
     pub clock: StepHandle,
-    pub(crate) routines: &'static dyn Routines,
+    pub routines: &'static dyn Routines,
     pub common: Arc<CommonServices>,
     pub catalog: Rc<CatalogCache>,
     pub notifier: Rc<Notifier>,
-    pub(crate) rng: RefCell<SecretRng>,
+    pub rng: RefCell<SecretRng>,
     /// By process number.
     pub clients: RefCell<BTreeMap<u32, ClientInfo>>,
     /// The current settings.
@@ -102,15 +102,15 @@ pub struct Services {
     overrides: RefCell<(Option<u64>, KeyOverrides)>,
     pub telemetry: Telemetry,
     /// The pages of fragments that it is computing for other nodes.
-    pub(crate) served_pages: Cell<usize>,
+    pub served_pages: Cell<usize>,
     /// A sentence for each lagging slot and each stopped subscription, if this node leads the system shard.
     pub replication_alarms: RefCell<Vec<String>>,
     /// A sentence for each abandoned job, if this node leads the system shard.
     pub job_alarms: RefCell<Vec<String>>,
     /// Whether a task starts the workers of subscriptions.
-    pub(crate) is_supervising: Cell<bool>,
+    pub is_supervising: Cell<bool>,
     /// Opens sessions in this cell.
-    pub(crate) opener: OnceCell<SessionOpener>,
+    pub opener: OnceCell<SessionOpener>,
 }
 
 impl Services {
@@ -123,7 +123,7 @@ impl Services {
         ]
     }
 
-    pub(crate) fn new(
+    pub fn new(
         config: InstanceConfig,
         source: Rc<TxnSource>,
         clock: StepHandle,
@@ -155,7 +155,7 @@ impl Services {
 
     /// Passes the keys that ALTER SYSTEM has set to the node, unless it has those of a newer catalog. The catalog must
     /// be a committed one.
-    pub(crate) fn adopt_overrides(&self, catalog: &Catalog) {
+    pub fn adopt_overrides(&self, catalog: &Catalog) {
         let version = Some(catalog.version());
         if version <= self.overrides.borrow().0 {
             return;
@@ -169,7 +169,7 @@ impl Services {
     }
 
     /// Loads each catalog that another cell has loaded. So an idle cell has the node's newest roles when the majority is lost. Never ends.
-    pub(crate) async fn follow_other_cells(self: Rc<Self>) {
+    pub async fn follow_other_cells(self: Rc<Self>) {
         loop {
             self.clock.sleep(knob::health_every()).await;
             let held = self
@@ -197,7 +197,7 @@ impl Services {
     }
 
     /// Returns a new result of `txid_current`. It consists of the time and the last 10 bits of the node's id.
-    pub(crate) fn next_transaction_number(&self) -> i64 {
+    pub fn next_transaction_number(&self) -> i64 {
         let mut last = self.common.numbered_at.lock();
         *last = self.clock.now().wall.0.max(*last + 1);
         *last << 10 | i64::from(self.config.node.0 % 1_024)
@@ -210,32 +210,32 @@ impl Services {
 
     /// Returns a new row id for a table without a primary key. It is unique in the cluster, and ids of one node are
     /// ascending.
-    pub(crate) fn next_rowid(&self) -> (i64, i64) {
+    pub fn next_rowid(&self) -> (i64, i64) {
         self.next_rowids(1)
     }
 
     /// Returns the first of so many row ids. The others have the following second parts.
-    pub(crate) fn next_rowids(&self, count: usize) -> (i64, i64) {
+    pub fn next_rowids(&self, count: usize) -> (i64, i64) {
         let counter = self.common.rowids.add(count as u64);
         let incarnation = self.config.incarnation.0 & 0xffff_ffff;
         let high = (u64::from(self.config.node.0) << 32 | incarnation) as i64;
         (high, counter as i64)
     }
 
-    pub(crate) fn analytic(&self) -> AnalyticSettings {
+    pub fn analytic(&self) -> AnalyticSettings {
         self.server.borrow().analytic
     }
 
     /// Pauses if the task has used up its time slice.
     #[inline]
-    pub(crate) async fn pause_if_spent(&self) {
+    pub async fn pause_if_spent(&self) {
         if work::is_slice_spent() {
             self.clock.pause().await;
         }
     }
 
     /// Parses a text. The parser cannot pause, so a worker parses a long one.
-    pub(crate) async fn parsed<T: Send + 'static>(
+    pub async fn parsed<T: Send + 'static>(
         &self,
         text: &str,
         parse: impl FnOnce(&str) -> Result<T, SqlError> + Send + 'static,
@@ -274,7 +274,7 @@ impl Services {
 
     /// Runs statements within the border (see `base::border`), and measures their stack from here. Returns `None` after
     /// a panic. The shared caches are dropped then, because they may be half changed.
-    pub(crate) async fn contained<F: Future>(&self, mut work: Pin<&mut F>) -> Option<F::Output> {
+    pub async fn contained<F: Future>(&self, mut work: Pin<&mut F>) -> Option<F::Output> {
         let output = poll_fn(|task| {
             let mut poll = || stack::measured(|| work.as_mut().poll(task));
             let polled =
@@ -295,18 +295,18 @@ impl Services {
 }
 
 /// Lets one session interrupt another one.
-pub(crate) trait SessionSignal: std::fmt::Debug {
+pub trait SessionSignal: std::fmt::Debug {
     /// Cancels the running statement. With `terminate`, the session then ends with 57P01.
     fn interrupt(&self, terminate: bool);
 }
 
 /// The client's end of a session, in this node or at another server. Dropping it ends the session.
-pub(crate) trait SessionLink {
+pub trait SessionLink {
     fn request(&self, request: ClientRequest);
     /// Returns the next reply, or `None` after the end of the session.
     fn poll_next(&mut self, task: &mut Context<'_>) -> Poll<Option<ClientReply>>;
 }
 
 /// Starts a session of the role with an OID, in a database and with start-up parameters.
-pub(crate) type SessionOpener =
+pub type SessionOpener =
     Box<dyn Fn(u32, &str, &[(&str, &str)]) -> Result<Box<dyn SessionLink>, SqlError>>;

@@ -8,7 +8,7 @@
 //!
 //! PostgreSQL 15, `guc.c`, including its error messages.
 
-pub(crate) mod role;
+pub mod role;
 mod size;
 mod system;
 use std::cell::RefCell;
@@ -88,7 +88,7 @@ impl Values {
 
 /// The parameters of one session.
 #[derive(Clone, Debug)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// The values that RESET restores: the defaults and those of the start-up packet.
     initial: Rc<Values>,
     now: Rc<Values>,
@@ -101,41 +101,41 @@ pub(crate) struct Settings {
 
 /// Parsed values of the parameters that every statement needs.
 #[derive(Clone, Debug)]
-pub(crate) struct Hot {
+pub struct Hot {
     /// `statement_timeout`; zero means no limit.
-    pub(crate) statement_timeout: Duration,
+    pub statement_timeout: Duration,
     /// `lock_timeout`; zero means no limit.
-    pub(crate) lock_timeout: Duration,
+    pub lock_timeout: Duration,
     /// `idle_in_transaction_session_timeout`; zero means no limit.
-    pub(crate) idle_in_transaction_timeout: Duration,
+    pub idle_in_transaction_timeout: Duration,
     /// `idle_session_timeout`; zero means no limit.
-    pub(crate) idle_timeout: Duration,
+    pub idle_timeout: Duration,
     /// `transaction_timeout`; zero means no limit.
-    pub(crate) transaction_timeout: Duration,
+    pub transaction_timeout: Duration,
     /// `log_min_duration_statement`.
-    pub(crate) slow_from: Duration,
+    pub slow_from: Duration,
     /// `transaction_retry`: whether a transaction block is repeated after a conflict.
-    pub(crate) retries: bool,
+    pub retries: bool,
     /// Whether `standard_conforming_strings` is off.
-    pub(crate) has_escapes: bool,
+    pub has_escapes: bool,
     /// Whether `restrict_nonsystem_relation_kind` contains views.
-    pub(crate) refuses_views: bool,
+    pub refuses_views: bool,
     /// The modes of new transactions.
-    pub(crate) modes: Modes,
+    pub modes: Modes,
     /// The time zone.
-    pub(crate) zone: Rc<Zone>,
+    pub zone: Rc<Zone>,
     /// `DateStyle`, `IntervalStyle`, `bytea_output` and `extra_float_digits`.
-    pub(crate) style: TextStyle,
+    pub style: TextStyle,
     /// The lowest severity of notices to send: 0 notice, 1 warning, 2 error.
-    pub(crate) messages: u8,
-    pub(crate) disabled: DisabledMethods,
+    pub messages: u8,
+    pub disabled: DisabledMethods,
     /// `work_mem` in bytes, if it is not the default.
-    pub(crate) work_bytes: Option<usize>,
+    pub work_bytes: Option<usize>,
 }
 
 /// How long a changed value is valid.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Scope {
+pub enum Scope {
     /// For the session: SET and SET SESSION.
     Session,
     /// For the transaction: SET LOCAL.
@@ -144,7 +144,7 @@ pub(crate) enum Scope {
 
 impl Settings {
     /// Returns the defaults for a user, without the parameters of the start-up packet.
-    pub(crate) fn new(user: &str) -> Self {
+    pub fn new(user: &str) -> Self {
         let known = vec![None; SETTINGS.len()];
         let path = find("search_path").map_or("", |at| SETTINGS[at].default);
         let values = Rc::new(Values {
@@ -172,24 +172,24 @@ impl Settings {
     }
 
     /// Keeps all messages in UTF-8, as calls of the API need them. Call it before any parameter is set.
-    pub(crate) fn ignore_encoding(&mut self) {
+    pub fn ignore_encoding(&mut self) {
         Rc::make_mut(&mut self.now).is_of_call = true;
         self.after_commit = Rc::clone(&self.now);
     }
 
     /// Returns `application_name`, and skips the next reports.
-    pub(crate) fn take_application(&mut self) -> &str {
+    pub fn take_application(&mut self) -> &str {
         self.changed = false;
         self.now.of("application_name")
     }
 
     /// Makes the current values those that RESET restores.
-    pub(crate) fn freeze_initial(&mut self) {
+    pub fn freeze_initial(&mut self) {
         self.initial = Rc::clone(&self.now);
     }
 
     /// Applies one parameter of the start-up packet. RESET restores this value.
-    pub(crate) fn start_up(&mut self, name: &str, value: &str) -> Result<(), SqlError> {
+    pub fn start_up(&mut self, name: &str, value: &str) -> Result<(), SqlError> {
         match find(name).map(|at| &SETTINGS[at]).filter(|row| row.access == Access::Connection) {
             Some(row) => self.force(name, &canonical(row, row.default, value)?),
             None => self.set(name, value, Scope::Session, false)?,
@@ -199,7 +199,7 @@ impl Settings {
     }
 
     /// Applies the start-up packet's `options`: `-c name=value` or `--name=value`, with backslash escapes.
-    pub(crate) fn start_up_options(
+    pub fn start_up_options(
         &mut self,
         options: &str,
         authority: Authority<'_>,
@@ -229,7 +229,7 @@ impl Settings {
 
     /// SET. `in_block` means that a ROLLBACK must restore the old value. The caller authorizes the change with
     /// [`role::authorize_change`].
-    pub(crate) fn set(
+    pub fn set(
         &mut self,
         name: &str,
         value: &str,
@@ -250,7 +250,7 @@ impl Settings {
     }
 
     /// RESET name, or SET name TO DEFAULT.
-    pub(crate) fn reset(&mut self, name: &str, scope: Scope, block: bool) -> Result<(), SqlError> {
+    pub fn reset(&mut self, name: &str, scope: Scope, block: bool) -> Result<(), SqlError> {
         let Some(at) = find(name) else {
             if !self.now.custom.contains_key(&name.to_ascii_lowercase()) && !name.contains('.') {
                 return Err(unrecognized(name));
@@ -274,7 +274,7 @@ impl Settings {
     }
 
     /// RESET ALL.
-    pub(crate) fn reset_all(&mut self, in_block: bool) {
+    pub fn reset_all(&mut self, in_block: bool) {
         self.save_for_rollback(in_block);
         let lasting = self.after_commit.security.roles.clone();
         let local = self.roles().clone();
@@ -285,14 +285,14 @@ impl Settings {
     }
 
     /// Sets a parameter that clients cannot change.
-    pub(crate) fn force(&mut self, name: &str, value: &str) {
+    pub fn force(&mut self, name: &str, value: &str) {
         if let Some(at) = find(name) {
             self.store(Scope::Session, |values| values.put(at, Some(Rc::from(value))));
         }
     }
 
     /// Returns a copy of the current values. `modes` are those of the current transaction.
-    pub(crate) fn view(&self, modes: Modes) -> SettingsView {
+    pub fn view(&self, modes: Modes) -> SettingsView {
         SettingsView {
             now: Rc::clone(&self.now),
             initial: Rc::clone(&self.initial),
@@ -302,17 +302,17 @@ impl Settings {
     }
 
     /// Returns a parameter's name in its canonical spelling.
-    pub(crate) fn spelling(name: &str) -> String {
+    pub fn spelling(name: &str) -> String {
         find(name).map_or_else(|| name.to_ascii_lowercase(), |at| SETTINGS[at].name.to_owned())
     }
 
     /// Returns the parsed values.
-    pub(crate) fn hot(&self) -> &Hot {
+    pub fn hot(&self) -> &Hot {
         &self.hot
     }
 
     /// Ends the effect of SET LOCAL. After a rollback, also restores the values before the transaction.
-    pub(crate) fn transaction_ended(&mut self, committed: bool) {
+    pub fn transaction_ended(&mut self, committed: bool) {
         let before = self.before.take();
         if let (false, Some(before)) = (committed, before) {
             self.after_commit = before;
@@ -324,12 +324,12 @@ impl Settings {
     }
 
     /// Returns the values that ROLLBACK TO restores.
-    pub(crate) fn mark(&self) -> SettingsMark {
+    pub fn mark(&self) -> SettingsMark {
         SettingsMark { now: Rc::clone(&self.now), after_commit: Rc::clone(&self.after_commit) }
     }
 
     /// Restores the values at a savepoint of the current transaction.
-    pub(crate) fn restore(&mut self, mark: &SettingsMark) {
+    pub fn restore(&mut self, mark: &SettingsMark) {
         self.after_commit = Rc::clone(&mark.after_commit);
         if !Rc::ptr_eq(&self.now, &mark.now) {
             self.now = Rc::clone(&mark.now);
@@ -342,13 +342,13 @@ impl Settings {
     /// # Errors
     ///
     /// 22023 if the value is invalid.
-    pub(crate) fn canonical(name: &str, value: &str) -> Result<String, SqlError> {
+    pub fn canonical(name: &str, value: &str) -> Result<String, SqlError> {
         let row = &SETTINGS[find(name).ok_or_else(|| unrecognized(name))?];
         canonical_change(row, row.default, value)
     }
 
     /// Returns the values to report to the client, if any parameter has changed since the last call.
-    pub(crate) fn take_reports(&mut self) -> Option<Vec<(&'static str, Rc<str>)>> {
+    pub fn take_reports(&mut self) -> Option<Vec<(&'static str, Rc<str>)>> {
         if !std::mem::take(&mut self.changed) {
             return None;
         }
@@ -357,7 +357,7 @@ impl Settings {
     }
 
     /// Records that a value is reported to the client. Returns `false` if the client has already received it.
-    pub(crate) fn note_report(&mut self, name: &'static str, value: &Rc<str>) -> bool {
+    pub fn note_report(&mut self, name: &'static str, value: &Rc<str>) -> bool {
         let old = self.reported.insert(name, Rc::clone(value));
         old.is_none_or(|old| old != *value)
     }
@@ -419,40 +419,40 @@ impl Settings {
 
 /// The values at a savepoint: the current ones, and those after a COMMIT.
 #[derive(Debug)]
-pub(crate) struct SettingsMark {
+pub struct SettingsMark {
     now: Rc<Values>,
     after_commit: Rc<Values>,
 }
 
 /// The values of all parameters at one point in time.
 #[derive(Clone, Debug)]
-pub(crate) struct SettingsView {
+pub struct SettingsView {
     now: Rc<Values>,
     initial: Rc<Values>,
     /// Replaces that of `now`. So the call of a routine need not copy all values.
     pub(super) security: Rc<SecurityContext>,
-    pub(crate) modes: Modes,
+    pub modes: Modes,
 }
 
 /// A line of `pg_settings`.
 #[derive(Debug)]
-pub(crate) struct SettingLine {
-    pub(crate) name: &'static str,
+pub struct SettingLine {
+    pub name: &'static str,
     /// The value without its unit.
-    pub(crate) value: String,
+    pub value: String,
     /// The value as SHOW displays it.
-    pub(crate) shown: String,
-    pub(crate) unit: &'static str,
-    pub(crate) category: &'static str,
-    pub(crate) about: &'static str,
-    pub(crate) context: &'static str,
-    pub(crate) kind: &'static str,
-    pub(crate) range: Option<(&'static str, &'static str)>,
-    pub(crate) choices: Option<Vec<&'static str>>,
-    pub(crate) default: &'static str,
-    pub(crate) reset: String,
+    pub shown: String,
+    pub unit: &'static str,
+    pub category: &'static str,
+    pub about: &'static str,
+    pub context: &'static str,
+    pub kind: &'static str,
+    pub range: Option<(&'static str, &'static str)>,
+    pub choices: Option<Vec<&'static str>>,
+    pub default: &'static str,
+    pub reset: String,
     /// Whether the value is that of ALTER SYSTEM.
-    pub(crate) is_of_system: bool,
+    pub is_of_system: bool,
 }
 
 impl SettingsView {
@@ -480,7 +480,7 @@ impl SettingsView {
     /// # Errors
     ///
     /// Those of SET.
-    pub(crate) fn changed(&self, name: &str, value: Option<&str>) -> Result<Self, SqlError> {
+    pub fn changed(&self, name: &str, value: Option<&str>) -> Result<Self, SqlError> {
         let mut settings = self.to_settings();
         match value {
             Some(value) => settings.set(name, value, Scope::Session, false)?,
@@ -490,7 +490,7 @@ impl SettingsView {
     }
 
     /// Returns the value of a parameter as SHOW displays it.
-    pub(crate) fn show(&self, name: &str) -> Result<String, SqlError> {
+    pub fn show(&self, name: &str) -> Result<String, SqlError> {
         match find(name) {
             Some(at) => Ok(displayed(&SETTINGS[at], self.value(at))),
             None => match self.now.custom.get(&name.to_ascii_lowercase()) {
@@ -504,12 +504,12 @@ impl SettingsView {
     }
 
     /// Returns the values that statements read often.
-    pub(crate) fn hot(&self) -> Hot {
+    pub fn hot(&self) -> Hot {
         Hot::of(&self.now)
     }
 
     /// Returns all parameters, for SHOW ALL and `pg_settings`.
-    pub(crate) fn all(&self) -> Vec<SettingLine> {
+    pub fn all(&self) -> Vec<SettingLine> {
         let rows = SETTINGS.iter().enumerate().filter(|(_, row)| !row.hidden);
         let line = |(at, row): (usize, &'static super::setting_table::Row)| {
             let (kind, range, choices) = match &row.kind {

@@ -60,13 +60,13 @@ pub enum Timed {
 
 /// The executions of a statement. Times are in milliseconds.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Executions {
-    pub(crate) calls: u64,
-    pub(crate) rows: u64,
-    pub(crate) total: f64,
-    pub(crate) squares: f64,
-    pub(crate) min: f64,
-    pub(crate) max: f64,
+pub struct Executions {
+    pub calls: u64,
+    pub rows: u64,
+    pub total: f64,
+    pub squares: f64,
+    pub min: f64,
+    pub max: f64,
     /// The time of the last one.
     used: Mono,
 }
@@ -75,22 +75,22 @@ pub(crate) struct Executions {
 #[derive(Debug)]
 pub struct StatementCounters {
     /// The OIDs of the role and the database.
-    pub(crate) owner: (u32, u32),
-    pub(crate) query: String,
-    pub(crate) executions: ShortLock<Executions>,
+    pub owner: (u32, u32),
+    pub query: String,
+    pub executions: ShortLock<Executions>,
 }
 
 /// A row of `pg_stat_database`.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct DatabaseCounters {
-    pub(crate) commits: u64,
-    pub(crate) rollbacks: u64,
-    pub(crate) deadlocks: u64,
-    pub(crate) sessions: u64,
+pub struct DatabaseCounters {
+    pub commits: u64,
+    pub rollbacks: u64,
+    pub deadlocks: u64,
+    pub sessions: u64,
     /// Rows that were returned, inserted, updated and deleted.
-    pub(crate) rows: [u64; 4],
+    pub rows: [u64; 4],
     /// The time of the last `pg_stat_reset`.
-    pub(crate) reset: Option<Wall>,
+    pub reset: Option<Wall>,
 }
 
 /// The id of a statement in the statistics and in the logs.
@@ -104,19 +104,14 @@ type Ended = (Option<Arc<StatementCounters>>, Duration, u64);
 
 /// The counters of all cells of a node.
 #[derive(Default)]
-pub(crate) struct NodeCounters {
-    pub(crate) statements: ShortLock<Statements>,
-    pub(crate) databases: ShortLock<BTreeMap<u32, Arc<ShortLock<DatabaseCounters>>>>,
+pub struct NodeCounters {
+    pub statements: ShortLock<Statements>,
+    pub databases: ShortLock<BTreeMap<u32, Arc<ShortLock<DatabaseCounters>>>>,
 }
 
 impl NodeCounters {
     /// Returns the counters of a statement.
-    pub(crate) fn of_statement(
-        &self,
-        owner: (u32, u32),
-        sql: &str,
-        now: Mono,
-    ) -> Arc<StatementCounters> {
+    pub fn of_statement(&self, owner: (u32, u32), sql: &str, now: Mono) -> Arc<StatementCounters> {
         let (query, mut all) = (fingerprint(sql), self.statements.lock());
         let key = (query_id(&query), owner);
         if STATEMENTS_MAX <= all.len() && !all.contains_key(&key) {

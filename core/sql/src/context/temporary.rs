@@ -11,22 +11,22 @@ use shardforge_parser::ast::OnCommit;
 pub(super) use shardforge_planner::catalog::lookup::NO_TEMPORARY;
 
 /// The name that a session uses for its schema of temporary objects.
-pub(crate) const PG_TEMP: &str = "pg_temp";
+pub const PG_TEMP: &str = "pg_temp";
 /// Begins the names of the schemas of temporary objects.
 const PREFIX: &str = "pg_temp_";
 
 /// Whether a schema contains temporary objects.
-pub(crate) fn is_temporary(schema: &str) -> bool {
+pub fn is_temporary(schema: &str) -> bool {
     schema.starts_with(PREFIX)
 }
 
 /// Returns the name of the schema for the temporary objects of a process.
-pub(crate) fn schema_of(process: u32) -> String {
+pub fn schema_of(process: u32) -> String {
     format!("{PREFIX}{process}")
 }
 
 /// Returns the number of the process that a schema of temporary objects belongs to.
-pub(crate) fn process_of(schema: &str) -> Option<u32> {
+pub fn process_of(schema: &str) -> Option<u32> {
     schema.strip_prefix(PREFIX)?.parse().ok()
 }
 
@@ -35,7 +35,7 @@ type Extended = (Rc<[String]>, Rc<[String]>);
 
 /// The temporary objects of a session.
 #[derive(Debug, Default)]
-pub(crate) struct TemporaryObjects {
+pub struct TemporaryObjects {
     process: Cell<u32>,
     /// Whether the session has created a temporary object.
     in_use: Cell<bool>,
@@ -46,34 +46,34 @@ pub(crate) struct TemporaryObjects {
 
 impl TemporaryObjects {
     /// Sets the number of the session's process.
-    pub(crate) fn belong_to(&self, process: u32) {
+    pub fn belong_to(&self, process: u32) {
         self.process.set(process);
     }
 
     /// Returns the name of the schema.
-    pub(crate) fn schema(&self) -> String {
+    pub fn schema(&self) -> String {
         schema_of(self.process.get())
     }
 
     /// Whether the session has created a temporary object.
-    pub(crate) fn in_use(&self) -> bool {
+    pub fn in_use(&self) -> bool {
         self.in_use.get()
     }
 
     /// Adds the schema to the search path of the session.
-    pub(crate) fn begin(&self) {
+    pub fn begin(&self) {
         self.in_use.set(true);
     }
 
     /// Call this after all temporary objects were removed.
-    pub(crate) fn end(&self) {
+    pub fn end(&self) {
         self.in_use.set(false);
         self.on_commit.borrow_mut().clear();
     }
 
     /// Returns the search path with the schema of temporary objects. It comes first, unless `path` contains `pg_temp`.
     /// In that case [`NO_TEMPORARY`] marks the end. A path with that mark stays as it is.
-    pub(crate) fn extend(&self, path: &Rc<[String]>) -> Rc<[String]> {
+    pub fn extend(&self, path: &Rc<[String]>) -> Rc<[String]> {
         if !self.in_use.get() || path.last().is_some_and(|schema| schema == NO_TEMPORARY) {
             return Rc::clone(path);
         }
@@ -94,19 +94,19 @@ impl TemporaryObjects {
     }
 
     /// Records what happens to a table at the end of each transaction.
-    pub(crate) fn at_commit(&self, table: u32, action: OnCommit) {
+    pub fn at_commit(&self, table: u32, action: OnCommit) {
         if action != OnCommit::PreserveRows {
             self.on_commit.borrow_mut().insert(table, action);
         }
     }
 
     /// Returns the tables that change at the end of a transaction.
-    pub(crate) fn due(&self) -> Vec<(u32, OnCommit)> {
+    pub fn due(&self) -> Vec<(u32, OnCommit)> {
         self.on_commit.borrow().iter().map(|(table, action)| (*table, *action)).collect()
     }
 
     /// Removes a table that does not exist any more.
-    pub(crate) fn drop_table(&self, table: u32) {
+    pub fn drop_table(&self, table: u32) {
         self.on_commit.borrow_mut().remove(&table);
     }
 }

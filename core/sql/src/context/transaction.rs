@@ -31,7 +31,7 @@ use shardforge_planner::catalog::system_table::Described;
 
 mod authority;
 mod publications;
-pub(crate) mod quota;
+pub mod quota;
 mod savepoint;
 mod tables;
 
@@ -43,19 +43,19 @@ use smallvec::SmallVec;
 pub struct OpenTransaction {
     pub txn: Rc<Transaction>,
     /// Its isolation level.
-    pub(crate) isolation: Isolation,
+    pub isolation: Isolation,
     /// The result of `now()`.
-    pub(crate) began: Wall,
+    pub began: Wall,
     /// How often it has failed before because of a conflict.
-    pub(crate) replays: u8,
+    pub replays: u8,
     /// The keys of the rows that have got a hash as their `ctid`, and the memory for them in bytes.
-    pub(crate) addresses: RefCell<(BTreeMap<i64, Key>, usize)>,
-    pub(crate) volatile: VolatileEffects,
-    pub(crate) unsent: UnsentWrites,
+    pub addresses: RefCell<(BTreeMap<i64, Key>, usize)>,
+    pub volatile: VolatileEffects,
+    pub unsent: UnsentWrites,
     /// Whether writes are refused.
-    pub(crate) read_only: Cell<bool>,
+    pub read_only: Cell<bool>,
     /// Whether it reads an imported snapshot or an earlier time.
-    pub(crate) reads_past: Cell<bool>,
+    pub reads_past: Cell<bool>,
     /// Whether it consists of a single statement.
     autocommit: bool,
     /// Tables whose shards have refused the statement before. It must wait for the end of their schema changes.
@@ -84,13 +84,13 @@ pub struct OpenTransaction {
     notifications: RefCell<PendingNotifications>,
     constraint_modes: RefCell<ConstraintModes>,
     deferred: RefCell<PendingReferences>,
-    pub(crate) routines: RefCell<super::routine_state::RoutineState>,
+    pub routines: RefCell<super::routine_state::RoutineState>,
     /// For the statistics: the OID of each changed table, and what has happened to its rows.
-    pub(crate) changed_rows: RefCell<SmallVec<[(u32, RowCounts); 4]>>,
+    pub changed_rows: RefCell<SmallVec<[(u32, RowCounts); 4]>>,
 }
 
 /// Returns the error for a write at a node that reaches no majority.
-pub(crate) fn write_without_majority(what: &str) -> SqlError {
+pub fn write_without_majority(what: &str) -> SqlError {
     let message =
         format!("cannot execute {what}: this node is read-only while it reaches no majority");
     SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, message).hint("Connect to another node.")
@@ -159,17 +159,17 @@ impl OpenTransaction {
     }
 
     /// Whether it consists of a single statement.
-    pub(crate) fn is_autocommit(&self) -> bool {
+    pub fn is_autocommit(&self) -> bool {
         self.autocommit
     }
 
     /// Whether a statement has run in it. Its isolation level cannot be changed then.
-    pub(crate) fn has_begun(&self) -> bool {
+    pub fn has_begun(&self) -> bool {
         0 < self.statements.get()
     }
 
     /// Begins a statement: gets a timestamp if necessary, and the catalog at this timestamp.
-    pub(crate) async fn begin_statement(&self, services: &Services) -> Result<(), SqlError> {
+    pub async fn begin_statement(&self, services: &Services) -> Result<(), SqlError> {
         let moves = !self.has_begun() || self.isolation == Isolation::ReadCommitted;
         if moves {
             self.txn.begin_statement().await?;
@@ -184,7 +184,7 @@ impl OpenTransaction {
 
     /// Begins a further statement without waiting. Returns `false` if it would have to wait, or if the catalog has
     /// another version.
-    pub(crate) fn try_begin_statement(&self, catalog_version: u64) -> bool {
+    pub fn try_begin_statement(&self, catalog_version: u64) -> bool {
         let moves = self.isolation == Isolation::ReadCommitted;
         if !self.has_begun()
             || self.has_own_catalog()
@@ -218,7 +218,7 @@ impl OpenTransaction {
     }
 
     /// Updates the catalog after the transaction has moved to a new timestamp.
-    pub(crate) async fn renew_catalog(&self, services: &Services) -> Result<(), SqlError> {
+    pub async fn renew_catalog(&self, services: &Services) -> Result<(), SqlError> {
         let version = self.txn.catalog_version();
         if self.catalog.borrow().as_ref().is_some_and(|held| held.version() == version) {
             return Ok(());
@@ -234,23 +234,23 @@ impl OpenTransaction {
     }
 
     /// Returns the catalog that this transaction sees, if it is loaded.
-    pub(crate) fn held_catalog(&self) -> Option<Rc<Catalog>> {
+    pub fn held_catalog(&self) -> Option<Rc<Catalog>> {
         self.catalog.borrow().clone()
     }
 
     /// Whether this transaction has changed the catalog, or combines two versions. Plans for such a catalog are not
     /// cached.
-    pub(crate) fn has_own_catalog(&self) -> bool {
+    pub fn has_own_catalog(&self) -> bool {
         self.catalog_is_own.get() || self.authority.is_ahead()
     }
 
     /// Whether a statement has begun to change the catalog.
-    pub(crate) fn has_changed_catalog(&self) -> bool {
+    pub fn has_changed_catalog(&self) -> bool {
         self.changed_catalog.get()
     }
 
     /// Call this before a statement changes the catalog.
-    pub(crate) fn change_catalog(&self) -> Result<(), SqlError> {
+    pub fn change_catalog(&self) -> Result<(), SqlError> {
         self.check_writable("a schema change")?;
         if !self.changed_catalog.replace(true) {
             self.txn.changes_catalog();
@@ -259,7 +259,7 @@ impl OpenTransaction {
     }
 
     /// Call this after a change of the catalog. It is loaded again in this transaction, which sees its own changes.
-    pub(crate) fn catalog_changed(&self) {
+    pub fn catalog_changed(&self) {
         self.catalog_is_own.set(true);
         self.outdate_catalog();
     }
@@ -271,20 +271,20 @@ impl OpenTransaction {
     }
 
     /// Whether new rows of a table are written as a bulk load. This is so if the transaction has created its storage.
-    pub(crate) fn is_bulk(&self, table: TableId) -> bool {
+    pub fn is_bulk(&self, table: TableId) -> bool {
         self.new_tables.borrow().get(&table).copied().unwrap_or(false)
     }
 
     /// Call this before a statement changes rows of a table. A bulk load cannot replace them, so all later writes to the
     /// table are buffered.
-    pub(crate) fn end_bulk_load(&self, table: TableId) {
+    pub fn end_bulk_load(&self, table: TableId) {
         if let Some(is_bulk) = self.new_tables.borrow_mut().get_mut(&table) {
             *is_bulk = false;
         }
     }
 
     /// As [`Self::end_bulk_load`] for all tables. The rows of a bulk load have no command number, so every read finds them.
-    pub(crate) fn end_bulk_loads(&self) {
+    pub fn end_bulk_loads(&self) {
         self.new_tables.borrow_mut().values_mut().for_each(|is_bulk| *is_bulk = false);
     }
 
@@ -295,44 +295,44 @@ impl OpenTransaction {
     }
 
     /// Whether this transaction has created the storage of any table. Its rows may be written as a bulk load.
-    pub(crate) fn has_new_tables(&self) -> bool {
+    pub fn has_new_tables(&self) -> bool {
         !self.new_tables.borrow().is_empty()
     }
 
     /// Records that this transaction has created the storage of a table. No other transaction can see it yet.
-    pub(crate) fn made_table(&self, table: TableId) {
+    pub fn made_table(&self, table: TableId) {
         self.new_tables.borrow_mut().insert(table, true);
     }
 
     /// Records that the shards of a table are about to refuse its current descriptor.
-    pub(crate) fn note_fence(&self, locked: &Locked<TableDescriptor>) {
+    pub fn note_fence(&self, locked: &Locked<TableDescriptor>) {
         let mut fenced = self.fenced.borrow_mut();
         let first = || (locked.clone(), 0);
         fenced.entry(locked.value.oid).or_insert_with(first).1 = locked.value.version + 1;
     }
 
     /// Returns the constraints and the bulk keys of the transaction.
-    pub(crate) fn bulk_keys(&self) -> &RefCell<BulkKeys> {
+    pub fn bulk_keys(&self) -> &RefCell<BulkKeys> {
         &self.bulk_keys
     }
 
     /// Returns what LISTEN, UNLISTEN and NOTIFY will do at the commit.
-    pub(crate) fn notifications(&self) -> &RefCell<PendingNotifications> {
+    pub fn notifications(&self) -> &RefCell<PendingNotifications> {
         &self.notifications
     }
 
     /// Returns which constraints SET CONSTRAINTS has deferred.
-    pub(crate) fn constraint_modes(&self) -> &RefCell<ConstraintModes> {
+    pub fn constraint_modes(&self) -> &RefCell<ConstraintModes> {
         &self.constraint_modes
     }
 
     /// Returns the checks of deferred constraints.
-    pub(crate) fn deferred(&self) -> &RefCell<PendingReferences> {
+    pub fn deferred(&self) -> &RefCell<PendingReferences> {
         &self.deferred
     }
 
     /// Fails with 25006 in a read-only transaction.
-    pub(crate) fn check_writable(&self, what: &str) -> Result<(), SqlError> {
+    pub fn check_writable(&self, what: &str) -> Result<(), SqlError> {
         if !self.read_only.get() {
             return if self.txn.is_stale() { Err(write_without_majority(what)) } else { Ok(()) };
         }
@@ -342,7 +342,7 @@ impl OpenTransaction {
 
     /// As [`Self::check_writable`], for the data of a relation in a schema. Temporary data only needs a present snapshot.
     #[inline]
-    pub(crate) fn check_writable_in(&self, schema: &str, what: &str) -> Result<(), SqlError> {
+    pub fn check_writable_in(&self, schema: &str, what: &str) -> Result<(), SqlError> {
         let is_exempt = self.read_only.get()
             && super::temporary::is_temporary(schema)
             && !(self.reads_past.get() || self.txn.is_stale());
@@ -350,12 +350,12 @@ impl OpenTransaction {
     }
 
     /// Records that this transaction has created a sequence. No other transaction can see it yet.
-    pub(crate) fn made_sequence(&self, oid: u32) {
+    pub fn made_sequence(&self, oid: u32) {
         self.new_sequences.borrow_mut().insert(oid);
     }
 
     /// Whether this transaction has created a sequence.
-    pub(crate) fn is_new_sequence(&self, oid: u32) -> bool {
+    pub fn is_new_sequence(&self, oid: u32) -> bool {
         self.new_sequences.borrow().contains(&oid)
     }
 
@@ -386,24 +386,24 @@ impl OpenTransaction {
     }
 
     /// Records that this transaction restarts a sequence.
-    pub(crate) fn restart_sequence(&self, sequence: Rc<SequenceDescriptor>) {
+    pub fn restart_sequence(&self, sequence: Rc<SequenceDescriptor>) {
         self.restarted.borrow_mut().insert(sequence.oid, Restarted::new(sequence));
     }
 
     /// Returns the next value of a sequence that this transaction restarts, and `None` for other sequences.
-    pub(crate) fn draw_restarted(&self, oid: u32) -> Option<Result<i64, SqlError>> {
+    pub fn draw_restarted(&self, oid: u32) -> Option<Result<i64, SqlError>> {
         let mut restarted = self.restarted.borrow_mut();
         if restarted.is_empty() { None } else { restarted.get_mut(&oid).map(Restarted::draw) }
     }
 
     /// Sets the value of a sequence that this transaction restarts. Returns `false` for other sequences.
-    pub(crate) fn set_restarted(&self, oid: u32, value: i64, called: bool) -> bool {
+    pub fn set_restarted(&self, oid: u32, value: i64, called: bool) -> bool {
         let mut restarted = self.restarted.borrow_mut();
         restarted.get_mut(&oid).map(|sequence| sequence.set(value, called)).is_some()
     }
 
     /// Records that this transaction changes the options of a sequence.
-    pub(crate) fn altered_sequence(&self, oid: u32) {
+    pub fn altered_sequence(&self, oid: u32) {
         self.altered_sequences.borrow_mut().push(oid);
     }
 
@@ -418,19 +418,19 @@ impl OpenTransaction {
     }
 
     /// Drops the cached values of a sequence when the transaction ends.
-    pub(crate) fn forget_sequence_at_end(&self, oid: u32) {
+    pub fn forget_sequence_at_end(&self, oid: u32) {
         self.undo_numbers.borrow_mut().push(oid);
     }
 
     /// Returns the error for a duplicate key that a shard has reported.
-    pub(crate) fn duplicate(&self, tag: u32, key: &Key) -> SqlError {
+    pub fn duplicate(&self, tag: u32, key: &Key) -> SqlError {
         let catalog = self.held_catalog().or_else(|| self.outdated.borrow().clone());
         self.bulk_keys.borrow().duplicate(tag, key, &catalog.unwrap_or_default())
     }
 
     /// Counts changed rows of a table for its statistics.
     #[inline]
-    pub(crate) fn count_rows(&self, table: u32, event: RowEvent, rows: u64) {
+    pub fn count_rows(&self, table: u32, event: RowEvent, rows: u64) {
         let mut tables = self.changed_rows.borrow_mut();
         match tables.iter_mut().rfind(|(oid, _)| *oid == table) {
             Some((_, counts)) => counts[event as usize] += rows,
@@ -450,7 +450,7 @@ impl OpenTransaction {
     ///
     /// 40001 for a conflict, 23505 for a duplicate key, 42501 if a change of the catalog is no longer permitted, and
     /// 40003 if the outcome is unknown. 25006 if no majority is reachable before the commit has begun.
-    pub(crate) async fn commit(&self, services: &Services) -> Result<(), SqlError> {
+    pub async fn commit(&self, services: &Services) -> Result<(), SqlError> {
         if services.source.lacks_majority() && self.txn.has_writes() {
             Box::pin(self.abort(services)).await;
             return Err(write_without_majority("COMMIT"));

@@ -23,25 +23,25 @@ type GraphName = (TableId, u32, IndexId);
 
 /// The rows whose points may be missing or outdated. A search that is cancelled leaves them to the next one.
 #[derive(Default)]
-pub(crate) struct UnreadRows {
-    pub(crate) span: Option<Span>,
-    pub(crate) keys: BTreeSet<Key>,
+pub struct UnreadRows {
+    pub span: Option<Span>,
+    pub keys: BTreeSet<Key>,
 }
 
-pub(crate) struct CachedGraph {
+pub struct CachedGraph {
     name: GraphName,
-    pub(crate) graph: VectorGraph,
+    pub graph: VectorGraph,
     /// Apart from `unread`, the graph has the committed rows of all timestamps from the first one to the second one.
-    pub(crate) valid: ShortLock<(Timestamp, Timestamp)>,
+    pub valid: ShortLock<(Timestamp, Timestamp)>,
     /// A search holds this lock while it changes or reads the rows of the graph.
-    pub(crate) unread: NodeMutex<UnreadRows>,
+    pub unread: NodeMutex<UnreadRows>,
     used: ShortLock<Mono>,
     is_linking: ShortLock<bool>,
 }
 
 impl CachedGraph {
     /// Starts the task that links the new points, unless it runs. It ends with the graph.
-    pub(crate) fn link(self: &Arc<Self>, clock: &StepHandle) {
+    pub fn link(self: &Arc<Self>, clock: &StepHandle) {
         let GraphSize { points, linked, .. } = self.graph.size.get();
         if linked == points || self.is_linking.replace(true) {
             return;
@@ -59,7 +59,7 @@ impl CachedGraph {
 }
 
 #[derive(Default)]
-pub(crate) struct VectorCache {
+pub struct VectorCache {
     graphs: ShortLock<BTreeMap<GraphName, Arc<CachedGraph>>>,
     /// The graphs that did not fit, each with the time and the size of the cache then.
     refused: ShortLock<BTreeMap<GraphName, (Mono, usize)>>,
@@ -67,7 +67,7 @@ pub(crate) struct VectorCache {
 
 impl VectorCache {
     /// Returns the graph of an index, which may be new. Returns `None` if it has lately been too large.
-    pub(crate) fn open(
+    pub fn open(
         &self,
         (table, index): (&TableDescriptor, &IndexDescriptor),
         bytes_max: usize,
@@ -100,7 +100,7 @@ impl VectorCache {
     }
 
     /// Removes graphs until the cache fits: idle ones, and then the one that has grown. Returns whether that one remains.
-    pub(crate) fn fits(&self, grown: &Arc<CachedGraph>, bytes_max: usize, now: Mono) -> bool {
+    pub fn fits(&self, grown: &Arc<CachedGraph>, bytes_max: usize, now: Mono) -> bool {
         let mut graphs = self.graphs.lock();
         while graphs.get(&grown.name).is_some_and(|own| Arc::ptr_eq(own, grown)) {
             if graphs.values().map(|own| own.graph.size.get().bytes).sum::<usize>() <= bytes_max {
@@ -115,7 +115,7 @@ impl VectorCache {
     }
 
     /// Returns the size of the graph of an index if it has one, and whether it has been too large.
-    pub(crate) fn state(
+    pub fn state(
         &self,
         table: &TableDescriptor,
         index: &IndexDescriptor,
@@ -128,7 +128,7 @@ impl VectorCache {
     }
 
     /// Removes the graphs of the indexes that a catalog does not have.
-    pub(crate) fn remove_dropped(&self, catalog: &Catalog) {
+    pub fn remove_dropped(&self, catalog: &Catalog) {
         self.graphs.lock().retain(|&(table, oid, id), _| {
             let mut indexes = catalog.table_of_rows(table).into_iter().flat_map(|own| &own.indexes);
             indexes.any(|own| (own.oid, own.id) == (oid, id))

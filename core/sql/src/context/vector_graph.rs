@@ -50,16 +50,16 @@ struct RowVertices {
 
 /// The sizes of a graph.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct GraphSize {
-    pub(crate) rows: usize,
-    pub(crate) points: usize,
+pub struct GraphSize {
+    pub rows: usize,
+    pub points: usize,
     /// The number of points that have their edges.
-    pub(crate) linked: usize,
-    pub(crate) bytes: usize,
+    pub linked: usize,
+    pub bytes: usize,
 }
 
-pub(crate) struct VectorGraph {
-    pub(crate) metric: VectorMetric,
+pub struct VectorGraph {
+    pub metric: VectorMetric,
     /// `m`: the edges of a new vertex in each layer.
     edges: usize,
     /// `ef_construction`: the candidates for them.
@@ -69,11 +69,11 @@ pub(crate) struct VectorGraph {
     rows: ShortLock<RowVertices>,
     /// The vertex at which searches begin, and its number of layers.
     entry: ShortLock<(u32, usize)>,
-    pub(crate) size: ShortLock<GraphSize>,
+    pub size: ShortLock<GraphSize>,
 }
 
 /// Adds an item to a heap of the `count` smallest ones.
-pub(crate) fn keep_smallest<T: Ord>(heap: &mut BinaryHeap<T>, item: T, count: usize) {
+pub fn keep_smallest<T: Ord>(heap: &mut BinaryHeap<T>, item: T, count: usize) {
     if heap.len() < count {
         heap.push(item);
     } else if let Some(mut last) = heap.peek_mut().filter(|last| item < **last) {
@@ -96,7 +96,7 @@ impl VectorGraph {
     }
 
     /// Replaces the point of a row, or removes the row.
-    pub(crate) fn set(&self, key: &Key, point: Option<VectorPoint>) {
+    pub fn set(&self, key: &Key, point: Option<VectorPoint>) {
         let (mut rows, mut all, mut size) =
             (self.rows.lock(), self.vertices_mut(), self.size.lock());
         work::charge(work::WRITE);
@@ -130,14 +130,14 @@ impl VectorGraph {
     }
 
     /// Returns the first key of a row in a span.
-    pub(crate) fn first_key(&self, span: &Span) -> Option<Key> {
+    pub fn first_key(&self, span: &Span) -> Option<Key> {
         let rows = self.rows.lock();
         let (key, _) = rows.by_key.range::<Key, _>(&span.start..).next()?;
         (*key < span.end).then(|| key.clone())
     }
 
     /// Returns up to `count` rows near a point, each after the rank of its distance. With `is_exact` it compares all points.
-    pub(crate) async fn search(
+    pub async fn search(
         &self,
         point: &VectorPoint,
         count: usize,

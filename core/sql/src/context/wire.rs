@@ -21,13 +21,13 @@ use shardforge_value::types::datetime::{Moment, Zone};
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
 
 /// Converts a wall clock time to microseconds since 2000-01-01.
-pub(crate) fn moment_micros(wall: Wall) -> i64 {
+pub fn moment_micros(wall: Wall) -> i64 {
     wall.0.saturating_sub(EPOCH_MICROS)
 }
 
 /// Formats of columns or parameters: 0 is text, 1 is binary.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum Formats {
+pub enum Formats {
     /// One format for all.
     All(i16),
     /// One format for each.
@@ -37,7 +37,7 @@ pub(crate) enum Formats {
 impl Formats {
     /// Converts the formats of a Bind message for this number of columns or parameters. An empty list means text for
     /// all. Returns `None` if the list is invalid.
-    pub(crate) fn given(given: &[i16], columns: usize) -> Option<Self> {
+    pub fn given(given: &[i16], columns: usize) -> Option<Self> {
         if given.iter().any(|format| !matches!(format, 0 | 1)) {
             return None;
         }
@@ -50,7 +50,7 @@ impl Formats {
     }
 
     /// Returns the format of a column.
-    pub(crate) fn of(&self, column: usize) -> i16 {
+    pub fn of(&self, column: usize) -> i16 {
         match self {
             Self::All(format) => *format,
             Self::Each(formats) => formats.get(column).copied().unwrap_or(0),
@@ -59,7 +59,7 @@ impl Formats {
 }
 
 /// Encodes rows for a client.
-pub(crate) struct Encoder<'a> {
+pub struct Encoder<'a> {
     formats: Option<&'a Formats>,
     zone: Rc<Zone>,
     style: TextStyle,
@@ -68,7 +68,7 @@ pub(crate) struct Encoder<'a> {
 
 impl<'a> Encoder<'a> {
     /// Creates an encoder. Without `formats`, all columns are text.
-    pub(crate) fn new(
+    pub fn new(
         formats: Option<&'a Formats>,
         (zone, style): (Rc<Zone>, TextStyle),
         names: Option<&'a dyn OidNames>,
@@ -77,7 +77,7 @@ impl<'a> Encoder<'a> {
     }
 
     /// Appends the columns of a DataRow message.
-    pub(crate) fn encode<'r>(
+    pub fn encode<'r>(
         &self,
         fields: &[Field],
         row: impl IntoIterator<Item = &'r Datum>,
@@ -120,7 +120,7 @@ impl<'a> Encoder<'a> {
 
 /// Fails with 54000 if a row is too long to be sent.
 #[inline]
-pub(crate) fn check_row_length(bytes: usize) -> Result<(), SqlError> {
+pub fn check_row_length(bytes: usize) -> Result<(), SqlError> {
     if limit::REPLY_ROW_BYTES_MAX < bytes {
         let message =
             format!("a row of a result is longer than {} bytes", limit::REPLY_ROW_BYTES_MAX);
@@ -134,7 +134,7 @@ pub(crate) fn check_row_length(bytes: usize) -> Result<(), SqlError> {
 /// # Errors
 ///
 /// 22P02, 22P03 and similar errors if the bytes are not a value of the type.
-pub(crate) fn decode_parameter(
+pub fn decode_parameter(
     ty: &DataType,
     format: i16,
     bytes: &Bytes,
@@ -153,7 +153,7 @@ pub(crate) fn decode_parameter(
 }
 
 /// Returns a value as text for error messages.
-pub(crate) fn text_of(value: &Datum, ty: &DataType) -> String {
+pub fn text_of(value: &Datum, ty: &DataType) -> String {
     match value {
         Datum::Null => "null".to_owned(),
         value => value.to_brief_text(ty, &RenderOptions::new(&Zone::utc())),

@@ -12,7 +12,7 @@ const BYTES_MAX: usize = 1 << 20;
 
 /// Keys with their values, the oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct KeyValueLog {
+pub struct KeyValueLog {
     entries: VecDeque<(Key, Row)>,
     bytes: usize,
 }
@@ -23,7 +23,7 @@ fn size((key, values): &(Key, Row)) -> usize {
 
 impl KeyValueLog {
     /// Records the values from which a key was made.
-    pub(crate) fn add(&mut self, key: &Key, values: Row) {
+    pub fn add(&mut self, key: &Key, values: Row) {
         let entry = (key.clone(), values);
         self.bytes += size(&entry);
         self.entries.push_back(entry);
@@ -35,7 +35,7 @@ impl KeyValueLog {
     }
 
     /// Makes the first write of a key its last one.
-    pub(crate) fn prefer_first(&mut self, key: &Key) {
+    pub fn prefer_first(&mut self, key: &Key) {
         if let Some(at) = self.entries.iter().position(|own| own.0 == *key) {
             self.entries.rotate_left(at + 1);
         }

@@ -19,11 +19,11 @@ use shardforge_planner::catalog::security::{Protection, Secured};
 use shardforge_planner::catalog::snapshot::Catalog;
 
 /// The old and the new definition of each object that a statement has written.
-pub(crate) struct Difference(BTreeMap<(TableId, Key), [Option<Definition>; 2]>);
+pub struct Difference(BTreeMap<(TableId, Key), [Option<Definition>; 2]>);
 
 impl Difference {
     /// Pairs the first and the last row of each object. `before` is the catalog before the edits.
-    pub(crate) fn of(edits: Vec<RowEdit>, before: &Catalog) -> Result<Self, TxnError> {
+    pub fn of(edits: Vec<RowEdit>, before: &Catalog) -> Result<Self, TxnError> {
         let mut rows = BTreeMap::new();
         for RowEdit { table, key, old, new } in edits {
             rows.entry((table, key)).or_insert([old, None])[1] = new;
@@ -49,12 +49,12 @@ impl Difference {
     }
 
     /// Whether a row refers to an object by its number, so that the records need the new catalog for its name.
-    pub(crate) fn needs_names(&self) -> bool {
+    pub fn needs_names(&self) -> bool {
         self.0.values().flatten().flatten().any(Definition::is_attached)
     }
 
     /// Returns the records, without the event and the session. They are computed one object at a time.
-    pub(crate) fn records<'a>(
+    pub fn records<'a>(
         &'a self,
         names: &'a ItemNames<'a>,
     ) -> impl Iterator<Item = AuditRecord> + 'a {

@@ -106,7 +106,7 @@ fn reads(interval: &HistoryBody, places: &BTreeMap<Place, bool>) -> Vec<HistoryB
 }
 
 /// Returns the block of changes that follows the key `last`. They are those after a timestamp, up to that of the transaction.
-pub(crate) async fn export(
+pub async fn export(
     (source, faults): (&TxnSource, &Faults),
     (txn, catalog): (&Transaction, &Catalog),
     after: Timestamp,

@@ -349,11 +349,11 @@ fn qualified(parts: &[&str]) -> String {
 }
 
 /// Finds the names of the numbers in rows.
-pub(crate) struct ItemNames<'a> {
+pub struct ItemNames<'a> {
     /// The database of the session. Objects of other databases have the name of theirs.
-    pub(crate) database: u32,
-    pub(crate) before: &'a Catalog,
-    pub(crate) after: &'a Catalog,
+    pub database: u32,
+    pub before: &'a Catalog,
+    pub after: &'a Catalog,
 }
 
 impl ItemNames<'_> {

@@ -26,17 +26,16 @@ use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{CommandNumber, Found, LockWait, RowWrite, ScanRequest, WriteKind};
 
 /// The OID of `pg_largeobject`.
-pub(crate) const CLASS: u32 = 2613;
-pub(crate) const PAGES: IndexRef =
-    IndexRef { table: TableId(CLASS), version: 1, index: IndexId(0) };
-pub(crate) const OBJECTS: IndexRef = IndexRef { table: TableId(2995), ..PAGES };
+pub const CLASS: u32 = 2613;
+pub const PAGES: IndexRef = IndexRef { table: TableId(CLASS), version: 1, index: IndexId(0) };
+pub const OBJECTS: IndexRef = IndexRef { table: TableId(2995), ..PAGES };
 /// Both tables. They have no descriptors.
 pub const LARGE_OBJECT_TABLES: [IndexRef; 2] = [PAGES, OBJECTS];
 
 /// The size of a page, as in PostgreSQL.
-pub(crate) const PAGE_BYTES: u64 = 2_048;
+pub const PAGE_BYTES: u64 = 2_048;
 /// The maximum size of an object.
-pub(crate) const OBJECT_BYTES_MAX: u64 = i32::MAX as u64 * PAGE_BYTES;
+pub const OBJECT_BYTES_MAX: u64 = i32::MAX as u64 * PAGE_BYTES;
 
 /// The row of a large object.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -52,20 +51,20 @@ pub struct LargeObject {
 }
 
 impl LargeObject {
-    pub(crate) fn decode(found: &Found) -> Result<Self, TxnError> {
+    pub fn decode(found: &Found) -> Result<Self, TxnError> {
         from_versioned(LARGE_OBJECT, &found.row).map_err(corrupted)
     }
 
-    pub(crate) fn encode(&self) -> Bytes {
+    pub fn encode(&self) -> Bytes {
         to_versioned(LARGE_OBJECT, self)
     }
 }
 
 /// Identifies a large object in the cluster.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LargeObjectId {
-    pub(crate) database: u32,
-    pub(crate) oid: u32,
+pub struct LargeObjectId {
+    pub database: u32,
+    pub oid: u32,
 }
 
 fn key_of(table: IndexRef, numbers: &[u32]) -> Key {
@@ -75,27 +74,27 @@ fn key_of(table: IndexRef, numbers: &[u32]) -> Key {
 
 impl LargeObjectId {
     /// Returns the object of a key, and the number of the page or 0.
-    pub(crate) fn of_key(key: &Key) -> (Self, u32) {
+    pub fn of_key(key: &Key) -> (Self, u32) {
         let number =
             |at: usize| key.0.as_chunks::<4>().0.get(at).copied().map_or(0, u32::from_be_bytes);
         (Self { database: number(2), oid: number(3) }, number(4))
     }
 
-    pub(crate) fn hash(self) -> u16 {
+    pub fn hash(self) -> u16 {
         stable_hash(&self.oid.to_be_bytes()) as u16
     }
 
-    pub(crate) fn key(self) -> Key {
+    pub fn key(self) -> Key {
         key_of(OBJECTS, &[self.database, self.oid])
     }
 
     /// Returns the key of the page that contains a position.
-    pub(crate) fn page_key(self, position: u64) -> Key {
+    pub fn page_key(self, position: u64) -> Key {
         key_of(PAGES, &[self.database, self.oid, (position / PAGE_BYTES) as u32])
     }
 
     /// Returns the row of the object, or `None` if it does not exist.
-    pub(crate) async fn find(
+    pub async fn find(
         self,
         txn: &Transaction,
         command: CommandNumber,
@@ -106,7 +105,7 @@ impl LargeObjectId {
     }
 
     /// Returns a write of the object's row or of one of its pages.
-    pub(crate) fn write(
+    pub fn write(
         self,
         (index_ref, key): (IndexRef, Key),
         kind: WriteKind,
@@ -116,7 +115,7 @@ impl LargeObjectId {
     }
 
     /// Returns a scan of the pages with bytes from `start` up to `end`.
-    pub(crate) fn pages(self, start: u64, end: u64) -> LargeObjectScan {
+    pub fn pages(self, start: u64, end: u64) -> LargeObjectScan {
         let span = Span {
             start: self.page_key(start),
             end: self.page_key(end.next_multiple_of(PAGE_BYTES)),
@@ -130,7 +129,7 @@ impl LargeObjectId {
 }
 
 /// A scan of one of the tables.
-pub(crate) struct LargeObjectScan {
+pub struct LargeObjectScan {
     table: IndexRef,
     route: Route,
     rest: Option<Span>,
@@ -138,7 +137,7 @@ pub(crate) struct LargeObjectScan {
 
 impl LargeObjectScan {
     /// Creates a scan of the keys that begin with some numbers.
-    pub(crate) fn new(table: IndexRef, numbers: &[u32]) -> Self {
+    pub fn new(table: IndexRef, numbers: &[u32]) -> Self {
         let route = match *numbers {
             [database, oid] => Route::Hash(LargeObjectId { database, oid }.hash()),
             _ => Route::All,
@@ -147,7 +146,7 @@ impl LargeObjectScan {
     }
 
     /// Returns the next rows, or `None` at the end. A batch may be empty.
-    pub(crate) async fn next(
+    pub async fn next(
         &mut self,
         txn: &Transaction,
         command: CommandNumber,

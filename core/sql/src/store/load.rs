@@ -17,7 +17,7 @@ use shardforge_planner::catalog::update::{CatalogRows, RowChanges, RowId};
 /// # Errors
 ///
 /// Those of the reads; [`TxnError::Corrupted`] if a row cannot be decoded.
-pub(crate) async fn load_catalog(
+pub async fn load_catalog(
     txn: &Transaction,
     version: u64,
     other: Option<&Catalog>,
@@ -58,7 +58,7 @@ async fn changes(
 }
 
 /// Returns the rows of the catalog that a transaction has written.
-pub(crate) fn own_changes(txn: &Transaction) -> RowChanges {
+pub fn own_changes(txn: &Transaction) -> RowChanges {
     let mut changes = RowChanges::new();
     for (at, table) in TABLES.iter().enumerate() {
         changes

@@ -6,18 +6,18 @@
 
 pub mod bootstrap;
 pub mod cache;
-pub(crate) mod difference;
+pub mod difference;
 pub mod history;
 mod included;
-pub(crate) mod items;
+pub mod items;
 pub mod large_object;
-pub(crate) mod load;
+pub mod load;
 pub mod numbers;
 pub mod publish;
-pub(crate) mod restore;
+pub mod restore;
 pub mod rows;
-pub(crate) mod statistics;
-pub(crate) mod table_access;
+pub mod statistics;
+pub mod table_access;
 mod term_keys;
 pub mod two_phase;
 pub mod upgrade;

@@ -22,7 +22,7 @@ use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::system_table::{Described, SystemTable};
 
 /// All tables and indexes that a backup contains, in the order of their keys. Prepared transactions and replication slots are left out.
-pub(crate) fn exported_places(catalog: &Catalog) -> Vec<IndexRef> {
+pub fn exported_places(catalog: &Catalog) -> Vec<IndexRef> {
     let system = (1..SYSTEM_TABLES_END).filter(|id| {
         ![SystemTable::PreparedTransactions as u32, SystemTable::Slots as u32].contains(id)
     });
@@ -43,16 +43,13 @@ pub(crate) fn exported_places(catalog: &Catalog) -> Vec<IndexRef> {
 }
 
 /// Whether this row is the counter of object numbers.
-pub(crate) fn is_object_counter(key: &Key) -> bool {
+pub fn is_object_counter(key: &Key) -> bool {
     *key == SystemTable::Counters.key(OBJECT_COUNTER)
 }
 
 /// Marks the numbers of a backup as used, in a transaction of its own. Fails with 55000 if any number was drawn
 /// before.
-pub(crate) async fn reserve_numbers(
-    source: &Rc<TxnSource>,
-    counter: BulkRow,
-) -> Result<(), SqlError> {
+pub async fn reserve_numbers(source: &Rc<TxnSource>, counter: BulkRow) -> Result<(), SqlError> {
     let (txn, table) = (source.begin(TxnOptions::default()), SystemTable::Counters);
     txn.begin_statement().await?;
     let found = rows::get(&txn, table, counter.key.clone(), Some(LockWait::Forever)).await?;
@@ -68,7 +65,7 @@ pub(crate) async fn reserve_numbers(
 }
 
 /// Writes a row of a system table or of a large object. The first superuser keeps the password of this cluster.
-pub(crate) async fn restore_row(
+pub async fn restore_row(
     txn: &Transaction,
     BulkRow { index_ref, hash, key, mut row }: BulkRow,
 ) -> Result<(), TxnError> {
@@ -96,10 +93,7 @@ pub(crate) async fn restore_row(
 }
 
 /// Removes the databases and the default isolation level of the new cluster. The backup has its own.
-pub(crate) async fn remove_first_rows(
-    txn: &Transaction,
-    catalog: &Catalog,
-) -> Result<(), TxnError> {
+pub async fn remove_first_rows(txn: &Transaction, catalog: &Catalog) -> Result<(), TxnError> {
     for own in catalog.settings.values().filter(|own| own.role == DefaultSetting::CLUSTER) {
         rows::remove(txn, DefaultSetting::TABLE, own.key(), LockWait::Forever).await?;
     }

@@ -81,7 +81,7 @@ pub async fn get(
 }
 
 /// Reads one descriptor. It waits for a lock as long as for a request.
-pub(crate) async fn find<D: Described>(
+pub async fn find<D: Described>(
     txn: &Transaction,
     key: Key,
     lock: LockMode,
@@ -143,7 +143,7 @@ pub struct Locked<D> {
     /// The newest descriptor.
     pub value: Rc<D>,
     /// The version that was read; `None` if this transaction wrote it.
-    pub(crate) seen: Option<Timestamp>,
+    pub seen: Option<Timestamp>,
 }
 
 /// Locks the row of a descriptor and reads its newest version. Returns `None` if there is no such row.
@@ -237,7 +237,7 @@ async fn edit(
     Ok(())
 }
 
-pub(crate) async fn write(
+pub async fn write(
     txn: &Transaction,
     table: SystemTable,
     key: Key,

@@ -10,18 +10,12 @@ use shardforge_planner::catalog::statistics::{StatisticsCache, TableStatistics};
 use shardforge_planner::catalog::system_table::{Described, SystemTable};
 
 /// Writes statistics without a lock. The last commit wins.
-pub(crate) async fn save_statistics(
-    new: &TableStatistics,
-    txn: &Transaction,
-) -> Result<(), TxnError> {
+pub async fn save_statistics(new: &TableStatistics, txn: &Transaction) -> Result<(), TxnError> {
     rows::write(txn, SystemTable::Statistics, new.key(), WriteKind::Put(new.encode()), None).await
 }
 
 /// Reads the statistics that were stored since the last call.
-pub(crate) async fn load_statistics(
-    cache: &StatisticsCache,
-    txn: &Transaction,
-) -> Result<(), TxnError> {
+pub async fn load_statistics(cache: &StatisticsCache, txn: &Transaction) -> Result<(), TxnError> {
     let (table, since) = (SystemTable::Statistics, cache.loaded_at.get());
     let span = table.span();
     if since == Timestamp::ZERO

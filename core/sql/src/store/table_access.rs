@@ -44,25 +44,25 @@ use shardforge_value::types::DataType;
 use shardforge_value::types::enums::UNKNOWN_LABEL;
 
 /// Length of the stamp and the version that precede the key in the id of a row that was read, in bytes.
-pub(crate) const VERSION_BYTES: usize = 12;
+pub const VERSION_BYTES: usize = 12;
 
 /// Length of table id and index id in bytes.
-pub(crate) const PREFIX_BYTES: usize = 8;
+pub const PREFIX_BYTES: usize = 8;
 /// Size to which the scratch buffer is reduced after a large row, in bytes.
 const SCRATCH_BYTES_MAX: usize = 64 << 10;
 
 /// A table's descriptor with its encoder and decoder.
 #[derive(Debug)]
-pub(crate) struct TableAccess {
-    pub(crate) descriptor: Rc<TableDescriptor>,
+pub struct TableAccess {
+    pub descriptor: Rc<TableDescriptor>,
     encoder: RowEncoder,
-    pub(crate) decoder: RowDecoder,
+    pub decoder: RowDecoder,
     /// Whether the stored values of a column can contain padding.
-    pub(crate) stores_padding: bool,
+    pub stores_padding: bool,
     /// Whether a column can contain an array.
-    pub(crate) stores_arrays: bool,
+    pub stores_arrays: bool,
     /// The bound expressions of its descriptor. The executor sets them on the first use.
-    pub(crate) rules: OnceCell<RowRules>,
+    pub rules: OnceCell<RowRules>,
     /// Buffer for encoding a row. The result is copied, so that it uses only the memory it needs.
     scratch: RefCell<Vec<u8>>,
     /// The counters of full scans, followed by those of each index.
@@ -71,27 +71,27 @@ pub(crate) struct TableAccess {
 
 /// The bound expressions of a table.
 #[derive(Debug, Default)]
-pub(crate) struct RowRules {
+pub struct RowRules {
     /// Ordinals and values of computed columns.
-    pub(crate) computed: Vec<(usize, Expr)>,
+    pub computed: Vec<(usize, Expr)>,
     /// The conditions of the CHECK constraints, in the order of the descriptor.
-    pub(crate) checks: Vec<Expr>,
+    pub checks: Vec<Expr>,
     /// Their positions, in the order of evaluation.
-    pub(crate) check_order: smallvec::SmallVec<[usize; 2]>,
+    pub check_order: smallvec::SmallVec<[usize; 2]>,
     /// The columns with a domain or a precision, and the expressions that apply it.
-    pub(crate) restricted: Vec<(usize, Expr)>,
+    pub restricted: Vec<(usize, Expr)>,
 }
 
 /// An index entry.
 #[derive(Debug)]
-pub(crate) struct IndexEntry {
-    pub(crate) key: Key,
-    pub(crate) hash: u16,
-    pub(crate) row: Bytes,
+pub struct IndexEntry {
+    pub key: Key,
+    pub hash: u16,
+    pub row: Bytes,
 }
 
 impl TableAccess {
-    pub(crate) fn new(descriptor: Rc<TableDescriptor>) -> Self {
+    pub fn new(descriptor: Rc<TableDescriptor>) -> Self {
         let types: Vec<_> = descriptor.columns.iter().map(|column| column.ty.clone()).collect();
         let defaults = defaults(&descriptor);
         let stores_arrays =
@@ -112,7 +112,7 @@ impl TableAccess {
 
     /// Returns the counters of the index at a position, or those of full scans. Only the first call looks them up.
     #[inline]
-    pub(crate) fn scans(&self, all: &StatisticsCache, index: Option<usize>) -> &Arc<ScanCounters> {
+    pub fn scans(&self, all: &StatisticsCache, index: Option<usize>) -> &Arc<ScanCounters> {
         let find = || {
             let indexes = self.descriptor.indexes.iter().map(|index| index.oid);
             [self.descriptor.oid].into_iter().chain(indexes).map(|oid| all.scans(oid)).collect()
@@ -121,29 +121,29 @@ impl TableAccess {
     }
 
     /// Returns the place of an index for requests to a shard. Index 0 contains the rows.
-    pub(crate) fn index_ref(&self, index: IndexId) -> IndexRef {
+    pub fn index_ref(&self, index: IndexId) -> IndexRef {
         IndexRef { table: self.descriptor.id, version: self.descriptor.version, index }
     }
 
     /// Returns the place of the table's rows for requests to a shard.
-    pub(crate) fn rows(&self) -> IndexRef {
+    pub fn rows(&self) -> IndexRef {
         self.index_ref(IndexId(0))
     }
 
     /// Returns the span of all keys of an index.
-    pub(crate) fn span(&self, index: IndexId) -> Span {
+    pub fn span(&self, index: IndexId) -> Span {
         Span::prefix(self.prefix(index).into())
     }
 
     /// Returns the prefix of all keys of an index.
-    pub(crate) fn prefix(&self, index: IndexId) -> Vec<u8> {
+    pub fn prefix(&self, index: IndexId) -> Vec<u8> {
         let mut key = Vec::with_capacity(32);
         encode_key_prefix(&mut key, self.descriptor.id.0, index.0);
         key
     }
 
     /// Returns the key of a row and the hash of its sharding columns. Calls `rowid` if the table has no primary key.
-    pub(crate) fn row_key(
+    pub fn row_key(
         &self,
         row: &[Datum],
         rowid: impl FnOnce() -> (i64, i64),
@@ -173,7 +173,7 @@ impl TableAccess {
     }
 
     /// Returns the routing hash of an existing row: of its sharding columns, or of its generated row id.
-    pub(crate) fn hash_of(&self, row: &[Datum], key: &Key) -> Result<u16, SqlError> {
+    pub fn hash_of(&self, row: &[Datum], key: &Key) -> Result<u16, SqlError> {
         if !self.descriptor.hidden_rowid {
             return Ok(self.shard_hash(row));
         }
@@ -194,7 +194,7 @@ impl TableAccess {
     }
 
     /// Returns the key and the route of the row with these primary key values, which are in the order of the key.
-    pub(crate) fn point(&self, values: &[Datum]) -> (Key, Route) {
+    pub fn point(&self, values: &[Datum]) -> (Key, Route) {
         let mut key = self.prefix(IndexId(0));
         let Some(primary) = self.descriptor.primary() else {
             return (key.into(), Route::All);
@@ -220,13 +220,13 @@ impl TableAccess {
     }
 
     /// Whether the row with this key has one of some hashes. A damaged key has all.
-    pub(crate) fn has_hash(&self, key: &Key, hashes: HashRange) -> bool {
+    pub fn has_hash(&self, key: &Key, hashes: HashRange) -> bool {
         hashes == HashRange::ALL
             || !matches!(self.route_of(key), Ok(Route::Hash(hash)) if !hashes.contains(hash))
     }
 
     /// Locks rows by their keys. See [`Transaction::lock`].
-    pub(crate) async fn lock(
+    pub async fn lock(
         &self,
         txn: &Rc<Transaction>,
         keys: Vec<Key>,
@@ -249,7 +249,7 @@ impl TableAccess {
     }
 
     /// Whether one of the needed columns can contain an array. Columns beyond `needed` count as needed.
-    pub(crate) fn has_arrays(&self, needed: &[bool]) -> bool {
+    pub fn has_arrays(&self, needed: &[bool]) -> bool {
         self.descriptor.columns.iter().enumerate().any(|(at, column)| {
             matches!(column.ty, DataType::Array(_) | DataType::Row(_))
                 && needed.get(at).is_none_or(|needed| *needed)
@@ -257,18 +257,14 @@ impl TableAccess {
     }
 
     /// Adds to each key of a row the hash of its sharding columns.
-    pub(crate) fn routed(&self, keys: Vec<Key>) -> Result<Vec<RoutedKey>, SqlError> {
+    pub fn routed(&self, keys: Vec<Key>) -> Result<Vec<RoutedKey>, SqlError> {
         let routed = |key: Key| hash_of_route(self.route_of(&key)?).map(|hash| (key, hash));
         keys.into_iter().map(routed).collect()
     }
 
     /// Returns the key of a unique index for these values, which are in the order of its columns. Returns `None` if one of
     /// them is NULL, because such a key equals no other.
-    pub(crate) fn unique_key(
-        &self,
-        index: &IndexDescriptor,
-        values: &[Datum],
-    ) -> Option<RoutedKey> {
+    pub fn unique_key(&self, index: &IndexDescriptor, values: &[Datum]) -> Option<RoutedKey> {
         let is_comparable = index.options.nulls_equal || !values.iter().any(Datum::is_null);
         is_comparable.then(|| self.complete_key(index, values))
     }
@@ -278,7 +274,7 @@ impl TableAccess {
     /// # Panics
     ///
     /// If a value of the primary key is missing.
-    pub(crate) fn complete_key(&self, index: &IndexDescriptor, values: &[Datum]) -> RoutedKey {
+    pub fn complete_key(&self, index: &IndexDescriptor, values: &[Datum]) -> RoutedKey {
         if !index.primary {
             let hash =
                 if index.options.is_one_group() { hash16(&[]) } else { hash_in(index, &values[0]) };
@@ -291,12 +287,12 @@ impl TableAccess {
     }
 
     /// Returns the key of the row to which an entry of a unique index refers.
-    pub(crate) fn row_of_unique(&self, index: &IndexDescriptor, found: &Found) -> Key {
+    pub fn row_of_unique(&self, index: &IndexDescriptor, found: &Found) -> Key {
         if index.primary { found.key.clone() } else { self.row_key_of_entry(&found.row) }
     }
 
     /// Returns the prefix of all index keys whose first columns have these values.
-    pub(crate) fn index_prefix(&self, index: &IndexDescriptor, values: &[Datum]) -> Vec<u8> {
+    pub fn index_prefix(&self, index: &IndexDescriptor, values: &[Datum]) -> Vec<u8> {
         let mut key = self.prefix(index.id);
         for (column, value) in index.columns.iter().zip(values) {
             encode_key_column(&mut key, &keyed(index, value), column.descending);
@@ -305,7 +301,7 @@ impl TableAccess {
     }
 
     /// Returns the route to the index entries with these values. It depends only on the first column.
-    pub(crate) fn index_route(&self, index: &IndexDescriptor, values: &[Datum]) -> Route {
+    pub fn index_route(&self, index: &IndexDescriptor, values: &[Datum]) -> Route {
         if index.primary {
             return self.point(values).1;
         }
@@ -316,7 +312,7 @@ impl TableAccess {
     }
 
     /// Returns the entry of a row in a secondary index.
-    pub(crate) fn index_entry(
+    pub fn index_entry(
         &self,
         index: &IndexDescriptor,
         row: &[Datum],
@@ -330,7 +326,7 @@ impl TableAccess {
     }
 
     /// Returns the entry of an index for the values of its keys.
-    pub(crate) fn entry_of<'v>(
+    pub fn entry_of<'v>(
         &self,
         index: &IndexDescriptor,
         mut values: impl Iterator<Item = &'v Datum> + Clone,
@@ -355,20 +351,20 @@ impl TableAccess {
     }
 
     /// Returns the key of the row to which an index entry refers.
-    pub(crate) fn row_key_of_entry(&self, entry: &[u8]) -> Key {
+    pub fn row_key_of_entry(&self, entry: &[u8]) -> Key {
         let mut key = self.prefix(IndexId(0));
         key.extend_from_slice(entry);
         key.into()
     }
 
     /// Returns the key of a row's large value in the column with an ordinal.
-    pub(crate) fn large_key(&self, at: usize, row: &Key) -> (IndexRef, Key) {
+    pub fn large_key(&self, at: usize, row: &Key) -> (IndexRef, Key) {
         let index = self.descriptor.columns[at].large_index();
         (self.index_ref(index), [&self.prefix(index), &row.0[PREFIX_BYTES..]].concat().into())
     }
 
     /// Encodes a row.
-    pub(crate) fn encode(&self, stamp: RowStamp, row: &[Datum]) -> Result<Bytes, SqlError> {
+    pub fn encode(&self, stamp: RowStamp, row: &[Datum]) -> Result<Bytes, SqlError> {
         let mut scratch = self.scratch.borrow_mut();
         scratch.clear();
         scratch.shrink_to(SCRATCH_BYTES_MAX);
@@ -377,7 +373,7 @@ impl TableAccess {
     }
 
     /// Returns the ordinals of all columns that occur in keys, in ascending order.
-    pub(crate) fn key_columns(&self) -> Vec<usize> {
+    pub fn key_columns(&self) -> Vec<usize> {
         let indexed =
             self.descriptor.indexes.iter().flat_map(|index| index.ordinals(&self.descriptor));
         let columns: BTreeSet<_> =
@@ -386,14 +382,14 @@ impl TableAccess {
     }
 
     /// Decodes a row.
-    pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Vec<Datum>, SqlError> {
+    pub fn decode(&self, bytes: &[u8]) -> Result<Vec<Datum>, SqlError> {
         let mut row = Vec::with_capacity(self.decoder.width());
         self.decoder.decode(bytes, &mut row).map_err(corrupted)?;
         Ok(row)
     }
 
     /// Decodes a row that will be written again. Large values that were not restored stay references.
-    pub(crate) fn decode_lazily(&self, bytes: &[u8]) -> Result<Vec<Datum>, SqlError> {
+    pub fn decode_lazily(&self, bytes: &[u8]) -> Result<Vec<Datum>, SqlError> {
         if !shardforge_value::codec::has_references(bytes) {
             return self.decode(bytes);
         }
@@ -403,33 +399,21 @@ impl TableAccess {
     }
 
     /// Decodes the columns in `wanted`, which is ascending. The others are NULL.
-    pub(crate) fn decode_some(
-        &self,
-        bytes: &[u8],
-        wanted: &[usize],
-    ) -> Result<Vec<Datum>, SqlError> {
+    pub fn decode_some(&self, bytes: &[u8], wanted: &[usize]) -> Result<Vec<Datum>, SqlError> {
         let mut row = Vec::with_capacity(self.decoder.width());
         self.decoder.decode_sparse(bytes, wanted, &mut row).map_err(corrupted)?;
         Ok(row)
     }
 
     /// Decodes the columns whose flag is set. The others are NULL.
-    pub(crate) fn decode_needed(
-        &self,
-        bytes: &[u8],
-        needed: &[bool],
-    ) -> Result<Vec<Datum>, SqlError> {
+    pub fn decode_needed(&self, bytes: &[u8], needed: &[bool]) -> Result<Vec<Datum>, SqlError> {
         let wanted = needed.iter().enumerate().filter_map(|(at, wanted)| wanted.then_some(at));
         let wanted: smallvec::SmallVec<[usize; 8]> = wanted.collect();
         self.decode_some(bytes, &wanted)
     }
 
     /// Decodes the column values in an index key.
-    pub(crate) fn key_values(
-        &self,
-        index: &IndexDescriptor,
-        key: &Key,
-    ) -> Result<Vec<Datum>, CodecError> {
+    pub fn key_values(&self, index: &IndexDescriptor, key: &Key) -> Result<Vec<Datum>, CodecError> {
         let columns = key.0.get(PREFIX_BYTES..).ok_or(CodecError::Malformed("short key"))?;
         let mut reader = KeyReader::new(columns);
         let decode = |column: &shardforge_planner::catalog::descriptor::IndexColumn| {
@@ -440,11 +424,7 @@ impl TableAccess {
     }
 
     /// Decodes the first column of an index key.
-    pub(crate) fn first_key_value(
-        &self,
-        index: &IndexDescriptor,
-        key: &Key,
-    ) -> Result<Datum, CodecError> {
+    pub fn first_key_value(&self, index: &IndexDescriptor, key: &Key) -> Result<Datum, CodecError> {
         let (first, columns) = (index.columns[0], key.0.get(PREFIX_BYTES..).unwrap_or_default());
         decode_key_column(
             &mut KeyReader::new(columns),
@@ -454,7 +434,7 @@ impl TableAccess {
     }
 
     /// Returns a row with the values that an entry of a plain index contains. The others are NULL.
-    pub(crate) fn decode_entry(&self, index: usize, entry: &Found) -> Result<Vec<Datum>, SqlError> {
+    pub fn decode_entry(&self, index: usize, entry: &Found) -> Result<Vec<Datum>, SqlError> {
         let (table, row_key) = (&self.descriptor, self.row_key_of_entry(&entry.row));
         let mut row = vec![Datum::Null; table.columns.len()];
         for (index, key) in [(&table.indexes[index], &entry.key)]
@@ -520,7 +500,7 @@ fn stored_types(table: &TableDescriptor) -> impl Iterator<Item = (DataType, bool
 }
 
 /// Converts the failure of a locking read. With NOWAIT, the message names the table.
-pub(crate) fn lock_failure(failure: TxnError, wait: LockWait, table: &str) -> SqlError {
+pub fn lock_failure(failure: TxnError, wait: LockWait, table: &str) -> SqlError {
     match (failure, wait) {
         (TxnError::LockTimeout, LockWait::No) => {
             let message = format!("could not obtain lock on row in relation \"{table}\"");
@@ -549,7 +529,7 @@ pub(super) fn checked(key: Vec<u8>, what: &str) -> Result<Key, SqlError> {
     Ok(key.into())
 }
 
-pub(crate) fn corrupted(error: CodecError) -> SqlError {
+pub fn corrupted(error: CodecError) -> SqlError {
     if error == UNKNOWN_LABEL {
         // The row is newer than the definition of its type. The statement is run again with the new one.
         return TxnError::WrongSchema.into();
@@ -559,7 +539,7 @@ pub(crate) fn corrupted(error: CodecError) -> SqlError {
 
 impl TableAccess {
     /// Whether two rows can have the same key in an index. Other keys contain the key of their row.
-    pub(crate) fn is_unique(&self, id: IndexId) -> bool {
+    pub fn is_unique(&self, id: IndexId) -> bool {
         self.descriptor.indexes.iter().any(|index| index.id == id && index.unique)
     }
 }

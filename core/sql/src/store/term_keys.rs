@@ -24,7 +24,7 @@ impl TableAccess {
     }
 
     /// Returns the entry of a row for one term of the key at a position in an index.
-    pub(crate) fn term_entry(
+    pub fn term_entry(
         &self,
         key: (IndexId, usize),
         term: &Term,
@@ -36,12 +36,7 @@ impl TableAccess {
     }
 
     /// Returns the entries of the terms from `first` to `last`.
-    pub(crate) fn term_span(
-        &self,
-        key: (IndexId, usize),
-        first: &Term,
-        last: &Term,
-    ) -> (Span, Route) {
+    pub fn term_span(&self, key: (IndexId, usize), first: &Term, last: &Term) -> (Span, Route) {
         let ((start, hash), (end, _)) = (self.term_prefix(key, first), self.term_prefix(key, last));
         (
             Span { start: start.into(), end: Span::prefix(end.into()).end },

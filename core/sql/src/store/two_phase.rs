@@ -39,7 +39,7 @@ pub enum PreparedOwner {
 }
 
 impl PreparedOwner {
-    pub(crate) fn is(&self, role: &Principal) -> bool {
+    pub fn is(&self, role: &Principal) -> bool {
         match self {
             Self::Role(oid) => *oid == role.oid,
             Self::Named(name) => *name == role.name,

@@ -30,10 +30,10 @@ use shardforge_kv::txn::oracle::OracleClient;
 use shardforge_kv::txn::ports::ShardCalls;
 use shardforge_kv::txn::router::Router;
 use shardforge_kv::txn::source::{TxnConfig, TxnSource};
+use shardforge_session::instance::Instance;
 use shardforge_sql::context::common::CommonServices;
 use shardforge_sql::context::server::{NodeServices, SegmentFile};
 use shardforge_sql::context::services::InstanceConfig;
-use shardforge_sql::session::instance::Instance;
 
 /// The facts about a node on which the outcome of a statement depends.
 #[derive(Clone, Default, PartialEq)]

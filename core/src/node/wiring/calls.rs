@@ -27,6 +27,7 @@ use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_base::key::Span;
 use shardforge_base::time::Mono;
+use shardforge_execute::columnar::serve::serve_fragment;
 use shardforge_kv::knob;
 use shardforge_kv::recovery::error::DatabaseError;
 use shardforge_kv::replica::error::ReplicaError;
@@ -44,10 +45,10 @@ use shardforge_kv::storage::port::{StorageEffect, StorageError, StorageEvent};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::ports::{CallError, ShardCalls};
 use shardforge_kv::txn::router::Repeat;
+use shardforge_session::instance::is_process_of;
 use shardforge_sql::context::activity::{InterruptOrder, SessionView};
 use shardforge_sql::context::server::{KeyOverrides, NodeServices, SegmentFile};
 use shardforge_sql::context::telemetry::StatementRecord;
-use shardforge_sql::session::instance::is_process_of;
 
 /// The bits of the number of a request that are below the incarnation.
 const COUNTER_BITS: u32 = 40;
@@ -188,7 +189,7 @@ fn begin(
         let (instance, body) = (shared.instance.borrow().clone(), body.clone());
         let services = Rc::clone(&instance.ok_or(ReplicaError::NotReady)?.services);
         return Ok(Box::pin(async move {
-            Ok(ShardResponse::Fragment(services.serve_fragment(&body).await.map(Box::new)))
+            Ok(ShardResponse::Fragment(serve_fragment(&services, &body).await.map(Box::new)))
         }));
     }
     if let Some(inspector) = shared.outbox.inspector.get()

@@ -7,11 +7,11 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use shardforge_core::probe;
-use sim_tests::finding::Checker;
-use sim_tests::optional_workloads::Extras;
-use sim_tests::page::Shown;
-use sim_tests::scenario::{self, Depth, Run};
-use sim_tests::shrink::shrink;
+use shardforge_harness::finding::Checker;
+use shardforge_harness::optional_workloads::Extras;
+use shardforge_harness::page::Shown;
+use shardforge_harness::scenario::{self, Depth, Run};
+use shardforge_harness::shrink::shrink;
 
 use crate::Fallible;
 use crate::probes::ProbeSet;
@@ -52,7 +52,9 @@ pub(crate) fn workload_names(text: &str) -> Result<String, &'static str> {
 }
 
 fn limit_name(name: &str) -> Result<String, &'static str> {
-    sim_tests::limits::is_limit(name).then(|| name.to_owned()).ok_or("no limit has this name")
+    shardforge_harness::limits::is_limit(name)
+        .then(|| name.to_owned())
+        .ok_or("no limit has this name")
 }
 
 fn checker(name: &str) -> Result<Checker, &'static str> {

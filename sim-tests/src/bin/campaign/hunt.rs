@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::planted::BUGS;
 use shardforge_core::probe;
-use sim_tests::planted::BUGS;
 
 use crate::attack::{Target, attack_all, clean_runs};
 use crate::case::{Case, list};
@@ -30,7 +30,7 @@ pub(crate) struct Hunt {
 pub(crate) fn bug_number(name: &str) -> Result<u16, &'static str> {
     let number = name.trim_start_matches('B').parse().ok();
     let known = number.filter(|number| BUGS.iter().any(|bug| bug.number == *number));
-    known.ok_or("sim-tests/src/planted.rs lists the planted bugs")
+    known.ok_or("sim-tests/src/bin/campaign/planted.rs lists the planted bugs")
 }
 
 /// The search for one bug in one range.

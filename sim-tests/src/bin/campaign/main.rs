@@ -5,6 +5,7 @@ mod case;
 mod hunt;
 mod meter;
 mod mutants;
+mod planted;
 mod probes;
 mod reach;
 mod runner;
@@ -100,7 +101,7 @@ fn execute() -> Fallible<bool> {
         Command::Throughput(throughput) => throughput.run(),
         Command::Worker => worker::serve(),
         Command::Scale { nodes, shards } => {
-            let result = sim_tests::scale::run(nodes, shards, |line| println!("{line}"));
+            let result = shardforge_harness::scale::run(nodes, shards, |line| println!("{line}"));
             Ok(result.inspect_err(|why| eprintln!("{why}")).is_ok())
         }
     }

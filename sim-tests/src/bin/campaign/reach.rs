@@ -23,7 +23,7 @@ impl Reach {
 
     /// Prints the marks that no run has hit. Returns whether all were hit.
     pub(crate) fn report_marks(&self) -> bool {
-        let all = sim_tests::scenario::all_marks();
+        let all = shardforge_harness::scenario::all_marks();
         let missed = Vec::from_iter(all.iter().filter(|mark| !self.marks.contains(**mark)));
         println!("{} of {} marks were hit by passing runs", all.len() - missed.len(), all.len());
         if !missed.is_empty() && !self.marks.is_empty() {

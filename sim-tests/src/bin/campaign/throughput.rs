@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use shardforge_core::node::cells::{default_cell_count, place_connection};
+use shardforge_harness::application::{Application, Experience, Script, Source};
+use shardforge_harness::optional_workloads::Setting;
+use shardforge_harness::retry::retry;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, FaultPlan, World};
-use sim_tests::application::{Application, Experience, Script, Source};
-use sim_tests::optional_workloads::Setting;
-use sim_tests::retry::retry;
 
 use crate::Fallible;
 use crate::meter::{Costs, Meter, Usages};

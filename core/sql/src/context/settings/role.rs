@@ -12,17 +12,17 @@ use shardforge_planner::catalog::authorize::{Authority, Reach};
 use shardforge_planner::catalog::snapshot::Catalog;
 
 /// Whether a parameter names a role.
-pub(crate) fn is_role(name: &str) -> bool {
+pub fn is_role(name: &str) -> bool {
     name.eq_ignore_ascii_case("role") || name.eq_ignore_ascii_case("session_authorization")
 }
 
 /// Whether only superusers may change a parameter.
-pub(crate) fn is_for_superusers(name: &str) -> bool {
+pub fn is_for_superusers(name: &str) -> bool {
     find(name).is_some_and(|at| SETTINGS[at].context.starts_with("superuser"))
 }
 
 /// Fails with 42501 unless the role may set and reset a parameter.
-pub(crate) fn authorize_change(name: &str, authority: Authority<'_>) -> Result<(), SqlError> {
+pub fn authorize_change(name: &str, authority: Authority<'_>) -> Result<(), SqlError> {
     if !is_for_superusers(name) || authority.is_superuser() {
         return Ok(());
     }
@@ -31,16 +31,16 @@ pub(crate) fn authorize_change(name: &str, authority: Authority<'_>) -> Result<(
 }
 
 impl Settings {
-    pub(crate) fn security(&self) -> &SecurityContext {
+    pub fn security(&self) -> &SecurityContext {
         &self.now.security
     }
 
-    pub(crate) fn roles(&self) -> &SessionRoles {
+    pub fn roles(&self) -> &SessionRoles {
         &self.now.security.roles
     }
 
     /// Logs in for a job or a subscription. All its code is confined. The arguments are those of [`SecurityContext`].
-    pub(crate) fn log_in_job(
+    pub fn log_in_job(
         &mut self,
         login: Rc<Principal>,
         refuses_routines: bool,
@@ -56,12 +56,12 @@ impl Settings {
         self.store(Scope::Session, |values| values.security = Rc::clone(&security));
     }
 
-    pub(crate) fn log_in(&mut self, login: Rc<Principal>) {
+    pub fn log_in(&mut self, login: Rc<Principal>) {
         self.store_roles(&SessionRoles::of(login), Scope::Session);
     }
 
     /// Applies a parameter that a client has sent at its start-up. Fails with 42501 if its role may not.
-    pub(crate) fn start_up_by(
+    pub fn start_up_by(
         &mut self,
         name: &str,
         value: &str,
@@ -83,7 +83,7 @@ impl Settings {
     }
 
     /// Sets or resets one of the two parameters. Fails with 42501 if the session may not become that role.
-    pub(crate) fn set_role(
+    pub fn set_role(
         &mut self,
         (name, value): (&str, Option<&str>),
         catalog: &Catalog,
@@ -125,12 +125,12 @@ impl Settings {
 
 impl SettingsView {
     /// Whether a name is a key of the configuration file.
-    pub(crate) fn is_configured(&self, name: &str) -> bool {
+    pub fn is_configured(&self, name: &str) -> bool {
         self.now.server.borrow().key(name).is_some()
     }
 
     /// As [`Self::show`]. A superuser also sees the keys of the configuration file.
-    pub(crate) fn show_to(&self, name: &str, authority: Authority<'_>) -> Result<String, SqlError> {
+    pub fn show_to(&self, name: &str, authority: Authority<'_>) -> Result<String, SqlError> {
         self.show(name).or_else(|error| {
             let server = self.now.server.borrow();
             let key = server.key(name).filter(|_| authority.is_superuser());
@@ -138,7 +138,7 @@ impl SettingsView {
         })
     }
 
-    pub(crate) fn with_role(
+    pub fn with_role(
         &self,
         name: &str,
         value: Option<&str>,

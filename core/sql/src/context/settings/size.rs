@@ -6,7 +6,7 @@ use super::{SettingsMark, Values};
 
 impl SettingsMark {
     /// Returns the memory that this mark does not share with an earlier one, in bytes.
-    pub(crate) fn bytes_beyond(&self, earlier: Option<&Self>) -> usize {
+    pub fn bytes_beyond(&self, earlier: Option<&Self>) -> usize {
         let Some(earlier) = earlier else { return 0 };
         own_bytes(&self.now, &earlier.now) + own_bytes(&self.after_commit, &earlier.after_commit)
     }

@@ -22,7 +22,7 @@ impl Values {
 
 impl Settings {
     /// Takes the defaults of the node.
-    pub(crate) fn use_server(&mut self, server: &Rc<RefCell<ServerSettings>>) {
+    pub fn use_server(&mut self, server: &Rc<RefCell<ServerSettings>>) {
         let own = server.borrow();
         let has_tls = own.key("security.tls_enabled").is_some_and(|key| key.value == "true");
         let address = own.key("cluster.bind_address").and_then(|key| key.value.rsplit_once(':'));
@@ -48,11 +48,7 @@ impl Settings {
     }
 
     /// As SET or RESET, but also for the parameters that tune a whole server of PostgreSQL.
-    pub(crate) fn set_for_system(
-        &mut self,
-        name: &str,
-        value: Option<&str>,
-    ) -> Result<(), SqlError> {
+    pub fn set_for_system(&mut self, name: &str, value: Option<&str>) -> Result<(), SqlError> {
         match (find(name).map(|at| &SETTINGS[at]).filter(|row| row.has_flag("tuning")), value) {
             (Some(row), _) => canonical(row, row.default, value.unwrap_or(row.default))
                 .map(|value| self.force(name, &value)),
@@ -62,7 +58,7 @@ impl Settings {
     }
 
     /// Takes the isolation level of the configuration, or else that of the cluster. The node's own sessions are serializable.
-    pub(crate) fn use_isolation(&mut self, catalog: &Catalog, is_client: bool) {
+    pub fn use_isolation(&mut self, catalog: &Catalog, is_client: bool) {
         const NAME: &str = "default_transaction_isolation";
         let is_stored =
             |own: &&DefaultSetting| own.role == DefaultSetting::CLUSTER && own.name == NAME;
@@ -77,7 +73,7 @@ impl Settings {
 
     /// Takes the values of ALTER SYSTEM. Call this before the defaults of the database and the role are applied.
     /// Returns the errors of the values that it has skipped.
-    pub(crate) fn use_system(&mut self, catalog: &Catalog) -> Vec<SqlError> {
+    pub fn use_system(&mut self, catalog: &Catalog) -> Vec<SqlError> {
         let mut errors = Vec::new();
         for own in catalog.settings.values().filter(|own| own.is_of_system()) {
             // The others are keys of the configuration.
@@ -98,7 +94,7 @@ impl Settings {
 
 impl super::SettingsView {
     /// Returns the value of a parameter whose unit is a millisecond.
-    pub(crate) fn duration(&self, name: &str) -> Duration {
+    pub fn duration(&self, name: &str) -> Duration {
         Duration::from_millis(find(name).and_then(|at| self.value(at).parse().ok()).unwrap_or(0))
     }
 }

@@ -55,7 +55,7 @@ impl HeldAuthority {
 
 impl OpenTransaction {
     /// Whether the privileges of this transaction are certain to be the newest ones.
-    pub(crate) fn has_newest_authority(&self) -> bool {
+    pub fn has_newest_authority(&self) -> bool {
         self.txn.leased_catalog_version() == Some(self.authority_version())
     }
 
@@ -65,7 +65,7 @@ impl OpenTransaction {
     }
 
     /// Makes the newest roles, privileges and routines apply.
-    pub(crate) async fn renew_authority(&self, services: &Services) -> Result<(), SqlError> {
+    pub async fn renew_authority(&self, services: &Services) -> Result<(), SqlError> {
         if self.has_newest_authority() {
             Ok(())
         } else {
@@ -126,7 +126,7 @@ impl OpenTransaction {
     }
 
     /// Loads the catalog of an earlier state. Roles, privileges and policies remain those of the present.
-    pub(crate) async fn load_earlier_catalog(&self) -> Result<(), SqlError> {
+    pub async fn load_earlier_catalog(&self) -> Result<(), SqlError> {
         self.authority.present.replace(Some(self.catalog().await?.unaltered()));
         self.authority.is_earlier.set(true);
         self.catalog_changed();
@@ -134,12 +134,12 @@ impl OpenTransaction {
     }
 
     /// Whether the transaction reads a state that its client has chosen, or a stale one.
-    pub(crate) fn is_earlier(&self) -> bool {
+    pub fn is_earlier(&self) -> bool {
         self.authority.is_earlier.get()
     }
 
     /// Records that a role begins to change the catalog. `restricts` means that others may lose access.
-    pub(crate) fn note_definition(
+    pub fn note_definition(
         &self,
         catalog: &Rc<Catalog>,
         (database, role): (u32, u32),
@@ -156,7 +156,7 @@ impl OpenTransaction {
     }
 
     /// Records a permitted operation, if the transaction has begun to change the catalog.
-    pub(crate) fn note_permitted(&self, role: u32, operation: Operation, oid: u32) {
+    pub fn note_permitted(&self, role: u32, operation: Operation, oid: u32) {
         if let Some(used) = &mut *self.authority.used.borrow_mut() {
             used.operations.insert((role, operation, oid));
         }

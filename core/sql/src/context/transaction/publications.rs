@@ -23,7 +23,7 @@ use shardforge_planner::catalog::system_table::Described;
 
 impl OpenTransaction {
     /// Records the publications with which the rows of a new table are written.
-    pub(crate) async fn note_publications(
+    pub async fn note_publications(
         &self,
         database: &Rc<DatabaseDescriptor>,
         wait: LockWait,
@@ -40,12 +40,12 @@ impl OpenTransaction {
     }
 
     /// Whether the commit needs [`Self::confirm_publications`].
-    pub(crate) fn depends_on_publications(&self) -> bool {
+    pub fn depends_on_publications(&self) -> bool {
         self.first_database.get().is_some()
     }
 
     /// Keeps the publications until the commit. Fails with 40001 if a slot needs rows of a new table that may not have been recorded.
-    pub(crate) async fn confirm_publications(
+    pub async fn confirm_publications(
         &self,
         services: &Services,
         wait: LockWait,

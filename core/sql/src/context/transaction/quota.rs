@@ -17,7 +17,7 @@ const UNORDERED_BYTES_MAX: usize = 64 << 10;
 const GROWTH_LOCK: u32 = 3;
 
 /// Fails with 53400 if a change lets the catalog grow beyond its limit, or the part of one of these roles.
-pub(crate) fn check_growth<'a>(
+pub fn check_growth<'a>(
     services: &Services,
     [before, after]: [&Catalog; 2],
     roles: impl IntoIterator<Item = &'a Principal>,

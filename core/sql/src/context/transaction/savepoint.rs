@@ -43,7 +43,7 @@ impl OpenTransaction {
     /// Sets a savepoint. The others are addressed by their positions, from 0.
     ///
     /// A bulk load cannot be undone. So rows of tables that exist now are buffered from now on.
-    pub(crate) fn set_savepoint(&self) {
+    pub fn set_savepoint(&self) {
         self.end_bulk_loads();
         let tables = self.table_uses();
         self.savepoints.borrow_mut().push(Rc::new(SavedState {
@@ -64,7 +64,7 @@ impl OpenTransaction {
 
     /// Sets a savepoint within a statement, which may have one that only covers writes. Returns its number, and the
     /// argument for [`Self::release_inner_savepoint`].
-    pub(crate) fn set_inner_savepoint(&self) -> (usize, usize) {
+    pub fn set_inner_savepoint(&self) -> (usize, usize) {
         let (number, before) = (self.txn.savepoint_count(), self.savepoints.borrow().len());
         self.set_savepoint();
         let mut savepoints = self.savepoints.borrow_mut();
@@ -73,13 +73,13 @@ impl OpenTransaction {
         (number, before)
     }
 
-    pub(crate) fn release_inner_savepoint(&self, (number, before): (usize, usize)) {
+    pub fn release_inner_savepoint(&self, (number, before): (usize, usize)) {
         self.release_savepoint(number);
         self.savepoints.borrow_mut().truncate(before);
     }
 
     /// Removes a savepoint and the later ones. What was done since stays.
-    pub(crate) fn release_savepoint(&self, savepoint: usize) {
+    pub fn release_savepoint(&self, savepoint: usize) {
         self.savepoints.borrow_mut().truncate(savepoint);
         self.txn.release_savepoint(savepoint);
     }
@@ -89,7 +89,7 @@ impl OpenTransaction {
     /// # Errors
     ///
     /// If the catalog cannot be read. The transaction cannot continue then.
-    pub(crate) async fn roll_back_to(
+    pub async fn roll_back_to(
         &self,
         savepoint: usize,
         services: &Services,

@@ -15,11 +15,7 @@ impl OpenTransaction {
     /// Registers the tables of a statement, so that schema changes wait for this transaction. If a schema change of
     /// one of them is in progress, returns this table; the statement must wait for it. A statement with `is_brief` is
     /// not registered if it is the only one of its transaction.
-    pub(crate) fn use_tables(
-        &self,
-        tables: &[(TableId, TableUse)],
-        is_brief: bool,
-    ) -> Option<TableId> {
+    pub fn use_tables(&self, tables: &[(TableId, TableUse)], is_brief: bool) -> Option<TableId> {
         if let Some(refused) = self.refused.borrow_mut().pop() {
             return Some(refused);
         }
@@ -42,7 +38,7 @@ impl OpenTransaction {
     /// # Errors
     ///
     /// 55P03 if the wait is over first, and 40001 if earlier reads are not valid any more.
-    pub(crate) async fn await_tables(
+    pub async fn await_tables(
         &self,
         first: TableId,
         tables: &[(TableId, TableUse)],

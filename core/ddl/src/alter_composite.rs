@@ -1,0 +1,182 @@
+//! ALTER TYPE for the fields of a composite type, and for its typed tables.
+
+use crate::alter_domain::{lock_type, replace};
+use crate::change::TableChange;
+use crate::depend::{self, Object};
+use crate::row_type::{self, RowEffect, refused};
+use crate::{alter_column, alter_table, domain, lock, names, rename};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::format::ClusterVersion;
+use shardforge_base::limit;
+use shardforge_parser::ast::{
+    AttributeChange, ColumnChange, ColumnDefinition, ColumnSetting, Name, ObjectName,
+};
+use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::objects::{TypeDescriptor, TypeRules, TypeShape, ViewUse};
+use shardforge_sql::context::execution::ExecContext;
+
+pub(crate) async fn alter(
+    name: &ObjectName,
+    changes: &[(Name, AttributeChange, bool)],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    for (field, change, cascade) in changes {
+        let Some(oid) = change_field(name, field, change, context).await? else { continue };
+        let catalog = context.open.catalog().await?;
+        for table in
+            catalog.tables(context.facts.database.oid).filter(|own| own.of_type == Some(oid))
+        {
+            if !cascade {
+                let message = format!(
+                    "cannot alter type \"{}\" because it is the type of a typed table",
+                    name.name()
+                );
+                return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+                    .hint("Use ALTER ... CASCADE to alter the typed tables too."));
+            }
+            context.authorize(&catalog, Operation::Own, table.oid)?;
+            context.check_session(&catalog, table.oid)?;
+            Box::pin(change_column(table.oid, field, change, context)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Changes the column of a typed table like its field.
+async fn change_column(
+    table: u32,
+    name: &Name,
+    what: &AttributeChange,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let Some(locked) = lock::table(context, table).await? else { return Ok(()) };
+    let mut change = TableChange::new(context, locked);
+    match what.clone() {
+        AttributeChange::Add((ty, collation)) => {
+            let settings = Vec::from_iter(collation.map(ColumnSetting::Collation));
+            let column =
+                ColumnDefinition { name: name.clone(), ty, constraints: Vec::new(), settings };
+            alter_table::add_column(&mut change, &column, false).await?
+        }
+        AttributeChange::Drop(_) => {
+            alter_table::drop_column(&mut change, name, false, true).await?
+        }
+        AttributeChange::Rename(to) => {
+            rename::rename_column(&mut change.new, &name.text, &to.text)?
+        }
+        AttributeChange::Retype((ty, collation)) => {
+            let (at, what) =
+                (change.ordinal(&name.text)?, ColumnChange::Type { ty, using: None, collation });
+            change.recursion.note(&change.new.columns[at], &what);
+            alter_column::alter(&mut change, at, &what).await?
+        }
+    }
+    change.finish().await
+}
+
+/// Changes one field. Returns the OID of the type, unless the change is skipped.
+pub(crate) async fn change_field(
+    name: &ObjectName,
+    field: &Name,
+    change: &AttributeChange,
+    context: &ExecContext,
+) -> Result<Option<u32>, SqlError> {
+    let locked = lock_type(name, context).await?;
+    let (oid, mut new) = (locked.value.definition.oid, (*locked.value).clone());
+    let TypeDescriptor { shape: TypeShape::Composite(fields), field_rules: rules, gaps, .. } =
+        &mut new
+    else {
+        return Err(SqlError::new(
+            sqlstate::WRONG_OBJECT_TYPE,
+            format!("{name} is not a composite type"),
+        ));
+    };
+    rules.resize(fields.len(), TypeRules::default());
+    let find = |field: &Name| fields.iter().position(|(own, _)| *own == field.text);
+    let about = |field: &Name| format!("column \"{field}\" of relation \"{}\"", name.name());
+    let exists =
+        |field: &Name| SqlError::new(sqlstate::DUPLICATE_COLUMN, about(field) + " already exists");
+    match (change, find(field)) {
+        (AttributeChange::Add(_), Some(_)) => return Err(exists(field)),
+        (AttributeChange::Rename(to), Some(_)) if find(to).is_some() => return Err(exists(to)),
+        (AttributeChange::Add(_), None) if limit::COLUMNS_MAX <= fields.len() + gaps.0.len() => {
+            let message = format!("tables can have at most {} columns", limit::COLUMNS_MAX);
+            return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message));
+        }
+        (AttributeChange::Add(ty), None) => {
+            let (ty, own) = domain::field_type(ty, context).await?;
+            fields.push((field.text.clone(), ty));
+            rules.push(own);
+        }
+        (AttributeChange::Rename(to), Some(at)) => fields[at].0.clone_from(&to.text),
+        (AttributeChange::Retype(ty), Some(at)) => {
+            (fields[at].1, rules[at]) = domain::field_type(ty, context).await?
+        }
+        (AttributeChange::Drop(_), Some(at)) => {
+            let ((_, ty), _) = (fields.remove(at), rules.remove(at));
+            super::comment::remove_field(context, oid, at).await?;
+            if context.open.catalog().await?.is_stored_type(oid) {
+                gaps.add(at, &ty);
+            }
+        }
+        (_, None) => {
+            let error = SqlError::new(sqlstate::UNDEFINED_COLUMN, about(field) + " does not exist");
+            return names::skip_or_fail(context, error, *change == AttributeChange::Drop(true))
+                .map(|()| None);
+        }
+    }
+    domain::check_count(fields)?;
+    *rules = TypeRules::of_fields(rules.iter().copied());
+    let (catalog, own) = (context.open.catalog().await?, (&*name.name().text, oid));
+    fields.iter().try_for_each(|(_, ty)| row_type::check_acyclic(own, ty, &catalog))?;
+    let converts = matches!(change, AttributeChange::Retype(_))
+        || context.services.config.node_services.cluster_version() < ClusterVersion::PROPERTIES;
+    row_type::update_holders(
+        own,
+        if converts { RowEffect::Values } else { RowEffect::Keys },
+        context,
+    )
+    .await?;
+    check_texts(oid, matches!(change, AttributeChange::Add(_)), context).await?;
+    replace(&locked, &new, context).await?;
+    row_type::check_sizes(oid, context).await.map(|()| Some(oid))
+}
+
+/// Fails with 0A000 if a stored text may depend on the fields of a type. Such a text has only their names.
+async fn check_texts(oid: u32, is_added: bool, context: &ExecContext) -> Result<(), SqlError> {
+    let (catalog, database) = (context.open.catalog().await?, context.facts.database.oid);
+    if let Some((_, user)) =
+        super::routine_columns::users(ViewUse { oid, column: None }, context).await?.first()
+    {
+        return Err(refused(user));
+    }
+    let has_type = |used: &ViewUse| {
+        let column = used.column.and_then(|id| catalog.table_by_oid(used.oid)?.column_by_id(id));
+        column.is_some_and(|own| row_type::contains(&own.ty, oid))
+    };
+    if let Some(view) =
+        catalog.queries(database).find(|own| !is_added && own.uses.iter().any(has_type))
+    {
+        return Err(refused(&format!("view {}", view.name)));
+    }
+    let roots = Vec::from_iter(
+        row_type::types_with(&catalog, database, oid)
+            .map(|own| Object::Type(own.descriptor.definition.oid)),
+    );
+    let mut all = Vec::from_iter(
+        roots
+            .iter()
+            .filter_map(|own| own.oid())
+            .flat_map(|own| depend::users(&catalog, database, own)),
+    );
+    // The users of a routine can have the type of its result.
+    let routines =
+        Vec::from_iter(all.iter().copied().filter(|own| matches!(own, Object::Routine(_))));
+    all.extend(depend::targets(&catalog, database, &routines).iter().map(|own| own.object));
+    let user = all.into_iter().find(|user| match *user {
+        Object::Routine(own) => catalog.routine(own).is_some_and(|own| own.resolved.is_some()),
+        Object::Field(..) => false,
+        _ => !roots.contains(user),
+    });
+    user.map_or(Ok(()), |own| Err(refused(&depend::describe(context, &catalog, own))))
+}

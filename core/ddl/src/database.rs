@@ -1,0 +1,404 @@
+//! CREATE, ALTER and DROP DATABASE, DROP ROLE, and the default settings of both.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use crate::large_object::{Sweep, sweep, uses_of};
+use crate::{drop, locale, lock, names, template};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_parser::ast::{
+    CreateDatabase, Name, ObjectName, RoutineClause, Setting, SettingScope, StorageOption,
+};
+use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, FIRST_USER_OID};
+use shardforge_planner::catalog::objects::DefaultSetting;
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+use shardforge_planner::catalog::system_table::{Described, SystemTable};
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::settings::Settings;
+use shardforge_sql::context::settings::role::authorize_change;
+use shardforge_sql::protocol::NoticeSeverity;
+use shardforge_sql::store::rows;
+use shardforge_sql::store::two_phase::PreparedTransaction;
+use shardforge_value::codec::encoding::Encoding;
+
+pub(crate) async fn create(create: &CreateDatabase, context: &ExecContext) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let name = &create.name.text;
+    if catalog.database(name).is_some() {
+        let message = format!("database \"{name}\" already exists");
+        let exists = SqlError::new(sqlstate::DUPLICATE_DATABASE, message);
+        if !create.if_not_exists {
+            return Err(exists);
+        }
+        let notice = SqlError::new(exists.state, format!("{}, skipping", exists.message));
+        context.notice(NoticeSeverity::Notice, notice);
+        return Ok(());
+    }
+    let owner = context.facts.user.oid;
+    let mut database = DatabaseDescriptor { name: name.clone(), owner, ..Default::default() };
+    let given = create.options.iter().find(|own| own.name.text == "template");
+    let given = given.and_then(|own| own.value.as_deref()).filter(|name| *name != "default");
+    let source = Box::pin(template::hold(given.unwrap_or("template1"), context)).await?;
+    locale::set(&mut database, &create.options, source.as_deref())?;
+    for option in &create.options {
+        let value = option.value.as_deref().unwrap_or_default();
+        match (option.name.text.as_str(), value) {
+            ("owner", role)
+                if role.eq_ignore_ascii_case("default") && catalog.principal(role).is_none() => {}
+            // Both strategies give the same database.
+            ("strategy", given)
+                if matches!(&*given.to_ascii_lowercase(), "wal_log" | "file_copy" | "default") => {}
+            ("owner", role) => match catalog.principal(role) {
+                Some(principal) => database.owner = principal.oid,
+                None => return Err(no_role(role)),
+            },
+            ("encoding", given) if is_utf8(given) => {}
+            ("template", other) if other == given.unwrap_or("default") => {}
+            ("template", _) => {
+                return Err(SqlError::new(
+                    sqlstate::SYNTAX_ERROR,
+                    "conflicting or redundant options",
+                ));
+            }
+            (name, _) if locale::OPTIONS.contains(&name) => {}
+            _ => set_option(&mut database, option, "CREATE")?, // can also change later
+        }
+    }
+    context.open.change_catalog()?;
+    database.oid = context.new_number().await?;
+    let Some(source) = source else { return insert(&database, context).await };
+    Box::pin(template::copy(&source, database, context)).await
+}
+
+fn set_option(
+    database: &mut DatabaseDescriptor,
+    option: &StorageOption,
+    verb: &str,
+) -> Result<(), SqlError> {
+    let given = option.value.as_deref().unwrap_or_default();
+    match (option.name.text.as_str(), given.to_ascii_lowercase().as_str()) {
+        ("connection_limit", "-1" | "default") => database.connection_limit = None,
+        ("connection_limit", _) => {
+            let limit = given.parse::<i32>().ok().and_then(|limit| limit.try_into().ok());
+            let message = format!("invalid connection limit: {given}");
+            database.connection_limit = Some(
+                limit.ok_or_else(|| SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message))?,
+            );
+        }
+        ("allow_connections", "true" | "on" | "1" | "default") => database.is_closed = false,
+        ("allow_connections", "false" | "off" | "0") => database.is_closed = true,
+        ("tablespace", "pg_default" | "default") => {}
+        ("is_template", "false" | "off" | "0" | "default") => database.is_template = false,
+        ("is_template", "true" | "on" | "1") => database.is_template = true,
+        (name, _) => {
+            let what = format!("{verb} DATABASE … {} {given}", name.to_uppercase());
+            let hint = match name {
+                "oid" | "collation_version" => "Only pg_upgrade needs it. Leave it out.",
+                "tablespace" => "The cluster places all data itself.",
+                _ => {
+                    "A database has the encoding UTF8. Clients can use others with client_encoding."
+                }
+            };
+            return Err(SqlError::unsupported(what).at(option.name.position).hint(hint));
+        }
+    }
+    Ok(())
+}
+
+/// Renames a database, or changes its options.
+pub(crate) async fn alter(
+    name: &Name,
+    renamed: Option<&Name>,
+    options: &[StorageOption],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let is_used = renamed.is_some() && await_sessions(&name.text, false, context).await?;
+    let Some(old) =
+        lock::bind(context, |catalog| Ok(catalog.database(&name.text).cloned())).await?
+    else {
+        let message = format!("database \"{name}\" does not exist");
+        return Err(SqlError::new(sqlstate::INVALID_CATALOG_NAME, message));
+    };
+    let mut new = DatabaseDescriptor::clone(&old.value);
+    for option in options {
+        match option.value {
+            Some(_) => set_option(&mut new, option, "ALTER")?,
+            // REFRESH COLLATION VERSION. Each index has its own version.
+            None => super::alter_table::notice(context, "version has not changed".to_owned()),
+        }
+    }
+    let is_current = new.oid == context.facts.database.oid;
+    match renamed {
+        Some(_) if is_current => Err(SqlError::new(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            "current database cannot be renamed",
+        )),
+        Some(to) => {
+            check_unused(context, &new, is_used)?;
+            check_no_prepared(context, &new.name).await?;
+            insert(&DatabaseDescriptor { name: to.text.clone(), ..new }, context).await?;
+            Ok(rows::delete(&context.open.txn, &old).await?)
+        }
+        None if is_current && new.is_closed => {
+            let message = "cannot disallow connections for current database";
+            Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message))
+        }
+        None => Ok(rows::replace(&context.open.txn, &old, &new).await?),
+    }?;
+    context.open.catalog_changed();
+    Ok(())
+}
+
+pub(crate) async fn insert(
+    database: &DatabaseDescriptor,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let (name, catalog) = (&database.name, context.open.catalog().await?);
+    let message = || format!("database \"{name}\" already exists");
+    // These two always exist in PostgreSQL, and tools of administrators connect to one of them.
+    if matches!(&**name, "template0" | "template1") && !context.authority(&catalog).is_superuser() {
+        return Err(SqlError::new(sqlstate::DUPLICATE_DATABASE, message()));
+    }
+    match rows::insert_described(&context.open.txn, database).await {
+        Err(TxnError::Duplicate { .. }) => {
+            return Err(SqlError::new(sqlstate::DUPLICATE_DATABASE, message()));
+        }
+        other => other?,
+    }
+    context.open.catalog_changed();
+    Ok(())
+}
+
+fn is_utf8(name: &str) -> bool {
+    let found = name.parse().map_or_else(|_| Encoding::named(name), Encoding::numbered);
+    found == Some(Encoding::UTF8) || name.eq_ignore_ascii_case("default")
+}
+
+pub(crate) async fn drop(
+    name: &ObjectName,
+    (if_exists, force): (bool, bool),
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let name = &name.name().text;
+    if context.open.catalog().await?.database(name).is_some_and(|own| own.is_template) {
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, "cannot drop a template database"));
+    }
+    let is_used = await_sessions(name, force, context).await?;
+    let find = |catalog: &Catalog| match catalog.database(name) {
+        Some(database) => {
+            check_unused(context, database, is_used)?;
+            Ok(Some(Rc::clone(database)))
+        }
+        None => Ok(None),
+    };
+    let Some(locked) = lock::bind(context, find).await? else {
+        let message = format!("database \"{name}\" does not exist");
+        if if_exists {
+            let notice = SqlError::new(sqlstate::SUCCESS, format!("{message}, skipping"));
+            context.notice(NoticeSeverity::Notice, notice);
+            return Ok(());
+        }
+        return Err(SqlError::new(sqlstate::INVALID_CATALOG_NAME, message));
+    };
+    super::subscription::check_none(&locked.value)?;
+    check_no_prepared(context, &locked.value.name).await?;
+    Box::pin(sweep(locked.value.oid, Sweep::DropDatabase, context)).await?;
+    let catalog = context.open.catalog().await?;
+    Box::pin(super::comment::remove_in(context, &catalog, locked.value.oid)).await?;
+    // Indexes and inline partitions are removed with their table.
+    let tables = catalog.tables(locked.value.oid).filter(|own| !own.is_inline()).map(|own| own.oid);
+    for table in lock::fenced_tables(context, &Vec::from_iter(tables)).await? {
+        context.tick(lock::LOOKUP_ROWS).await;
+        drop::remove_table(context, &table).await?;
+    }
+    for relation in catalog.relations(locked.value.oid) {
+        match relation {
+            Relation::Sequence(sequence) => drop::remove_sequence(context, sequence.oid).await?,
+            Relation::View(view) => drop::remove_view(context, view.oid).await?,
+            Relation::Table(_) | Relation::Index(..) => {}
+        }
+    }
+    let (txn, wait) = (&context.open.txn, context.facts.wait);
+    for known in catalog.types(locked.value.oid) {
+        rows::remove(txn, SystemTable::Types, known.descriptor.key(), wait).await?;
+    }
+    for routine in catalog.routines(locked.value.oid) {
+        rows::remove(txn, SystemTable::Routines, routine.key(), wait).await?;
+    }
+    for extension in catalog.extensions(locked.value.oid) {
+        rows::remove(txn, SystemTable::Extensions, extension.key(), wait).await?;
+    }
+    remove_defaults(context, &catalog, |own| own.database == locked.value.oid).await?;
+    for schema in catalog.schemas(locked.value.oid) {
+        rows::remove(txn, SystemTable::Schemas, schema.key(), wait).await?;
+    }
+    rows::delete(txn, &locked).await?;
+    context.open.catalog_changed();
+    Ok(())
+}
+
+/// Fails with 55006 if a prepared transaction belongs to the database.
+pub(crate) async fn check_no_prepared(context: &ExecContext, name: &str) -> Result<(), SqlError> {
+    let prepared: Vec<PreparedTransaction> = rows::load_all(&context.open.txn).await?;
+    if prepared.iter().all(|prepared| prepared.database != name) {
+        return Ok(());
+    }
+    let message = format!("database \"{name}\" is being accessed by other users");
+    Err(SqlError::new(sqlstate::OBJECT_IN_USE, message).detail("A prepared transaction uses it."))
+}
+
+/// Fails with 55006 if a session uses the database.
+fn check_unused(
+    context: &ExecContext,
+    database: &DatabaseDescriptor,
+    is_used: bool,
+) -> Result<(), SqlError> {
+    if database.oid == context.facts.database.oid {
+        let message = "cannot drop the currently open database";
+        return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
+    }
+    let name = &database.name;
+    if is_used || 0 < context.services.common.sessions.lock().count_in(name) {
+        let message = format!("database \"{name}\" is being accessed by other users");
+        return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
+    }
+    Ok(())
+}
+
+fn no_role(name: &str) -> SqlError {
+    let message = format!("role \"{name}\" does not exist");
+    SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
+}
+
+pub(crate) async fn drop_role(
+    name: &ObjectName,
+    if_exists: bool,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let name = &name.name().text;
+    let find = |catalog: &Catalog| {
+        let principal = catalog.principal(name);
+        if principal.is_some_and(|role| role.oid < FIRST_USER_OID) {
+            let message =
+                format!("cannot drop role {name} because it is required by the database system");
+            return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message));
+        }
+        if principal.is_some_and(|principal| {
+            [context.facts.user.oid, context.facts.roles.session.oid].contains(&principal.oid)
+        }) {
+            return Err(SqlError::new(sqlstate::OBJECT_IN_USE, "current user cannot be dropped"));
+        }
+        principal.map(|role| super::owned::check_unused(catalog, role)).transpose()?;
+        Ok(principal.map(Rc::clone))
+    };
+    let Some(locked) = lock::bind(context, find).await? else {
+        if if_exists {
+            let message = format!("role \"{name}\" does not exist, skipping");
+            context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
+            return Ok(());
+        }
+        return Err(no_role(name));
+    };
+    context.open.txn.lock_object(locked.value.oid, LockMode::Exclusive, context.facts.wait).await?;
+    lock::see_dependents(context).await?;
+    find(&*context.open.catalog().await?)?;
+    super::owned::refuse_drop(&locked.value, &uses_of(locked.value.oid, context).await?)?;
+    super::comment::remove_on_each(context, [locked.value.oid]).await?;
+    rows::delete(&context.open.txn, &locked).await?;
+    remove_defaults(context, &*context.open.catalog().await?, |own| own.role == locked.value.oid)
+        .await?;
+    context.open.catalog_changed();
+    Ok(())
+}
+
+/// Sets or removes a default of a setting, or all defaults, for a database, a role or both.
+pub(crate) async fn set_default(
+    database: Option<&Name>,
+    role: Option<&Name>,
+    clause: &RoutineClause,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let setting = match clause {
+        RoutineClause::SetCurrent(name) => Some(&Setting {
+            name: name.clone(),
+            value: Some(context.settings().show(name)?),
+            scope: SettingScope::Session,
+        }),
+        RoutineClause::Set(own) => own.as_ref(),
+        _ => return Err(SqlError::unsupported("this default")), // not parsed
+    };
+    let catalog = context.open.catalog().await?;
+    let role =
+        role.map_or(Ok(0), |name| names::role(context, &catalog, name).map(|role| role.oid))?;
+    let database = database.map_or(Ok(0), |name| {
+        catalog.database(&name.text).map(|found| found.oid).ok_or_else(|| {
+            SqlError::new(
+                sqlstate::INVALID_CATALOG_NAME,
+                format!("database \"{name}\" does not exist"),
+            )
+        })
+    })?;
+    let permit = |name: &str| authorize_change(name, context.authority(&catalog));
+    setting.map(|setting| permit(&setting.name)).transpose()?;
+    context.open.change_catalog()?;
+    remove_defaults(context, &catalog, |own| {
+        // RESET ALL keeps what the role may not change.
+        (own.role, own.database) == (role, database)
+            && permit(&own.name).is_ok()
+            && setting.is_none_or(|setting| setting.name == own.name)
+    })
+    .await?;
+    if let Some(Setting { name, value: Some(value), .. }) = setting {
+        let mut of_login = Settings::new("");
+        of_login.use_server(&context.services.server);
+        of_login.start_up(name, value)?;
+        let new = DefaultSetting { role, database, name: name.clone(), value: value.clone() };
+        rows::put(
+            &context.open.txn,
+            DefaultSetting::TABLE,
+            new.key(),
+            new.encode(),
+            context.facts.wait,
+        )
+        .await?;
+    }
+    context.open.catalog_changed();
+    Ok(())
+}
+
+pub(crate) async fn remove_defaults(
+    context: &ExecContext,
+    catalog: &Catalog,
+    is_it: impl Fn(&&DefaultSetting) -> bool,
+) -> Result<(), SqlError> {
+    for own in catalog.settings.values().filter(is_it) {
+        rows::remove(&context.open.txn, DefaultSetting::TABLE, own.key(), context.facts.wait)
+            .await?;
+    }
+    Ok(())
+}
+
+/// Returns whether a session remains in a database. With `force` it ends them first.
+async fn await_sessions(name: &str, force: bool, context: &ExecContext) -> Result<bool, SqlError> {
+    if name == context.facts.database.name {
+        return Ok(true);
+    }
+    context.interrupt(|session| force && session.database == name, true).await?;
+    Ok(has_other_sessions(name, context).await)
+}
+
+/// Waits up to a second for the other sessions of a database, whose clients may just have left.
+/// Returns whether one remains on any node.
+pub(crate) async fn has_other_sessions(name: &str, context: &ExecContext) -> bool {
+    let (services, own) = (&context.services, context.facts.info.backend_pid.cast_unsigned());
+    let until = services.clock.now().mono + Duration::from_secs(1);
+    while services.all_sessions().await.iter().any(|it| it.database == name && it.process != own) {
+        if until <= services.clock.now().mono {
+            return true;
+        }
+        services.clock.sleep(Duration::from_millis(10)).await;
+    }
+    false
+}

@@ -1,0 +1,482 @@
+//! CREATE AGGREGATE, CREATE and ALTER OPERATOR, and CREATE CAST.
+
+use std::sync::Arc;
+
+use crate::routine_rules::invalid;
+use crate::{lock, names, permit, routine};
+use shardforge_base::auth::privilege;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::identifier::quote_ident;
+use shardforge_execute::evaluator::Evaluator;
+use shardforge_execute::planned::PlanFacts;
+use shardforge_parser::ast::{
+    DefineRoutine, Name, ObjectName, ParameterMode, RoutineKind, RoutineName,
+};
+use shardforge_planner::bind::{
+    bind_function, check_determined, find_function, is_generic, resolve_reference, rules_of,
+};
+use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::routine::RoutineDescriptor;
+use shardforge_planner::catalog::routine_form::{
+    AggregateClauses, AggregateSteps, ESTIMATORS, OperatorHints, RoutineForm,
+};
+use shardforge_planner::catalog::snapshot::PG_CATALOG;
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::protocol::NoticeSeverity;
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::cast;
+use shardforge_value::functions::FunctionId;
+use shardforge_value::types::enums::EnumType;
+use shardforge_value::types::type_table::oid;
+use shardforge_value::types::{CastContext, DataType, cast_context};
+
+pub(crate) async fn create(define: &DefineRoutine, context: &ExecContext) -> Result<(), SqlError> {
+    context.open.change_catalog()?;
+    let schema = match define.kind {
+        RoutineKind::Cast => PG_CATALOG.to_owned(),
+        _ => routine::schema_for(&define.routine, context).await?,
+    };
+    let mut new = routine::described(&define.routine, schema, context).await?;
+    let facts = PlanFacts::of(context).await?;
+    let parts =
+        Parts { define, new: &new, inputs: new.signature().cloned().collect(), facts, context };
+    let (form, returns) = match define.kind {
+        RoutineKind::Operator => parts.operator()?,
+        RoutineKind::Cast => parts.cast()?,
+        _ => parts.aggregate()?,
+    };
+    context.named_objects.borrow_mut().extend(form.uses());
+    let domain = |oid| parts.facts.catalog.routine(oid)?.domain;
+    let domain = match &form {
+        RoutineForm::Aggregate(steps, _) => steps.finish.map_or(steps.clauses.state_domain, domain),
+        RoutineForm::Operator(function, _) => domain(*function),
+        _ => None, // a cast
+    };
+    new.domain = domain;
+    (new.form, new.returns) = (form, returns);
+    routine::store(new, define.routine.or_replace, context).await
+}
+
+/// ALTER OPERATOR … SET.
+pub(crate) async fn change(
+    name: &RoutineName,
+    attributes: &[(Name, Option<ObjectName>)],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let Some(locked) =
+        lock::bind(context, |catalog| routine::find(name, context, catalog).map(Some)).await?
+    else {
+        return Ok(());
+    };
+    let mut new = (*locked.value).clone();
+    if let RoutineForm::Operator(_, hints) = &mut new.form {
+        for (key, function) in attributes {
+            hints.estimators[usize::from(key.text == "join")] =
+                estimator(&key.text, function.as_ref(), &new.returns)?;
+        }
+    }
+    routine::replace(&locked, &new, context).await
+}
+
+/// Returns the OID of RESTRICT or JOIN for an operator with a type of result, or 0.
+fn estimator(key: &str, name: Option<&ObjectName>, returns: &DataType) -> Result<u32, SqlError> {
+    let Some(name) = name else { return Ok(0) };
+    let (what, types) =
+        if key == "join" { (key, "smallint, internal") } else { ("restriction", "integer") };
+    match ESTIMATORS
+        .into_iter()
+        .find(|own| own.1 == name.name().text && own.1.contains("join") == (key == "join"))
+    {
+        Some((oid, _)) if *returns == DataType::Bool => Ok(oid),
+        Some(_) => Err(invalid(format!("only boolean operators can have {what} selectivity"))),
+        None => Err(SqlError::new(
+            sqlstate::UNDEFINED_FUNCTION,
+            format!("function {name}(internal, oid, internal, {types}) does not exist"),
+        )),
+    }
+}
+
+/// Returns a type that stands for a polymorphic one while functions are searched. Only polymorphic parameters accept it.
+fn sample(ty: &DataType) -> DataType {
+    let element = |oid| {
+        DataType::Enum(Arc::new(EnumType { array_oid: oid + 1, ..EnumType::unresolved(oid) }))
+    };
+    match ty.oid() {
+        oid::ANYELEMENT | oid::ANYENUM | oid::ANYNONARRAY => element(u32::MAX - 1),
+        oid::ANYARRAY => DataType::array_of(element(u32::MAX - 1)),
+        oid::ANYCOMPATIBLE | oid::ANYCOMPATIBLENONARRAY => element(u32::MAX - 3),
+        oid::ANYCOMPATIBLEARRAY => DataType::array_of(element(u32::MAX - 3)),
+        _ => ty.clone(),
+    }
+}
+
+/// Resolves the attributes of a definition.
+struct Parts<'a> {
+    define: &'a DefineRoutine,
+    new: &'a RoutineDescriptor,
+    inputs: Vec<DataType>,
+    facts: PlanFacts,
+    context: &'a ExecContext,
+}
+
+impl Parts<'_> {
+    /// Returns the OID and the result type of the function in an attribute. The role needs the privilege to call it.
+    fn function(&self, key: &str, types: &[DataType]) -> Result<Option<(u32, DataType)>, SqlError> {
+        let Some(name) = self.define.names.get(key) else { return Ok(None) };
+        let (samples, catalog) = (Vec::from_iter(types.iter().map(sample)), &self.facts.catalog);
+        if let Some(ty) = samples.iter().find(|ty| is_generic(ty)) {
+            return Err(SqlError::unsupported(format!("type {ty} in this place")));
+        }
+        // The state of an aggregate precedes its inputs.
+        let state = self.state_domain(if key.starts_with('m') { "m" } else { "" });
+        let mut domains =
+            vec![state; usize::from(key != "function") + usize::from(key == "combinefunc")];
+        let direct = self.define.direct.filter(|_| !key.ends_with("finalfunc")).unwrap_or(0);
+        domains.extend(self.new.inputs().skip(direct).map(|own| own.domain));
+        let Some(found) = find_function(name, (&samples, &domains), &self.facts) else {
+            let types = Vec::from_iter(types.iter().map(DataType::base_name)).join(", ");
+            return Err(SqlError::new(
+                sqlstate::UNDEFINED_FUNCTION,
+                format!("function {name}({types}) does not exist"),
+            ));
+        };
+        if let Some(own) = catalog.routine(found) {
+            permit::authorize_schema(self.context, catalog, &own.schema, privilege::USAGE)?;
+            self.context.authorize(catalog, Operation::Whole(privilege::EXECUTE), found)?;
+        }
+        let (_, returns) = bind_function(found, &samples, &self.facts)?;
+        let generic = [oid::ANYELEMENT, oid::ANYARRAY, oid::ANYCOMPATIBLE, oid::ANYCOMPATIBLEARRAY];
+        let mut generic = generic.into_iter().filter_map(|own| DataType::from_oid(own, -1));
+        Ok(Some((found, generic.find(|ty| sample(ty) == returns).unwrap_or(returns))))
+    }
+
+    /// Returns an attribute as a value of a type.
+    fn value(&self, key: &str, ty: &DataType) -> Result<Datum, SqlError> {
+        let Some(text) = self.define.texts.get(key) else { return Ok(Datum::Null) };
+        Evaluator::of(self.context)
+            .with(|context| cast(&Datum::text(text), &DataType::Unknown, ty, false, context))
+    }
+
+    fn state_domain(&self, prefix: &str) -> Option<u32> {
+        rules_of(self.define.types.get(&format!("{prefix}stype"))?, &self.facts).domain
+    }
+
+    fn clauses(&self, prefix: &str) -> Result<AggregateClauses, SqlError> {
+        let (direct, is_hypothetical) = (self.define.direct, self.flag("hypothetical")?);
+        let (first, ordered) = self.inputs.split_at(direct.unwrap_or(0));
+        if direct.is_some() && self.new.inputs().any(|own| own.mode == ParameterMode::Variadic) {
+            return Err(SqlError::new(
+                sqlstate::FEATURE_NOT_SUPPORTED,
+                "a variadic ordered-set aggregate must use VARIADIC type ANY",
+            ));
+        } else if is_hypothetical && direct.is_none() {
+            return Err(invalid("only ordered-set aggregates can be hypothetical"));
+        } else if is_hypothetical && !first.ends_with(ordered) {
+            return Err(invalid(
+                "a hypothetical-set aggregate must have direct arguments matching its aggregated arguments",
+            ));
+        }
+        let sort_operator = match (self.define.names.get("sortop"), &self.inputs[..]) {
+            (None, _) => None,
+            (Some(name), [ty]) => {
+                let schema =
+                    name.schema().map(|own| quote_ident(&own.text) + ".").unwrap_or_default();
+                let ty = shardforge_pg_catalog::spelling(self.context, &self.facts.catalog)
+                    .type_name(ty);
+                let text = format!("{schema}{}({ty},{ty})", name.name());
+                Some(
+                    shardforge_pg_catalog::find_signature(self.context, oid::REGOPERATOR, &text)?
+                        .get()?,
+                )
+            }
+            _ => {
+                return Err(invalid(
+                    "sort operator can only be specified for single-argument aggregates",
+                ));
+            }
+        };
+        Ok(AggregateClauses {
+            direct,
+            is_hypothetical,
+            state_domain: self.state_domain(prefix),
+            sort_operator,
+        })
+    }
+
+    /// Returns the OID of a function that computes the next state.
+    fn step(
+        &self,
+        (key, what): (&str, &str),
+        types: &[DataType],
+        domain: Option<u32>,
+    ) -> Result<Option<u32>, SqlError> {
+        let Some((oid, ty)) = self.function(key, types)? else { return Ok(None) };
+        let (state, catalog) = (&types[0], &self.facts.catalog);
+        if sample(&ty).oid() == sample(state).oid()
+            && (domain.is_none() || domain == catalog.routine(oid).and_then(|own| own.domain))
+        {
+            return Ok(Some(oid));
+        }
+        let state = domain
+            .and_then(|own| catalog.type_by_oid(own))
+            .map_or(state.name(), |own| own.descriptor.definition.shown());
+        let message =
+            format!("return type of {what} function {} is not {state}", self.define.names[key]);
+        Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message))
+    }
+
+    fn flag(&self, key: &str) -> Result<bool, SqlError> {
+        Ok(self.value(key, &DataType::Bool)? == Datum::Bool(true))
+    }
+
+    fn aggregate(&self) -> Result<(RoutineForm, DataType), SqlError> {
+        let (plain, returns) = self.steps("")?;
+        let keys = self
+            .define
+            .names
+            .keys()
+            .chain(self.define.types.keys())
+            .chain(self.define.texts.keys());
+        let moving = keys
+            .into_iter()
+            .any(|key| key.starts_with('m'))
+            .then(|| self.steps("m"))
+            .transpose()?;
+        if let Some((_, other)) = moving.as_ref().filter(|own| own.1 != returns) {
+            return Err(invalid(format!(
+                "moving-aggregate implementation returns type {other}, but plain implementation returns type {returns}"
+            )));
+        }
+        Ok((RoutineForm::Aggregate(plain, moving.map(|own| own.0)), returns))
+    }
+
+    /// Returns the steps whose attributes begin with `prefix`, and the type of their result.
+    fn steps(&self, prefix: &str) -> Result<(Box<AggregateSteps>, DataType), SqlError> {
+        let (key, catalog) = (|name: &str| format!("{prefix}{name}"), &self.facts.catalog);
+        let missing = |name: &str| invalid(format!("aggregate {prefix}{name} must be specified"));
+        let state = self.define.types.get(&key("stype")).ok_or_else(|| missing("stype"))?;
+        let state = resolve_reference(state, &self.facts)?.without_modifier();
+        check_determined(&state, self.new, "transition")?;
+        if state.is_pseudo() && !is_generic(&state) && !matches!(state, DataType::Row(_)) {
+            return Err(invalid(format!("aggregate transition data type cannot be {state}")));
+        }
+        let (clauses, direct) = (self.clauses(prefix)?, self.define.direct.unwrap_or(0));
+        let next_state = |key: &str, what: &str, types: &[DataType]| {
+            self.step((key, what), types, clauses.state_domain)
+        };
+        let [all, types] =
+            [0, direct].map(|at| [std::slice::from_ref(&state), &self.inputs[at..]].concat());
+        let transition =
+            next_state(&key("sfunc"), "transition", &types)?.ok_or_else(|| missing("sfunc"))?;
+        let shortcut = match prefix {
+            "" => next_state("combinefunc", "combine", &[state.clone(), state.clone()])?,
+            _ => Some(
+                next_state("minvfunc", "inverse transition", &types)?
+                    .ok_or_else(|| missing("invfunc"))?,
+            ),
+        };
+        if !prefix.is_empty()
+            && shortcut.is_some_and(|own| catalog.is_strict(own) != catalog.is_strict(transition))
+        {
+            return Err(invalid(
+                "strictness of aggregate's forward and inverse transition functions must match",
+            ));
+        }
+        let initial = self.define.texts.get(&key("initcond")).cloned();
+        if initial.is_none()
+            && catalog.is_strict(transition)
+            && !types.get(1).is_some_and(|ty| *ty == state || ty.is_string() && state.is_string())
+        {
+            return Err(invalid(
+                "must not omit initial value when transition function is strict and transition type is not compatible with input type",
+            ));
+        }
+        if !is_generic(&state) {
+            self.value(&key("initcond"), &state)?;
+        }
+        let has_extra = self.flag(&key("finalfunc_extra"))?;
+        let (finish, returns) = self
+            .function(&key("finalfunc"), if has_extra { &all[..] } else { &all[..=direct] })?
+            .unzip();
+        let (hints, state_uses) = (self.hints(prefix)?, clauses.state_domain.or(state.user_oid()));
+        let steps = AggregateSteps {
+            transition,
+            state: state.oid(),
+            state_uses,
+            initial,
+            finish,
+            has_extra,
+            shortcut,
+            hints,
+            clauses,
+        };
+        Ok((Box::new(steps), returns.unwrap_or(state)))
+    }
+
+    fn hints(&self, prefix: &str) -> Result<(char, i32), SqlError> {
+        let key = format!("{prefix}finalfunc_modify");
+        let modify =
+            match self.define.texts.get(&key).map(|own| own.to_ascii_lowercase()).as_deref() {
+                None if self.define.direct.is_some() => 'w',
+                None | Some("read_only") => 'r',
+                Some("shareable") => 's',
+                Some("read_write") => 'w',
+                Some(_) => {
+                    return Err(SqlError::new(
+                        sqlstate::SYNTAX_ERROR,
+                        format!("parameter \"{key}\" must be READ_ONLY, SHAREABLE, or READ_WRITE"),
+                    ));
+                }
+            };
+        Ok((
+            modify,
+            self.value(&format!("{prefix}sspace"), &DataType::Int4)?.as_i64().unwrap_or(0) as i32,
+        ))
+    }
+
+    fn operator(&self) -> Result<(RoutineForm, DataType), SqlError> {
+        let names = &self.define.names;
+        if self.inputs.is_empty() {
+            return Err(invalid("operator argument types must be specified"));
+        }
+        if !self.define.types.contains_key("rightarg") {
+            return Err(invalid("operator right argument type must be specified")
+                .detail("Postfix operators are not supported."));
+        }
+        let (function, returns) = self
+            .function("function", &self.inputs)?
+            .ok_or_else(|| invalid("operator function must be specified"))?;
+        let estimator = |key: &str| estimator(key, names.get(key), &returns);
+        let hints = OperatorHints {
+            related: ["commutator", "negator"]
+                .map(|key| names.get(key).map(|own| own.name().text.clone())),
+            estimators: [estimator("restrict")?, estimator("join")?],
+            joins: [self.flag("hashes")?, self.flag("merges")?],
+        };
+        Ok((RoutineForm::Operator(function, Box::new(hints)), returns))
+    }
+
+    /// A cast applies to all statements of its database. So the role must own one of its types.
+    fn cast(&self) -> Result<(RoutineForm, DataType), SqlError> {
+        let (from, to, catalog) = (&self.inputs[0], &self.inputs[1], &self.facts.catalog);
+        let refused =
+            |message: &str| Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message));
+        if let Some(ty) = self.inputs.iter().find(|ty| {
+            **ty == DataType::Unknown || ty.is_pseudo() && !matches!(ty, DataType::Row(_))
+        }) {
+            return Err(SqlError::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("data type {ty} is a pseudo-type"),
+            ));
+        }
+        let is_owned = |oid| self.context.authorize(catalog, Operation::Own, oid).is_ok();
+        if !self.context.authority(catalog).is_superuser()
+            && !self.new.inputs().filter_map(|own| own.domain.or(own.ty.user_oid())).any(is_owned)
+        {
+            return Err(self.context.denied(format!("must be owner of type {from} or type {to}")));
+        }
+        let domain = self.new.inputs().position(|own| own.domain.is_some());
+        if let Some(side) = domain.map(|at| ["source", "target"][at]) {
+            names::check_version(self.context, "a domain in a cast")?;
+            let message = format!("cast will be ignored because the {side} data type is a domain");
+            self.context.notice(
+                NoticeSeverity::Warning,
+                SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message),
+            );
+        }
+        if self.new.declared_oids().min() == self.new.declared_oids().max() {
+            return refused("source data type and target data type are the same");
+        }
+        if domain.is_none() && cast_context(from, to).is_some()
+            || catalog.operators(self.new.database).any(|own| own.is_named_like(self.new))
+        {
+            return Err(SqlError::new(
+                sqlstate::DUPLICATE_OBJECT,
+                format!("cast from type {from} to type {to} already exists"),
+            ));
+        }
+        let function = if self.flag("binary")? {
+            Some(self.relabel(from, to)?)
+        } else {
+            self.cast_function(from, to)?
+        };
+        let context = match self.define.texts.get("context").map(String::as_str) {
+            Some("i") => CastContext::Implicit,
+            Some(_) => CastContext::Assignment,
+            None => CastContext::Explicit,
+        };
+        Ok((RoutineForm::Cast(function, context), to.clone()))
+    }
+
+    /// Returns the OID of the function of a cast. It can also take the modifier of the result, and whether the cast is explicit.
+    fn cast_function(&self, from: &DataType, to: &DataType) -> Result<Option<u32>, SqlError> {
+        let refused =
+            |message: &str| Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message));
+        let is_same = |one: &DataType, other: &DataType| {
+            one.oid() == other.oid()
+                || [one, other].iter().all(|ty| matches!(ty, DataType::Text | DataType::Varchar(_)))
+        };
+        let given = self.define.arguments.iter().map(|own| resolve_reference(&own.ty, &self.facts));
+        let mut types = given.collect::<Result<Vec<_>, _>>()?;
+        match &types[..] {
+            [] => types.push(from.clone()),
+            [first, ..] if !is_same(first, from) => {
+                return refused(
+                    "argument of cast function must match or be binary-coercible from source data type",
+                );
+            }
+            [_] => {}
+            [_, DataType::Int4] | [_, DataType::Int4, DataType::Bool] => {
+                names::check_version(self.context, "a cast function with several arguments")?
+            }
+            [_, DataType::Int4, _] => {
+                return refused("third argument of cast function must be type boolean");
+            }
+            [_, _] | [_, _, _] => {
+                return refused("second argument of cast function must be type integer");
+            }
+            _ => return refused("cast function must take one to three arguments"),
+        }
+        let (function, returns) = self.function("function", &types)?.unzip();
+        if returns.is_some_and(|ty| !is_same(&ty, to)) {
+            return refused(
+                "return data type of cast function must match or be binary-coercible to target data type",
+            );
+        }
+        Ok(function)
+    }
+
+    /// Returns the function for WITHOUT FUNCTION. It reads the binary format of one type as that of the other.
+    fn relabel(&self, from: &DataType, to: &DataType) -> Result<u32, SqlError> {
+        if !self.context.authority(&self.facts.catalog).is_superuser() {
+            return Err(self.context.denied("must be superuser to create a cast WITHOUT FUNCTION"));
+        }
+        names::check_version(self.context, "a cast WITHOUT FUNCTION")?;
+        let has = |category| from.category() == category || to.category() == category;
+        // PostgreSQL holds these types in their binary format.
+        let is_plain = |ty: &DataType| {
+            matches!(ty.len(), 1 | 2 | 4 | 8) && ty.oid() != oid::MACADDR8
+                || matches!(
+                    ty.oid(),
+                    oid::TEXT | oid::VARCHAR | oid::BPCHAR | oid::BYTEA | oid::JSON | oid::XML
+                )
+        };
+        let message = if from.len() != to.len() || has(b'C') {
+            "source and target data types are not physically compatible"
+        } else if has(b'E') {
+            "enum data types are not binary-compatible"
+        } else if has(b'A') {
+            "array data types are not binary-compatible"
+        } else if 0 < self.new.count_domains() {
+            "domain data types must not be marked binary-compatible"
+        } else if is_plain(from) && is_plain(to) {
+            return Ok(FunctionId::RELABEL.0);
+        } else {
+            return Err(SqlError::unsupported(format!(
+                "a cast from {from} to {to} WITHOUT FUNCTION"
+            ))
+            .hint("Use WITH INOUT."));
+        };
+        Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message))
+    }
+}

@@ -1,0 +1,175 @@
+//! CREATE DOMAIN and CREATE TYPE for composite types.
+
+use crate::check::{CheckDraft, has_constraint};
+use crate::{default, enumeration, names};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_execute::planned::PlanFacts;
+use shardforge_parser::ast::{
+    ColumnConstraintKind, ColumnDefinition, FieldType, Name, ObjectName, TypeName,
+};
+use shardforge_planner::bind::{resolve_type, rules_in};
+use shardforge_planner::catalog::descriptor::ColumnDescriptor;
+use shardforge_planner::catalog::domain_default::default_of;
+use shardforge_planner::catalog::objects::{
+    DomainDefinition, TypeDescriptor, TypeRules, TypeShape,
+};
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_value::types::DataType;
+use shardforge_value::types::enums::EnumType;
+use shardforge_value::types::record::check_nesting;
+
+/// Maximum number of fields of a composite type, including the fields of its fields.
+const FIELDS_MAX: usize = 256;
+
+pub(crate) async fn create(
+    name: &ObjectName,
+    definition: &ColumnDefinition,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let facts = PlanFacts::of(context).await?;
+    let (base, rules) = (storable(&definition.ty, &facts)?, rules_in(&definition.ty, &facts));
+    names::hold_type(context, rules.domain.or(base.user_oid())).await?;
+    let mut table = DomainDefinition::table_for(
+        &name.name().text,
+        &base,
+        context.open.catalog().await?.domain_collation(rules.domain),
+    );
+    let mut declared = ColumnDescriptor { rules, ..table.columns[0].clone() };
+    for setting in &definition.settings {
+        super::tuning::set_column(&mut declared, setting, context)
+            .map_err(SqlError::without_position)?;
+    }
+    let (mut not_null, mut default) = (false, default_of(rules, &facts.catalog));
+    for constraint in &definition.constraints {
+        match &constraint.kind {
+            ColumnConstraintKind::Null => {}
+            ColumnConstraintKind::NotNull => not_null = true,
+            ColumnConstraintKind::Default(expr) => {
+                default = default::of_column(expr, &declared, None, context).await?
+            }
+            ColumnConstraintKind::Check(clause) => {
+                let chosen = || {
+                    names::choose_unless((&table.name, "", "check"), |name| {
+                        has_constraint(&table, name)
+                    })
+                };
+                let name = constraint.name.as_ref().map_or_else(chosen, |name| name.text.clone());
+                table.checks.push(CheckDraft::new(Some(name), clause, 0).describe(
+                    context.new_number().await?,
+                    &table,
+                    context,
+                )?);
+            }
+            _ => {
+                let message = "this constraint is not possible for domains";
+                return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(constraint.position));
+            }
+        }
+    }
+    insert(
+        name,
+        TypeShape::Domain(DomainDefinition {
+            base,
+            rules,
+            not_null,
+            collation: declared.tuning.collation,
+            default,
+            checks: table.checks,
+        }),
+        Vec::new(),
+        context,
+    )
+    .await
+}
+
+fn storable(name: &TypeName, facts: &PlanFacts) -> Result<DataType, SqlError> {
+    let ty = resolve_type(name, facts)?;
+    if ty.is_transient() {
+        return Err(
+            SqlError::unsupported(format!("a type that contains type {ty}")).at(name.position)
+        );
+    }
+    Ok(ty)
+}
+
+fn count_fields(ty: &DataType) -> usize {
+    match ty {
+        DataType::Row(row) => 1 + row.types().map(count_fields).sum::<usize>(),
+        DataType::Array(element) => count_fields(element),
+        _ => 1,
+    }
+}
+
+pub(crate) async fn create_composite(
+    name: &ObjectName,
+    definitions: &[(Name, FieldType)],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let (mut fields, mut rules) = (Vec::<(String, DataType)>::new(), Vec::new());
+    for (field, ty) in definitions {
+        if fields.iter().any(|(other, _)| *other == field.text) {
+            let message = format!("column \"{field}\" specified more than once");
+            return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
+        }
+        let (ty, own) = field_type(ty, context).await?;
+        fields.push((field.text.clone(), ty));
+        rules.push(own);
+        check_count(&fields)?;
+    }
+    insert(name, TypeShape::Composite(fields), TypeRules::of_fields(rules.into_iter()), context)
+        .await
+}
+
+/// Resolves the type of a field.
+pub(crate) async fn field_type(
+    (name, collation): &FieldType,
+    context: &ExecContext,
+) -> Result<(DataType, TypeRules), SqlError> {
+    let facts = PlanFacts::of(context).await?;
+    let (ty, mut rules) = (storable(name, &facts)?, rules_in(name, &facts));
+    rules.collation =
+        collation.as_ref().map(|own| super::collation::named(own, &ty, context)).transpose()?;
+    context.named_objects.borrow_mut().extend(rules.collation);
+    check_nesting(&ty)?;
+    names::hold_type(context, rules.domain.or(ty.user_oid())).await.map(|()| (ty, rules))
+}
+
+/// Fails with 54011 if a composite type has too many fields.
+pub(crate) fn check_count(fields: &[(String, DataType)]) -> Result<(), SqlError> {
+    if FIELDS_MAX < fields.iter().map(|(_, ty)| count_fields(ty)).sum::<usize>() {
+        let message = format!("composite types can have at most {FIELDS_MAX} fields");
+        return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message));
+    }
+    Ok(())
+}
+
+async fn insert(
+    name: &ObjectName,
+    shape: TypeShape,
+    field_rules: Vec<TypeRules>,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let schema = super::temporary::schema_by_name(context, name).await?;
+    let (catalog, name) = (context.open.catalog().await?, name.name().text.clone());
+    enumeration::check_free(context, &catalog, &schema, &name)?;
+    names::hold_schema(context, &schema).await?;
+    let definition = EnumType {
+        oid: context.new_number().await?,
+        array_oid: context.new_number().await?,
+        schema,
+        name,
+        labels: Vec::new(),
+    };
+    enumeration::insert(
+        context,
+        &TypeDescriptor {
+            database: context.facts.database.oid,
+            owner: context.facts.user.oid,
+            definition,
+            shape,
+            field_rules,
+            gaps: Default::default(),
+        },
+    )
+    .await
+}

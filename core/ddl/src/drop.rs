@@ -1,0 +1,579 @@
+//! DROP of tables, views, sequences, types, schemas, indexes, databases and roles.
+//!
+//! The rows of a dropped table remain in the store. No descriptor refers to them, and the table's id is never used
+//! again.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use crate::alter_composite::change_field;
+use crate::change::TableChange;
+use crate::depend::{self, Object, Target};
+use crate::drop_index::drop_index;
+use crate::lock::{BINDS_MAX, LOOKUP_ROWS};
+use crate::{comment, database, foreign_key, lock, names, schema};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_parser::ast::{AttributeChange, DomainChange, Drop, Name, ObjectKind, ObjectName};
+use shardforge_pg_catalog as pg_catalog;
+use shardforge_planner::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
+use shardforge_planner::catalog::objects::{
+    ExtensionDescriptor, SchemaDescriptor, TypeDescriptor, TypeShape, ViewDescriptor,
+};
+use shardforge_planner::catalog::routine::RoutineDescriptor;
+use shardforge_planner::catalog::security::Protection;
+use shardforge_planner::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
+use shardforge_planner::catalog::system_table::SystemTable;
+use shardforge_sql::context::current_row::check_no_cursor;
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::protocol::NoticeSeverity;
+use shardforge_sql::store::rows::{self, Locked};
+
+pub(crate) async fn drop(dropped: &Drop, context: &ExecContext) -> Result<(), SqlError> {
+    match dropped.kind {
+        ObjectKind::Database | ObjectKind::Role | ObjectKind::Index => {
+            for name in &dropped.names {
+                match dropped.kind {
+                    ObjectKind::Database => {
+                        database::drop(name, (dropped.if_exists, dropped.cascade), context).await?;
+                    }
+                    ObjectKind::Role => {
+                        database::drop_role(name, dropped.if_exists, context).await?;
+                    }
+                    _ => drop_index(context, name, (dropped.if_exists, dropped.cascade)).await?, // `Index`
+                }
+            }
+            Ok(())
+        }
+        ObjectKind::Table
+        | ObjectKind::Sequence
+        | ObjectKind::View
+        | ObjectKind::Type
+        | ObjectKind::Domain
+        | ObjectKind::MaterializedView
+        | ObjectKind::Extension
+        | ObjectKind::Schema => {
+            drop_objects(&|catalog| locate(dropped, context, catalog), dropped.cascade, context)
+                .await
+        }
+    }
+}
+
+/// Drops objects together with those that depend on them.
+pub(crate) async fn drop_objects(
+    locate: &dyn Fn(&Catalog) -> Result<Located, SqlError>,
+    cascade: bool,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let database = context.facts.database.oid;
+    let locate = |catalog: &Catalog| {
+        let located = locate(catalog)?;
+        depend::check_whole(context, catalog, &located.0).map(|()| located)
+    };
+    for _ in 0..BINDS_MAX {
+        let catalog = context.open.catalog().await?;
+        let (roots, missing) = locate(&catalog)?;
+        let targets = depend::targets(&catalog, database, &roots);
+        if !cascade {
+            depend::report(context, &catalog, &targets, false)?;
+        }
+        // A table gets the lock of its OID after the wait for its users.
+        let oids = targets.iter().filter_map(|target| target.object.oid());
+        let (tables, others): (Vec<_>, _) =
+            oids.partition(|oid| catalog.table_by_oid(*oid).is_some());
+        for table in tables.iter().filter_map(|oid| catalog.table_by_oid(*oid)) {
+            check_no_cursor(context, table, "DROP TABLE")?;
+        }
+        exclude_references(context, &others).await?;
+        let locked = lock_targets(context, &catalog, &targets).await?;
+        exclude_references(context, &tables).await?;
+        // Other transactions may have changed the catalog while this one waited for the locks.
+        lock::see_dependents(context).await?;
+        let now = context.open.catalog().await?;
+        let is_current = Rc::ptr_eq(&catalog, &now) || {
+            let (again, _) = locate(&now)?;
+            again == roots && depend::targets(&now, database, &again) == targets
+        };
+        let (true, Some(locked)) = (is_current, locked) else { continue };
+        for notice in missing {
+            context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, notice));
+        }
+        if cascade {
+            depend::report(context, &now, &targets, true)?;
+        }
+        comment::remove(context, &now, &targets).await?;
+        remove_all(context, &locked).await?;
+        if !locked.is_empty() {
+            context.open.catalog_changed();
+        }
+        return Ok(());
+    }
+    Err(TxnError::Serialization("other transactions changed the object too often").into())
+}
+
+/// Waits for the new definitions that name these objects, and keeps further ones waiting.
+pub(crate) async fn exclude_references(
+    context: &ExecContext,
+    oids: &[u32],
+) -> Result<(), SqlError> {
+    for oid in oids {
+        context.tick(LOOKUP_ROWS).await;
+        context.open.txn.lock_object(*oid, LockMode::Exclusive, context.facts.wait).await?;
+    }
+    Ok(())
+}
+
+/// Drops a view or routine and all that depends on it, if it still exists.
+pub(crate) async fn cascade_to(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
+    let locate = |catalog: &Catalog| {
+        let found = catalog.relation_by_oid(oid).map(|_| Object::Relation(oid));
+        let found = found.or(catalog.routine(oid).map(|_| Object::Routine(oid)));
+        Ok((found.into_iter().collect(), Vec::new()))
+    };
+    Box::pin(drop_objects(&locate, true, context)).await
+}
+
+/// Removes temporary objects and all that depend on them, without a message. No other session uses them.
+pub(crate) async fn remove_temporary(
+    context: &ExecContext,
+    roots: &[Object],
+) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let targets = depend::targets(&catalog, context.facts.database.oid, roots);
+    comment::remove(context, &catalog, &targets).await?;
+    for oid in targets.iter().filter_map(|own| own.object.oid()) {
+        let of = (context.facts.database.oid, oid, None);
+        if catalog.security.protections.get(&of).is_some() {
+            super::grant::edit(of, context, |own| {
+                *own = Protection { of, ..Protection::default() };
+                Ok(())
+            })
+            .await?;
+        }
+    }
+    remove_all(context, &lock_targets(context, &catalog, &targets).await?.unwrap_or_default())
+        .await?;
+    context.open.catalog_changed();
+    Ok(())
+}
+
+/// Returns the objects that a statement names, and a notice for each one that does not exist.
+fn locate(dropped: &Drop, context: &ExecContext, catalog: &Catalog) -> Result<Located, SqlError> {
+    let (mut roots, mut missing) = (Vec::new(), Vec::new());
+    for name in &dropped.names {
+        let found = match find(dropped.kind, name, context, catalog) {
+            Err(error) if error.state == sqlstate::INVALID_SCHEMA_NAME && dropped.if_exists => {
+                missing.push(format!("{}, skipping", error.message));
+                continue;
+            }
+            other => other?,
+        };
+        match found {
+            Some(object) if !roots.contains(&object) => roots.push(object),
+            Some(_) => {}
+            None if dropped.if_exists => {
+                missing.push(format!("{}, skipping", no_such(dropped.kind, name).message));
+            }
+            None => return Err(no_such(dropped.kind, name)),
+        }
+    }
+    Ok((roots, missing))
+}
+
+pub(crate) fn no_such(kind: ObjectKind, name: &ObjectName) -> SqlError {
+    let state = match kind {
+        ObjectKind::Extension | ObjectKind::Index | ObjectKind::Type | ObjectKind::Domain => {
+            sqlstate::UNDEFINED_OBJECT
+        }
+        ObjectKind::Schema => sqlstate::INVALID_SCHEMA_NAME,
+        _ => sqlstate::UNDEFINED_TABLE, // other relations
+    };
+    let shown = if kind == ObjectKind::Type { name.to_string() } else { name.name().to_string() };
+    SqlError::new(state, format!("{} \"{shown}\" does not exist", word(kind)))
+}
+
+fn find(
+    kind: ObjectKind,
+    name: &ObjectName,
+    context: &ExecContext,
+    catalog: &Catalog,
+) -> Result<Option<Object>, SqlError> {
+    let database = context.facts.database.oid;
+    match kind {
+        ObjectKind::Schema => {
+            let found = catalog.schema(database, &name.name().text);
+            if let Some(schema) = &found {
+                schema::check_removable(schema)?;
+            }
+            Ok(found.map(|schema| Object::Schema(schema.oid)))
+        }
+        ObjectKind::Extension => {
+            let found = catalog.extensions(database).find(|own| own.name == name.name().text);
+            Ok(found.map(|own| Object::Extension(own.oid)))
+        }
+        ObjectKind::Domain | ObjectKind::Type => {
+            let found = names::find_type(context, catalog, name)?;
+            if kind == ObjectKind::Domain
+                && found.as_ref().is_some_and(|ty| !matches!(ty.shape, TypeShape::Domain(_)))
+            {
+                let message = format!("\"{name}\" is not a domain");
+                return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+            }
+            Ok(found.map(|known| Object::Type(known.definition.oid)))
+        }
+        _ => match (kind, names::find(context, catalog, name)?) {
+            (_, found @ Some(relation)) if names::kind_of(relation) == word(kind) => {
+                if let Some(Relation::Sequence(sequence)) = found {
+                    check_identity(catalog, sequence)?;
+                }
+                Ok(found.map(|relation| Object::Relation(relation.oid())))
+            }
+            (_, Some(other)) => Err(wrong_kind(word(kind), other)),
+            (_, None) => {
+                let schema = name.schema().map_or(PG_CATALOG, |schema| &schema.text);
+                match pg_catalog::view(schema, &name.name().text) {
+                    Some(view) if view.schema == PG_CATALOG => {
+                        let message =
+                            format!("permission denied: \"{}\" is a system catalog", view.name);
+                        Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message))
+                    }
+                    _ => Ok(None),
+                }
+            }
+        },
+    }
+}
+
+/// Fails with 2BP01 if an identity column needs the sequence.
+fn check_identity(catalog: &Catalog, sequence: &SequenceDescriptor) -> Result<(), SqlError> {
+    let Some((owner, id)) = sequence.owned_by else { return Ok(()) };
+    let table = catalog.table_by_oid(owner);
+    let column = table.and_then(|table| table.column_by_id(id));
+    let (Some(table), Some(column)) = (table, column.filter(|column| column.generated.is_some()))
+    else {
+        return Ok(());
+    };
+    let (name, column, table) = (&sequence.name, &column.name, &table.name);
+    let message =
+        format!("cannot drop sequence {name} because column {column} of table {table} requires it");
+    Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+        .hint(format!("You can drop column {column} of table {table} instead.")))
+}
+
+pub(crate) fn word(kind: ObjectKind) -> &'static str {
+    match kind {
+        ObjectKind::Table => "table",
+        ObjectKind::Index => "index",
+        ObjectKind::Sequence => "sequence",
+        ObjectKind::Database => "database",
+        ObjectKind::Role => "role",
+        ObjectKind::Schema => "schema",
+        ObjectKind::MaterializedView => "materialized view",
+        ObjectKind::Domain | ObjectKind::Type => "type",
+        ObjectKind::View => "view",
+        ObjectKind::Extension => "extension",
+    }
+}
+
+pub(crate) fn wrong_kind(word: &str, relation: &Relation) -> SqlError {
+    let article = if word == "index" { "an" } else { "a" };
+    let message = format!("\"{}\" is not {article} {word}", relation.name());
+    let (article, verb) = match relation {
+        Relation::Table(table) if table.materialized.is_some() => {
+            ("a materialized view", "DROP MATERIALIZED VIEW")
+        }
+        Relation::Table(_) => ("a table", "DROP TABLE"),
+        Relation::Index(..) => ("an index", "DROP INDEX"),
+        Relation::Sequence(_) => ("a sequence", "DROP SEQUENCE"),
+        Relation::View(_) => ("a view", "DROP VIEW"),
+    };
+    SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message)
+        .hint(format!("Use {verb} to remove {article}."))
+}
+
+/// A locked object that is removed.
+enum Held {
+    /// The OID of a partition, and that of its table unless this is removed too.
+    Partition(u32, Option<u32>),
+    Table(Locked<TableDescriptor>),
+    View(Locked<ViewDescriptor>),
+    Sequence(Locked<SequenceDescriptor>),
+    Type(Locked<TypeDescriptor>),
+    Schema(Rc<SchemaDescriptor>),
+    Extension(Locked<ExtensionDescriptor>),
+    /// A composite type and its field.
+    Field((ObjectName, Name)),
+    /// A domain and its constraint.
+    DomainCheck((ObjectName, Name)),
+    /// Tables that lose the default of a column.
+    /// Or another part of a table, with the descriptor that its ordinal refers to.
+    Part(Rc<TableDescriptor>, Object),
+    /// A default or a trigger of a view.
+    OfView(u32, Object),
+    Routine(Locked<RoutineDescriptor>),
+    /// A foreign key: its table, and its own number.
+    ForeignKey(u32, u32),
+}
+
+/// Locks all objects. Returns `None` if one does not exist any more.
+async fn lock_targets(
+    context: &ExecContext,
+    catalog: &Catalog,
+    targets: &[Target],
+) -> Result<Option<Vec<Held>>, SqlError> {
+    let all = BTreeSet::from_iter(targets.iter().map(|target| target.object));
+    let is_target = |oid| all.contains(&Object::Relation(oid));
+    let is_view = |oid| catalog.view_by_oid(oid).is_some();
+    let field = |oid, at| depend::field_name(catalog, oid, at).map(Held::Field);
+    let check = |oid, own| depend::check_name(catalog, oid, own).map(Held::DomainCheck);
+    let (database, mut held) = (context.facts.database.oid, Vec::with_capacity(targets.len()));
+    for target in targets {
+        let locked = match target.object {
+            Object::ArrayOf(_) | Object::RowOf(_) => continue,
+            Object::Field(oid, at) => lock::user_type(context, oid).await?.and(field(oid, at)),
+            Object::DomainCheck(oid, own) => {
+                lock::user_type(context, oid).await?.and(check(oid, own))
+            }
+            Object::Column(table, _) | Object::Default(table, _) | Object::ForeignKey(table, _)
+                if is_target(table) =>
+            {
+                continue;
+            }
+            Object::Default(oid, _) | Object::Part(oid, _) if is_view(oid) => {
+                Some(Held::OfView(oid, target.object))
+            }
+            Object::Column(table, _) | Object::Default(table, _) | Object::Part(table, _) => {
+                lock::table(context, table)
+                    .await?
+                    .map(|table| Held::Part(table.value, target.object))
+            }
+            Object::Routine(oid) => {
+                let find = |catalog: &Catalog| Ok(catalog.routine(oid).cloned());
+                lock::bind(context, find).await?.map(Held::Routine)
+            }
+            Object::Extension(oid) => {
+                let find = |now: &Catalog| {
+                    Ok(now.extensions(database).find(|own| own.oid == oid).cloned())
+                };
+                lock::bind(context, find).await?.map(Held::Extension)
+            }
+            Object::ForeignKey(table, key) => {
+                lock::table(context, table).await?.map(|_| Held::ForeignKey(table, key))
+            }
+            Object::Schema(oid) => match catalog.schemas(database).find(|own| own.oid == oid) {
+                Some(schema) => schema::lock(context, &schema.name).await?.map(Held::Schema),
+                None => None,
+            },
+            Object::Type(oid) => lock::user_type(context, oid).await?.map(Held::Type),
+            Object::Relation(oid) => match catalog.relation_by_oid(oid) {
+                Some(Relation::Table(table)) if table.parent.is_some() => {
+                    let parent =
+                        table.parent.as_ref().map(|own| own.oid).filter(|own| !is_target(*own));
+                    if table.is_inline() && parent.is_none() {
+                        continue;
+                    }
+                    lock_partition(table, parent, context).await?
+                }
+                found => lock_relation(found, oid, context).await?,
+            },
+        };
+        let Some(locked) = locked else { return Ok(None) };
+        held.push(locked);
+    }
+    Ok(Some(held))
+}
+
+/// Locks a relation that is no partition. Returns `None` if it does not exist any more.
+async fn lock_relation(
+    found: Option<&Relation>,
+    oid: u32,
+    context: &ExecContext,
+) -> Result<Option<Held>, SqlError> {
+    Ok(match found {
+        Some(Relation::Table(_)) => lock::table(context, oid)
+            .await?
+            .filter(|now| now.value.parent.is_none())
+            .map(Held::Table),
+        Some(Relation::View(_)) => {
+            let find = |catalog: &Catalog| Ok(catalog.view_by_oid(oid).cloned());
+            lock::bind(context, find).await?.map(Held::View)
+        }
+        Some(Relation::Sequence(_)) => {
+            let find = |catalog: &Catalog| Ok(catalog.sequence_by_oid(oid).cloned());
+            lock::bind(context, find).await?.map(Held::Sequence)
+        }
+        Some(Relation::Index(..)) | None => None,
+    })
+}
+
+/// Locks a partition after its table, as all users of both do. `kept` is that table, unless it is removed too.
+async fn lock_partition(
+    part: &TableDescriptor,
+    kept: Option<u32>,
+    context: &ExecContext,
+) -> Result<Option<Held>, SqlError> {
+    if let Some(parent) = &part.parent {
+        lock::table(context, parent.oid).await?;
+    }
+    let now = lock::table(context, part.oid).await?.filter(|now| now.value.parent == part.parent);
+    Ok(now.map(|_| Held::Partition(part.oid, kept)))
+}
+
+async fn remove_all(context: &ExecContext, all: &[Held]) -> Result<(), SqlError> {
+    let tables =
+        all.iter().filter_map(|own| if let Held::Table(it) = own { Some(it) } else { None });
+    lock::fence_all(context, tables.collect()).await?;
+    let mut has_changed = false;
+    for held in all {
+        context.tick(LOOKUP_ROWS).await;
+        // The loss of a field, a column or the constraint of a domain gives the tables that store its rows a new version.
+        has_changed |= matches!(
+            held,
+            Held::Field(_) | Held::DomainCheck(_) | Held::Part(_, Object::Column(..))
+        );
+        match held {
+            Held::Table(own) if has_changed => {
+                remove(context, &Held::Partition(own.value.oid, None)).await?
+            }
+            _ => remove(context, held).await?,
+        }
+    }
+    Ok(())
+}
+
+async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
+    let txn = &context.open.txn;
+    match held {
+        Held::Partition(oid, parent) => {
+            context.open.catalog_changed();
+            if let Some(parent) = parent {
+                super::partition::remove(*parent, *oid, context).await?;
+            }
+            let table = super::partition::lock_again(*oid, context).await?;
+            lock::fence(context, &table).await?;
+            remove_table(context, &table).await
+        }
+        Held::Table(table) => remove_table(context, table).await,
+        Held::Sequence(sequence) => remove_locked_sequence(context, sequence).await,
+        Held::View(view) => remove_locked_view(context, view).await,
+        Held::Type(locked) => Ok(rows::delete(txn, locked).await?),
+        Held::Extension(locked) => Ok(rows::delete(txn, locked).await?),
+        Held::Field((ty, name)) => {
+            context.open.catalog_changed();
+            Box::pin(change_field(ty, name, &AttributeChange::Drop(true), context))
+                .await
+                .map(|_| ())
+        }
+        Held::DomainCheck((domain, name)) => {
+            context.open.catalog_changed();
+            let change = DomainChange::Drop(name.clone(), false);
+            Box::pin(super::alter_domain::alter(domain, &change, context)).await
+        }
+        Held::Schema(schema) => schema::remove(context, schema).await,
+        Held::ForeignKey(table, key) => foreign_key::remove(context, *table, *key).await,
+        Held::Routine(locked) => Ok(rows::delete(txn, locked).await?),
+        Held::OfView(oid, part) => {
+            Box::pin(super::alter_view::remove_part(*oid, *part, context)).await
+        }
+        Held::Part(table, part) => Box::pin(remove_part(context, table, *part)).await,
+    }
+}
+
+/// Removes a locked and fenced table from the catalog.
+pub(crate) async fn remove_table(
+    context: &ExecContext,
+    locked: &Locked<TableDescriptor>,
+) -> Result<(), SqlError> {
+    let table = &locked.value;
+    super::table_as::remove_lineage(table.oid, context).await?;
+    rows::delete(&context.open.txn, locked).await?;
+    names::release(context, table.database, &table.schema, &table.name).await?;
+    for part in table.inline_partitions() {
+        names::release(context, table.database, &part.schema, &part.name).await?;
+    }
+    for index in &table.indexes {
+        names::release(context, table.database, &table.schema, &index.name).await?;
+    }
+    Ok(())
+}
+
+/// Removes a view from the catalog, if it still exists.
+pub(crate) async fn remove_view(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| Ok(catalog.view_by_oid(oid).map(Rc::clone));
+    match lock::bind(context, find).await? {
+        Some(locked) => remove_locked_view(context, &locked).await,
+        None => Ok(()),
+    }
+}
+
+async fn remove_locked_view(
+    context: &ExecContext,
+    locked: &Locked<ViewDescriptor>,
+) -> Result<(), SqlError> {
+    rows::delete(&context.open.txn, locked).await?;
+    let view = &locked.value;
+    names::release(context, view.database, &view.schema, &view.name).await
+}
+
+/// Removes a sequence from the catalog, if it still exists.
+pub(crate) async fn remove_sequence(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| Ok(catalog.sequence_by_oid(oid).map(Rc::clone));
+    match lock::bind(context, find).await? {
+        Some(locked) => remove_locked_sequence(context, &locked).await,
+        None => Ok(()),
+    }
+}
+
+async fn remove_locked_sequence(
+    context: &ExecContext,
+    locked: &Locked<SequenceDescriptor>,
+) -> Result<(), SqlError> {
+    let (txn, wait) = (&context.open.txn, context.facts.wait);
+    let sequence = &locked.value;
+    rows::delete(txn, locked).await?;
+    let value = SystemTable::SequenceValues.key(&sequence.oid.to_be_bytes());
+    rows::remove(txn, SystemTable::SequenceValues, value, wait).await?;
+    names::release(context, sequence.database, &sequence.schema, &sequence.name).await?;
+    context.open.forget_sequence_at_end(sequence.oid);
+    Ok(())
+}
+
+/// The named objects that exist, and the notices about the others.
+type Located = (Vec<Object>, Vec<String>);
+
+async fn remove_part(
+    context: &ExecContext,
+    table: &TableDescriptor,
+    part: Object,
+) -> Result<(), SqlError> {
+    context.open.catalog_changed();
+    let Some(locked) = lock::table(context, table.oid).await? else { return Ok(()) };
+    let mut change = TableChange::new(context, locked);
+    let name = |at: u16| Name::new(&table.columns[usize::from(at)].name, true, 0);
+    match part {
+        Object::Column(..) if table.materialized.is_some() => {
+            return Err(SqlError::unsupported("DROP … CASCADE of a type of a materialized view")
+                .hint("Drop the view first."));
+        }
+        // It may have gone with the column of a parent.
+        Object::Column(_, at) if change.new.ordinal(&name(at).text).is_some() => {
+            super::alter_table::drop_column(&mut change, &name(at), true, true).await?
+        }
+        Object::Default(_, at) => {
+            if let Some(at) = change.new.ordinal(&name(at).text) {
+                change.new.columns[at].default = None;
+            }
+        }
+        Object::Part(_, oid) => {
+            change.new.checks.retain(|own| own.oid != oid);
+            change.new.triggers.retain(|own| own.oid != oid);
+            change.new.tuning.statistics.retain(|own| own.oid != oid);
+            if let Some(at) = change.new.indexes.iter().position(|own| own.oid == oid) {
+                change.remove_index(at).await?;
+            }
+        }
+        _ => {} // no part of a table
+    }
+    change.finish().await
+}

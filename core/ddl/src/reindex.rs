@@ -1,0 +1,166 @@
+//! REINDEX: gives indexes new entries. A primary key has none, because the rows are stored under it.
+//!
+//! REINDEX TABLE also upgrades a table with inline partitions.
+
+use crate::{alter, fill, index, index_job, lock, names};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_kv::replica::request::TableUse;
+use shardforge_parser::ast::{ObjectKind, ObjectName};
+use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::snapshot::Relation;
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::temporary::is_temporary;
+use shardforge_sql::protocol::NoticeSeverity;
+use std::collections::BTreeMap;
+
+pub(crate) async fn reindex(
+    kind: ObjectKind,
+    name: &ObjectName,
+    (concurrently, verbose, is_system): (bool, bool, bool),
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let (catalog, database, last) =
+        (context.open.catalog().await?, &context.facts.database, &name.name().text);
+    let all = || {
+        catalog.tables(database.oid).filter(|own| !own.is_inline() && !is_temporary(&own.schema))
+    };
+    let (tables, only): (Vec<u32>, _) = match kind {
+        ObjectKind::Index => {
+            match names::find(context, &catalog, name)?.ok_or_else(|| names::undefined(name))? {
+                Relation::Index(table, at) => (vec![table.oid], Some(table.indexes[*at].oid)),
+                _ => {
+                    return Err(SqlError::new(
+                        sqlstate::WRONG_OBJECT_TYPE,
+                        format!("\"{last}\" is not an index"),
+                    ));
+                }
+            }
+        }
+        ObjectKind::Schema if !catalog.has_schema(database.oid, last) => {
+            return Err(names::no_schema(last));
+        }
+        ObjectKind::Schema => {
+            (all().filter(|own| own.schema == *last).map(|own| own.oid).collect(), None)
+        }
+        ObjectKind::Database if is_system && concurrently => {
+            return refuse("cannot reindex system catalogs concurrently");
+        }
+        ObjectKind::Database if *last != database.name => {
+            return refuse("can only reindex the currently open database");
+        }
+        // The tables of the catalog have only primary keys.
+        ObjectKind::Database if is_system => return Ok(()),
+        ObjectKind::Database => (all().map(|own| own.oid).collect(), None),
+        _ => (vec![names::table(context, &catalog, name)?.oid], None),
+    };
+    let named = tables.iter().filter_map(|oid| catalog.table_by_oid(*oid));
+    for table in BTreeMap::from_iter(
+        named.flat_map(|own| catalog.partition_tree(own)).map(|own| (own.oid, own)),
+    )
+    .into_values()
+    .filter(|own| own.routing().is_none())
+    {
+        if table.partitioning.is_some() && kind == ObjectKind::Table && !concurrently {
+            super::partition::lock_named(name, context).await?;
+            continue;
+        }
+        let copy =
+            only.and_then(|oid| catalog.index_in(table, oid)).map(|at| table.indexes[at].oid);
+        if kind == ObjectKind::Table && table.indexes.is_empty() && tables == [table.oid] {
+            let which =
+                if concurrently { "that can be reindexed concurrently" } else { "to reindex" };
+            super::alter_table::notice(context, format!("table \"{last}\" has no indexes {which}"));
+        }
+        rebuild(
+            table.oid,
+            copy.or(only),
+            (concurrently && index_job::is_possible(context), verbose),
+            context,
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+fn refuse(message: &str) -> Result<(), SqlError> {
+    Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message))
+}
+
+/// Rebuilds one index of a table, or all of them.
+async fn rebuild(
+    table: u32,
+    only: Option<u32>,
+    (is_online, verbose): (bool, bool),
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| Ok(catalog.table_by_oid(table).cloned());
+    let Some(locked) =
+        lock::bind_against(context, (!is_online).then_some(TableUse::Read), find).await?
+    else {
+        return Ok(());
+    };
+    let (old, catalog, mut filling) =
+        (&locked.value, context.open.catalog().await?, fill::Filling::default());
+    let (mut new, mut taken) =
+        (TableDescriptor { version: old.version + 1, ..(**old).clone() }, Vec::new());
+    for (at, own) in old.indexes.iter().enumerate() {
+        let mut own = own.clone();
+        own.options.collation.renew();
+        own.options.is_inverted = index::has_terms(old, &own.columns, &own.options, context);
+        own.options.is_covering = index::is_covering(own.unique, &own.options, context);
+        own.options.is_revised = index::is_revised(&own.options, context);
+        if own.primary || only.is_some_and(|only| only != own.oid) || !own.options.is_built() {
+            continue;
+        }
+        let (oid, is_invalid) = (context.new_number().await?, own.options.build.take().is_some());
+        own.id = alter::added_id(context, &mut new, oid);
+        if !is_online {
+            new.indexes[at] = own;
+            filling.indexes.push(at);
+        } else if is_invalid && only.is_some() {
+            index_job::begin(&mut new, at, None, context);
+        } else if is_invalid || own.options.is_checked_later() {
+            let what = if is_invalid {
+                "invalid index"
+            } else {
+                "deferrable or exclusion constraint index"
+            };
+            let message = format!("cannot reindex {what} \"{}\" concurrently", own.name);
+            if only.is_some() {
+                return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+            }
+            context.notice(
+                NoticeSeverity::Warning,
+                SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message + ", skipping"),
+            );
+        } else {
+            let parts = (own.name.as_str(), "", "ccnew");
+            let name = names::choose(&catalog, old, parts, &taken);
+            names::claim(context, &old.schema, &name, oid).await?;
+            taken.push(name.clone());
+            let (replaces, last) = (Some(own.oid), new.indexes.len());
+            own.options.is_adopted_key = false;
+            new.indexes.push(IndexDescriptor { oid, name, constraint: false, ..own });
+            index_job::begin(&mut new, last, replaces, context);
+        }
+    }
+    if filling.reads_rows() {
+        shardforge_execute::foreign_key::settle_table(old.oid, context).await?;
+        lock::fence(context, &locked).await?;
+        fill::table(context, old, &new, &filling).await?;
+    }
+    if verbose {
+        report(old, &new, context);
+    }
+    alter::replace(context, &locked, &new).await
+}
+
+/// Names the indexes that get new entries. A build with CONCURRENTLY follows the commit.
+fn report(old: &TableDescriptor, new: &TableDescriptor, context: &ExecContext) {
+    for index in new.indexes.iter().filter(|own| !old.indexes.contains(own)) {
+        let state = if index.options.build.is_some() { "is being built" } else { "was reindexed" };
+        let message = format!("index \"{}\" {state}", index.name);
+        context.notice(NoticeSeverity::Info, SqlError::new(sqlstate::SUCCESS, message));
+    }
+}

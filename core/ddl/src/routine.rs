@@ -1,0 +1,524 @@
+//! CREATE, ALTER and DROP of functions and procedures.
+
+use crate::depend::Object;
+use crate::routine_rules::{self, invalid};
+use crate::{default, definition, lock, names, temporary};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::format::ClusterVersion;
+use shardforge_execute::planned::PlanFacts;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_parser::ast::{
+    CreateRoutine, DropOptions, ObjectChange, ParameterDefinition, ParameterMode, RoutineClause,
+    RoutineKind, RoutineName, TypeReference,
+};
+use shardforge_pg_catalog as pg_catalog;
+use shardforge_pg_catalog::routine_signature;
+use shardforge_planner::bind::{StoredKind, is_generic, resolve_reference, rules_of};
+use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::descriptor::ColumnDescriptor;
+use shardforge_planner::catalog::routine::{RoutineDescriptor, RoutineParameter};
+use shardforge_planner::catalog::routine_form::RoutineForm;
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::system_table::Described;
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::store::rows;
+use shardforge_sql::store::rows::Locked;
+use shardforge_value::types::DataType;
+use std::rc::Rc;
+
+const PARAMETERS_MAX: usize = 100;
+
+pub(crate) async fn create(create: &CreateRoutine, context: &ExecContext) -> Result<(), SqlError> {
+    let mut new = described(create, schema_for(create, context).await?, context).await?;
+    if create.is_standard {
+        super::routine_columns::resolve(&mut new, create.body_offset, context).await?;
+    }
+    store(new.clone(), create.or_replace, context).await?;
+    // A body in a string can call its own routine.
+    if !create.is_standard && context.settings().show("check_function_bodies")? == "on" {
+        routine_rules::check_body(&mut new, create.body_offset, context).await?;
+    }
+    Ok(())
+}
+
+/// Returns the schema of a new routine, and locks it.
+pub(crate) async fn schema_for(
+    create: &CreateRoutine,
+    context: &ExecContext,
+) -> Result<String, SqlError> {
+    let schema = temporary::schema_by_name(context, &create.name).await?;
+    names::hold_schema(context, &schema).await?;
+    Ok(schema)
+}
+
+/// Returns the descriptor of a new routine, and locks its types.
+pub(crate) async fn described(
+    create: &CreateRoutine,
+    schema: String,
+    context: &ExecContext,
+) -> Result<RoutineDescriptor, SqlError> {
+    let parameters = parameters(&create.parameters, context).await?;
+    let facts = PlanFacts::of(context).await?;
+    let returns = result(create, &parameters, &facts)?;
+    for own in create.parameters.iter().map(|own| &own.ty).chain(&create.returns) {
+        if let TypeReference::Of(name) = own {
+            let oid = rules_of(own, &facts).domain.unwrap_or(resolve_reference(own, &facts)?.oid());
+            let ty = pg_catalog::name_of(context, &DataType::Regtype, oid).unwrap_or_default();
+            super::alter_table::notice(
+                context,
+                format!("type reference {name}%TYPE converted to {ty}"),
+            );
+        }
+    }
+    let all = parameters.iter().map(|own| &own.ty).chain([&returns]);
+    if let Some(ty) = all.into_iter().find(|ty| ty.is_transient() && !ty.is_pseudo()) {
+        return Err(SqlError::unsupported(format!("a routine with type {}", ty.name())));
+    }
+    let outputs: Vec<_> = parameters.iter().filter(|own| own.mode.is_output()).collect();
+    let domain = match outputs[..] {
+        [only] if !create.options.is_procedure => only.domain,
+        _ => create.returns.as_ref().and_then(|ty| rules_of(ty, &facts).domain),
+    };
+    let types = parameters.iter().map(|own| own.domain.or(own.ty.user_oid()));
+    for used in types.chain([domain.or(returns.user_oid())]) {
+        context.named_objects.borrow_mut().extend(used);
+        // The row type of a table has no descriptor of its own.
+        names::hold_type(context, used.filter(|oid| facts.catalog.type_by_oid(*oid).is_some()))
+            .await?;
+    }
+    let (oid, database, owner) =
+        (context.new_number().await?, context.facts.database.oid, context.facts.user.oid);
+    let mut new = RoutineDescriptor {
+        oid,
+        database,
+        schema,
+        name: create.name.name().text.clone(),
+        owner,
+        parameters,
+        returns,
+        domain,
+        options: create.options.clone(),
+        resolved: create.is_standard.then(Box::default),
+        form: RoutineForm::Code,
+        has_declared_key: false,
+    };
+    context.open.catalog().await?;
+    create
+        .clauses
+        .iter()
+        .try_for_each(|own| routine_rules::apply(own, &mut new.options, context))?;
+    // The body keeps the meaning that its strings have now, whatever the settings of a caller are.
+    let own =
+        new.options.clauses.settings.iter().find(|own| own.0 == "standard_conforming_strings");
+    let settings =
+        own.map_or(Ok(context.settings()), |own| context.settings().changed(&own.0, Some(&own.1)))?;
+    if let Some(converted) = settings.conforming(&new.options.body).filter(|_| !create.is_standard)
+    {
+        new.options.body = converted.text;
+    }
+    routine_rules::check_signature(&new).map(|()| new)
+}
+
+/// Stores a new routine, or replaces the one with its name and parameters.
+pub(crate) async fn store(
+    new: RoutineDescriptor,
+    or_replace: bool,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| {
+        Ok(catalog
+            .routines(new.database)
+            .find(|old| or_replace && old.is_named_like(&new))
+            .cloned())
+    };
+    let Some(locked) = lock::bind(context, find).await? else { return insert(&new, context).await };
+    context.authorize(&*context.open.catalog().await?, Operation::Own, locked.value.oid)?;
+    let old = &locked.value;
+    if old.kind() != new.kind() || old.form.direct() != new.form.direct() {
+        let detail = format!("\"{}\" is a {}.", old.name, old.kind());
+        return Err(
+            SqlError::new(sqlstate::WRONG_OBJECT_TYPE, "cannot change routine kind").detail(detail)
+        );
+    }
+    check_parameters(old, &new).map_err(|error| {
+        error.hint(format!(
+            "Use DROP {} {} first.",
+            old.kind().to_uppercase(),
+            routine_signature(context, old)
+        ))
+    })?;
+    rows::replace(
+        &context.open.txn,
+        &locked,
+        &RoutineDescriptor {
+            oid: old.oid,
+            owner: old.owner,
+            has_declared_key: old.has_declared_key,
+            ..new
+        },
+    )
+    .await?;
+    context.open.catalog_changed();
+    Ok(())
+}
+
+async fn insert(new: &RoutineDescriptor, context: &ExecContext) -> Result<(), SqlError> {
+    context.open.change_catalog()?;
+    let (catalog, mut new) = (context.open.catalog().await?, new.clone());
+    let others = Vec::from_iter(
+        catalog.routines(new.database).filter(|own| own.name == new.name && own.oid != new.oid),
+    );
+    // During an upgrade, only a routine that earlier programs would misread gets the new form of keys.
+    let version = context.services.config.node_services.cluster_version();
+    new.has_declared_key |= 0 < new.count_domains()
+        && (ClusterVersion::COLLATIONS <= version || new.form != RoutineForm::Code)
+        || others.iter().any(|own| own.key() == new.key());
+    let mut extensions = catalog.extensions(new.database).filter(|own| own.schema == new.schema);
+    let exists = others.iter().any(|own| own.is_named_like(&new))
+        || extensions.any(|own| shardforge_planner::bind::repeats_member(&new, &own.name))
+        || match rows::insert_described(&context.open.txn, &new).await {
+            Err(TxnError::Duplicate { .. }) => true,
+            other => other.map(|()| false)?,
+        };
+    if exists {
+        return Err(already_exists(&new));
+    }
+    context.open.catalog_changed();
+    Ok(())
+}
+
+/// Returns the error for a routine whose name and argument types are in use.
+pub(crate) fn already_exists(new: &RoutineDescriptor) -> SqlError {
+    if new.form.linguistic_kind().is_some() {
+        let message =
+            format!("{} \"{}\" already exists in schema \"{}\"", new.kind(), new.name, new.schema);
+        return SqlError::new(sqlstate::DUPLICATE_OBJECT, message);
+    }
+    let message = if new.form.is_callable() {
+        format!("function \"{}\" already exists with same argument types", new.name)
+    } else {
+        format!("{} {} already exists", new.kind(), new.name)
+    };
+    SqlError::new(sqlstate::DUPLICATE_FUNCTION, message)
+}
+
+async fn parameters(
+    definitions: &[ParameterDefinition],
+    context: &ExecContext,
+) -> Result<Vec<RoutineParameter>, SqlError> {
+    if PARAMETERS_MAX < definitions.len() {
+        let message = format!("functions cannot have more than {PARAMETERS_MAX} arguments");
+        return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+    }
+    let (facts, mut all) = (PlanFacts::of(context).await?, Vec::new());
+    for ParameterDefinition { mode, name, ty, default } in definitions {
+        let column =
+            ColumnDescriptor::new(0, name, resolve_reference(ty, &facts)?.without_modifier());
+        if column.ty.element() == Some(DataType::Record) {
+            return Err(SqlError::unsupported(format!("this parameter of type {}", column.ty)));
+        }
+        let default = match default {
+            Some(source) if is_generic(&column.ty) => {
+                Some(definition::resolve(source, StoredKind::Value(&DataType::Unknown), context)?.0)
+            }
+            Some(source) => Some(default::stored(source, &column, None, context).await?),
+            None => None,
+        };
+        // Such defaults could refer to each other without end.
+        if default
+            .iter()
+            .flat_map(|own| own.uses())
+            .filter_map(|oid| facts.catalog.routine(oid))
+            .any(|other| other.parameters.iter().any(|own| own.default.is_some()))
+        {
+            return Err(SqlError::unsupported("a default that calls a function with defaults"));
+        }
+        all.push(RoutineParameter {
+            mode: *mode,
+            name: column.name,
+            ty: column.ty,
+            default,
+            domain: rules_of(ty, &facts).domain,
+        });
+    }
+    Ok(all)
+}
+
+fn result(
+    create: &CreateRoutine,
+    parameters: &[RoutineParameter],
+    facts: &PlanFacts,
+) -> Result<DataType, SqlError> {
+    let outputs: Vec<_> = parameters.iter().filter(|own| own.mode.is_output()).collect();
+    let implied = match (outputs.as_slice(), create.options.is_procedure) {
+        ([], true) => Some(DataType::Void),
+        ([], false) => None,
+        ([one], false) => Some(one.ty.clone()),
+        _ => Some(DataType::Record),
+    };
+    let given = create.returns.as_ref().map(|ty| resolve_reference(ty, facts)).transpose()?;
+    let message = match (given.map(|ty| ty.without_modifier()), implied) {
+        (None, None) => "function result type must be specified".to_owned(),
+        (Some(given), Some(implied)) if given != implied => {
+            format!("function result type must be {implied} because of OUT parameters")
+        }
+        (Some(DataType::Trigger), _) if !create.options.is_plpgsql => {
+            "SQL functions cannot return type trigger".to_owned()
+        }
+        (Some(DataType::Trigger), _) if !parameters.is_empty() || create.options.returns_set => {
+            "trigger functions cannot have declared arguments".to_owned()
+        }
+        (Some(ty), _) | (_, Some(ty)) => return Ok(ty),
+    };
+    Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message))
+}
+
+/// Finds a routine by its name and parameters.
+pub(crate) fn find(
+    name: &RoutineName,
+    context: &ExecContext,
+    catalog: &Catalog,
+) -> Result<Rc<RoutineDescriptor>, SqlError> {
+    let (scope, kind) = (
+        pg_catalog::scope(context, catalog),
+        if name.kind == RoutineKind::Routine { "function" } else { name.kind.words()[0] },
+    );
+    if name.kind.is_linguistic() {
+        return super::linguistic::find(name, scope);
+    }
+    let inputs = name.parameters.iter().flatten().filter(|own| own.mode.is_input());
+    let types = inputs
+        .clone()
+        .map(|own| resolve_reference(&own.ty, &scope))
+        .collect::<Result<Vec<_>, _>>()?;
+    let mut found = match name.kind {
+        RoutineKind::Operator | RoutineKind::Cast => scope.operators(&name.name),
+        _ => scope.routines(&name.name),
+    };
+    let is_kind = |own: &RoutineDescriptor| {
+        name.kind == RoutineKind::Routine
+            || own.kind() == kind
+            || (kind, own.kind()) == ("function", "aggregate")
+    };
+    // A list without modes may also contain the output parameters of a procedure.
+    let has_no_modes = name.kind != RoutineKind::Function
+        && name.parameters.iter().flatten().all(|own| own.mode == ParameterMode::In);
+    let oids = || {
+        inputs
+            .clone()
+            .zip(&types)
+            .map(|(own, ty)| rules_of(&own.ty, &scope).domain.unwrap_or(ty.oid()))
+    };
+    found.retain(|own| match name.parameters {
+        None => is_kind(own),
+        Some(_) => {
+            own.declared_oids().eq(oids())
+                || has_no_modes
+                    && own.options.is_procedure
+                    && own.parameters.iter().map(RoutineParameter::declared_oid).eq(oids())
+        }
+    });
+    let shown = format!(
+        "{}({})",
+        name.name,
+        types.iter().map(DataType::base_name).collect::<Vec<_>>().join(", ")
+    );
+    match found.as_slice() {
+        [one] if is_kind(one) => Ok(Rc::clone(one)),
+        [_] => Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("{shown} is not a {kind}"))),
+        [] if matches!(name.kind, RoutineKind::Operator | RoutineKind::Cast) => {
+            Err(missing(name, &types))
+        }
+        [] if member(name, context, catalog).is_some() => {
+            Err(SqlError::unsupported("a change of an extension's function"))
+        }
+        [] => Err(SqlError::new(
+            sqlstate::UNDEFINED_FUNCTION,
+            format!("{kind} {shown} does not exist"),
+        )),
+        _ => Err(SqlError::new(
+            sqlstate::AMBIGUOUS_FUNCTION,
+            format!("{kind} name \"{}\" is not unique", name.name),
+        )
+        .hint(format!("Specify the argument list to select the {kind} unambiguously."))),
+    }
+}
+
+/// Returns the OID and the extension of the built-in function that a name refers to.
+fn member(
+    name: &RoutineName,
+    context: &ExecContext,
+    catalog: &Catalog,
+) -> Option<(u32, &'static str)> {
+    let oid = super::grant::built_in(name, context, catalog)?.oid;
+    let is_found =
+        name.name.schema().is_some() || pg_catalog::scope(context, catalog).shows_built_in(oid)?;
+    is_found.then_some(oid).zip(shardforge_planner::catalog::lookup::extension_of(oid))
+}
+
+/// Returns the error for DROP of a result of [`member`].
+fn required((oid, extension): (u32, &str), context: &ExecContext) -> SqlError {
+    let ty = DataType::Reg(shardforge_value::types::type_table::oid::REGPROCEDURE);
+    let name = pg_catalog::name_of(context, &ty, oid).unwrap_or_default();
+    let message = format!("cannot drop function {name} because extension {extension} requires it");
+    SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+        .hint(format!("You can drop extension {extension} instead."))
+}
+
+/// Returns the error for an operator or cast that does not exist.
+fn missing(name: &RoutineName, types: &[DataType]) -> SqlError {
+    if let (RoutineKind::Cast, [from, to]) = (name.kind, types) {
+        return SqlError::new(
+            sqlstate::UNDEFINED_OBJECT,
+            format!("cast from type {from} to type {to} does not exist"),
+        );
+    }
+    let mut words = Vec::from_iter(types.iter().map(DataType::name));
+    words.insert(words.len().saturating_sub(1), name.name.to_string());
+    SqlError::new(
+        sqlstate::UNDEFINED_FUNCTION,
+        format!("operator does not exist: {}", words.join(" ")),
+    )
+}
+
+pub(crate) async fn alter(
+    name: &RoutineName,
+    change: &ObjectChange,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    // Scripts give all functions of a schema to one role. PostgreSQL has a similar warning for an index.
+    if let (ObjectChange::Owner(role), catalog) = (change, context.open.catalog().await?)
+        && find(name, context, &catalog).is_err()
+        && let Some((_, extension)) = member(name, context, &catalog)
+    {
+        names::role(context, &catalog, role)?;
+        let message =
+            format!("cannot change owner of function {} of extension {extension}", name.name);
+        context.notice(
+            shardforge_sql::protocol::NoticeSeverity::Warning,
+            SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message),
+        );
+        return Ok(());
+    }
+    let Some(locked) =
+        lock::bind(context, |catalog: &Catalog| find(name, context, catalog).map(Some)).await?
+    else {
+        return Ok(());
+    };
+    let (mut new, catalog) = ((*locked.value).clone(), context.open.catalog().await?);
+    match change {
+        ObjectChange::Owner(role) => new.owner = names::role(context, &catalog, role)?.oid,
+        ObjectChange::Rename(to) => new.name.clone_from(&to.text),
+        ObjectChange::Schema(to) => {
+            names::hold_schema(context, &to.text).await?;
+            new.schema.clone_from(&to.text);
+        }
+        _ => return Err(SqlError::unsupported("this change of a function")), // not parsed
+    }
+    replace(&locked, &new, context).await
+}
+
+/// Applies the clauses of ALTER FUNCTION.
+pub(crate) async fn change(
+    name: &RoutineName,
+    clauses: &[RoutineClause],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| find(name, context, catalog).map(Some);
+    let Some(locked) = lock::bind(context, find).await? else { return Ok(()) };
+    let mut new = (*locked.value).clone();
+    context.authorize(&*context.open.catalog().await?, Operation::Own, new.oid)?;
+    if new.form.is_aggregate() {
+        return Err(is_aggregate(&new));
+    }
+    clauses.iter().try_for_each(|own| routine_rules::apply(own, &mut new.options, context))?;
+    replace(&locked, &new, context).await
+}
+
+/// Replaces a routine by one that may have another name.
+pub(crate) async fn replace(
+    old: &Locked<RoutineDescriptor>,
+    new: &RoutineDescriptor,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    rows::delete(&context.open.txn, old).await?;
+    insert(new, context).await
+}
+
+pub(crate) async fn drop(
+    names: &[RoutineName],
+    options: &DropOptions,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let locate = |catalog: &Catalog| {
+        let (mut roots, mut missing) = (Vec::new(), Vec::new());
+        for name in names {
+            match find(name, context, catalog) {
+                Ok(routine)
+                    if name.kind == RoutineKind::Function && routine.form.is_aggregate() =>
+                {
+                    return Err(is_aggregate(&routine)
+                        .hint("Use DROP AGGREGATE to drop aggregate functions."));
+                }
+                Err(_)
+                    if options.if_exists
+                        && let Err(error) = names::find(context, catalog, &name.name) =>
+                {
+                    missing.push(format!("{}, skipping", error.message))
+                }
+                Err(error)
+                    if options.if_exists
+                        && name.kind == RoutineKind::Operator
+                        && error.state == sqlstate::UNDEFINED_FUNCTION =>
+                {
+                    missing.push(format!("operator {} does not exist, skipping", name.name))
+                }
+                Err(error) if error.state == sqlstate::FEATURE_NOT_SUPPORTED => {
+                    return Err(
+                        member(name, context, catalog).map_or(error, |own| required(own, context))
+                    );
+                }
+                Ok(routine) => roots.push(Object::Routine(routine.oid)),
+                Err(error) if options.if_exists && error.message.ends_with("does not exist") => {
+                    missing.push(error.message.replace(" for encoding \"UTF8\"", "") + ", skipping")
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((roots, missing))
+    };
+    super::drop::drop_objects(&locate, options.cascade, context).await
+}
+
+/// Stored calls rely on the names and defaults of the parameters.
+fn check_parameters(old: &RoutineDescriptor, new: &RoutineDescriptor) -> Result<(), SqlError> {
+    let error = invalid("cannot change return type of existing function");
+    if (&old.returns, old.domain, old.options.returns_set)
+        != (&new.returns, new.domain, new.options.returns_set)
+    {
+        return Err(error);
+    }
+    if old.result() != new.result() {
+        return Err(error.detail("Row type defined by OUT parameters is different."));
+    }
+    let [old, new] =
+        [old, new].map(|routine| routine.parameters.iter().filter(|own| own.mode.is_input()));
+    for (old, new) in old.zip(new) {
+        if !old.name.is_empty() && old.name != new.name {
+            let message = format!("cannot change name of input parameter \"{}\"", old.name);
+            return Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message));
+        }
+        if old.default.is_some() && new.default.is_none() {
+            let message = "cannot remove parameter defaults from existing function";
+            return Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message));
+        }
+    }
+    Ok(())
+}
+
+fn is_aggregate(routine: &RoutineDescriptor) -> SqlError {
+    SqlError::new(
+        sqlstate::WRONG_OBJECT_TYPE,
+        format!("\"{}\" is an aggregate function", routine.name),
+    )
+}

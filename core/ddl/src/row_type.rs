@@ -1,0 +1,230 @@
+//! Keeps stored values readable while their row type changes. That is a composite type or the type of a table's rows.
+//!
+//! See `docs/decisions/1020-stored-rows.md`.
+
+use std::borrow::Cow;
+
+use crate::lock;
+use shardforge_base::auth::privilege;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
+use shardforge_planner::catalog::objects::TypeShape;
+use shardforge_planner::catalog::snapshot::{Catalog, UserType};
+use shardforge_planner::catalog::stored::{HasStoredSql, Resolutions, StoredSql};
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::store::rows;
+use shardforge_value::types::DataType;
+use shardforge_value::types::record::check_nesting;
+
+/// What a change of a row type affects. Each includes those before it.
+#[derive(Clone, Copy, Eq, PartialEq, Ord, PartialOrd)]
+pub(crate) enum RowEffect {
+    /// The plans that have its names.
+    Plans,
+    /// The keys and the stored expressions that have its values.
+    Keys,
+    /// The stored values.
+    Values,
+}
+
+/// Whether a type is or contains the row type with an OID.
+pub(crate) fn contains(ty: &DataType, oid: u32) -> bool {
+    ty.has_row(&|row| row.oid == oid)
+}
+
+/// Returns the types that are or contain a row type.
+pub(crate) fn types_with(
+    catalog: &Catalog,
+    database: u32,
+    oid: u32,
+) -> impl Iterator<Item = &UserType> {
+    catalog.types(database).filter(move |own| contains(&own.ty, oid))
+}
+
+/// Keeps a table as it is, for a new column, field or domain with the type of its rows.
+pub(crate) async fn hold(oid: u32, context: &ExecContext) -> Result<(), SqlError> {
+    super::names::check_version(context, "storing the row type of a table")?;
+    let before = context.open.catalog().await?;
+    let Some(table) = before.table_by_oid(oid) else {
+        return Err(SqlError::unsupported("storing the row type of a view")
+            .hint("Create a composite type with its columns."));
+    };
+    table.check_stored()?;
+    context.check_session(&before, oid)?;
+    // Like a foreign key, the new column can prevent changes of the table.
+    context.authorize(&before, Operation::Whole(privilege::REFERENCES), oid)?;
+    check_nesting(&DataType::Row(table.row_type()))?;
+    super::hold::relation(context, oid).await?;
+    context.named_objects.borrow_mut().push(oid);
+    if context.open.catalog().await?.row_type(oid) != before.row_type(oid) {
+        let message = format!("table \"{}\" was concurrently changed", table.name);
+        return Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, message));
+    }
+    Ok(())
+}
+
+/// Fails with 42P16 if the type of a field contains the type to which the field belongs.
+pub(crate) fn check_acyclic(
+    (name, oid): (&str, u32),
+    field: &DataType,
+    catalog: &Catalog,
+) -> Result<(), SqlError> {
+    // The type may have changed while the statement has waited for its lock.
+    if field
+        .user_oid()
+        .and_then(|own| catalog.data_type(own, -1))
+        .is_some_and(|ty| contains(&ty, oid))
+    {
+        let message = format!("composite type {name} cannot be made a member of itself");
+        return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
+    }
+    Ok(())
+}
+
+/// Fails with 54001 if a changed row type makes a type around it too large.
+pub(crate) async fn check_sizes(oid: u32, context: &ExecContext) -> Result<(), SqlError> {
+    let (catalog, database) = (context.open.catalog().await?, context.facts.database.oid);
+    let columns = catalog.tables(database).flat_map(|own| &own.columns).map(|own| &own.ty);
+    for ty in columns.chain(catalog.types(database).map(|own| &own.ty)) {
+        context.tick(1).await;
+        check_nesting(ty).or_else(|error| if contains(ty, oid) { Err(error) } else { Ok(()) })?;
+    }
+    Ok(())
+}
+
+/// Whether a definition has a literal that contains a row type. It is stored as the value of a column is.
+fn has_literals(catalog: &Catalog, database: u32, oid: u32) -> bool {
+    let has = |resolved: &Resolutions| {
+        let mut types = resolved.literals.keys().filter_map(|key| catalog.data_type(key.1, key.2));
+        types.any(|ty| contains(&ty, oid))
+    };
+    let any = |texts: Vec<&mut StoredSql>| texts.iter().any(|own| has(&own.resolved));
+    catalog.queries(database).any(|own| has(&own.query.resolved))
+        || catalog.types(database).any(|own| any((*own.descriptor).clone().stored_mut()))
+        || catalog.routines(database).any(|own| {
+            let defaults = own.parameters.iter().flat_map(|own| &own.default);
+            defaults.map(|own| &own.resolved).chain(&own.resolved).any(|own| has(own))
+        })
+        || catalog.tables(database).any(|own| {
+            any((**own).clone().stored_mut())
+                || catalog
+                    .security
+                    .protections
+                    .get(&(database, own.oid, None))
+                    .is_some_and(|own| any(own.clone().stored_mut()))
+        })
+}
+
+/// Prepares the objects that store the rows of a table for its new columns. Returns the descriptor to store.
+pub(crate) async fn change_table<'t>(
+    old: &TableDescriptor,
+    new: &'t TableDescriptor,
+    context: &ExecContext,
+) -> Result<Cow<'t, TableDescriptor>, SqlError> {
+    let catalog = context.open.catalog().await?;
+    new.columns
+        .iter()
+        .try_for_each(|own| check_acyclic((&new.name, new.oid), &own.ty, &catalog))?;
+    let drops = || old.columns.iter().any(|own| new.column_by_id(own.id).is_none());
+    let is_retyped = |own: &ColumnDescriptor| {
+        old.column_by_id(own.id).is_some_and(|was| was.ty.oid() != own.ty.oid())
+    };
+    if new.columns.iter().any(is_retyped)
+        && has_literals(&catalog, context.facts.database.oid, old.oid)
+    {
+        return Err(refused("a literal in a definition"));
+    }
+    if old.columns == new.columns
+        || !(catalog.is_stored_type(old.oid)
+            || drops() && has_literals(&catalog, context.facts.database.oid, old.oid))
+    {
+        return Ok(Cow::Borrowed(new));
+    }
+    let mut new = new.clone();
+    for (at, column) in old.columns.iter().enumerate().rev() {
+        if new.column_by_id(column.id).is_none() {
+            new.gaps.add(at, &column.ty);
+        }
+    }
+    let form =
+        |own: &ColumnDescriptor| (own.ty.oid(), own.ty.typmod(), own.rules, own.tuning.collation);
+    let effects = new.columns.iter().map(|own| match old.column_by_id(own.id) {
+        Some(was) if form(was) == form(own) => RowEffect::Plans,
+        None if own.default.is_none() => RowEffect::Keys,
+        _ => RowEffect::Values,
+    });
+    let effect = effects
+        .fold(if new.gaps == old.gaps { RowEffect::Plans } else { RowEffect::Keys }, Ord::max);
+    update_holders((&old.name, old.oid), effect, context).await.map(|()| Cow::Owned(new))
+}
+
+/// Gives the tables that store a row type a new version. Fails with 0A000 if one of them would have to be converted.
+pub(crate) async fn update_holders(
+    (name, oid): (&str, u32),
+    effect: RowEffect,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let (catalog, database) = (context.open.catalog().await?, context.facts.database.oid);
+    for own in types_with(&catalog, database, oid).map(|own| &own.descriptor) {
+        if let TypeShape::Domain(domain) = &own.shape
+            && RowEffect::Keys <= effect
+            && (!domain.checks.is_empty() || domain.default.is_some())
+        {
+            return Err(refused(&format!("type {}", own.definition.shown())));
+        }
+    }
+    let (kind, what) = if catalog.table_by_oid(oid).is_some() {
+        ("table", "its row type")
+    } else {
+        ("type", "it")
+    };
+    for table in catalog.tables(database).filter(|own| !own.is_inline()) {
+        context.tick(table.columns.len()).await;
+        let keys = table.indexes.iter().chain(table.partitioning.iter().map(|own| &own.key));
+        if keys.flat_map(|own| &own.options.expressions).any(|own| contains(&own.1, oid)) {
+            return Err(refused(&format!("a key of table {}", table.name)));
+        } else if !table.columns.iter().any(|own| contains(&own.ty, oid)) {
+            continue;
+        }
+        let Some(locked) = lock::table(context, table.oid).await? else { continue };
+        let table = &*locked.value;
+        for (at, column) in table.columns.iter().enumerate().filter(|own| contains(&own.1.ty, oid))
+        {
+            if effect == RowEffect::Values || effect == RowEffect::Keys && !is_plain(table, at) {
+                let message = format!(
+                    "cannot alter {kind} \"{name}\" because column \"{}.{}\" uses {what}",
+                    table.name, column.name
+                );
+                return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+            }
+        }
+        rows::replace(
+            &context.open.txn,
+            &locked,
+            &TableDescriptor { version: table.version + 1, ..table.clone() },
+        )
+        .await?;
+        context.open.catalog_changed();
+    }
+    Ok(())
+}
+
+/// Returns the error for an object that prevents the change of a row type.
+pub(crate) fn refused(user: &str) -> SqlError {
+    SqlError::unsupported(format!("changing the fields of a type that {user} uses"))
+}
+
+/// Whether no key or expression depends on the fields of a column.
+fn is_plain(table: &TableDescriptor, at: usize) -> bool {
+    let (column, key) = (&table.columns[at], table.partitioning.iter().map(|own| &own.key));
+    column.default.is_none()
+        && !table
+            .columns
+            .iter()
+            .flat_map(|own| &own.default)
+            .any(|own| own.columns().any(|id| id == column.id))
+        && !table.triggers.iter().any(|own| own.uses.contains(&column.id))
+        && !table.checks.iter().any(|own| own.columns.contains(&column.id))
+        && !table.indexes.iter().chain(key).any(|index| index.ordinals(table).any(|own| own == at))
+}

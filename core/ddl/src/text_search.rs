@@ -1,0 +1,200 @@
+//! The definitions of text search configurations and dictionaries. See `docs/decisions/0941-text-search-objects.md`.
+
+use crate::depend::{self, Object};
+use crate::linguistic::value;
+use crate::{lock, permit, routine};
+use shardforge_base::auth::privilege;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{
+    LinguisticAction, LinguisticOption, MappingChange, Name, ObjectName, RoutineName,
+};
+use shardforge_pg_catalog::scope;
+use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::lookup::CatalogScope;
+use shardforge_planner::catalog::routine::RoutineDescriptor;
+use shardforge_planner::catalog::routine_form::RoutineForm;
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::text_search::StoredMapping;
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_value::search::configuration::{CLASSES, DEFAULT_PARSER};
+use shardforge_value::search::dictionary::{TEMPLATES, TextDictionary};
+use shardforge_value::types::type_table::oid::{REGCONFIG, REGDICTIONARY};
+
+/// Most dictionaries for one class of tokens.
+const DICTIONARIES_MAX: usize = 8;
+
+fn undefined(kind: &str, name: &ObjectName) -> SqlError {
+    SqlError::new(
+        sqlstate::UNDEFINED_OBJECT,
+        format!("text search {kind} \"{name}\" does not exist"),
+    )
+}
+
+/// Returns the OID of an object that a definition names.
+fn named(ty: u32, name: &ObjectName, context: &ExecContext) -> Result<u32, SqlError> {
+    let catalog = context.catalog()?;
+    let oid = scope(context, &catalog).search_object(ty, name)?;
+    if let Some(own) = catalog.routine(oid) {
+        permit::authorize_schema(context, &catalog, &own.schema, privilege::USAGE)?;
+    }
+    Ok(oid)
+}
+
+pub(crate) fn configuration(
+    options: &[LinguisticOption],
+    context: &ExecContext,
+) -> Result<RoutineForm, SqlError> {
+    if let Some((key, _)) = options.iter().find(|own| !matches!(&*own.0.text, "parser" | "copy")) {
+        return Err(SqlError::new(
+            sqlstate::SYNTAX_ERROR,
+            format!("text search configuration parameter \"{key}\" not recognized"),
+        ));
+    }
+    let catalog = context.catalog()?;
+    let scope = scope(context, &catalog);
+    Ok(RoutineForm::Configuration(match (value(options, "parser")?, value(options, "copy")?) {
+        (None, Some(name)) => scope.mapping(named(REGCONFIG, name, context)?)?,
+        (Some(name), None) if scope.is_built_in(name, (DEFAULT_PARSER, "default")) => {
+            StoredMapping::new()
+        }
+        (Some(name), None) => return Err(undefined("parser", name)),
+        _ => {
+            return Err(SqlError::new(
+                sqlstate::SYNTAX_ERROR,
+                "cannot specify both PARSER and COPY options",
+            ));
+        }
+    }))
+}
+
+pub(crate) fn dictionary(
+    options: &[LinguisticOption],
+    scope: CatalogScope<'_>,
+) -> Result<RoutineForm, SqlError> {
+    let name = value(options, "template")?.ok_or_else(|| {
+        SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, "text search template is required")
+    })?;
+    if matches!(&*name.name().text, "ispell" | "synonym" | "thesaurus") {
+        return Err(SqlError::unsupported(format!("text search template \"{name}\""))
+            .hint("It needs files of the server."));
+    }
+    let (template, _) = TEMPLATES
+        .into_iter()
+        .find(|own| scope.is_built_in(name, *own))
+        .ok_or_else(|| undefined("template", name))?;
+    let others = options.iter().filter(|own| own.0.text != "template");
+    let all = Vec::from_iter(others.map(|(key, own)| {
+        (key.text.clone(), own.as_ref().map_or("true".to_owned(), ObjectName::to_string))
+    }));
+    TextDictionary::new(0, template, &all).map(|_| RoutineForm::Dictionary(template, all))
+}
+
+pub(crate) async fn alter(
+    object: &RoutineName,
+    action: &LinguisticAction,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| routine::find(object, context, catalog).map(Some);
+    let Some(locked) = lock::bind(context, find).await? else { return Ok(()) };
+    let mut new = (*locked.value).clone();
+    context.authorize(&*context.open.catalog().await?, Operation::Own, new.oid)?;
+    match (&mut new.form, action) {
+        (RoutineForm::Configuration(all), LinguisticAction::Mapping(classes, how)) => {
+            change_mapping(all, classes, how, context)?
+        }
+        (RoutineForm::Dictionary(template, all), LinguisticAction::Options(options)) => {
+            for (key, given) in options {
+                all.retain(|own| own.0 != key.text);
+                all.extend(given.iter().map(|own| (key.text.clone(), own.to_string())));
+                TextDictionary::new(0, *template, all)?;
+            }
+        }
+        _ => return Err(SqlError::unsupported("this change")), // not parsed
+    }
+    if new == *locked.value {
+        return Ok(());
+    }
+    check_unindexed(&new, context).await?;
+    context.named_objects.borrow_mut().extend(new.form.uses());
+    routine::replace(&locked, &new, context).await
+}
+
+/// Fails with 55006 if stored keys contain results of an object. Writers find their entries by computing them again.
+async fn check_unindexed(own: &RoutineDescriptor, context: &ExecContext) -> Result<(), SqlError> {
+    let (mut open, mut seen) = (vec![own.oid], std::collections::BTreeSet::new());
+    while let Some(oid) = open.pop() {
+        super::drop::exclude_references(context, &[oid]).await?;
+        lock::see_dependents(context).await?;
+        let catalog = context.open.catalog().await?;
+        for user in depend::users(&catalog, own.database, oid) {
+            match user {
+                Object::Routine(oid) if seen.insert(oid) => open.push(oid),
+                Object::Part(_, oid) if catalog.relation_by_oid(oid).is_some() => {
+                    let message = format!(
+                        "cannot alter {} \"{}\" because {} uses it",
+                        own.kind(),
+                        own.name,
+                        depend::describe(context, &catalog, user)
+                    );
+                    return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message)
+                        .hint("Drop the index, and create it again afterwards."));
+                }
+                _ => {} // has no entries
+            }
+        }
+    }
+    Ok(())
+}
+
+fn change_mapping(
+    all: &mut StoredMapping,
+    classes: &[Name],
+    how: &MappingChange,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    if let Some(name) = classes.iter().find(|name| CLASSES.iter().all(|own| own[0] != name.text)) {
+        return Err(SqlError::new(
+            sqlstate::INVALID_PARAMETER_VALUE,
+            format!("token type \"{name}\" does not exist"),
+        ));
+    }
+    let find = |name: &ObjectName| named(REGDICTIONARY, name, context);
+    for (class, [alias, _]) in (1..)
+        .zip(CLASSES)
+        .filter(|(_, own)| classes.is_empty() || classes.iter().any(|name| name.text == own[0]))
+    {
+        let problem = |what: &str| format!("mapping for token type \"{alias}\" {what}");
+        match how {
+            MappingChange::Add(_) if all.contains_key(&class) => {
+                return Err(SqlError::new(sqlstate::UNIQUE_VIOLATION, problem("already exists")));
+            }
+            MappingChange::Add(names) | MappingChange::Set(names)
+                if DICTIONARIES_MAX < names.len() =>
+            {
+                return Err(SqlError::new(
+                    sqlstate::PROGRAM_LIMIT_EXCEEDED,
+                    problem(&format!("can have at most {DICTIONARIES_MAX} dictionaries")),
+                ));
+            }
+            MappingChange::Add(names) | MappingChange::Set(names) => {
+                drop(all.insert(class, names.iter().map(find).collect::<Result<_, _>>()?))
+            }
+            MappingChange::Replace(old, new) => {
+                let (old, new) = (find(old)?, find(new)?);
+                all.get_mut(&class)
+                    .into_iter()
+                    .flatten()
+                    .filter(|own| **own == old)
+                    .for_each(|own| *own = new);
+            }
+            MappingChange::Drop(_) if all.remove(&class).is_some() => {}
+            MappingChange::Drop(true) => {
+                super::alter_table::notice(context, problem("does not exist, skipping"))
+            }
+            MappingChange::Drop(false) => {
+                return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, problem("does not exist")));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,80 @@
+//! Finds the statements that read no row of their snapshot. At READ COMMITTED they need no new timestamp.
+
+use crate::planned::{PlanFacts, Planned};
+use crate::point::is_plain;
+use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use shardforge_planner::plan::{PhysicalPlan, PlanRoot};
+use shardforge_sql::context::temporary::is_temporary;
+use shardforge_value::expr::Expr;
+use shardforge_value::functions::{self, Volatility};
+
+/// The functions that are not immutable, and whose results depend on no snapshot.
+const BLIND_FUNCTIONS: [&str; 5] =
+    ["now", "clock_timestamp", "nextval", "gen_random_uuid", "random"];
+
+/// Whether a new relation cannot change the meaning of a name in a plan. CREATE TABLE does not wait for the leases of the
+/// catalog, and could hide a relation in a later schema of the search path.
+pub(crate) fn has_fixed_names(facts: &PlanFacts) -> bool {
+    let exists = |name: &&String| facts.catalog.schema(facts.database.oid, name).is_some();
+    facts.search_path.iter().filter(|name| !is_temporary(name)).filter(exists).count() <= 1
+}
+
+/// Whether a statement inserts given values, and only locks their keys. A lock returns the newest version of its key.
+pub fn is_blind_insert(planned: &Planned) -> bool {
+    let PlanRoot::Insert(insert) = &planned.plan.root else { return false };
+    let PhysicalPlan::Values { rows, .. } = &insert.source else { return false };
+    // The rules of a table are bound when the plan first runs.
+    let Some(rules) = planned.access.as_ref().and_then(|access| access.rules.get()) else {
+        return false;
+    };
+    let returning = insert.returning.iter().flat_map(|own| own.values.iter().flatten());
+    let conditions = insert.returning.iter().flat_map(|own| &own.checks).map(|own| &own.1);
+    let computed = rules.computed.iter().chain(&rules.restricted).map(|own| &own.1);
+    let mut expressions = rows
+        .iter()
+        .flatten()
+        .chain(returning)
+        .chain(conditions)
+        .chain(computed)
+        .chain(&rules.checks);
+    planned.is_brief
+        && planned.plan.ctes.is_empty()
+        && insert.conflict.is_none()
+        && !planned.needs.has_policies
+        && is_independent(&insert.table)
+        && expressions.all(is_blind)
+}
+
+/// Whether a new row of a table is checked against no other row, except for equal keys.
+fn is_independent(table: &TableDescriptor) -> bool {
+    let is_ordinary = |index: &IndexDescriptor| {
+        let options = &index.options;
+        options.method.is_none() && options.operators.is_empty() && options.deferred.is_none()
+    };
+    table.foreign_keys.is_empty()
+        && table.parent.is_none()
+        && !table.has_parts()
+        && table.indexes.iter().all(is_ordinary)
+}
+
+fn is_blind(expr: &Expr) -> bool {
+    let mut is_blind = true;
+    expr.walk(&mut |part| {
+        is_blind &= match part {
+            Expr::Call { function, .. } => {
+                !function.is_routine()
+                    && functions::by_id(*function).is_some_and(|own| {
+                        own.volatility == Volatility::Immutable
+                            || BLIND_FUNCTIONS.contains(&own.name)
+                    })
+            }
+            Expr::Cast { from, to, .. } => !from.names_objects() && is_plain(to),
+            Expr::Const(..) | Expr::Column(_) | Expr::Param(_) | Expr::Compare { .. } => true,
+            Expr::And(_) | Expr::Or(_) | Expr::Not(_) | Expr::Coalesce(_) | Expr::InList { .. } => {
+                true
+            }
+            _ => false, // it may read rows
+        };
+    });
+    is_blind
+}

@@ -1,0 +1,341 @@
+//! Creates the operators of a plan.
+
+use std::rc::Rc;
+
+use crate::columnar::distinct::distinct_rows;
+use crate::columnar::distribute::block_scan;
+use crate::columnar::group::{Grouping, group_rows};
+use crate::columnar::hash_join::hash_join;
+use crate::columnar::pipeline::{Pipeline, column_exprs};
+use crate::columnar::set::set_operation;
+use crate::columnar::sort::sort_rows;
+use crate::counted::counted;
+use crate::cte::CteOp;
+use crate::expand::ExpandOp;
+use crate::join::lateral::LateralOp;
+use crate::join::lookup::LookupJoinOp;
+use crate::join::merge::MergeJoinOp;
+use crate::join::nested_loop::nested_loop;
+use crate::join::pairs::{JoinInputs, Shape};
+use crate::limit::{LimitOp, first_groups, limits, sliced};
+use crate::lock::LockOp;
+use crate::operator::resumed;
+use crate::operator::{BoxOperator, appended, first_rows, postponed};
+use crate::paced::one_by_one;
+use crate::project::{projection, selection};
+use crate::recursive::{RecursiveOp, RenewOp, WorkOp};
+use crate::run::{PlanState, bytes_of};
+use crate::source::{ScanOp, ValuesOp};
+use crate::subquery::ApplyOp;
+use crate::system_view::{KeyPassing, view_scan};
+use crate::window::WindowOp;
+use shardforge_base::error::SqlError;
+use shardforge_planner::plan::TableScan;
+use shardforge_planner::plan::{JoinMethod, JoinType, PhysicalPlan, ScanMethod, SetCall, SortKey};
+use shardforge_value::datum::Row;
+use shardforge_value::expr::Expr;
+
+/// Creates the operator for a plan.
+pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
+    match plan {
+        PhysicalPlan::Values { rows, .. } => Box::new(ValuesOp { rows: rows.clone().into() }),
+        PhysicalPlan::Scan(scan) if scan.method == ScanMethod::Blocks => blocks(scan),
+        PhysicalPlan::Counted { input, actual } => counted(build(input), actual.clone()),
+        PhysicalPlan::Scan(scan) => Box::new(ScanOp { scan: Rc::clone(scan), scanner: None }),
+        PhysicalPlan::ViewScan { .. } => view_scan(plan.clone()),
+        PhysicalPlan::Expand { input, calls, ordinality } => {
+            Box::new(ExpandOp::new(build(input), calls.clone(), *ordinality))
+        }
+        PhysicalPlan::CteScan { number, .. } => Box::new(CteOp::new(*number)),
+        PhysicalPlan::Filter { input, predicate } => selection(build(input), predicate.clone()),
+        PhysicalPlan::Project { input, exprs } => projection(build(input), exprs.clone()),
+        PhysicalPlan::Apply { input, subqueries } => {
+            Box::new(ApplyOp::new(build(input), subqueries))
+        }
+        PhysicalPlan::NestedLoop { kind, left, right, on, lateral, memoizes } => {
+            join_without_keys(*kind, [left, right], on.clone(), (lateral, *memoizes))
+        }
+        PhysicalPlan::HashJoin { .. } => join_by_keys(plan, None),
+        PhysicalPlan::Aggregate { input, keys, aggregates, sets } => {
+            let grouping = Grouping { keys, aggregates, sets, is_parallel: input.reads_blocks() };
+            Box::new(group_rows(build(input), input.width(), grouping))
+        }
+        PhysicalPlan::Window { input, partition, order, calls } => {
+            Box::new(WindowOp::new((build(input), input.width()), partition.clone(), order, calls))
+        }
+        PhysicalPlan::Recursive { number, all, first, step } => {
+            Box::new(RecursiveOp::new(*number, *all, build(first), step))
+        }
+        PhysicalPlan::Work { number, .. } => Box::new(WorkOp::new(*number)),
+        PhysicalPlan::Renew { input, ctes } => Box::new(RenewOp::new(build(input), ctes.clone())),
+        PhysicalPlan::Sort { input, keys } => sorting(input, keys),
+        PhysicalPlan::TopK { input, keys, limit, offset } => {
+            top_rows(input, keys.clone(), limit.clone(), offset.clone())
+        }
+        PhysicalPlan::Limit {
+            input,
+            limit: Some(count),
+            ties: Some(keys),
+            counts_groups: true,
+            ..
+        } => first_groups(build(input), keys, count.clone()),
+        PhysicalPlan::Limit { input, limit, offset, ties, .. } => {
+            let (limit, offset, ties) = (limit.clone(), offset.clone(), ties.clone());
+            let input = if limit.is_some() { build_lazy(input) } else { build(input) };
+            Box::new(LimitOp { input, limit, offset, left: None, ties, last: None })
+        }
+        PhysicalPlan::Lock { input, tables, limit, offset } => {
+            Box::new(LockOp::new(input, tables, limit.clone(), offset.clone()))
+        }
+        PhysicalPlan::Distinct { input, on } => {
+            Box::new(distinct_rows(build(input), input.width(), on.clone()))
+        }
+        PhysicalPlan::Append { inputs } if plan.reads_blocks() => {
+            Box::new(Pipeline::concatenated(inputs.iter().map(build).map(Pipeline::of)))
+        }
+        PhysicalPlan::Append { inputs } => appended(inputs.iter().map(build)),
+        PhysicalPlan::Fallback { left, right, cost_max, rows } => {
+            fallback(build(left), Rc::clone(right), (*cost_max, *rows))
+        }
+        PhysicalPlan::SetOperation { .. } => set_operations(plan.clone()),
+    }
+}
+
+/// Reads a table in column blocks. Each partition of a table has its own method.
+fn blocks(scan: &Rc<TableScan>) -> BoxOperator {
+    if let Some(actual) = &scan.actual {
+        let plain = Rc::new(TableScan { actual: None, ..TableScan::clone(scan) });
+        return counted(blocks(&plain), actual.rows.clone());
+    }
+    let (table, Some(planned)) = (Rc::clone(&scan.table), scan.partitions.clone()) else {
+        return block_scan(scan);
+    };
+    Box::new(Pipeline::default().then(async move |_, run: &PlanState| {
+        let scans = super::scan::partitions::selected(&table, &planned, run).await?;
+        Ok(Pipeline::concatenated(scans.into_iter().map(|part| {
+            let (values, scan) = (table.columns_over(&part.table), PhysicalPlan::Scan(part));
+            Pipeline::of(build(&match values {
+                Some(exprs) => PhysicalPlan::Project { input: Rc::new(scan), exprs },
+                None => scan,
+            }))
+        })))
+    }))
+}
+
+/// Runs a chain of set operations in a loop, so that its length takes no stack.
+fn set_operations(last: PhysicalPlan) -> BoxOperator {
+    postponed(async move |run: &PlanState| {
+        let (mut chain, mut first) = (Vec::new(), &last);
+        loop {
+            let left = match first {
+                PhysicalPlan::SetOperation { left, .. } => left,
+                PhysicalPlan::Append { inputs }
+                    if matches!(inputs[..], [PhysicalPlan::SetOperation { .. }, ..]) =>
+                {
+                    &inputs[0]
+                }
+                _ => break,
+            };
+            chain.push(std::mem::replace(&mut first, left));
+        }
+        let mut rows = build(first);
+        for plan in chain.into_iter().rev() {
+            let PhysicalPlan::SetOperation { intersect, all, right, .. } = plan else {
+                rows = appended(
+                    [rows].into_iter().chain(plan.inputs().into_iter().skip(1).map(build)),
+                );
+                continue;
+            };
+            rows = set_operation(
+                (*intersect, *all),
+                [rows, build(right)],
+                right.width(),
+                plan.reads_blocks(),
+            );
+            // The operator has read and dropped its inputs when it returns a batch.
+            rows = resumed(rows.pull(run).await?.unwrap_or_default(), rows);
+        }
+        Ok(rows)
+    })
+}
+
+fn join_inputs(
+    kind: JoinType,
+    [left, right]: [&PhysicalPlan; 2],
+    operators: Option<[BoxOperator; 2]>,
+    keys: [&[Expr]; 2],
+    residual: Option<Expr>,
+) -> JoinInputs {
+    let shape = Shape { kind, left_width: left.width(), right_width: right.width() };
+    let [left_keys, right_keys] = keys.map(<[Expr]>::to_vec);
+    let [left, right] = operators.unwrap_or_else(|| [build(left), build(right)]);
+    JoinInputs { shape, left, right, left_keys, right_keys, residual }
+}
+
+/// `started` are the operators of both sides, if they exist already.
+fn join_by_keys(plan: &PhysicalPlan, started: Option<[BoxOperator; 2]>) -> BoxOperator {
+    let PhysicalPlan::HashJoin {
+        kind,
+        left,
+        right,
+        left_keys,
+        right_keys,
+        residual,
+        lookup,
+        method,
+    } = plan
+    else {
+        unreachable!("only a join has keys")
+    };
+    if started.is_none()
+        && lookup.is_none()
+        && let Some(passing) = KeyPassing::find(*kind, [left, right], [left_keys, right_keys])
+    {
+        let (plan, left, right) = (plan.clone(), Rc::clone(left), Rc::clone(right));
+        return postponed(async move |run: &PlanState| {
+            Ok(join_by_keys(&plan, Some(passing.start([&left, &right], run).await?)))
+        });
+    }
+    let join =
+        join_inputs(*kind, [left, right], started, [left_keys, right_keys], residual.clone());
+    match lookup.as_deref() {
+        _ if *method == JoinMethod::Merge => Box::new(MergeJoinOp::new(join)),
+        Some(lookup) => Box::new(LookupJoinOp::new(join, lookup)),
+        None => hash_join(join, *method),
+    }
+}
+
+fn join_without_keys(
+    kind: JoinType,
+    [left, right]: [&PhysicalPlan; 2],
+    on: Option<Expr>,
+    lateral: (&[(usize, Expr)], bool),
+) -> BoxOperator {
+    if !lateral.0.is_empty() {
+        let shape = Shape { kind, left_width: left.width(), right_width: right.width() };
+        return Box::new(LateralOp::new(shape, (build(left), right.clone()), on, lateral));
+    }
+    let mut join = join_inputs(kind, [left, right], None, [&[], &[]], on);
+    // The rows of column blocks stay on the workers.
+    if join.left.as_pipeline().is_some() && left.reads_blocks() {
+        return hash_join(join, JoinMethod::HashRight);
+    }
+    nested_loop(join)
+}
+
+/// Creates the operator for ORDER BY.
+fn sorting(input: &PhysicalPlan, keys: &[SortKey]) -> BoxOperator {
+    let width = input.width();
+    let is_key = |at| keys.iter().any(|key| key.expr == Expr::Column(at));
+    let input = match input {
+        // Several workers can group at the same time, but they do not keep the order of the rows.
+        PhysicalPlan::Distinct { input, on: None }
+            if input.reads_blocks() && (0..width).all(is_key) =>
+        {
+            let keys = &column_exprs(0..width);
+            let grouping = Grouping { keys, is_parallel: true, ..Grouping::default() };
+            Box::new(group_rows(build(input), width, grouping))
+        }
+        _ => build(input), // nothing to combine with the sort
+    };
+    Box::new(sort_rows(input, width, keys, usize::MAX))
+}
+
+/// Returns all rows of `first`, or those of `second` once the scans of `first` have cost more than `cost_max`.
+fn fallback(
+    mut first: BoxOperator,
+    second: Rc<PhysicalPlan>,
+    (cost_max, enough): (f64, usize),
+) -> BoxOperator {
+    postponed(async move |run: &PlanState| {
+        let (mut kept, mut bytes, end) = (Vec::new(), 0, run.read_cost.get() + cost_max);
+        while let Some(rows) = first.pull(run).await? {
+            bytes += bytes_of(&rows);
+            if end < run.read_cost.get() && kept.len() + rows.len() < enough
+                || super::run::BATCH_BYTES_MAX < bytes
+            {
+                return Ok(build(&second));
+            }
+            kept.extend(rows);
+        }
+        Ok(Box::new(Some(kept)) as BoxOperator)
+    })
+}
+
+/// Creates the operator for ORDER BY with LIMIT.
+fn top_rows(
+    input: &PhysicalPlan,
+    keys: Vec<SortKey>,
+    limit: Expr,
+    offset: Option<Expr>,
+) -> BoxOperator {
+    let (width, input) = (input.width(), build(input));
+    postponed(async move |run: &PlanState| {
+        let (skip, give) = limits(Some(&limit), offset.as_ref(), run).await?;
+        let sorted = sort_rows(input, width, &keys, skip.saturating_add(give));
+        Ok(sliced(Box::new(sorted), (skip, give)))
+    })
+}
+
+/// Creates the operator for a plan of which only the first rows may be read, as by LIMIT and EXISTS.
+///
+/// An operator computes a whole batch at once. That would call volatile functions and run subqueries for rows that are
+/// never read. So such an operator gets its input in batches of one row.
+pub(crate) fn build_lazy(plan: &PhysicalPlan) -> BoxOperator {
+    if !has_effects(plan) {
+        return build(plan);
+    }
+    let single = |input: &PhysicalPlan| one_by_one(build_lazy(input));
+    match plan {
+        PhysicalPlan::Project { input, exprs } => projection(single(input), exprs.clone()),
+        PhysicalPlan::Filter { input, predicate } => selection(single(input), predicate.clone()),
+        PhysicalPlan::Apply { input, subqueries } => {
+            Box::new(ApplyOp::new(single(input), subqueries))
+        }
+        PhysicalPlan::Expand { input, calls, ordinality } => {
+            Box::new(ExpandOp::new(single(input), calls.clone(), *ordinality))
+        }
+        PhysicalPlan::Counted { input, actual } => counted(build_lazy(input), actual.clone()),
+        PhysicalPlan::Append { inputs } => appended(inputs.iter().map(build_lazy)),
+        _ => build(plan), // has no effects
+    }
+}
+
+/// Whether one of the operators at the top of a plan that work row by row is volatile or runs a subquery for each row.
+fn has_effects(mut plan: &PhysicalPlan) -> bool {
+    loop {
+        let (input, found) = match plan {
+            PhysicalPlan::Project { input, exprs } => (input, exprs.iter().any(Expr::is_volatile)),
+            PhysicalPlan::Filter { input, predicate } => (input, predicate.is_volatile()),
+            PhysicalPlan::Apply { input, subqueries } => {
+                (input, subqueries.iter().any(|subquery| !subquery.outer.is_empty()))
+            }
+            PhysicalPlan::Expand { input, calls, .. } => {
+                (input, calls.iter().any(SetCall::is_volatile))
+            }
+            PhysicalPlan::Counted { input, .. } => (input, false),
+            PhysicalPlan::Append { inputs } => return inputs.iter().any(has_effects),
+            _ => return false, // reads its input ahead in any case, or has none
+        };
+        if found {
+            return true;
+        }
+        plan = input;
+    }
+}
+
+/// Runs a plan inside another one and returns its first `count` rows. Only the memory of these rows stays charged to
+/// the statement. The memory of the plan's operators is released, because the plan may run once for each row of the
+/// outer one.
+pub(crate) async fn rows_of(
+    plan: &PhysicalPlan,
+    count: usize,
+    run: &PlanState,
+) -> Result<Vec<Row>, SqlError> {
+    let (before, ctes_before) = (run.context.memory_bytes(), run.cte_bytes());
+    let mut operator = if count == usize::MAX { build(plan) } else { build_lazy(plan) };
+    let rows = first_rows(&mut operator, count, run).await?;
+    let ctes = run.cte_bytes().saturating_sub(ctes_before);
+    run.context.release_to(before + ctes + bytes_of(&rows));
+    Ok(rows)
+}

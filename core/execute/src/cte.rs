@@ -1,0 +1,104 @@
+//! Computes common table expressions when a reader needs them, and keeps their rows for other readers.
+
+use crate::build::build;
+use crate::dml;
+use crate::operator::Operator;
+use crate::run::{Pending, PlanState, StackChecked};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_value::datum::Row;
+
+impl PlanState {
+    /// Returns a batch of a common table expression, or `None` after the last one. Computes it if no reader has needed
+    /// it before.
+    async fn cte_batch(&self, number: usize, at: usize) -> Result<Option<Vec<Row>>, SqlError> {
+        loop {
+            let known = self.ctes.all.borrow().get(number).and_then(|cte| cte.batches.batch(at));
+            if let Some(rows) = known {
+                return rows.await.map(Some);
+            }
+            let operator = {
+                let mut all = self.ctes.all.borrow_mut();
+                let Some(cte) = all.get_mut(number) else { return Err(no_plan()) };
+
+                if cte.ended {
+                    return Ok(None);
+                }
+                cte.operator.take()
+            };
+            let mut operator = match operator {
+                Some(operator) => operator,
+                None => build(self.plan.ctes.get(number).ok_or_else(no_plan)?),
+            };
+            let before = (self.context.memory_bytes(), self.ctes.bytes());
+            let writes = self.context.open.txn.write_count();
+            let batch = operator.next(self).await?;
+            self.note_writes_since(writes);
+            let has_more = batch.is_some();
+            let mut store = std::mem::take(&mut self.ctes.all.borrow_mut()[number].batches);
+            store.push(batch.unwrap_or_default(), self).await?;
+            // The expressions that this one reads have counted their memory themselves.
+            let grown = self.context.memory_bytes().saturating_sub(before.0);
+            let grown = grown.saturating_sub(self.ctes.bytes().saturating_sub(before.1));
+            self.ctes.bytes.set(self.ctes.bytes() + grown);
+            let mut all = self.ctes.all.borrow_mut();
+            let cte = &mut all[number];
+            cte.bytes += grown;
+            cte.batches = store;
+            if has_more {
+                cte.operator = Some(operator);
+            } else {
+                cte.ended = true;
+                let freed = std::mem::take(&mut cte.bytes);
+                self.ctes.bytes.set(self.ctes.bytes().saturating_sub(freed));
+                self.context.release(freed);
+            }
+        }
+    }
+
+    /// Runs the change in WITH with this number, if there is one and it has not run yet.
+    pub(crate) async fn finish_change(&self, number: usize) -> Result<(), SqlError> {
+        let change = self.plan.changes.iter().find(|(own, _)| *own == number);
+        let Some((_, root)) = change.filter(|_| !self.ctes.work.borrow().contains_key(&number))
+        else {
+            return Ok(());
+        };
+        self.context.send_writes().await?;
+        let writes = self.context.open.txn.write_count();
+        let (_, changed) = StackChecked(Box::pin(dml::change(root, None, self))).await?;
+        self.set_work(number, changed.rows);
+        self.note_writes_since(writes);
+        Ok(())
+    }
+
+    fn note_writes_since(&self, count: u64) {
+        self.ctes
+            .have_written
+            .update(|before| before || count != self.context.open.txn.write_count());
+    }
+}
+
+fn no_plan() -> SqlError {
+    SqlError::new(sqlstate::INTERNAL_ERROR, "a common table expression without a plan")
+}
+
+/// Reads a common table expression.
+pub(crate) struct CteOp {
+    number: usize,
+    at: usize,
+}
+
+impl CteOp {
+    pub(crate) fn new(number: usize) -> Self {
+        Self { number, at: 0 }
+    }
+}
+
+impl Operator for CteOp {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
+        Box::pin(async move {
+            let batch = run.cte_batch(self.number, self.at).await?;
+            self.at += usize::from(batch.is_some());
+            Ok(batch)
+        })
+    }
+}

@@ -1,0 +1,163 @@
+//! Finds the partition of a row: by its values if it is new, and by the table id in its key if it is stored.
+
+use crate::constraints;
+use shardforge_base::auth::privilege::Rights;
+use shardforge_base::error::SqlError;
+use shardforge_base::error::sqlstate;
+use shardforge_base::key::Key;
+use shardforge_planner::catalog::descriptor::IndexColumn;
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::partition::Partitioning;
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_sql::context::detail::shortened;
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::store::table_access::TableAccess;
+use shardforge_value::datum::Datum;
+use std::borrow::Cow;
+use std::rc::Rc;
+
+/// Returns the codec of a table. The catalog keeps it.
+pub fn access_in(catalog: &Catalog, table: &Rc<TableDescriptor>) -> Rc<TableAccess> {
+    let (mut all, key) = (catalog.compiled.borrow_mut(), (0, table.oid));
+    let known = all.get(&key).and_then(|own| Rc::clone(own).downcast::<TableAccess>().ok());
+    known.filter(|own| Rc::ptr_eq(&own.descriptor, table)).unwrap_or_else(|| {
+        let access = Rc::new(TableAccess::new(Rc::clone(table)));
+        all.insert(key, access.clone());
+        access
+    })
+}
+
+/// Returns the codec of the table that stores the row with a key. That is `access` itself, unless it has partitions.
+#[inline]
+pub(crate) fn holder(
+    access: &Rc<TableAccess>,
+    key: &Key,
+    context: &ExecContext,
+) -> Result<Rc<TableAccess>, SqlError> {
+    if !access.descriptor.has_parts() {
+        return Ok(Rc::clone(access));
+    }
+    let catalog = context.catalog()?;
+    let found = catalog.partition_tree(&access.descriptor).find(|own| stores(own, key));
+    found.map(|own| access_in(&catalog, own)).ok_or_else(changed_in_use)
+}
+
+pub(crate) fn stores(table: &TableDescriptor, key: &Key) -> bool {
+    key.0.starts_with(&table.id.0.to_be_bytes())
+}
+
+pub(crate) fn changed_in_use() -> SqlError {
+    SqlError::new(
+        sqlstate::OBJECT_IN_USE,
+        "a partition has changed while a query of this session used it",
+    )
+}
+
+/// Returns the codec of the table that must store a row. Fails with 23514 if there is none.
+pub(crate) async fn destination(
+    access: &Rc<TableAccess>,
+    row: &[Datum],
+    context: &ExecContext,
+) -> Result<Rc<TableAccess>, SqlError> {
+    let (mut access, mut row, catalog) =
+        (Rc::clone(access), Cow::Borrowed(row), context.catalog()?);
+    while access.descriptor.has_parts() {
+        let oid = match access.descriptor.routing() {
+            Some(own) => part_for(&access, own, &row, context).await?,
+            None => access.descriptor.oid,
+        };
+        let part = catalog.table_by_oid(oid).ok_or_else(changed_in_use)?;
+        if part.is_reordered() {
+            row = part.row_from(&access.descriptor, &row).into();
+        }
+        access = access_in(&catalog, part);
+    }
+    Ok(access)
+}
+
+async fn part_for(
+    access: &TableAccess,
+    own: &Partitioning,
+    row: &[Datum],
+    context: &ExecContext,
+) -> Result<u32, SqlError> {
+    let (table, key) = (
+        &access.descriptor,
+        constraints::keys(access, context, &own.key, row).await?.unwrap_or_default(),
+    );
+    own.find(&key).ok_or_else(|| {
+        let shown = |(column, value): (&IndexColumn, _)| {
+            (
+                shardforge_pg_catalog::key_text(context, table, &own.key, column, true),
+                shortened(value, own.key.key_type(table, column.column)),
+            )
+        };
+        let (names, values): (Vec<_>, Vec<_>) = own.key.columns.iter().zip(&key).map(shown).unzip();
+        let detail = context.may_show_key(table, &own.key).then(|| {
+            format!(
+                "Partition key of the failing row contains ({}) = ({}).",
+                names.join(", "),
+                values.join(", ")
+            )
+        });
+        table
+            .violation(
+                sqlstate::CHECK_VIOLATION,
+                format!("no partition of relation \"{}\" found for row", table.name),
+            )
+            .with(|fields| fields.detail = detail)
+    })
+}
+
+/// Whether a row is within the bounds of a partition and of all tables above it.
+pub async fn is_within(
+    table: &TableDescriptor,
+    row: &[Datum],
+    context: &ExecContext,
+) -> Result<bool, SqlError> {
+    let catalog = context.catalog()?;
+    let mut row = Cow::Borrowed(row);
+    for part in catalog.ancestors(table) {
+        if let Some(parent) = catalog.parent_of(part)
+            && let Some(own) = &parent.partitioning
+        {
+            if part.is_reordered() {
+                row = parent.row_from(part, &row).into();
+            }
+            let key =
+                constraints::keys(&access_in(&catalog, parent), context, &own.key, &row).await?;
+            if key.and_then(|key| own.find(&key)) != Some(part.oid) {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
+
+/// Fails with 23514 unless a row belongs to this partition, or to one of the table's inline partitions.
+pub(crate) async fn check_bound(
+    access: &TableAccess,
+    (command, row): (Rights, &[Datum]),
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let table = &access.descriptor;
+    if let Some(own) = &table.partitioning {
+        return part_for(access, own, row, context).await.map(drop);
+    }
+    check_within(table, (command, row), context).await
+}
+
+/// Fails with 23514 unless [`is_within`] holds.
+pub(crate) async fn check_within(
+    table: &TableDescriptor,
+    (command, row): (Rights, &[Datum]),
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    if is_within(table, row, context).await? {
+        return Ok(());
+    }
+    let message = format!("new row for relation \"{}\" violates partition constraint", table.name);
+    Err(table
+        .violation(sqlstate::CHECK_VIOLATION, message)
+        .with(|fields| fields.detail = context.failing_row(table, command, row)))
+}

@@ -1,0 +1,536 @@
+//! Table scans: read rows by their keys, by ranges of an index, or all of them.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use crate::counted::RunMeter;
+use crate::row_id::{OldRow, lock_mode};
+use crate::run::{BATCH_BYTES_MAX, PlanState, row_bytes};
+use crate::scan_steps::{KeySteps, SkippedRange, Step, steps_of};
+use partitions::PartitionScanners;
+use shardforge_base::border::PanicSite;
+use shardforge_base::error::SqlError;
+use shardforge_base::id::IndexId;
+use shardforge_base::key::Span;
+use shardforge_base::routing::{IndexRef, Route};
+use shardforge_base::{limit, work};
+use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::keys::RoutedKey;
+use shardforge_kv::txn::types::{Found, GetRequest, LockWait, ScanRequest};
+use shardforge_planner::catalog::counters::ScanCounters;
+use shardforge_planner::optimize::read_cost;
+use shardforge_planner::plan::{ScanMethod, TableScan};
+use shardforge_sql::store::table_access::{TableAccess, lock_failure};
+use shardforge_value::codec::has_references;
+use shardforge_value::datum::{Datum, Row};
+use shardforge_value::expr::Expr;
+
+mod counting;
+mod nearest;
+pub(crate) mod partitions;
+mod spans;
+mod values;
+
+/// Size of the first batch of a scan that may end early.
+const FIRST_BATCH: usize = 128;
+/// Size of the first batch if some of the rows will be locked.
+const FIRST_BATCH_TO_LOCK: usize = 8;
+
+/// A batch of this size shows whether a filter removes most rows.
+const SELECTIVE_ROWS_MIN: usize = 64;
+
+/// A running scan.
+#[derive(Clone, Debug)]
+pub(crate) struct Scanner {
+    access: Rc<TableAccess>,
+    counters: Arc<ScanCounters>,
+    filter: Option<Expr>,
+    needed: Option<Vec<usize>>,
+    /// Whether the other columns are decoded, too. Their large values stay references.
+    is_whole: bool,
+    lock: LockMode,
+    wait: LockWait,
+    row_ids: bool,
+    reverse: bool,
+    left: Option<usize>,
+    /// How many of the next rows are dropped, for OFFSET.
+    dropped: usize,
+    batch: usize,
+    /// The factor from one batch to the next.
+    growth: usize,
+    /// Number of requested rows that did not exist or did not satisfy the filter.
+    missed: usize,
+    steps: VecDeque<Step>,
+    /// For a partitioned table, the scans that do the work.
+    partitions: Option<Box<PartitionScanners>>,
+    /// The position of the index whose entries contain all needed values.
+    covering: Option<usize>,
+    /// Rows that were read and not decoded yet.
+    undecoded: std::vec::IntoIter<Found>,
+    /// The columns of the filter, once it has removed so many rows that the others are decoded only after it.
+    filter_columns: Option<Vec<usize>>,
+    /// The most spans that the next request reads together.
+    spans_max: usize,
+    /// Whether each row must be used before the filter gets the next one.
+    is_one_by_one: bool,
+    /// Whether it decodes arrays. They can take hundreds of times their stored size.
+    has_arrays: bool,
+    /// The number of stored rows that it has decoded.
+    pub(crate) decoded: Cell<usize>,
+    /// For EXPLAIN ANALYZE.
+    meter: Option<Box<RunMeter>>,
+}
+
+impl Scanner {
+    /// Starts a scan. Evaluates the values of its keys, ranges and limits.
+    pub(crate) async fn new(
+        scan: &TableScan,
+        access: &Rc<TableAccess>,
+        run: &PlanState,
+    ) -> Result<Self, SqlError> {
+        let (skip, give) = match &scan.limit {
+            Some(limit) => super::limit::limits(Some(limit), scan.offset.as_ref(), run).await?,
+            None => (0, usize::MAX),
+        };
+        let mut scanner = Self::idle(scan, access, scan.access.index(), run)?;
+        scanner.count_runs(scan, 1);
+        scanner.left = Some(skip.saturating_add(give)).filter(|left| *left < usize::MAX);
+        scanner.dropped = if scan.drops_offset { skip } else { 0 };
+        if access.descriptor.has_parts() {
+            scanner.partitions =
+                Some(Box::pin(PartitionScanners::new(scan, &access.descriptor, run)).await?);
+            return Ok(scanner);
+        }
+        scanner.steps = steps_of(&scan.access, access, run).await?;
+        if let (Some(actual), Some(Step::Search(search))) =
+            (&scan.actual, scanner.steps.front_mut())
+        {
+            search.actual = Some(Rc::clone(actual));
+        }
+        Ok(scanner)
+    }
+
+    /// Creates a scan that reads nothing yet.
+    fn idle(
+        scan: &TableScan,
+        access: &Rc<TableAccess>,
+        index: Option<usize>,
+        run: &PlanState,
+    ) -> Result<Self, SqlError> {
+        let (lock, wait) = match scan.lock {
+            Some(lock) => lock_mode(lock, &scan.table, run)?,
+            None => (LockMode::None, run.context.facts.wait),
+        };
+        let all = scan.needed.iter().all(|needed| *needed);
+        let needed = (!all).then(|| {
+            scan.needed.iter().enumerate().filter_map(|(at, needed)| needed.then_some(at)).collect()
+        });
+        Ok(Self {
+            access: Rc::clone(access),
+            counters: Arc::clone(access.scans(&run.context.services.common.statistics, index)),
+            filter: scan.filter.clone(),
+            needed,
+            lock,
+            wait,
+            is_whole: false,
+            row_ids: scan.row_ids,
+            reverse: scan.reverse,
+            left: None,
+            dropped: 0,
+            // If rows will be locked, start with few. A row that changes before it is locked causes another run.
+            batch: if scan.row_ids {
+                FIRST_BATCH_TO_LOCK
+            } else {
+                scan.first_rows.unwrap_or(FIRST_BATCH)
+            },
+            missed: 0,
+            growth: if scan.first_rows.is_some() { 2 } else { 4 },
+            covering: index.filter(|_| scan.method == ScanMethod::IndexOnly),
+            undecoded: Default::default(),
+            filter_columns: None,
+            spans_max: spans::SPANS_FIRST,
+            is_one_by_one: run.context.nesting.goes_row_by_row.get()
+                && scan.filter.as_ref().is_some_and(Expr::is_volatile),
+            has_arrays: access.has_arrays(&scan.needed),
+            decoded: Cell::new(0),
+            steps: VecDeque::new(),
+            partitions: None,
+            meter: None,
+        })
+    }
+
+    /// Decodes all columns, for rows that will be written again.
+    pub(crate) fn whole_rows(mut self) -> Self {
+        (self.is_whole, self.has_arrays) = (true, self.access.has_arrays(&[]));
+        if let Some(parts) = &mut self.partitions {
+            parts.all = parts.all.drain(..).map(|(own, rows)| (own.whole_rows(), rows)).collect();
+        }
+        self
+    }
+
+    /// Locks all rows that the scan reads, whether or not they satisfy its filter.
+    pub(crate) fn locking(mut self, lock: LockMode) -> Self {
+        self.lock = lock;
+        self
+    }
+
+    /// Creates a scan of the rows whose index key begins with one of these lists of values. The lists have the same
+    /// length and contain no NULL.
+    pub(crate) fn lookup(
+        scan: &TableScan,
+        access: &Rc<TableAccess>,
+        run: &PlanState,
+        index: usize,
+        wanted: Vec<Vec<Datum>>,
+    ) -> Result<Self, SqlError> {
+        let mut scanner = Self::idle(scan, access, Some(index), run)?;
+        scanner.count_runs(scan, wanted.len());
+        if let Some(own) = access.descriptor.routing() {
+            scanner.partitions = Some(PartitionScanners::lookup(
+                scan,
+                (&access.descriptor, own, index),
+                wanted,
+                run,
+            )?);
+            return Ok(scanner);
+        }
+        let mut steps = KeySteps::new(access, index);
+        wanted.iter().for_each(|values| steps.push(values));
+        scanner.steps = steps.steps;
+        Ok(scanner)
+    }
+
+    fn decode(&self, row: &[u8]) -> Result<Row, SqlError> {
+        PanicSite::Decoder.pass();
+        self.decoded.update(|count| count + 1);
+        match &self.needed {
+            None => self.access.decode(row),
+            Some(_) if self.is_whole => self.access.decode_lazily(row),
+            Some(needed) => self.access.decode_some(row, needed),
+        }
+    }
+
+    /// Returns the next rows that satisfy the filter. A batch may be empty. Returns `None` at the end.
+    pub(crate) async fn next(&mut self, run: &PlanState) -> Result<Option<Vec<OldRow>>, SqlError> {
+        if let Some(meter) = self.meter.take() {
+            return self.next_counted(meter, run).await;
+        }
+        if self.left == Some(0) {
+            return Ok(None);
+        }
+        if self.partitions.is_some() {
+            return Box::pin(self.next_of_partitions(run)).await;
+        }
+        let mut batch = std::mem::take(&mut self.undecoded);
+        if batch.len() == 0 {
+            let Some(step) = self.steps.pop_front() else { return Ok(None) };
+            let by_keys = self.covering.is_none() && !matches!(step, Step::Span(..));
+            batch = self.step(step, run).await?.into_iter();
+            run.read_cost.update(|cost| cost + read_cost(batch.len(), by_keys));
+            self.counters.add(0, batch.len());
+            run.context.tick(batch.len() + 1).await;
+        } else {
+            run.context.pause_if_spent().await;
+        }
+        let ahead = self.rows_ahead().min(batch.len());
+        let is_incomplete = self.covering.is_none()
+            && batch.as_slice()[..ahead].iter().any(|found| has_references(&found.row));
+        let later = batch.len()
+            - if is_incomplete {
+                Box::pin(self.restore(&mut batch.as_mut_slice()[..ahead], run)).await?
+            } else {
+                ahead
+            };
+        let mut rows = Vec::with_capacity(if self.is_one_by_one { 1 } else { batch.len() });
+        let (held, mut bytes) = (&run.context.nesting.held, 0);
+        // The stored rows, and their decoded copies.
+        held.note_batch(|| batch.as_slice().iter().map(|found| 2 * found.row.len()).sum());
+        while self.left != Some(0)
+            && bytes < BATCH_BYTES_MAX
+            && later < batch.len()
+            && let Some(found) = batch.next()
+        {
+            let mut values = match (self.covering, &self.filter_columns) {
+                (Some(index), _) => self.access.decode_entry(index, &found)?,
+                (None, Some(wanted)) => self.decode_filtered(&found.row, wanted)?,
+                (None, None) => self.decode(&found.row)?,
+            };
+            if self.has_arrays {
+                bytes += row_bytes(&values);
+                held.note_batch(|| bytes);
+            }
+            if run.passes(self.filter.as_ref(), &values).await? {
+                if self.filter_columns.is_some() {
+                    self.decoded.update(|count| count - 1);
+                    values = self.decode(&found.row)?;
+                    bytes += if self.has_arrays { row_bytes(&values) } else { 0 };
+                }
+                rows.push(OldRow::of(found, values));
+                self.left = self.left.map(|left| left - 1);
+                self.missed = self.missed.saturating_sub(1);
+            }
+        }
+        work::charge_bytes(bytes);
+        if 0 < batch.len() {
+            self.undecoded = batch;
+        } else if SELECTIVE_ROWS_MIN <= ahead {
+            self.choose_decoding(rows.len() < ahead / 4);
+        }
+        Ok(Some(rows))
+    }
+
+    /// Returns how many stored rows may be prepared before the first one is used.
+    fn rows_ahead(&self) -> usize {
+        if self.is_one_by_one {
+            1
+        } else {
+            self.left.filter(|_| self.filter.is_none()).unwrap_or(usize::MAX)
+        }
+    }
+
+    fn choose_decoding(&mut self, is_selective: bool) {
+        let filter = self.filter.as_ref().filter(|_| is_selective && self.covering.is_none());
+        self.filter_columns = filter.map(|own| Vec::from_iter(BTreeSet::from_iter(own.columns())));
+    }
+
+    fn decode_filtered(&self, row: &[u8], wanted: &[usize]) -> Result<Row, SqlError> {
+        self.decoded.update(|count| count + 1);
+        self.access.decode_some(row, wanted)
+    }
+
+    async fn restore(&self, rows: &mut [Found], run: &PlanState) -> Result<usize, SqlError> {
+        let needed = Vec::from_iter(
+            (0..self.access.decoder.width())
+                .map(|at| self.needed.as_ref().is_none_or(|all| all.binary_search(&at).is_ok())),
+        );
+        super::large::restore(&self.access, rows, &needed, run.context.reader(run.command)).await
+    }
+
+    async fn step(&mut self, step: Step, run: &PlanState) -> Result<Vec<Found>, SqlError> {
+        match step {
+            Step::Span(..) | Step::EntrySpan(..) if self.has_more_spans() => {
+                Box::pin(self.read_spans(step, run)).await
+            }
+            Step::Rows(mut keys) => {
+                let now = self.first_keys(&mut keys);
+                if !keys.is_empty() {
+                    self.steps.push_front(Step::Rows(keys));
+                }
+                let found = self.get(self.access.rows(), &now, self.lock, run).await?;
+                Ok(found.into_iter().flatten().collect())
+            }
+            Step::Span(span, route) => {
+                let index_ref = self.access.rows();
+                let batch = self.scan(index_ref, span, route, self.lock, run).await?;
+                if let Some(rest) = batch.resume {
+                    self.steps.push_front(Step::Span(rest, route));
+                }
+                Ok(self.without_dropped(batch.rows))
+            }
+            Step::Entries(index, mut keys) => {
+                let now = self.first_keys(&mut keys);
+                if !keys.is_empty() {
+                    self.steps.push_front(Step::Entries(index, keys));
+                }
+                let index_ref = self.access.index_ref(index);
+                let entries = self.get(index_ref, &now, LockMode::None, run).await?;
+                self.rows_of(index, entries.into_iter().flatten().collect(), run).await
+            }
+            Step::EntrySpan(index, span, route) => {
+                let index_ref = self.access.index_ref(index);
+                let batch = self.scan(index_ref, span, route, LockMode::None, run).await?;
+                if let Some(rest) = batch.resume {
+                    self.steps.push_front(Step::EntrySpan(index, rest, route));
+                }
+                // An entry may lack its row only if the transaction has written one.
+                if run.context.open.txn.has_writes() {
+                    let rows = self.rows_of(index, batch.rows, run).await?;
+                    return Ok(self.without_dropped(rows));
+                }
+                let mut entries = self.without_dropped(batch.rows);
+                if let (Some(left), None, LockMode::None) = (self.left, &self.filter, self.lock) {
+                    entries.truncate(left);
+                }
+                self.rows_of(index, entries, run).await
+            }
+            Step::Skip(skip) => Box::pin(self.skip(skip, run)).await.map(|()| Vec::new()),
+            Step::Nearest(own) => Box::pin(self.next_round(own, run)).await.map(|()| Vec::new()),
+            Step::Search(search) => {
+                self.steps.push_front(Box::pin(search.run(&self.access, run)).await?);
+                Ok(Vec::new())
+            }
+        }
+    }
+
+    /// Removes the rows that OFFSET still drops.
+    fn without_dropped(&mut self, mut rows: Vec<Found>) -> Vec<Found> {
+        let count = rows.drain(..self.dropped.min(rows.len())).len();
+        work::charge(work::COMPARISON * count as u64);
+        (self.dropped, self.missed) = (self.dropped - count, self.missed.saturating_sub(count));
+        self.left = self.left.map(|left| left - count);
+        rows
+    }
+
+    /// Finds the next value of the first key column, and adds the range with that value.
+    async fn skip(&mut self, mut skip: Box<SkippedRange>, run: &PlanState) -> Result<(), SqlError> {
+        let index = &self.access.descriptor.indexes[skip.index];
+        let request = self.request(
+            self.access.index_ref(index.id),
+            skip.rest.clone(),
+            Route::All,
+            LockMode::None,
+        );
+        let batch = run
+            .context
+            .open
+            .txn
+            .scan_as_of(ScanRequest { rows_max: skip.rows_max, ..request }, run.command)
+            .await?;
+        let range = match (batch.rows.first(), batch.resume) {
+            (Some(first), _) => skip.take_value(&self.access, &first.key, self.reverse)?,
+            // Only deleted keys were there.
+            (None, Some(rest)) => {
+                (skip.rest, skip.rows_max) = (rest, (4 * skip.rows_max).min(limit::SCAN_ROWS_MAX));
+                None
+            }
+            (None, None) => return Ok(()),
+        };
+        [Step::Skip(skip)].into_iter().chain(range).for_each(|step| self.steps.push_front(step));
+        Ok(())
+    }
+
+    /// Returns the keys for the next request. These are all keys, unless a limit may make some unnecessary.
+    fn first_keys(&mut self, keys: &mut VecDeque<RoutedKey>) -> Vec<RoutedKey> {
+        let count = match self.left {
+            Some(_) => self.rows_max(),
+            None => limit::SCAN_ROWS_MAX,
+        };
+        self.record_request(count);
+        keys.drain(..count.min(keys.len())).collect()
+    }
+
+    /// Returns the number of rows to request next.
+    fn rows_max(&self) -> usize {
+        let rows_max = match self.left {
+            // Request only the rows that are wanted. After misses request more, so that a long series of deleted rows
+            // is not read one by one. With locks this number grows more slowly, because each locked row blocks other
+            // transactions.
+            Some(left) if self.lock != LockMode::None => left.saturating_add(self.missed / 4),
+            Some(left) if self.filter.is_none() => left.saturating_add(self.missed),
+            _ => self.batch,
+        };
+        rows_max.clamp(1, limit::SCAN_ROWS_MAX)
+    }
+
+    /// Records a request for `rows_max` rows. The next request may be larger.
+    fn record_request(&mut self, rows_max: usize) {
+        self.batch = (self.batch * self.growth).min(limit::SCAN_ROWS_MAX);
+        self.missed = self.missed.saturating_add(rows_max);
+    }
+
+    async fn rows_of(
+        &self,
+        index: IndexId,
+        entries: Vec<Found>,
+        run: &PlanState,
+    ) -> Result<Vec<Found>, SqlError> {
+        if self.covering.is_some() {
+            return Ok(entries);
+        }
+        let keys: Vec<_> =
+            entries.iter().map(|entry| self.access.row_key_of_entry(&entry.row)).collect();
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (txn, index_ref, lock) = (&run.context.open.txn, self.access.rows(), self.lock);
+        let found = if txn.has_several_shards() {
+            self.get(index_ref, &self.access.routed(keys)?, lock, run).await?
+        } else {
+            // This saves decoding the keys for their hashes.
+            let request = GetRequest { index_ref, route: Route::All, keys, lock, wait: self.wait };
+            txn.get_as_of(request, run.command).await.map_err(|failure| self.failed(failure))?
+        };
+        // A row may have been deleted while the statement waited for its lock. Its entry is skipped.
+        let index = self.access.descriptor.indexes.iter().find(|known| known.id == index);
+        let mut rows = Vec::with_capacity(found.len());
+        for (entry, row) in entries.iter().zip(found) {
+            let Some(row) = row else { continue };
+            // The snapshot may have the entry of a deleted row whose key the transaction has used again.
+            if let Some(index) = index.filter(|_| row.is_own() && !entry.is_own())
+                && super::constraints::entry(
+                    &self.access,
+                    &run.context,
+                    index,
+                    (
+                        &Box::pin(super::stored_row::decoded(
+                            &self.access,
+                            row.clone(),
+                            run.command,
+                            &run.context,
+                        ))
+                        .await?
+                        .values,
+                        &row.key,
+                    ),
+                )
+                .await?
+                .is_none_or(|now| now.key != entry.key)
+            {
+                continue;
+            }
+            rows.push(row);
+        }
+        Ok(rows)
+    }
+
+    async fn get(
+        &self,
+        index_ref: IndexRef,
+        keys: &[RoutedKey],
+        lock: LockMode,
+        run: &PlanState,
+    ) -> Result<Vec<Option<Found>>, SqlError> {
+        let read =
+            run.context.open.txn.read_routed(index_ref, keys, (lock, self.wait), run.command);
+        Box::pin(read).await.map_err(|failure| self.failed(failure))
+    }
+
+    async fn scan(
+        &mut self,
+        index_ref: IndexRef,
+        span: Span,
+        route: Route,
+        lock: LockMode,
+        run: &PlanState,
+    ) -> Result<shardforge_kv::txn::types::ScanBatch, SqlError> {
+        let request = self.request(index_ref, span, route, lock);
+        self.record_request(request.rows_max);
+        let answer = run.context.open.txn.scan_as_of(request, run.command).await;
+        answer.map_err(|failure| self.failed(failure))
+    }
+
+    fn request(
+        &self,
+        index_ref: IndexRef,
+        span: Span,
+        route: Route,
+        lock: LockMode,
+    ) -> ScanRequest {
+        let (reverse, wait, rows_max) = (self.reverse, self.wait, self.rows_max());
+        ScanRequest { index_ref, route, span, reverse, rows_max, lock, wait }
+    }
+
+    fn failed(&self, failure: TxnError) -> SqlError {
+        lock_failure(failure, self.wait, &self.access.descriptor.name)
+    }
+}
+
+/// Returns the codec of a scan's table. The plan keeps it.
+pub(crate) fn reader_of(scan: &TableScan) -> Rc<TableAccess> {
+    let access = || Rc::new(TableAccess::new(Rc::clone(&scan.table))) as _;
+    Rc::clone(scan.reader.get_or_init(access)).downcast().expect("only a scan sets the reader")
+}

@@ -1,0 +1,200 @@
+//! Finds the keys of the rows near a value, in the snapshot of a statement. See `docs/decisions/0970-vector-indexes.md`.
+//!
+//! The shards return the keys that were written since the graph was last brought up to date. A newer reader puts their rows into
+//! the graph. An older reader compares them beside the graph. Each reader does so with the rows that it has written itself.
+//!
+//! # Invariants
+//!
+//! * A graph contains only committed rows.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use shardforge_base::error::SqlError;
+use shardforge_base::id::IndexId;
+use shardforge_base::key::{Key, Span};
+use shardforge_base::routing::Route;
+use shardforge_base::{bug, limit};
+use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::types::{CommandNumber, Found, ScanRequest};
+use shardforge_planner::catalog::descriptor::IndexDescriptor;
+use shardforge_value::datum::Datum;
+use shardforge_value::nearest::VectorPoint;
+
+use crate::{constraints, large};
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::vector_cache::{CachedGraph, UnreadRows};
+use shardforge_sql::store::table_access::TableAccess;
+
+/// One search in a vector index.
+pub(crate) struct VectorSearch<'a> {
+    table: &'a TableAccess,
+    index: &'a IndexDescriptor,
+    context: &'a ExecContext,
+    command: CommandNumber,
+    cached: Arc<CachedGraph>,
+    /// The keys that the transaction has written.
+    own: BTreeSet<Key>,
+}
+
+impl<'a> VectorSearch<'a> {
+    /// Returns `None` if the transaction cannot use a shared graph, or if the graph is too large.
+    pub(crate) fn new(
+        (table, index): (&'a TableAccess, &'a IndexDescriptor),
+        command: CommandNumber,
+        context: &'a ExecContext,
+    ) -> Option<Self> {
+        let (services, open) = (&context.services, &context.open);
+        let own = open.txn.own_keys(&table.span(IndexId(0))).filter(|_| !open.has_own_catalog())?;
+        let cached = services.common.vectors.open(
+            (&table.descriptor, index),
+            services.analytic().vector_bytes,
+            &services.clock,
+        )?;
+        Some(Self { table, index, context, command, cached, own })
+    }
+
+    /// Returns the keys of up to `count` rows, the nearest one first. Returns none if the graph is of no use.
+    pub(crate) async fn keys(
+        self,
+        value: &Datum,
+        count: usize,
+        is_exact: bool,
+    ) -> Result<Vec<Key>, SqlError> {
+        let Some(point) = self.point_of(value) else { return Ok(Vec::new()) };
+        let (txn, services, cached) =
+            (&self.context.open.txn, &self.context.services, &self.cached);
+        let (rows, span) = (self.table.rows(), self.table.span(IndexId(0)));
+        let written = txn.written_since(rows, &span, cached.valid.get().1, self.command).await?;
+        let (at, mut unread) =
+            (txn.timestamp_of(self.command), cached.unread.lock(&services.source.cells).await);
+        let ((first, last), mut apart) = (cached.valid.get(), self.own.clone());
+        if last <= at {
+            let keys = written.since(&span, last);
+            cached
+                .valid
+                .replace((if keys.as_ref().is_some_and(Vec::is_empty) { first } else { at }, at));
+            match keys {
+                Some(keys) => unread.keys.extend(keys),
+                None => *unread = UnreadRows { span: Some(span.clone()), keys: BTreeSet::new() },
+            }
+        }
+        if at < first {
+            let later = txn.written_since(rows, &span, at, self.command).await?.since(&span, at);
+            let Some(later) = later.filter(|_| unread.span.is_none()) else {
+                return Ok(Vec::new());
+            };
+            // B130: an old reader uses the points of newer rows.
+            apart.extend(bug!(services.config.faults, 130, Vec::new(), later));
+            apart.extend(unread.keys.iter().cloned());
+        } else if !Box::pin(self.update(&mut unread)).await? {
+            return Ok(Vec::new());
+        }
+        if services.analytic().large_rows <= cached.graph.size.get().points {
+            cached.link(&services.clock);
+        }
+        let mut found = cached.graph.search(&point, count + apart.len(), is_exact).await;
+        drop(unread);
+        found.retain(|(_, key)| !apart.contains(key));
+        for keys in Vec::from_iter(apart).chunks(limit::KEYS_READ_MAX) {
+            let all = Box::pin(self.points_at(keys)).await?;
+            found.extend(
+                all.into_iter().map(|(key, own)| (cached.graph.metric.rank(&point, &own), key)),
+            );
+        }
+        found.sort();
+        Ok(found.into_iter().take(count).map(|(_, key)| key).collect())
+    }
+
+    /// Puts the unread rows into the graph, except for the transaction's own. Returns `false` if the cache has dropped the graph.
+    async fn update(&self, unread: &mut UnreadRows) -> Result<bool, SqlError> {
+        let services = &self.context.services;
+        let fits = || {
+            services.common.vectors.fits(
+                &self.cached,
+                services.analytic().vector_bytes,
+                services.clock.now().mono,
+            )
+        };
+        while let Some(span) = unread.span.clone() {
+            unread.keys.extend(self.own.iter().cloned());
+            unread.span = self.update_span(span).await?;
+            if !fits() {
+                return Ok(false);
+            }
+        }
+        for keys in
+            Vec::from_iter(unread.keys.difference(&self.own).cloned()).chunks(limit::KEYS_READ_MAX)
+        {
+            let mut points = self.points_at(keys).await?.into_iter().peekable();
+            for key in keys {
+                self.cached.graph.set(key, points.next_if(|own| own.0 == *key).map(|own| own.1));
+                unread.keys.remove(key);
+            }
+            if !fits() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Puts the first rows of a span into the graph, and removes the others between them. Returns the rest of the span.
+    async fn update_span(&self, span: Span) -> Result<Option<Span>, SqlError> {
+        let request = ScanRequest {
+            index_ref: self.table.rows(),
+            route: Route::All,
+            span: span.clone(),
+            reverse: false,
+            rows_max: limit::VERSIONS_READ_MAX,
+            lock: LockMode::None,
+            wait: self.context.facts.wait,
+        };
+        let mut batch = self.context.open.txn.scan_as_of(request, self.command).await?;
+        batch.rows.retain(|row| !self.own.contains(&row.key));
+        let (points, graph) = (self.points(batch.rows).await?, &self.cached.graph);
+        let mut read = span.scanned(batch.resume.as_ref(), false);
+        while let Some(key) = graph.first_key(&read) {
+            if points.binary_search_by(|own| own.0.cmp(&key)).is_err() {
+                graph.set(&key, None);
+            }
+            read.start = key.successor();
+            self.context.tick(1).await;
+        }
+        for (key, point) in points {
+            graph.set(&key, Some(point));
+            self.context.tick(1).await;
+        }
+        Ok(batch.resume)
+    }
+
+    async fn points_at(&self, keys: &[Key]) -> Result<Vec<(Key, VectorPoint)>, SqlError> {
+        let (keys, how) =
+            (self.table.routed(keys.to_vec())?, (LockMode::None, self.context.facts.wait));
+        let rows =
+            self.context.open.txn.read_routed(self.table.rows(), &keys, how, self.command).await?;
+        self.points(rows.into_iter().flatten().collect()).await
+    }
+
+    /// Returns the keys and points of the rows that belong to the index.
+    async fn points(&self, mut rows: Vec<Found>) -> Result<Vec<(Key, VectorPoint)>, SqlError> {
+        let (table, context) = (self.table, self.context);
+        let (mut needed, mut all) = (vec![false; table.decoder.width()], Vec::new());
+        self.index.ordinals(&table.descriptor).for_each(|at| needed[at] = true);
+        while !rows.is_empty() {
+            let count =
+                large::restore(table, &mut rows, &needed, context.reader(self.command)).await?;
+            for Found { key, row, .. } in rows.drain(..count) {
+                let row = table.decode_needed(&row, &needed)?;
+                let values = constraints::keys(table, context, self.index, &row).await?;
+                all.extend(values.and_then(|own| Some((key, self.point_of(own.first()?)?))));
+                context.tick(2).await;
+            }
+        }
+        Ok(all)
+    }
+
+    fn point_of(&self, value: &Datum) -> Option<VectorPoint> {
+        let ty = self.index.key_type(&self.table.descriptor, self.index.columns[0].column);
+        self.cached.graph.metric.point(value, ty.typmod() as usize)
+    }
+}

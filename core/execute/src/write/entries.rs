@@ -1,0 +1,274 @@
+//! Writes the index entries of new, changed and deleted rows.
+
+use super::TableWriter;
+use crate::constraints;
+use crate::exclusion::note_entry;
+use crate::row_id::OldRow;
+use bytes::Bytes;
+use shardforge_base::bug;
+use shardforge_base::error::SqlError;
+use shardforge_base::key::Key;
+use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::types::CommandNumber;
+use shardforge_kv::txn::types::WriteKind;
+use shardforge_kv::txn::types::{Found, LockWait};
+use shardforge_planner::catalog::descriptor::IndexDescriptor;
+use shardforge_sql::store::table_access::IndexEntry;
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::is_identical;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+impl TableWriter<'_> {
+    /// Writes the entry of an existing row for a new index. `at` is the position of the index in `indexes`.
+    pub async fn fill_entry(
+        &mut self,
+        at: usize,
+        row: &[Datum],
+        key: &Key,
+    ) -> Result<(), SqlError> {
+        let access = Rc::clone(&self.access);
+        let index = &access.descriptor.indexes[at];
+        if index.options.is_inverted {
+            Box::pin(self.change_terms(at, None, Some((row, key)))).await?;
+        }
+        let Some(entry) = constraints::new_entry(&access, self.context, index, (row, key)).await?
+        else {
+            return Ok(());
+        };
+        self.bulk_put(at, index.id, entry.key, entry.hash, entry.row)?;
+        self.flush_if_full().await
+    }
+
+    /// Writes the entries of locked rows for the index at a position, which other transactions maintain, too.
+    ///
+    /// # Errors
+    ///
+    /// 23505 for a duplicate. 55P03 if another transaction has locked a unique key; nothing is written then.
+    pub async fn backfill(&mut self, at: usize, rows: Vec<Found>) -> Result<(), SqlError> {
+        let (access, context) = (Rc::clone(&self.access), self.context);
+        let (index, wanted, mut entries) =
+            (&access.descriptor.indexes[at], access.key_columns(), Vec::new());
+        let needed = Vec::from_iter((0..access.decoder.width()).map(|at| wanted.contains(&at)));
+        for mut found in rows {
+            crate::large::restore_one(
+                &access,
+                &mut found,
+                (&needed, CommandNumber::NEWEST),
+                context,
+            )
+            .await?;
+            let row = (&access.decode_some(&found.row, &wanted)?[..], &found.key);
+            if index.options.is_inverted {
+                Box::pin(self.change_terms(at, None, Some(row))).await?;
+            }
+            entries.extend(constraints::new_entry(&access, context, index, row).await?);
+            context.tick(2).await;
+        }
+        let index_ref = access.index_ref(index.id);
+        let keys: Vec<_> = entries
+            .iter()
+            .filter(|_| index.unique)
+            .map(|entry| (entry.key.clone(), entry.hash))
+            .collect();
+        let mut stored = context
+            .open
+            .txn
+            .get_routed(index_ref, &keys, LockMode::Exclusive, LockWait::No)
+            .await?
+            .into_iter();
+        for entry in entries {
+            let kind = match stored.next() {
+                None => WriteKind::Put(entry.row),
+                Some(None) => WriteKind::InsertLocked(entry.row),
+                Some(Some(found)) if found.row == entry.row => continue,
+                // B219: the entry of another row with the same unique key counts as this row's.
+                Some(Some(_)) if bug!(context.services.config.faults, 219, true, false) => continue,
+                Some(Some(_)) => WriteKind::Insert(entry.row),
+            };
+            self.push(index_ref, entry.hash, entry.key, kind, None, self.tags[at]);
+        }
+        self.finish().await
+    }
+
+    pub(super) async fn add_entries(&mut self, row: &[Datum], key: &Key) -> Result<(), SqlError> {
+        let access = Rc::clone(&self.access);
+        for (at, index) in access.descriptor.indexes.iter().enumerate() {
+            if index.primary || !index.options.takes_entries() {
+                continue;
+            } else if index.options.is_inverted {
+                Box::pin(self.change_terms(at, None, Some((row, key)))).await?;
+            }
+            let Some(entry) =
+                constraints::new_entry(&access, self.context, index, (row, key)).await?
+            else {
+                continue;
+            };
+            note_entry(self.context, index, &entry.key)?;
+            if self.is_bulk {
+                self.bulk_put(at, index.id, entry.key, entry.hash, entry.row)?;
+            } else {
+                let (index_ref, tag) = (access.index_ref(index.id), self.tags[at]);
+                let insert = self.new_entry(at, entry.row);
+                self.push(index_ref, entry.hash, entry.key, insert, None, tag);
+            }
+        }
+        Ok(())
+    }
+
+    /// Records the values of a new primary key that the error for a duplicate shows.
+    #[inline]
+    pub(super) fn note_primary(&self, row: &[Datum], key: &Key) {
+        let table = &self.access.descriptor;
+        if let Some(index) = table.primary().filter(|own| !own.has_exact_keys(table)) {
+            let values = constraints::plain_keys(index, row);
+            self.context.open.bulk_keys().borrow_mut().written.add(key, values);
+        }
+    }
+
+    /// Returns the write for a new key of the index at this position.
+    pub(super) fn new_entry(&self, at: usize, row: Bytes) -> WriteKind {
+        let nesting = &self.context.nesting;
+        match self.locked.contains(&at) && !nesting.has_parts() && !nesting.has_nested_writes.get()
+        {
+            true => WriteKind::InsertLocked(row),
+            false
+                if self.access.descriptor.indexes[at].unique
+                    || self.access.descriptor.indexes[at].primary =>
+            {
+                WriteKind::Insert(row)
+            }
+            // The entry contains the key of its row, which is checked.
+            false => WriteKind::Put(row),
+        }
+    }
+
+    pub(super) async fn move_entries(
+        &mut self,
+        old: &OldRow,
+        new: &[Datum],
+        key: &Key,
+    ) -> Result<(), SqlError> {
+        let access = Rc::clone(&self.access);
+        for (at, index) in access.descriptor.indexes.iter().enumerate() {
+            if index.primary {
+                continue;
+            } else if index.options.is_inverted {
+                Box::pin(self.change_terms(at, Some((&old.values, &old.key)), Some((new, key))))
+                    .await?;
+            }
+            let gone = self.old_entry(index, old).await?;
+            let come = match index.options.takes_entries() {
+                true => constraints::new_entry(&access, self.context, index, (new, key)).await?,
+                false => None,
+            };
+            // B79: a row that leaves a partial index keeps its entry.
+            let gone = bug!(self.context.services.config.faults, 79, come.as_ref().and(gone), gone);
+            if let Some(gone) = gone {
+                let faults = &self.context.services.config.faults;
+                if come.as_ref().is_some_and(|come| {
+                    // B207: an entry with the same key keeps its old value.
+                    gone.key == come.key && bug!(faults, 207, true, gone.row == come.row)
+                }) {
+                    continue;
+                }
+                self.remove_entry(at, gone.key, gone.hash);
+            }
+            let Some(come) = come else { continue };
+            // B228: an UPDATE does not queue the check of its new index entry.
+            if bug!(self.context.services.config.faults, 228, false, true) {
+                note_entry(self.context, index, &come.key)?;
+            }
+            let (index_ref, tag) = (access.index_ref(index.id), self.tags[at]);
+            let kind =
+                if index.unique { WriteKind::Insert(come.row) } else { WriteKind::Put(come.row) };
+            self.push(index_ref, come.hash, come.key, kind, None, tag);
+        }
+        Ok(())
+    }
+
+    async fn old_entry(
+        &self,
+        index: &IndexDescriptor,
+        old: &OldRow,
+    ) -> Result<Option<IndexEntry>, SqlError> {
+        constraints::entry(&self.access, self.context, index, (&old.values, &old.key))
+            .await
+            .or_else(|error| none_if_invalid(index, error))
+    }
+
+    /// Deletes an index entry. It needs no check, because only a change of its row can change it.
+    fn remove_entry(&mut self, at: usize, key: Key, hash: u16) {
+        let index = &self.access.descriptor.indexes[at];
+        let kind = if index.unique { WriteKind::Free } else { WriteKind::Delete };
+        self.push(self.access.index_ref(index.id), hash, key, kind, None, self.tags[at]);
+    }
+
+    pub(super) async fn remove_entries(&mut self, old: &OldRow) -> Result<(), SqlError> {
+        let (access, row) = (Rc::clone(&self.access), (&old.values[..], &old.key));
+        for (at, index) in
+            access.descriptor.indexes.iter().enumerate().filter(|(_, index)| !index.primary)
+        {
+            if index.options.is_inverted {
+                Box::pin(self.change_terms(at, Some(row), None)).await?;
+            }
+            if let Some(entry) = self.old_entry(index, old).await? {
+                self.remove_entry(at, entry.key, entry.hash);
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the difference between the entries of two rows in an inverted index.
+    async fn change_terms(
+        &mut self,
+        at: usize,
+        old: Option<(&[Datum], &Key)>,
+        new: Option<(&[Datum], &Key)>,
+    ) -> Result<(), SqlError> {
+        let (access, context) = (Rc::clone(&self.access), self.context);
+        let (index, same) =
+            (&access.descriptor.indexes[at], old.zip(new).filter(|(old, new)| old.1 == new.1));
+        if same.is_some_and(|(old, new)| {
+            index.ordinals(&access.descriptor).all(|at| is_identical(&old.0[at], &new.0[at]))
+        }) {
+            return Ok(());
+        }
+        let mut terms = [BTreeSet::new(), BTreeSet::new()];
+        if let Some((row, _)) = old {
+            terms[0] = constraints::terms(&access, context, index, row)
+                .await
+                .or_else(|error| none_if_invalid(index, error))?;
+        }
+        if let Some((row, _)) = new.filter(|_| index.options.takes_entries()) {
+            terms[1] = constraints::terms(&access, context, index, row).await?;
+        }
+        // B116: a row with a new key keeps the entries of its unchanged terms.
+        let keeps_common = bug!(context.services.config.faults, 116, true, same.is_some());
+        for (side, (_, row_key)) in
+            [old, new].into_iter().enumerate().filter_map(|(side, row)| Some((side, row?)))
+        {
+            for (key, term) in
+                terms[side].iter().filter(|own| !(keeps_common && terms[1 - side].contains(own)))
+            {
+                let (id, tag) = (index.term_id(), self.tags.get(at).copied().unwrap_or_default());
+                let IndexEntry { key, hash, row } = access.term_entry((id, *key), term, row_key)?;
+                match side {
+                    0 => self.push(access.index_ref(id), hash, key, WriteKind::Delete, None, tag),
+                    _ if self.is_bulk => self.bulk_put(at, id, key, hash, row)?,
+                    _ => self.push(access.index_ref(id), hash, key, WriteKind::Put(row), None, tag),
+                }
+                context.tick(2).await;
+                // Other entries of the row may be missing, so no constraint is checked yet.
+                self.flush_batch().await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A row whose keys cannot be computed has no entry in an invalid index. It must be possible to change or delete it.
+fn none_if_invalid<T: Default>(index: &IndexDescriptor, error: SqlError) -> Result<T, SqlError> {
+    let is_of_value = matches!(&error.state.0, [b'2', b'2', ..] | b"54000" | b"P0001");
+    if is_of_value && index.options.build.is_some() { Ok(T::default()) } else { Err(error) }
+}

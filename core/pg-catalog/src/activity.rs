@@ -1,0 +1,261 @@
+//! `pg_stat_activity` and `pg_locks`: the sessions of all nodes and their locks.
+
+use std::collections::BTreeMap;
+
+use crate::functions::Outcome;
+use crate::row_builder::RowBuilder;
+use crate::rows::Source;
+use shardforge_base::id::TableId;
+use shardforge_base::key::Key;
+use shardforge_base::time::Wall;
+use shardforge_kv::replica::request::{LockMode, TableUse};
+use shardforge_planner::catalog::authorize::Reach;
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::index::BuildPhase;
+use shardforge_planner::catalog::security::READ_ALL_STATS;
+use shardforge_planner::catalog::snapshot::Relation;
+use shardforge_sql::context::activity::SessionView;
+use shardforge_sql::context::blocking::blockers;
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::wire::moment_micros;
+use shardforge_value::codec::text::parse_text;
+use shardforge_value::datum::{Datum, Row};
+use shardforge_value::expr::EvalContext;
+use shardforge_value::types::DataType;
+use shardforge_value::types::datetime::Zone;
+use shardforge_value::types::type_table::oid;
+
+fn moment(at: Wall) -> Datum {
+    Datum::Timestamptz(moment_micros(at))
+}
+
+/// Returns a host as a value of `inet`, or null if it is no IP address.
+fn address(host: &str) -> Datum {
+    let zone = Zone::utc();
+    let context = EvalContext::new(&zone);
+    parse_text(&DataType::compound(oid::INET), host.trim_matches(['[', ']']), &context.moment())
+        .unwrap_or(Datum::Null)
+}
+
+/// Returns the host (part 0) or the port of one end of the session's connection.
+pub(crate) fn own_address(context: &ExecContext, of_server: bool, part: usize) -> Outcome {
+    let clients = context.services.clients.borrow();
+    let own = clients.get(&context.facts.info.backend_pid.cast_unsigned());
+    let end = own.map(|own| if of_server { &own.activity.server } else { &own.activity.client });
+    let text = end.map(|own| own.borrow().clone()).unwrap_or_default();
+    let (host, port) = text.rsplit_once(':').unwrap_or_default();
+    Ok(if part == 0 { address(host) } else { port.parse().map_or(Datum::Null, Datum::Int4) })
+}
+
+/// Returns the whole text that the client has sent.
+pub(crate) fn own_query(context: &ExecContext) -> Outcome {
+    let clients = context.services.clients.borrow();
+    let own = clients.get(&context.facts.info.backend_pid.cast_unsigned());
+    Ok(own.map_or(Datum::Null, |own| Datum::text(&own.activity.query.borrow())))
+}
+
+pub(crate) async fn activity(source: &Source<'_>) -> Vec<Row> {
+    let line = |session: &SessionView| {
+        let database = source.catalog.database(&session.database).map_or(0, |d| d.oid);
+        let authority = source.context.authority(&source.catalog);
+        let mut line = RowBuilder::nulls(source.view)
+            .oid("datid", database)
+            .text("datname", &session.database)
+            .int4("pid", i32::try_from(session.process).unwrap_or(0))
+            .oid("usesysid", session.role)
+            .text("application_name", &session.application);
+        if let Some(role) = source.catalog.present().security.roles.get(&session.role) {
+            line = line.text("usename", &role.name);
+        }
+        if ![session.role, READ_ALL_STATS]
+            .iter()
+            .any(|role| authority.reaches(*role, Reach::Privileges))
+        {
+            return line.text("query", "<insufficient privilege>").done();
+        }
+        line = line
+            .set("backend_start", moment(session.connected))
+            .set("state_change", moment(session.changed))
+            .text("state", &session.state)
+            .text("query", &session.query)
+            .text("backend_type", "client backend");
+        if let Some((host, port)) = session.client.rsplit_once(':') {
+            line = line
+                .set("client_addr", address(host))
+                .int4("client_port", port.parse().unwrap_or(-1));
+        }
+        if let Some(start) = session.query_start {
+            line = line.set("query_start", moment(start));
+        }
+        if let Some(open) = &session.open {
+            line = line.set("xact_start", moment(open.began));
+        }
+        if session.awaits_lock {
+            line = line.text("wait_event_type", "Lock");
+        } else if session.state != "active" {
+            line = line.text("wait_event_type", "Client").text("wait_event", "ClientRead");
+        }
+        line.done()
+    };
+    source.context.services.all_sessions().await.iter().map(line).collect()
+}
+
+/// Returns the columns that identify an advisory lock. They are at the end of its key (see `advisory`).
+fn advisory(line: RowBuilder, key: &Key) -> RowBuilder {
+    let number = |from_end: usize| {
+        let start = key.0.len().checked_sub(from_end)?;
+        Some(u32::from_be_bytes(key.0.get(start..start + 4)?.try_into().ok()?))
+    };
+    let Some(((database, first), second)) = number(13).zip(number(9)).zip(number(5)) else {
+        return line;
+    };
+    let is_pair = key.0.last() == Some(&2);
+    line.text("locktype", "advisory")
+        .oid("database", database)
+        .oid("classid", first)
+        .oid("objid", second)
+        .int2("objsubid", if is_pair { 2 } else { 1 })
+}
+
+pub(crate) async fn locks(source: &Source<'_>) -> Vec<Row> {
+    let relations = source.catalog.relations(source.database);
+    let tables: BTreeMap<TableId, u32> = relations
+        .filter_map(|relation| match relation {
+            Relation::Table(table) => Some((table.id, table.oid)),
+            _ => None, // has no locks of its own
+        })
+        .collect();
+    let (mut rows, all) = (Vec::new(), source.context.services.all_sessions().await);
+    let mut holders = BTreeMap::new();
+    for session in &all {
+        let line = |mode: &str, granted: bool| lock_line(source, session, mode, granted);
+        if let Some(open) = &session.open {
+            let own = line("ExclusiveLock", true).text("locktype", "virtualxid");
+            rows.push(own.text("virtualxid", &virtual_id(session)).done());
+            for &(table, what, is_closed) in &open.tables {
+                let mode = match (what, is_closed) {
+                    (TableUse::Read, false) => "AccessShareLock",
+                    (TableUse::Write, false) => "RowExclusiveLock",
+                    (TableUse::Write, true) => "ExclusiveLock",
+                    (TableUse::Read, true) => "AccessExclusiveLock",
+                };
+                let Some(oid) = tables.get(&table) else { continue };
+                let waits =
+                    is_closed && all.iter().any(|other| session.awaits_user((table, what), other));
+                let line = line(mode, !waits).text("locktype", "relation");
+                rows.push(line.oid("database", source.database).oid("relation", *oid).done());
+            }
+            if let Some(since) = open.waits_since {
+                let holder = blockers(session, &all, source.context).await.first().copied();
+                holders.extend(holder.map(|own| (own.process, own)));
+                let line = of_transaction(line("ShareLock", false), holder);
+                rows.push(line.set("waitstart", moment(since)).done());
+            }
+        }
+        for (key, mode, granted) in &session.advisory {
+            let mode = if *mode == LockMode::Shared { "ShareLock" } else { "ExclusiveLock" };
+            rows.push(advisory(line(mode, *granted), key).done());
+        }
+    }
+    for holder in holders.into_values() {
+        rows.push(
+            of_transaction(lock_line(source, holder, "ExclusiveLock", true), Some(holder)).done(),
+        );
+    }
+    rows
+}
+
+fn virtual_id(session: &SessionView) -> String {
+    format!("{}/{}", session.process, session.open.as_ref().map_or(0, |open| open.number))
+}
+
+fn lock_line(source: &Source<'_>, session: &SessionView, mode: &str, granted: bool) -> RowBuilder {
+    RowBuilder::nulls(source.view)
+        .text("virtualtransaction", &virtual_id(session))
+        .int4("pid", i32::try_from(session.process).unwrap_or(0))
+        .text("mode", mode)
+        .bool("granted", granted)
+        .bool("fastpath", false)
+}
+
+/// As in PostgreSQL, a wait for a row is shown as a wait for the transaction of its holder.
+fn of_transaction(line: RowBuilder, holder: Option<&SessionView>) -> RowBuilder {
+    let number = holder.and_then(|own| own.open.as_ref()).map(|open| open.number as u32);
+    line.text("locktype", "transactionid")
+        .set("transactionid", number.map_or(Datum::Null, Datum::Oid))
+}
+
+/// Returns the running builds of the current database. Only the node of a build has the number of its rows.
+pub(crate) fn index_builds(source: &Source<'_>) -> Vec<Row> {
+    let (context, mut rows) = (source.context, Vec::new());
+    for table in source.catalog.present().tables(source.database).filter(|own| !own.is_inline()) {
+        for (index, build) in
+            table.indexes.iter().filter_map(|own| Some((own.oid, own.options.build?)))
+        {
+            let phase = match build.phase {
+                _ if build.attempts.is_abandoned => continue,
+                BuildPhase::DeleteOnly => "waiting for writers before build",
+                BuildPhase::WriteOnly => "building index",
+                BuildPhase::Replaced => "waiting for readers before marking dead",
+                BuildPhase::Dropping => "waiting for readers before dropping",
+                BuildPhase::Failed => continue,
+            };
+            let line = RowBuilder::nulls(source.view)
+                .int4("pid", build.session.0 as i32)
+                .oid("datid", source.database)
+                .text("datname", &context.facts.database.name)
+                .oid("relid", table.oid)
+                .oid("index_relid", index)
+                .text("phase", phase)
+                .text(
+                    "command",
+                    if build.replaces.is_some() {
+                        "REINDEX CONCURRENTLY"
+                    } else {
+                        "CREATE INDEX CONCURRENTLY"
+                    },
+                );
+            rows.push(with_progress(line, source, table, (build.session.0, index)).done());
+        }
+    }
+    rows
+}
+
+/// Returns the running validations and refreshes of the current database.
+pub(crate) fn table_jobs(source: &Source<'_>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for table in source.catalog.present().tables(source.database) {
+        for (job, constraint) in table.open_jobs().filter(|(job, _)| !job.attempts.is_abandoned) {
+            let line = RowBuilder::nulls(source.view)
+                .int4("pid", job.session.0 as i32)
+                .oid("relid", table.oid)
+                .text(
+                    "command",
+                    constraint.map_or("REFRESH MATERIALIZED VIEW", |_| "VALIDATE CONSTRAINT"),
+                )
+                .text("name", constraint.unwrap_or(&table.name));
+            rows.push(with_progress(line, source, table, (job.session.0, job.object)).done());
+        }
+    }
+    rows
+}
+
+/// Adds the rows that a session of this node has done for an object, if the role may see them.
+fn with_progress(
+    line: RowBuilder,
+    source: &Source<'_>,
+    table: &TableDescriptor,
+    (process, object): (u32, u32),
+) -> RowBuilder {
+    let (services, authority) =
+        (&source.context.services, source.context.authority(&source.catalog));
+    let may_count = [table.owner, READ_ALL_STATS]
+        .into_iter()
+        .any(|role| authority.reaches(role, Reach::Privileges));
+    let progress = services.common.sessions.lock().by_process.get(&process).map(|own| own.progress);
+    let Some((running, done)) = progress.filter(|_| may_count) else { return line };
+    line.int8("tuples_done", if running == object { done } else { 0 }).int8(
+        "tuples_total",
+        services.common.statistics.current(table.oid).map_or(0, |known| known.rows as i64),
+    )
+}

@@ -1,0 +1,440 @@
+//! Views of the standard's `information_schema`.
+
+use crate::properties::view_is_updatable;
+use crate::relations::{each_sequence, owner};
+use crate::row_builder::RowBuilder;
+use crate::rows::Source;
+use crate::{definition, references};
+use shardforge_base::auth::privilege;
+use shardforge_parser::ast::TriggerKind;
+use shardforge_planner::bind::updatable_columns;
+use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::descriptor::{
+    ColumnDescriptor, Generated, SequenceDescriptor, TableDescriptor,
+};
+use shardforge_planner::catalog::objects::{SchemaDescriptor, TypeShape, ViewDescriptor};
+use shardforge_sql::context::temporary::is_temporary;
+use shardforge_value::datum::Datum;
+use shardforge_value::datum::Row;
+use shardforge_value::types::DataType;
+use shardforge_value::types::compound::CompoundType;
+use shardforge_value::types::precision::TimePrecision;
+
+pub(crate) async fn rows(source: &Source<'_>) -> Vec<Row> {
+    match source.view.name {
+        "tables" => tables(source).await,
+        "columns" => columns(source).await,
+        "schemata" => schemata(source),
+        "triggers" => super::routines::standard_triggers(source),
+        "views" => views(source).await,
+        "sequences" => sequences(source),
+        "table_constraints" => {
+            [constraints(source), references::table_constraints(source)].concat()
+        }
+        "key_column_usage" => [key_columns(source), references::key_columns(source)].concat(),
+        "referential_constraints" => references::referential(source),
+        "constraint_column_usage" => {
+            [used_columns(source), references::column_usage(source)].concat()
+        }
+        _ => super::security::rows(source), // views of features that are not supported
+    }
+}
+
+fn database<'a>(source: &'a Source<'_>) -> &'a str {
+    &source.context.facts.database.name
+}
+
+async fn tables(source: &Source<'_>) -> Vec<Row> {
+    let kind = |schema: &str, permanent: &'static str| {
+        if is_temporary(schema) { "LOCAL TEMPORARY" } else { permanent }
+    };
+    let line = |table: &std::rc::Rc<TableDescriptor>| {
+        let mut line = source.line();
+        if let Some(known) = table.of_type.and_then(|oid| source.catalog.type_by_oid(oid)) {
+            let own = &known.descriptor.definition;
+            line = line
+                .text("user_defined_type_catalog", database(source))
+                .text("user_defined_type_schema", &own.schema)
+                .text("user_defined_type_name", &own.name);
+        }
+        line.text("table_catalog", database(source))
+            .text("table_schema", &table.schema)
+            .text("table_name", &table.name)
+            .text("table_type", kind(&table.schema, "BASE TABLE"))
+            .text("is_insertable_into", "YES")
+            .text("is_typed", answer(table.of_type.is_some()))
+            .done()
+    };
+    let view = |view: &std::rc::Rc<ViewDescriptor>| {
+        source
+            .line()
+            .text("table_catalog", database(source))
+            .text("table_schema", &view.schema)
+            .text("table_name", &view.name)
+            .text("table_type", kind(&view.schema, "VIEW"))
+            .text("is_insertable_into", updatable(source, view))
+            .text("is_typed", "NO")
+            .done()
+    };
+    // The standard shows no temporary tables of other sessions.
+    let own = source.context.facts.temporary.schema();
+    let is_shown = |schema: &str| !is_temporary(schema) || schema == own;
+    let tables =
+        source.tables().filter(|table| is_shown(&table.schema) && table.materialized.is_none());
+    let views = source.views().filter(|view| is_shown(&view.schema));
+    source.collect(&mut tables.map(line).chain(views.map(view))).await
+}
+
+fn updatable(source: &Source<'_>, view: &std::rc::Rc<ViewDescriptor>) -> &'static str {
+    if view_is_updatable(source.context, &source.catalog, view) { "YES" } else { "NO" }
+}
+
+async fn views(source: &Source<'_>) -> Vec<Row> {
+    let line = |view: &std::rc::Rc<ViewDescriptor>| {
+        source
+            .line()
+            .text("table_catalog", database(source))
+            .text("table_schema", &view.schema)
+            .text("table_name", &view.name)
+            .set(
+                "view_definition",
+                match source.permits(Operation::Own, view.oid) {
+                    true => {
+                        Datum::text(&definition::view(source.context, &source.catalog, view, false))
+                    }
+                    false => Datum::Null,
+                },
+            )
+            .text(
+                "check_option",
+                &view.settings.option("check_option").unwrap_or("none").to_uppercase(),
+            )
+            .text("is_updatable", updatable(source, view))
+            .text("is_insertable_into", updatable(source, view))
+            .text("is_trigger_updatable", answer(view.settings.replaces(TriggerKind::UPDATE)))
+            .text("is_trigger_deletable", answer(view.settings.replaces(TriggerKind::DELETE)))
+            .text("is_trigger_insertable_into", answer(view.settings.replaces(TriggerKind::INSERT)))
+            .done()
+    };
+    source.collect(&mut source.views().map(line)).await
+}
+
+async fn columns(source: &Source<'_>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for table in source.tables().filter(|table| table.materialized.is_none()) {
+        for column in &table.columns {
+            let text = definition::default(source.context, table, column, false);
+            let at = usize::from(column.id);
+            let line = column_row(source, (&table.schema, &table.name), (at, text), column);
+            rows.push(identity(source, table, column).into_iter().fold(line, with_identity).done());
+        }
+    }
+    for view in source.views() {
+        source.context.pause_if_spent().await;
+        let (mut table, scope) = (view.as_table(), super::scope(source.context, &source.catalog));
+        let rules = super::types::view_rules(source, view);
+        table.columns.iter_mut().zip(&*rules).for_each(|(own, rules)| own.rules = *rules);
+        let updatable = updatable_columns(view, None, &scope);
+        for (at, column) in table.columns.iter().enumerate() {
+            let text = definition::default(source.context, &table, column, false);
+            let line = column_row(source, (&view.schema, &view.name), (at, text), column);
+            rows.push(
+                line.text("is_updatable", answer(updatable.as_ref().is_some_and(|all| all[at])))
+                    .done(),
+            );
+        }
+    }
+    rows
+}
+
+/// Returns the sequence of an identity column.
+fn identity<'a>(
+    source: &'a Source<'_>,
+    table: &TableDescriptor,
+    column: &ColumnDescriptor,
+) -> Option<&'a SequenceDescriptor> {
+    column.generated?;
+    let own = source
+        .catalog
+        .sequences_of(table.oid)
+        .find(|own| own.owned_by == Some((table.oid, column.id)))?;
+    Some(own)
+}
+
+fn with_identity(line: RowBuilder, own: &SequenceDescriptor) -> RowBuilder {
+    line.text("identity_start", &own.start.to_string())
+        .text("identity_increment", &own.increment.to_string())
+        .text("identity_minimum", &own.min.to_string())
+        .text("identity_maximum", &own.max.to_string())
+        .text("identity_cycle", answer(own.cycle))
+}
+
+/// Returns the precision of a type, its radix, and the scale.
+fn number_limits(ty: &DataType) -> (Option<i32>, Option<i32>, Option<i32>) {
+    match ty {
+        DataType::Int2 => (Some(16), Some(2), Some(0)),
+        DataType::Int4 => (Some(32), Some(2), Some(0)),
+        DataType::Int8 => (Some(64), Some(2), Some(0)),
+        DataType::Float4 => (Some(24), Some(2), None),
+        DataType::Float8 => (Some(53), Some(2), None),
+        DataType::Numeric { precision } => (
+            precision.map(|(precision, _)| i32::from(precision)),
+            Some(10),
+            precision.map(|(_, scale)| i32::from(scale)),
+        ),
+        _ => (None, None, None), // not a number
+    }
+}
+
+fn column_row(
+    source: &Source<'_>,
+    (schema, table): (&str, &str),
+    (at, default): (usize, Option<String>),
+    column: &ColumnDescriptor,
+) -> RowBuilder {
+    let is_identity = column.generated.is_some() && !column.is_computed();
+    let text = default.as_deref().map_or(Datum::Null, Datum::text);
+    let (default, expression) = match (is_identity, column.is_computed()) {
+        (true, _) => (Datum::Null, Datum::Null),
+        (_, true) => (Datum::Null, text),
+        (..) => (text, Datum::Null),
+    };
+    let number = |value: Option<i32>| value.map_or(Datum::Null, Datum::Int4);
+    let length = match &column.ty {
+        DataType::Varchar(Some(n))
+        | DataType::Char(Some(n))
+        | DataType::Compound(CompoundType { length: Some(n), .. }) => i32::try_from(*n).ok(),
+        _ => None, // without a length
+    };
+    let (precision, radix, scale) = number_limits(&column.ty);
+    let is_string = matches!(column.ty, DataType::Text | DataType::Varchar(_) | DataType::Char(_));
+    let octets = is_string.then(|| length.map_or(1 << 30, |n| n.saturating_mul(4)));
+    let domain = column.rules.domain.and_then(|oid| {
+        source.catalog.type_by_oid(oid).filter(|own| own.descriptor.definition.oid == oid)
+    });
+    let is_required = domain
+        .is_some_and(|own| matches!(&own.descriptor.shape, TypeShape::Domain(it) if it.not_null));
+
+    let generation = match column.generated {
+        Some(Generated::Always) => Datum::text("ALWAYS"),
+        Some(Generated::ByDefault) => Datum::text("BY DEFAULT"),
+        Some(Generated::Stored) | None => Datum::Null,
+    };
+    super::linguistic::with_collation(typed_line(source, column), source, column.tuning.collation)
+        .text("table_catalog", database(source))
+        .text("table_schema", schema)
+        .text("table_name", table)
+        .text("column_name", &column.name)
+        .int4("ordinal_position", i32::try_from(at + 1).unwrap_or(i32::MAX))
+        .set("column_default", default)
+        .text("is_nullable", answer(column.nullable && !is_required))
+        .text("is_self_referencing", "NO")
+        .text("identity_cycle", "NO")
+        .text("udt_catalog", database(source))
+        .text("udt_name", &column.ty.typname())
+        .set("character_maximum_length", number(length))
+        .set("character_octet_length", number(octets))
+        .set("numeric_precision", number(precision))
+        .set("numeric_precision_radix", number(radix))
+        .set("numeric_scale", number(scale))
+        .set("interval_precision", Datum::Null)
+        .set("maximum_cardinality", Datum::Null)
+        .text("dtd_identifier", &(at + 1).to_string())
+        .text("is_identity", if is_identity { "YES" } else { "NO" })
+        .set("identity_generation", generation)
+        .text("is_generated", if column.is_computed() { "ALWAYS" } else { "NEVER" })
+        .set("generation_expression", expression)
+        .text("is_updatable", "YES")
+}
+
+fn schemata(source: &Source<'_>) -> Vec<Row> {
+    let line = |schema: std::rc::Rc<SchemaDescriptor>| {
+        source
+            .line()
+            .text("catalog_name", database(source))
+            .text("schema_name", &schema.name)
+            .text("schema_owner", &owner(source, schema.owner))
+            .done()
+    };
+    let usable = Operation::Whole(privilege::USAGE | privilege::CREATE);
+    source
+        .catalog
+        .schemas(source.database)
+        .filter(|own| source.permits(usable, own.oid))
+        .map(line)
+        .collect()
+}
+
+fn sequences(source: &Source<'_>) -> Vec<Row> {
+    let line = |sequence: &SequenceDescriptor| {
+        let bits = match sequence.ty {
+            DataType::Int2 => 16,
+            DataType::Int4 => 32,
+            _ => 64, // bigint
+        };
+        source
+            .line()
+            .text("sequence_catalog", database(source))
+            .text("sequence_schema", &sequence.schema)
+            .text("sequence_name", &sequence.name)
+            .text("data_type", &sequence.ty.base_name())
+            .int4("numeric_precision", bits)
+            .int4("numeric_precision_radix", 2)
+            .int4("numeric_scale", 0)
+            .text("start_value", &sequence.start.to_string())
+            .text("minimum_value", &sequence.min.to_string())
+            .text("maximum_value", &sequence.max.to_string())
+            .text("increment", &sequence.increment.to_string())
+            .text("cycle_option", if sequence.cycle { "YES" } else { "NO" })
+            .done()
+    };
+    let generated =
+        |(table, column)| source.catalog.table_by_oid(table)?.column_by_id(column)?.generated;
+    each_sequence(source)
+        .filter(|own| own.owned_by.and_then(generated).is_none())
+        .map(line)
+        .collect()
+}
+
+fn constraints(source: &Source<'_>) -> Vec<Row> {
+    let line = |table: &TableDescriptor, name: &str, kind: &str| {
+        source
+            .line()
+            .text("constraint_catalog", database(source))
+            .text("constraint_schema", &table.schema)
+            .text("constraint_name", name)
+            .text("table_catalog", database(source))
+            .text("table_schema", &table.schema)
+            .text("table_name", &table.name)
+            .text("constraint_type", kind)
+            .text("is_deferrable", "NO")
+            .text("initially_deferred", "NO")
+            .text("enforced", "YES")
+    };
+    let mut rows = Vec::new();
+    for table in source.tables() {
+        for index in table.indexes.iter().filter(|index| index.constraint && index.is_key()) {
+            let kind = if index.is_declared_key() { "PRIMARY KEY" } else { "UNIQUE" };
+            let own = &index.options;
+            let distinct = if index.is_declared_key() {
+                Datum::Null
+            } else {
+                Datum::text(answer(!own.nulls_equal))
+            };
+            rows.push(
+                line(table, &index.name, kind)
+                    .text("is_deferrable", answer(own.deferred.is_some()))
+                    .text("initially_deferred", answer(own.deferred == Some(true)))
+                    .set("nulls_distinct", distinct)
+                    .done(),
+            );
+        }
+        rows.extend(table.checks.iter().map(|check| line(table, &check.name, "CHECK").done()));
+        let not_null = table.columns.iter().filter(|column| !column.nullable);
+        rows.extend(
+            not_null
+                .map(|column| line(table, &not_null_name(source, table, column), "CHECK").done()),
+        );
+    }
+    rows
+}
+
+/// Returns the name that the standard's views give to a NOT NULL constraint.
+fn not_null_name(
+    source: &Source<'_>,
+    table: &TableDescriptor,
+    column: &ColumnDescriptor,
+) -> String {
+    let schema = source.namespace(&table.schema);
+    format!("{schema}_{}_{}_not_null", table.oid, column.id + 1)
+}
+
+/// Returns the columns of all constraints, except for NOT NULL.
+fn used_columns(source: &Source<'_>) -> Vec<Row> {
+    let line = |table: &TableDescriptor, column: &str, name: &str| {
+        source
+            .line()
+            .text("table_catalog", database(source))
+            .text("table_schema", &table.schema)
+            .text("table_name", &table.name)
+            .text("column_name", column)
+            .text("constraint_catalog", database(source))
+            .text("constraint_schema", &table.schema)
+            .text("constraint_name", name)
+            .done()
+    };
+    let mut rows = Vec::new();
+    for table in source.tables() {
+        for check in &table.checks {
+            let columns = check.columns.iter().filter_map(|id| table.column_by_id(*id));
+            rows.extend(columns.map(|column| line(table, &column.name, &check.name)));
+        }
+    }
+    rows
+}
+
+fn key_columns(source: &Source<'_>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for table in source.tables() {
+        for index in table.indexes.iter().filter(|index| index.constraint && index.is_key()) {
+            for (at, key) in index.columns.iter().enumerate() {
+                let column = &table.columns[usize::from(key.column)];
+                let line = source
+                    .line()
+                    .text("constraint_catalog", database(source))
+                    .text("constraint_schema", &table.schema)
+                    .text("constraint_name", &index.name)
+                    .text("table_catalog", database(source))
+                    .text("table_schema", &table.schema)
+                    .text("table_name", &table.name)
+                    .text("column_name", &column.name)
+                    .int4("ordinal_position", i32::try_from(at + 1).unwrap_or(i32::MAX))
+                    .set("position_in_unique_constraint", Datum::Null);
+                rows.push(line.done());
+            }
+        }
+    }
+    rows
+}
+
+/// Begins a row of `columns` with the kind, schema, domain and precision of a column's type.
+fn typed_line(source: &Source<'_>, column: &ColumnDescriptor) -> RowBuilder {
+    let (ty, scope) = (&column.ty, super::scope(source.context, &source.catalog));
+    let defined = |oid: Option<u32>| {
+        source.catalog.type_by_oid(oid?).map(|known| &known.descriptor.definition)
+    };
+    let schema =
+        defined(ty.user_oid()).map(|own| own.schema.as_str()).or(scope.extension_schema(ty.oid()));
+    let kind = match ty {
+        DataType::Array(_) => "ARRAY".into(),
+        _ if schema.is_some() => "USER-DEFINED".into(),
+        _ => ty.base_name(),
+    };
+    let precision = source.catalog.precision_of(column.rules);
+    let fields = precision.filter(|own| *ty == DataType::Interval && own.fields().is_some());
+    let digits = match ty.category() {
+        _ if *ty == DataType::Date => Datum::Int4(0),
+        b'D' | b'T' => Datum::Int4(precision.and_then(TimePrecision::digits).unwrap_or(6).into()),
+        _ => Datum::Null,
+    };
+    let line = source
+        .line()
+        .text("data_type", &kind)
+        .text("udt_schema", schema.unwrap_or("pg_catalog"))
+        .set(
+            "interval_type",
+            fields.map_or(Datum::Null, |own| Datum::text(own.suffix().to_uppercase().trim())),
+        )
+        .set("datetime_precision", digits);
+    match defined(column.rules.domain).filter(|own| Some(own.oid) == column.rules.domain) {
+        Some(own) => line
+            .text("domain_catalog", database(source))
+            .text("domain_schema", &own.schema)
+            .text("domain_name", &own.name),
+        None => line,
+    }
+}
+
+fn answer(truth: bool) -> &'static str {
+    if truth { "YES" } else { "NO" }
+}

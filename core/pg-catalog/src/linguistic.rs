@@ -1,0 +1,200 @@
+//! Collations and the objects of text search in the system views.
+
+use std::rc::Rc;
+use std::sync::OnceLock;
+
+use crate::functions::Outcome;
+use crate::row_builder::RowBuilder;
+use crate::rows::Source;
+use shardforge_base::auth::principal::SUPERUSER_OID;
+use shardforge_base::auth::privilege;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::ObjectName;
+use shardforge_planner::bind::deparse::{object_name, quoted, split_name};
+use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::collation::{
+    BUILT_IN_COLLATIONS, CollationDefinition, DEFAULT_COLLATION,
+};
+use shardforge_planner::catalog::routine_form::RoutineForm;
+use shardforge_planner::catalog::snapshot::PG_CATALOG;
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_value::collation::COLLATOR_VERSION;
+use shardforge_value::datum::{Datum, Row};
+use shardforge_value::search::configuration::{DEFAULT_PARSER, TextMapping, built_in_objects};
+use shardforge_value::search::dictionary::{TEMPLATES, TextDictionary};
+use shardforge_value::types::type_table::oid::REGCONFIG;
+
+/// `pg_collation`
+pub(crate) fn collations(source: &Source<'_>) -> Vec<Row> {
+    // Tools join this table for the columns of each table.
+    static BUILT_IN: OnceLock<Vec<Row>> = OnceLock::new();
+    let line = |oid: u32, [schema, name]: [&str; 2], owner: u32, own: &CollationDefinition| {
+        let is_portable = own.is_icu || matches!(oid, DEFAULT_COLLATION | 950 | 951);
+        let line = source
+            .line()
+            .oid("oid", oid)
+            .text("collname", name)
+            .oid("collnamespace", source.namespace(schema))
+            .oid("collowner", owner)
+            .bool("collisdeterministic", own.is_deterministic)
+            .int4("collencoding", if is_portable { -1 } else { super::cluster::UTF8 })
+            .set(
+                "collversion",
+                own.tag.as_ref().map_or(Datum::Null, |_| Datum::text(COLLATOR_VERSION)),
+            );
+        match &own.locales {
+            _ if oid == DEFAULT_COLLATION => line.text("collprovider", "d"),
+            [locale, _] if own.is_icu => {
+                line.text("collprovider", "i").text("colliculocale", locale)
+            }
+            [order, letters] => {
+                line.text("collprovider", "c").text("collcollate", order).text("collctype", letters)
+            }
+        }
+        .done()
+    };
+    let built_in = BUILT_IN.get_or_init(|| {
+        BUILT_IN_COLLATIONS
+            .iter()
+            .map(|(oid, (name, own))| line(*oid, [PG_CATALOG, name], SUPERUSER_OID, own))
+            .collect()
+    });
+    let wanted =
+        BUILT_IN_COLLATIONS.keys().zip(built_in).filter(|(oid, _)| source.wants("oid", **oid));
+    let of_users = source.catalog.routines(source.database).filter_map(|own| match &own.form {
+        RoutineForm::Collation(definition) => {
+            Some(line(own.oid, [&own.schema, &own.name], own.owner, definition))
+        }
+        _ => None,
+    });
+    wanted.map(|(_, row)| row.clone()).chain(of_users).collect()
+}
+
+/// Adds a collation to a row of `information_schema`, unless it is the default.
+pub(crate) fn with_collation(
+    line: RowBuilder,
+    source: &Source<'_>,
+    collation: Option<u32>,
+) -> RowBuilder {
+    let Some(oid) = collation else { return line };
+    line.text("collation_catalog", &source.context.facts.database.name)
+        .text("collation_schema", source.catalog.routine(oid).map_or(PG_CATALOG, |own| &own.schema))
+        .text("collation_name", source.catalog.collation_name(collation))
+}
+
+/// `pg_collation_is_visible`
+pub(crate) fn collation_is_visible(context: &ExecContext, oid: u32) -> Outcome {
+    Ok(has_no_schema(super::scope(context, &*context.catalog()?).shown_collation(oid)))
+}
+
+fn has_no_schema(shown: Option<String>) -> Datum {
+    shown.map_or(Datum::Null, |name| Datum::Bool(split_name(&name).len() == 1))
+}
+
+/// Converts a string to a name. Fails with 42501 if the role may not use its schema.
+pub(crate) fn parsed_name(context: &ExecContext, text: &str) -> Result<ObjectName, SqlError> {
+    let (parts, catalog) = (split_name(text), context.catalog()?);
+    match &parts[..] {
+        [_] => {}
+        [schema, _] => {
+            let found = catalog
+                .schema(context.facts.database.oid, schema)
+                .ok_or_else(|| super::names::no_schema(schema))?;
+            context.authorize(&catalog, Operation::Whole(privilege::USAGE), found.oid)?;
+        }
+        _ => return Err(SqlError::new(sqlstate::INVALID_NAME, "invalid name syntax")),
+    }
+    Ok(object_name(text))
+}
+
+/// `pg_ts_config_is_visible` and `pg_ts_dict_is_visible`
+pub(crate) fn search_object_is_visible(context: &ExecContext, ty: u32, oid: u32) -> Outcome {
+    Ok(has_no_schema(super::scope(context, &*context.catalog()?).shown_search_object(ty, oid)))
+}
+
+/// Returns the dictionaries of a configuration. The catalog keeps them.
+pub(crate) fn mapping(context: &ExecContext, oid: u32) -> Result<Rc<TextMapping>, SqlError> {
+    let (catalog, key) = (context.catalog()?, (oid, context.facts.database.oid));
+    if let Some(known) =
+        catalog.compiled.borrow().get(&key).and_then(|own| Rc::clone(own).downcast().ok())
+    {
+        return Ok(known);
+    }
+    let (scope, mut all) = (super::scope(context, &catalog), TextMapping::new());
+    for (class, oids) in scope.mapping(oid)? {
+        all.insert(
+            class,
+            oids.into_iter().map(|oid| scope.dictionary(oid)).collect::<Result<_, _>>()?,
+        );
+    }
+    let all = Rc::new(all);
+    catalog.compiled.borrow_mut().insert(key, all.clone());
+    Ok(all)
+}
+
+/// The tables `pg_ts_*`.
+pub(crate) fn text_search(source: &Source<'_>) -> Vec<Row> {
+    let (scope, mut lines) = (super::scope(source.context, &source.catalog), Vec::new());
+    let line = |prefix: &str, oid: u32, name: &str| {
+        let of_user = source.catalog.routine(oid).map(|own| own.schema.as_str());
+        let schema = of_user.or(scope.built_in_schema(oid))?;
+        let named = source.line().oid("oid", oid).text(&format!("{prefix}name"), name);
+        Some(named.oid(&format!("{prefix}namespace"), source.namespace(schema)))
+    };
+    let configurations = built_in_objects(REGCONFIG).map(|(oid, name)| {
+        (oid, name, RoutineForm::Configuration(scope.mapping(oid).unwrap_or_default()))
+    });
+    let dictionaries = TextDictionary::built_in()
+        .map(|own| (own.oid, own.name(), RoutineForm::Dictionary(own.template, own.options())));
+    let of_users = source
+        .catalog
+        .routines(source.database)
+        .map(|own| (own.oid, own.name.clone(), own.form.clone()));
+    for (oid, name, form) in configurations.chain(dictionaries).chain(of_users) {
+        let owner = source.catalog.routine(oid).map_or(SUPERUSER_OID, |own| own.owner);
+        match (source.view.name, form) {
+            ("pg_ts_config", RoutineForm::Configuration(_)) => lines.extend(
+                line("cfg", oid, &name)
+                    .map(|own| own.oid("cfgowner", owner).oid("cfgparser", DEFAULT_PARSER)),
+            ),
+            ("pg_ts_config_map", RoutineForm::Configuration(all)) => {
+                for (class, oids) in all {
+                    let start =
+                        || source.line().oid("mapcfg", oid).int4("maptokentype", class.into());
+                    lines.extend(
+                        (1..).zip(oids).map(|(number, own)| {
+                            start().int4("mapseqno", number).oid("mapdict", own)
+                        }),
+                    );
+                }
+            }
+            ("pg_ts_dict", RoutineForm::Dictionary(template, options)) => {
+                let text = Vec::from_iter(
+                    options.iter().map(|(key, own)| format!("{key} = {}", quoted(own))),
+                )
+                .join(", ");
+                let text = if text.is_empty() { Datum::Null } else { Datum::text(&text) };
+                lines.extend(line("dict", oid, &name).map(|own| {
+                    own.oid("dictowner", owner)
+                        .oid("dicttemplate", template)
+                        .set("dictinitoption", text)
+                }));
+            }
+            _ => {} // belongs to another table
+        }
+    }
+    match source.view.name {
+        "pg_ts_parser" => lines.extend(line("prs", DEFAULT_PARSER, "default").map(|own| {
+            ["prsstart", "prstoken", "prsend", "prsheadline", "prslextype"]
+                .into_iter()
+                .zip(3717..)
+                .fold(own, |own, (column, oid)| own.oid(column, oid))
+        })),
+        // PostgreSQL's functions of a template have the OIDs before its own.
+        "pg_ts_template" => lines.extend(TEMPLATES.into_iter().filter_map(|(oid, name)| {
+            Some(line("tmpl", oid, name)?.oid("tmplinit", oid - 2).oid("tmpllexize", oid - 1))
+        })),
+        _ => {}
+    }
+    lines.into_iter().map(RowBuilder::done).collect()
+}

@@ -1,0 +1,200 @@
+//! Publications and replication slots in the system views.
+
+use std::rc::Rc;
+
+use crate::definition::over_table;
+use crate::functions::Outcome;
+use crate::replication::functions::lsn;
+use crate::replication::pgoutput::no_publication;
+use crate::replication::slots::{self, ReplicationSlot, ReplicationSlots, SlotPhase};
+use crate::row_builder::RowBuilder;
+use crate::rows::Source;
+use shardforge_base::error::SqlError;
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::publication::{
+    PUBLISHED_ACTIONS, Publication, PublicationEntry, Publishing,
+};
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_sql::context::activity::SessionView;
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_value::datum::{Datum, Row};
+use shardforge_value::types::DataType;
+
+/// Returns the tables under whose names a publication has changes.
+fn published<'a>(
+    catalog: &'a Catalog,
+    database: u32,
+    publication: &'a Publication,
+) -> impl Iterator<Item = (&'a Rc<TableDescriptor>, Publishing<'a>)> {
+    catalog.tables(database).filter_map(|table| {
+        Some((table, catalog.publishing(publication, table).filter(|own| own.level == 0)?))
+    })
+}
+
+/// Returns the column list and the row filter of an entry.
+fn restrictions(
+    entry: Option<&PublicationEntry>,
+    table: &Rc<TableDescriptor>,
+    context: &ExecContext,
+) -> [Datum; 2] {
+    let numbers = entry
+        .filter(|own| !own.columns.is_empty())
+        .map(|own| own.columns.iter().map(|id| Datum::Int2(*id as i16 + 1)));
+    let filter = entry
+        .and_then(PublicationEntry::filter)
+        .map(|own| Datum::text(&over_table(context, table, &own, false)));
+    [numbers.map(|all| Datum::array(DataType::Int2, all.collect())), filter]
+        .map(|own| own.unwrap_or(Datum::Null))
+}
+
+/// `pg_publication`, and the three views whose names begin so.
+pub(crate) async fn rows(source: &Source<'_>) -> Vec<Row> {
+    let (catalog, context, mut rows) = (&source.catalog, source.context, Vec::new());
+    for own in catalog.publications(&context.facts.database.name) {
+        match source.view.name {
+            "pg_publication" => {
+                let line = source
+                    .line()
+                    .oid("oid", own.oid)
+                    .text("pubname", &own.name)
+                    .oid("pubowner", own.owner);
+                let line = PUBLISHED_ACTIONS
+                    .iter()
+                    .zip(own.actions)
+                    .fold(line, |line, (word, is_on)| line.bool(&format!("pub{word}"), is_on));
+                rows.push(
+                    line.bool("puballtables", own.has_all_tables)
+                        .bool("pubviaroot", own.is_via_root)
+                        .done(),
+                );
+            }
+            "pg_publication_namespace" => {
+                rows.extend(catalog.schemas(source.database).filter_map(|schema| {
+                    let (_, oid) = own.schemas.iter().find(|listed| listed.0 == schema.oid)?;
+                    Some([*oid, own.oid, schema.oid].map(Datum::Oid).to_vec())
+                }))
+            }
+            "pg_publication_rel" => {
+                rows.extend(catalog.tables(source.database).filter_map(|table| {
+                    let entry =
+                        table.published.iter().find(|entry| entry.publication == own.oid)?;
+                    let [columns, filter] = restrictions(Some(entry), table, context);
+                    Some(
+                        [entry.oid, own.oid, table.oid]
+                            .map(Datum::Oid)
+                            .into_iter()
+                            .chain([filter, columns])
+                            .collect(),
+                    )
+                }))
+            }
+            _ => rows.extend(published(catalog, source.database, own).map(|(table, how)| {
+                let names = table
+                    .columns
+                    .iter()
+                    .filter(|own| how.has_column(own.id))
+                    .map(|own| Datum::text(&own.name));
+                let [_, filter] = restrictions(how.entry, table, context);
+                let first = [&own.name, &table.schema, &table.name].map(|name| Datum::text(name));
+                first
+                    .into_iter()
+                    .chain([Datum::array(DataType::Name, names.collect()), filter])
+                    .collect()
+            })),
+        }
+        context.tick(catalog.tables(source.database).count()).await;
+    }
+    rows
+}
+
+/// Returns the rows of `pg_get_publication_tables` as three values each.
+pub(crate) fn tables(context: &ExecContext, name: &str) -> Outcome {
+    let (catalog, database) = (context.catalog()?, &context.facts.database);
+    let own = catalog
+        .publications(&database.name)
+        .iter()
+        .find(|own| own.name == name)
+        .ok_or_else(|| no_publication(name))?;
+    let values = published(&catalog, database.oid, own).flat_map(|(table, how)| {
+        [Datum::Oid(table.oid)].into_iter().chain(restrictions(how.entry, table, context))
+    });
+    Ok(Datum::array(DataType::Unknown, values.collect()))
+}
+
+pub(crate) fn identity_index(context: &ExecContext, oid: u32) -> Outcome {
+    Ok(context
+        .catalog()?
+        .table_by_oid(oid)
+        .and_then(|own| own.identity_index())
+        .map_or(Datum::Null, |own| Datum::Oid(own.oid)))
+}
+
+/// `pg_replication_slots` and `pg_stat_replication`. They show the present state in each transaction but a stale one.
+pub(crate) async fn slots(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
+    let (services, txn) = (&source.context.services, &source.context.open.txn);
+    let fresh = if txn.is_stale() { None } else { Some(slots::begin(services).await?) };
+    let all = ReplicationSlots::read(fresh.as_ref().unwrap_or(txn)).await?.0;
+    let sessions = if all.values().any(|own| own.holder.is_some()) {
+        services.all_sessions().await
+    } else {
+        Vec::new()
+    };
+    let lines = all.iter().filter_map(|(name, own)| {
+        if source.view.name == "pg_stat_replication" {
+            return Some(sender(
+                source,
+                own,
+                own.session(&sessions).filter(|own| own.query.starts_with("START_REPLICATION"))?,
+            ));
+        }
+        let line = match own.database {
+            0 => source.line().text("slot_type", "physical").set("datoid", Datum::Null),
+            oid => source
+                .line()
+                .text("plugin", "pgoutput")
+                .text("slot_type", "logical")
+                .oid("datoid", oid)
+                .text("database", &source.catalog.databases().find(|own| own.oid == oid)?.name),
+        };
+        let position_unless =
+            |phase| if own.phase == phase { Datum::Null } else { lsn(own.confirmed) };
+        let process = own.session(&sessions).map(|own| Datum::Int4(own.process.cast_signed()));
+        let line = line
+            .text("slot_name", name)
+            .bool("temporary", own.is_temporary)
+            .bool("active", process.is_some())
+            .set("active_pid", process.unwrap_or(Datum::Null))
+            .set("restart_lsn", position_unless(SlotPhase::Lost))
+            .set("confirmed_flush_lsn", position_unless(SlotPhase::Starting))
+            .text("wal_status", if own.phase == SlotPhase::Lost { "lost" } else { "reserved" });
+        Some(
+            ["xmin", "catalog_xmin", "safe_wal_size"]
+                .into_iter()
+                .fold(line, |line, name| line.set(name, Datum::Null))
+                .done(),
+        )
+    });
+    Ok(lines.collect())
+}
+
+/// Returns a row of `pg_stat_replication`. It has only what other views show to all roles.
+fn sender(source: &Source<'_>, slot: &ReplicationSlot, session: &SessionView) -> Row {
+    let role = source
+        .catalog
+        .security
+        .roles
+        .get(&session.role)
+        .map_or(Datum::Null, |own| Datum::text(&own.name));
+    let line = RowBuilder::nulls(source.view)
+        .int4("pid", session.process.cast_signed())
+        .oid("usesysid", session.role)
+        .set("usename", role)
+        .text("application_name", &session.application)
+        .text("state", "streaming")
+        .int4("sync_priority", 0)
+        .text("sync_state", "async");
+    ["write_lsn", "flush_lsn", "replay_lsn"]
+        .into_iter()
+        .fold(line, |line, name| line.set(name, lsn(slot.confirmed)))
+        .done()
+}

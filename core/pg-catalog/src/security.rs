@@ -1,0 +1,342 @@
+//! System views of roles, privileges and policies, and the columns about them in other views.
+
+use std::rc::Rc;
+
+use crate::row_builder::RowBuilder;
+use crate::rows::Source;
+use crate::{definition, privileges};
+use shardforge_base::auth::principal::{Principal, RoleGrant};
+use shardforge_base::auth::privilege;
+use shardforge_base::auth::privilege::{Rights, SecuredKind};
+use shardforge_base::auth::scram;
+use shardforge_planner::catalog::authorize::{Operation, Reach};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::security::{PolicyCondition, RowPolicy, Secured};
+use shardforge_planner::catalog::snapshot::{INFORMATION_SCHEMA, PUBLIC, Relation};
+use shardforge_value::datum::{Datum, Row};
+use shardforge_value::types::DataType;
+
+impl RowBuilder {
+    /// Sets those of the columns that the view has.
+    fn each<const N: usize>(self, source: &Source<'_>, values: [(&str, Datum); N]) -> Row {
+        values
+            .into_iter()
+            .filter(|(name, _)| position(source, name).is_some())
+            .fold(self, |line, (name, value)| line.set(name, value))
+            .done()
+    }
+}
+
+impl Source<'_> {
+    /// Whether the role owns an object, or may perform an operation on it.
+    pub(crate) fn permits(&self, operation: Operation, oid: u32) -> bool {
+        let authority = self.context.authority(&self.catalog);
+        [Operation::Own, operation].into_iter().any(|own| authority.authorize(own, oid).is_ok())
+    }
+
+    /// Whether this view of `information_schema` shows a relation or its column to the role.
+    pub(crate) fn shows(&self, oid: u32, column: Option<&str>) -> bool {
+        let operation = match (self.view.name, column) {
+            ("columns" | "key_column_usage", Some(name)) => Operation::Column(
+                privilege::OF_COLUMNS,
+                self.catalog.column_number(oid, name).unwrap_or(0),
+            ),
+            ("table_constraints" | "referential_constraints" | "triggers", _) => {
+                Operation::AnyColumn(!privilege::SELECT)
+            }
+            ("constraint_column_usage", _) => Operation::Own,
+            _ => Operation::AnyColumn(Rights::MAX),
+        };
+        self.permits(operation, oid)
+    }
+}
+
+fn position(source: &Source<'_>, column: &str) -> Option<usize> {
+    source.view.columns.iter().position(|(name, _)| *name == column)
+}
+
+fn yes(holds: bool) -> Datum {
+    Datum::text(if holds { "YES" } else { "NO" })
+}
+
+pub(crate) fn roles(source: &Source<'_>) -> Vec<Row> {
+    let is_short = position(source, "usename").is_some();
+    let shows_verifiers = matches!(source.view.name, "pg_authid" | "pg_shadow")
+        && source.context.authority(&source.catalog).is_superuser();
+    let password = |role: &Principal| match &role.verifier {
+        _ if !shows_verifiers => Datum::text("********"),
+        Some(verifier) => Datum::text(&scram::to_text(verifier)),
+        None => Datum::Null,
+    };
+    let settings = |role: u32| {
+        let own =
+            source.catalog.settings.values().filter(|own| (own.role, own.database) == (role, 0));
+        let texts: Vec<_> =
+            own.map(|own| Datum::text(&format!("{}={}", own.name, own.value))).collect();
+        if texts.is_empty() { Datum::Null } else { Datum::array(DataType::Text, texts) }
+    };
+    let line = |role: &Rc<Principal>| {
+        let (own, name) = (&role.options, |long, short| if is_short { short } else { long });
+        source.line().each(
+            source,
+            [
+                (name("oid", "usesysid"), Datum::Oid(role.oid)),
+                (name("rolname", "usename"), Datum::text(&role.name)),
+                (name("rolsuper", "usesuper"), Datum::Bool(role.superuser)),
+                (name("rolcreatedb", "usecreatedb"), Datum::Bool(role.create_database)),
+                (name("rolreplication", "userepl"), Datum::Bool(own.replication)),
+                (name("rolbypassrls", "usebypassrls"), Datum::Bool(own.bypasses_policies)),
+                (
+                    name("rolvaliduntil", "valuntil"),
+                    own.valid_until.map_or(Datum::Null, Datum::Timestamptz),
+                ),
+                (name("rolconfig", "useconfig"), settings(role.oid)),
+                ("rolinherit", Datum::Bool(!own.no_inherit)),
+                ("rolcreaterole", Datum::Bool(role.create_role)),
+                ("rolcanlogin", Datum::Bool(role.login)),
+                ("rolconnlimit", Datum::Int4(own.connection_limit.map_or(-1, u32::cast_signed))),
+                (name("rolpassword", "passwd"), password(role)),
+            ],
+        )
+    };
+    source.catalog.principals().filter(|role| role.login || !is_short).map(line).collect()
+}
+
+/// The rows of the other views of this module. Empty for an unknown view.
+pub(crate) fn rows(source: &Source<'_>) -> Vec<Row> {
+    let (security, authority) =
+        (&source.catalog.security, source.context.authority(&source.catalog));
+    let protections = security.protections.values().filter(|own| own.of.0 == source.database);
+    match source.view.name {
+        "enabled_roles" => security
+            .roles
+            .values()
+            .filter(|role| authority.reaches(role.oid, Reach::Privileges))
+            .map(|role| source.line().text("role_name", &role.name).done())
+            .collect(),
+        "pg_auth_members" | "applicable_roles" => {
+            let members = security.roles.values().filter(|role| {
+                source.view.name == "pg_auth_members"
+                    || authority.reaches(role.oid, Reach::Privileges)
+            });
+            let line = |member: &Principal, grant: &RoleGrant| {
+                Some(source.line().each(
+                    source,
+                    [
+                        ("roleid", Datum::Oid(grant.role)),
+                        ("member", Datum::Oid(member.oid)),
+                        ("grantor", Datum::Oid(grant.grantor)),
+                        ("admin_option", Datum::Bool(grant.admin)),
+                        ("grantee", Datum::text(&member.name)),
+                        ("role_name", Datum::text(&security.roles.get(&grant.role)?.name)),
+                        ("is_grantable", yes(grant.admin)),
+                    ],
+                ))
+            };
+            members
+                .flat_map(|member| {
+                    member.options.member_of.iter().filter_map(|grant| line(member, grant))
+                })
+                .collect()
+        }
+        "pg_default_acl" => protections
+            .zip(1 << 31..)
+            .filter_map(|(own, oid)| {
+                let (schema, kind) = own.of.2?;
+                Some(
+                    source
+                        .line()
+                        .oid("oid", oid)
+                        .oid("defaclrole", own.of.1)
+                        .oid("defaclnamespace", schema)
+                        .text("defaclobjtype", ["r", "S", "f", "T", "n", "d"][kind as usize])
+                        .set(
+                            "defaclacl",
+                            privileges::shown(&source.catalog, own.of.1, own.lists.get(&0)?),
+                        )
+                        .done(),
+                )
+            })
+            .collect(),
+        "pg_policy" | "pg_policies" => protections
+            .flat_map(|own| {
+                own.policies.iter().filter_map(|policy| {
+                    Some(policy_row(source, source.catalog.table_by_oid(own.of.1)?, policy))
+                })
+            })
+            .collect(),
+        _ => privilege_rows(source),
+    }
+}
+
+fn policy_row(source: &Source<'_>, table: &TableDescriptor, policy: &RowPolicy) -> Row {
+    let text = |condition: &Option<PolicyCondition>| {
+        condition.as_ref().map_or(Datum::Null, |PolicyCondition { view, .. }| {
+            Datum::text(&definition::policy_condition(source.context, &source.catalog, table, view))
+        })
+    };
+    let (_, letter, word) = privilege::each(policy.commands)
+        .next()
+        .filter(|_| policy.commands != Rights::MAX)
+        .unwrap_or((0, '*', "ALL"));
+    let name = |role: &u32| {
+        Datum::text(source.catalog.security.roles.get(role).map_or("public", |role| &role.name))
+    };
+    source.line().each(
+        source,
+        [
+            ("oid", Datum::Oid(policy.oid)),
+            ("polname", Datum::text(&policy.name)),
+            ("polrelid", Datum::Oid(table.oid)),
+            ("polcmd", Datum::text(&letter.to_string())),
+            ("polpermissive", Datum::Bool(!policy.is_restrictive)),
+            (
+                "polroles",
+                Datum::array(DataType::Oid, policy.roles.iter().copied().map(Datum::Oid).collect()),
+            ),
+            ("polqual", text(&policy.using)),
+            ("polwithcheck", text(&policy.check)),
+            ("schemaname", Datum::text(&table.schema)),
+            ("tablename", Datum::text(&table.name)),
+            ("policyname", Datum::text(&policy.name)),
+            (
+                "permissive",
+                Datum::text(if policy.is_restrictive { "RESTRICTIVE" } else { "PERMISSIVE" }),
+            ),
+            ("roles", Datum::array(DataType::Name, policy.roles.iter().map(name).collect())),
+            ("cmd", Datum::text(word)),
+            ("qual", text(&policy.using)),
+            ("with_check", text(&policy.check)),
+        ],
+    )
+}
+
+fn grants(source: &Source<'_>, kind: SecuredKind, listed: Rights) -> Vec<Row> {
+    let (catalog, mut rows) = (&source.catalog, Vec::new());
+    let is_listed = |object: &Secured| {
+        object.kind == kind
+            && object.word != "materialized view"
+            && catalog.routine(object.of.1).is_none_or(|own| own.form.is_callable())
+    };
+    for object in catalog.all_secured(source.database).filter(is_listed) {
+        let role = |stored| {
+            Datum::text(
+                catalog
+                    .security
+                    .roles
+                    .get(&object.role(stored))
+                    .map_or("PUBLIC", |role| &role.name),
+            )
+        };
+        let is_ours = |stored| {
+            source.context.authority(catalog).reaches(object.role(stored), Reach::Privileges)
+        };
+        for (number, column) in if listed == privilege::OF_COLUMNS {
+            catalog.column_names(object.of.1)
+        } else {
+            vec![(0, "")]
+        } {
+            for item in
+                privilege::merged([catalog.acl(&object, 0), catalog.acl(&object, number)].concat())
+                    .into_iter()
+                    .filter(|item| is_ours(item.grantee) || is_ours(item.grantor))
+            {
+                rows.extend(privilege::each(item.rights & listed).map(|(bit, _, word)| {
+                    source
+                        .view
+                        .columns
+                        .iter()
+                        .map(|(name, _)| match *name {
+                            "grantor" => role(item.grantor),
+                            "grantee" => role(item.grantee),
+                            "privilege_type" => Datum::text(word),
+                            "column_name" => Datum::text(column),
+                            "is_grantable" => {
+                                yes(item.options & bit != 0 || item.grantee == privilege::OWNER)
+                            }
+                            "with_hierarchy" => yes(bit == privilege::SELECT),
+                            "specific_name" => {
+                                Datum::text(&format!("{}_{}", object.name, object.of.1))
+                            }
+                            _ if name.ends_with("_catalog") => {
+                                Datum::text(&source.context.facts.database.name)
+                            }
+                            _ if name.ends_with("_schema") => {
+                                Datum::text(catalog.schema_of(object.of.1).unwrap_or_default())
+                            }
+                            _ => Datum::text(&object.name),
+                        })
+                        .collect()
+                }));
+            }
+        }
+    }
+    rows
+}
+
+/// Fills the columns for privileges and row-level security. Removes the rows of `information_schema` for relations
+/// and columns that the role cannot use.
+pub(crate) fn complete(source: &Source<'_>, mut rows: Vec<Row>) -> Vec<Row> {
+    let (catalog, authority) = (&source.catalog, source.context.authority(&source.catalog));
+    let at = |names: &[&str]| names.iter().find_map(|name| position(source, name));
+    let names = at(&["table_schema", "schemaname", "event_object_schema", "sequence_schema"])
+        .zip(at(&["table_name", "tablename", "event_object_table", "sequence_name"]));
+    let relation = |row: &Row| {
+        names
+            .and_then(|(schema, name)| {
+                catalog.relation(source.database, &[], row[schema].as_str(), row[name].as_str()?)
+            })
+            .map(Relation::oid)
+    };
+    if source.view.schema == INFORMATION_SCHEMA && !authority.is_superuser() {
+        let column = at(&["column_name"]);
+        rows.retain(|row| {
+            relation(row)
+                .is_none_or(|oid| source.shows(oid, column.and_then(|at| row[at].as_str())))
+        });
+    }
+    let (list, enabled, forced) = (
+        at(&["relacl", "attacl", "proacl", "typacl", "nspacl", "datacl"]),
+        at(&["relrowsecurity", "rowsecurity"]),
+        at(&["relforcerowsecurity"]),
+    );
+    let (oid, column, is_database) =
+        (at(&["oid", "attrelid"]), at(&["attnum"]), source.view.name == "pg_database");
+    for row in rows.iter_mut().filter(|_| list.or(enabled).is_some()) {
+        let Some(oid) =
+            oid.and_then(|at| row[at].as_i64()?.try_into().ok()).or_else(|| relation(row))
+        else {
+            continue;
+        };
+        let stored = catalog.security.protections.get(&(
+            if is_database { oid } else { source.database },
+            oid,
+            None,
+        ));
+        let column = column.and_then(|at| row[at].as_i64()).unwrap_or(0) as i16;
+        if let Some(at) = list
+            && (stored.is_some_and(|own| own.lists.contains_key(&column))
+                || source.view.name == "pg_namespace" && oid == source.namespace(PUBLIC))
+            && let Some(object) = catalog
+                .secured(source.database, oid)
+                .filter(|object| source.view.name != "pg_type" || object.kind == SecuredKind::Type)
+        {
+            row[at] = privileges::shown(catalog, object.owner, &catalog.acl(&object, column));
+        }
+        for (at, holds) in stored.iter().flat_map(|own| {
+            enabled.zip(Some(own.row_security)).into_iter().chain(forced.zip(Some(own.is_forced)))
+        }) {
+            row[at] = Datum::Bool(holds);
+        }
+    }
+    rows
+}
+
+fn privilege_rows(source: &Source<'_>) -> Vec<Row> {
+    match source.view.name {
+        "table_privileges" => grants(source, SecuredKind::Table, Rights::MAX),
+        "column_privileges" => grants(source, SecuredKind::Table, privilege::OF_COLUMNS),
+        "routine_privileges" => grants(source, SecuredKind::Routine, Rights::MAX),
+        _ => Vec::new(),
+    }
+}

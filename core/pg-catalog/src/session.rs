@@ -1,0 +1,80 @@
+//! `pg_cursors`, `pg_prepared_statements`, `pg_prepared_xacts`, and the time zones.
+
+use crate::rows::Source;
+use shardforge_base::error::SqlError;
+use shardforge_base::time::Wall;
+use shardforge_sql::context::wire::moment_micros;
+use shardforge_sql::store::rows;
+use shardforge_sql::store::two_phase::PreparedTransaction;
+use shardforge_value::datum::{Datum, Row};
+use shardforge_value::types::DataType;
+use shardforge_value::types::datetime::Zone;
+use shardforge_value::types::interval::Interval;
+
+pub(crate) fn cursors(source: &Source<'_>) -> Vec<Row> {
+    let cursors =
+        source.context.facts.client_objects().map(|objects| objects.cursors()).unwrap_or_default();
+    let line = |cursor: &std::rc::Rc<shardforge_sql::context::objects::CursorLine>| {
+        source
+            .line()
+            .text("name", &cursor.name)
+            .text("statement", &cursor.statement)
+            .bool("is_holdable", cursor.is_holdable)
+            .bool("is_binary", cursor.is_binary)
+            .bool("is_scrollable", cursor.is_scrollable)
+            .set("creation_time", Datum::Timestamptz(moment_micros(cursor.created)))
+            .done()
+    };
+    cursors.iter().map(line).collect()
+}
+
+pub(crate) fn prepared_statements(source: &Source<'_>) -> Vec<Row> {
+    let statements =
+        source.context.facts.client_objects().map(|objects| objects.prepared()).unwrap_or_default();
+    let line = |prepared: &std::rc::Rc<shardforge_sql::context::objects::PreparedLine>| {
+        let types = prepared.parameters.iter().map(|ty| Datum::Oid(ty.oid())).collect();
+        source
+            .line()
+            .text("name", &prepared.name)
+            .text("statement", &prepared.statement)
+            .set("prepare_time", Datum::Timestamptz(moment_micros(prepared.created)))
+            .set("parameter_types", Datum::array(DataType::Regtype, types))
+            .bool("from_sql", prepared.from_sql)
+            .done()
+    };
+    statements.iter().map(line).collect()
+}
+
+pub(crate) async fn prepared_transactions(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
+    let all: Vec<PreparedTransaction> = rows::load_all(&source.context.open.txn).await?;
+    let line = |prepared: &PreparedTransaction| {
+        let owner = source.catalog.principals().find(|role| prepared.owner.is(role));
+        source
+            .line()
+            .text("gid", &prepared.gid)
+            .set("prepared", Datum::Timestamptz(moment_micros(Wall(prepared.prepared_us))))
+            .set("owner", owner.map_or(Datum::Null, |role| Datum::text(&role.name)))
+            .text("database", &prepared.database)
+            .done()
+    };
+    Ok(all.iter().map(line).collect())
+}
+
+/// Returns the time zones of the database with their offsets now.
+pub(crate) fn time_zones(source: &Source<'_>) -> Vec<Row> {
+    let now = moment_micros(source.context.open.began);
+    let line = |name: &String| {
+        let zone = Zone::parse(name).ok()?;
+        let offset = zone.offset_at(now);
+        let interval = Interval { micros: i64::from(offset) * 1_000_000, ..Interval::default() };
+        let row = source
+            .line()
+            .text("name", name)
+            .text("abbrev", &zone.abbreviation_at(now))
+            .set("utc_offset", Datum::Interval(interval))
+            .bool("is_dst", zone.is_daylight(now))
+            .done();
+        Some(row)
+    };
+    Zone::names().iter().filter_map(line).collect()
+}

@@ -1,0 +1,81 @@
+//! `shardforge_nodes`, `shardforge_shards` and `shardforge_replicas`: the topology as this node has it.
+//! `shardforge_alarms`: the problems that this node has found.
+
+use crate::row_builder::RowBuilder;
+use crate::rows::Source;
+use shardforge_base::id::SYSTEM_SHARD;
+use shardforge_base::id::{NodeId, ShardId};
+use shardforge_kv::recovery::error::DatabaseError;
+use shardforge_kv::shard::topology::{NodeRecord, Replicas, ShardRecord};
+use shardforge_planner::catalog::authorize::Reach;
+use shardforge_planner::catalog::security::READ_ALL_STATS;
+use shardforge_value::datum::Row;
+
+/// Returns the rows of one of these views. A role without the privileges of `pg_read_all_stats` gets none.
+pub(crate) fn rows(source: &Source<'_>) -> Vec<Row> {
+    if !source.context.authority(&source.catalog).reaches(READ_ALL_STATS, Reach::Privileges) {
+        return Vec::new();
+    }
+    let services = &source.context.services;
+    let (topology, reports) = services.config.node_services.topology();
+    let node = |(id, record): (NodeId, &NodeRecord)| {
+        let line = source.line().text("node", &id.to_string());
+        line.text("state", &record.state.to_string())
+            .bool("is_live", reports.is_live(id))
+            .bool("is_self", id == services.config.node)
+            .text("zone", &record.zone)
+            .text("sql_address", &record.member.sql_addr)
+            .text("peer_address", &record.member.peer_addr)
+            .done()
+    };
+    let shard = |(id, record): (&ShardId, &ShardRecord)| {
+        let voters = i32::try_from(record.settled.voters.len()).unwrap_or(i32::MAX);
+        let mut line = of_shard(source, *id).int4("voters", voters);
+        let leader = services.source.router().cache().leader(*id);
+        let has_majority = record.has_majority(|node| reports.is_live(node));
+        if let Some(leader) = leader.filter(|leader| has_majority && reports.is_live(*leader)) {
+            line = line.text("leader", &leader.to_string());
+        }
+        if let Some(bytes) = reports.bytes.get(id) {
+            line = line.int8("bytes", i64::try_from(*bytes).unwrap_or(i64::MAX));
+        }
+        if let Some(hashes) =
+            services.source.router().cache().map().hashes(*id).filter(|_| *id != SYSTEM_SHARD)
+        {
+            line =
+                line.int4("first_hash", hashes.first.into()).int4("last_hash", hashes.last.into());
+        }
+        line.bool("is_moving", record.moving.is_some())
+            .bool("is_splitting", topology.split_of(*id).is_some())
+            .bool("is_merging", topology.is_merging(*id))
+            .done()
+    };
+    let alarm = |alarm: &DatabaseError| {
+        let line = source.line().text("node", &services.config.node.to_string());
+        line.text("family", alarm.family().name()).text("message", &alarm.context).done()
+    };
+    match source.view.name {
+        "shardforge_alarms" => services.config.node_services.alarms().iter().map(alarm).collect(),
+        "shardforge_nodes" => topology.members().map(node).collect(),
+        "shardforge_shards" => topology.shards.iter().map(shard).collect(),
+        _ => topology.shards.iter().flat_map(|(id, shard)| replicas(source, *id, shard)).collect(),
+    }
+}
+
+fn of_shard(source: &Source<'_>, shard: ShardId) -> RowBuilder {
+    RowBuilder::nulls(source.view).int4("shard", i32::try_from(shard.0).unwrap_or(i32::MAX))
+}
+
+fn replicas(source: &Source<'_>, shard: ShardId, record: &ShardRecord) -> Vec<Row> {
+    let line = |node: NodeId| {
+        let role = |of: &Replicas| match (of.voters.contains(&node), of.learners.contains(&node)) {
+            (true, _) => "voter",
+            (false, true) => "learner",
+            (false, false) => "none",
+        };
+        let (now, then) = (role(&record.settled), role(record.target()));
+        let line = of_shard(source, shard).text("node", &node.to_string()).text("role", now);
+        if now == then { line.done() } else { line.text("moving_to", then).done() }
+    };
+    record.holders().into_iter().map(line).collect()
+}

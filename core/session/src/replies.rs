@@ -1,0 +1,250 @@
+//! Reply buffer of a session. It combines replies into few socket writes, and waits while the client is slow.
+
+use std::rc::Rc;
+
+use bytes::{BufMut, Bytes};
+use futures_util::future::LocalBoxFuture;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::ports::{ReplySink, UNSENT_BYTES_MAX};
+use shardforge_base::error::SqlError;
+use shardforge_kv::knob;
+use shardforge_kv::replica::sequencer::Notification;
+use shardforge_sql::protocol::{ClientReply, DataRows, NoticeSeverity, TransactionStatus};
+
+/// The estimated length of one column in a RowDescription message, in bytes.
+const FIELD_BYTES: usize = 48;
+
+/// Initial capacities for the replies and the rows of a request. Most results are short.
+const REPLIES_CAPACITY: usize = 6;
+const ROWS_CAPACITY: usize = 4;
+const ROW_BYTES_CAPACITY: usize = 120;
+
+pub(crate) struct Replies {
+    sink: Rc<dyn ReplySink>,
+    pending: Vec<ClientReply>,
+    pending_bytes: usize,
+    rows: Vec<u8>,
+    row_ends: Vec<u32>,
+    /// Whether rows are the result of a FunctionCall message.
+    pub(crate) is_of_function: bool,
+    /// How often replies were passed to the sink.
+    sent: u64,
+}
+
+impl Replies {
+    pub(crate) fn new(sink: Rc<dyn ReplySink>) -> Self {
+        Self {
+            sink,
+            pending: Vec::new(),
+            pending_bytes: 0,
+            rows: Vec::new(),
+            row_ends: Vec::new(),
+            sent: 0,
+            is_of_function: false,
+        }
+    }
+
+    pub(crate) fn sink(&self) -> Rc<dyn ReplySink> {
+        Rc::clone(&self.sink)
+    }
+
+    /// Continues with the client's connection after a panic, which may have interrupted a row or a replay.
+    pub(crate) fn recover(&mut self, sink: Rc<dyn ReplySink>) {
+        if !Rc::ptr_eq(&self.sink, &sink) {
+            *self = Self::new(sink);
+        }
+        self.rows.truncate(self.row_ends.last().map_or(0, |end| *end as usize));
+    }
+
+    pub(crate) fn push(&mut self, reply: ClientReply) {
+        self.close_rows();
+        if self.pending.is_empty() {
+            self.pending.reserve(REPLIES_CAPACITY);
+        }
+        self.pending_bytes += match &reply {
+            ClientReply::RowDescription(fields) => 32 + FIELD_BYTES * fields.len(),
+            ClientReply::ParameterDescription(types) => 32 + 4 * types.len(),
+            ClientReply::Notice(_, notice) => 32 + notice.size_bytes(),
+            _ => 32, // short, or counted by the caller
+        };
+        self.pending.push(reply);
+    }
+
+    pub(crate) fn notice(&mut self, severity: NoticeSeverity, notice: SqlError) {
+        self.push(ClientReply::Notice(severity, notice));
+    }
+
+    pub(crate) fn notification(&mut self, process: u32, notification: Rc<Notification>) {
+        self.pending_bytes += notification.channel.len() + notification.payload.len();
+        self.push(ClientReply::Notification { process, notification });
+    }
+
+    pub(crate) fn ready(&mut self, status: TransactionStatus) {
+        self.push(ClientReply::ReadyForQuery(status));
+    }
+
+    /// Appends a row. `encode` writes the body of its DataRow message.
+    pub(crate) fn row<E>(
+        &mut self,
+        columns: usize,
+        encode: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        if self.row_ends.is_empty() {
+            self.rows.reserve(ROW_BYTES_CAPACITY);
+            self.row_ends.reserve(ROWS_CAPACITY);
+        }
+        let start = self.rows.len();
+        // A result has at most 1,600 columns.
+        self.rows.put_u16(u16::try_from(columns).unwrap_or(u16::MAX));
+        if let Err(error) = encode(&mut self.rows) {
+            self.rows.truncate(start);
+            return Err(error);
+        }
+        self.pending_bytes += self.rows.len() - start;
+        self.row_ends.push(u32::try_from(self.rows.len()).unwrap_or(u32::MAX));
+        Ok(())
+    }
+
+    /// Reserves memory for further rows of about the same length as the last one.
+    pub(crate) fn make_room(&mut self, rows: usize) {
+        let start = self.row_ends.iter().rev().nth(1).map_or(0, |end| *end as usize);
+        let bytes = self.rows.len().saturating_sub(start).saturating_mul(rows);
+        self.rows.reserve(bytes.min(knob::reply_burst_bytes()));
+        self.row_ends.reserve(rows.min(knob::reply_burst_bytes()));
+    }
+
+    /// Appends rows of COPY, each as a message of its own.
+    pub(crate) fn copy_data(&mut self, rows: Vec<Bytes>) {
+        self.pending_bytes += rows.iter().map(|row| row.len() + 5).sum::<usize>();
+        self.pending.push(ClientReply::CopyData(rows));
+    }
+
+    /// Whether the buffer is large enough to be sent.
+    pub(crate) fn is_burst(&self) -> bool {
+        knob::reply_burst_bytes() <= self.pending_bytes
+    }
+
+    /// Sends all buffered replies.
+    pub(crate) fn flush(&mut self) {
+        self.close_rows();
+        if !self.pending.is_empty() {
+            self.pending_bytes = 0;
+            self.sent += 1;
+            self.sink.send(std::mem::take(&mut self.pending));
+        }
+    }
+
+    /// Sends the buffered replies if there are enough. Then waits if the client has too much unsent data.
+    pub(crate) async fn flow(&mut self) {
+        if self.is_burst() {
+            self.flush();
+            if self.is_blocked() {
+                self.sink.drained().await;
+            }
+        }
+    }
+
+    /// Whether the client has too much unsent data.
+    pub(crate) fn is_blocked(&self) -> bool {
+        UNSENT_BYTES_MAX < self.sink.unsent_bytes()
+    }
+
+    /// Completes when the client has little unsent data.
+    pub(crate) fn drained(&self) -> LocalBoxFuture<'static, ()> {
+        self.sink.drained()
+    }
+
+    pub(crate) fn close(&mut self) {
+        self.flush();
+        self.sink.close();
+    }
+
+    fn close_rows(&mut self) {
+        if !self.row_ends.is_empty() {
+            let rows = DataRows {
+                bytes: std::mem::take(&mut self.rows).into(),
+                ends: std::mem::take(&mut self.row_ends),
+            };
+            self.pending.push(if self.is_of_function {
+                ClientReply::FunctionResult(rows)
+            } else {
+                ClientReply::DataRows(rows)
+            });
+        }
+    }
+}
+
+/// A position in the buffered replies.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct Mark {
+    sent: u64,
+    pending: usize,
+}
+
+impl Replies {
+    /// Returns the current end of the buffer.
+    pub(crate) fn mark(&mut self) -> Mark {
+        self.close_rows();
+        Mark { sent: self.sent, pending: self.pending.len() }
+    }
+
+    /// Returns a hash of the rows since a mark and of a command tag. Returns `None` if some rows were already sent.
+    pub(crate) fn digest(&mut self, mark: Mark, tag: &str) -> Option<u128> {
+        self.close_rows();
+        let since = self.pending.get(mark.pending..).filter(|_| self.sent == mark.sent)?;
+        Some(since.iter().fold(xxh3_128(tag.as_bytes()), |hash, reply| match reply {
+            ClientReply::DataRows(rows) | ClientReply::FunctionResult(rows) => {
+                hash.rotate_left(1) ^ xxh3_128(&rows.bytes)
+            }
+            _ => hash, // descriptions and notices
+        }))
+    }
+
+    /// Whether no reply since a mark was sent.
+    pub(crate) fn is_buffered(&self, mark: Mark) -> bool {
+        self.sent == mark.sent
+    }
+
+    /// Replaces the reply that follows a mark.
+    ///
+    /// # Panics
+    ///
+    /// If it was sent or removed.
+    pub(crate) fn replace(&mut self, mark: Mark, reply: ClientReply) {
+        assert!(self.is_buffered(mark), "a reply that was sent is replaced");
+        self.pending[mark.pending] = reply;
+    }
+
+    /// Creates a buffer whose replies are not sent.
+    pub(crate) fn discarding() -> Self {
+        Self::new(Rc::new(NoClient))
+    }
+
+    /// Removes the replies since a mark. Returns `false` if some of them were already sent.
+    pub(crate) fn rewind(&mut self, mark: Mark) -> bool {
+        if self.sent != mark.sent {
+            return false;
+        }
+        self.close_rows();
+        self.pending.truncate(mark.pending);
+        true
+    }
+}
+
+/// Drops all replies.
+struct NoClient;
+
+impl ReplySink for NoClient {
+    fn send(&self, _: Vec<ClientReply>) {}
+
+    fn close(&self) {}
+
+    fn unsent_bytes(&self) -> usize {
+        0
+    }
+
+    fn drained(&self) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
+}

@@ -1,0 +1,498 @@
+//! Entry points: calls of routines, DO blocks, and the checks of domains.
+
+use super::frame::{CallFrame, CompiledCode};
+use shardforge_base::auth::privilege;
+use shardforge_base::budget;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_execute::constraints::check_order;
+use shardforge_execute::evaluator::Evaluator;
+use shardforge_execute::run::StackChecked;
+use shardforge_parser::ast::{Query, Statement};
+use shardforge_sql::context::execution::ExecContext;
+use shardforge_sql::context::objects::TREE_BYTES_PER_BYTE;
+
+use shardforge_parser::plpgsql::program::RoutineCode;
+use shardforge_parser::plpgsql::{parse_plpgsql, parse_sql, parse_standard, sql_code};
+use shardforge_planner::bind::{Names, StoredKind, bind_stored, restricted};
+use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::lookup::CatalogScope;
+use shardforge_planner::catalog::objects::{
+    DomainDefinition, TypeDescriptor, TypeRules, TypeShape,
+};
+use shardforge_planner::catalog::routine::{RoutineDescriptor, RoutineParameter};
+use shardforge_planner::catalog::routine_form::RoutineForm;
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::{Expr, cast};
+use shardforge_value::functions::{self, FunctionDef, FunctionId};
+use shardforge_value::types::DataType;
+use shardforge_value::types::record::{Record, RowType};
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// Returns the parameters in the order of their numbers. In SQL only the inputs have numbers.
+fn variables(routine: &RoutineDescriptor) -> impl Iterator<Item = &RoutineParameter> {
+    routine.parameters.iter().filter(|own| routine.options.is_plpgsql || own.mode.is_input())
+}
+
+/// Parses the code of a routine. `tables` are the variables for the transition tables of a trigger.
+pub(super) async fn parse(
+    routine: &RoutineDescriptor,
+    tables: Vec<String>,
+    context: &ExecContext,
+) -> Result<RoutineCode, SqlError> {
+    let names: Vec<String> = match routine.returns {
+        DataType::Trigger => {
+            super::trigger::VARIABLES.map(str::to_owned).into_iter().chain(tables).collect()
+        }
+        _ => variables(routine).map(|own| own.name.clone()).collect(),
+    };
+    let parse = match routine.options.is_plpgsql {
+        true => parse_plpgsql,
+        false if routine.resolved.is_some() => parse_standard,
+        false => parse_sql,
+    };
+    let name = routine.name.clone();
+    let parse =
+        move |text: &str| parse(text, &name, &names.iter().map(String::as_str).collect::<Vec<_>>());
+    context.services.parsed(&routine.options.body, parse).await
+}
+
+/// As [`parse`], for a call.
+pub(super) async fn parsed(
+    routine: &RoutineDescriptor,
+    tables: Vec<String>,
+    context: &ExecContext,
+) -> Result<Rc<CompiledCode>, SqlError> {
+    let code = parse(routine, tables, context)
+        .await
+        .map_err(|error| in_text(error, &routine.options.body))?;
+    if let Some(catalog) = context.open.held_catalog() {
+        catalog.compiled.borrow_mut().charge(TREE_BYTES_PER_BYTE * routine.options.body.len());
+    }
+    Ok(CompiledCode::of_routine(code, routine, context))
+}
+
+/// Calls a built-in function with the elements of its last argument.
+fn spread(
+    function: &FunctionDef,
+    mut args: Vec<Datum>,
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    match args.pop() {
+        Some(Datum::Array(array)) => args.extend(array.items.iter().cloned()),
+        _ if function.name == "format" => {} // takes a null array for an empty one
+        _ => return Ok(Datum::Null),
+    }
+    if function.strict && args.iter().any(Datum::is_null) {
+        return Ok(Datum::Null);
+    }
+    Evaluator::of(context).with(|context| functions::call(function, &args, context))
+}
+
+/// Moves the position of an error to QUERY.
+pub(super) fn in_text(mut error: SqlError, text: &str) -> SqlError {
+    if let Some(position) = error.position.take() {
+        error.query = Some((text.to_owned(), position));
+    }
+    error
+}
+
+pub(super) fn find(catalog: &Catalog, oid: u32) -> Result<&Rc<RoutineDescriptor>, SqlError> {
+    catalog.routine(oid).ok_or_else(|| {
+        SqlError::new(
+            sqlstate::UNDEFINED_FUNCTION,
+            format!("function with OID {oid} does not exist"),
+        )
+    })
+}
+
+/// Calls the routine with an OID, or checks a value of the domain with this OID, or the fields of a record.
+pub(super) async fn call(
+    oid: u32,
+    mut args: Vec<Datum>,
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    let catalog = context.catalog()?;
+    if catalog.routine(oid).is_none()
+        && let Some(known) = catalog.type_by_oid(oid)
+    {
+        let value = args.pop().unwrap_or_default();
+        if let TypeShape::Range(_) = known.descriptor.shape {
+            return restrict_fields(value, &known.ty, context).await;
+        }
+        if oid == known.descriptor.definition.array_oid {
+            return Box::pin(restrict_elements(&known.descriptor, value, context)).await;
+        }
+        return Box::pin(restrict(&known.descriptor, &known.descriptor, value, context)).await;
+    }
+    if oid == DataType::Record.oid() {
+        return restrict_fields(args.pop().unwrap_or_default(), &DataType::Record, context).await;
+    }
+    if catalog.routine(oid).is_none() && catalog.present().security.condition(oid).is_some() {
+        return Box::pin(policy_holds(oid, args, context)).await.map(Datum::Bool);
+    }
+    if catalog.routine(oid).is_none()
+        && let Some(function) = functions::by_id(FunctionId(oid))
+    {
+        return spread(function, args, context);
+    }
+    let routine = find(&catalog, oid)?;
+    context.authorize(&catalog, Operation::Whole(privilege::EXECUTE), oid)?;
+    if let RoutineForm::Aggregate(steps, _) = &routine.form {
+        return Box::pin(super::aggregate::compute((oid, steps), &args, context)).await;
+    }
+    if let (RoutineForm::Constructor, DataType::Range(ty)) = (&routine.form, &routine.returns) {
+        return ty.construct(&args);
+    }
+    if routine.returns == DataType::Trigger {
+        let message = "trigger functions can only be called as triggers";
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+    }
+    if routine.options.strict && args.iter().any(Datum::is_null) {
+        return Ok(Datum::Null);
+    }
+    let actual = actual_types(routine, &args);
+    let collation = match args.last() {
+        Some(Datum::Oid(own)) if routine.signature().count() < args.len() => Some(*own),
+        _ => None,
+    };
+    let (values, returns) = typed_values(routine, args, actual.as_deref());
+    let compiled = CompiledCode::cached(&catalog, (oid, collation.unwrap_or(0)), async || {
+        parsed(routine, Vec::new(), context).await
+    })
+    .await?;
+    let mut frame =
+        CallFrame::new(compiled, values, returns, context)?.with_options(routine, &catalog)?;
+    frame.collation = collation;
+    let options = &routine.options;
+    if options.is_procedure
+        && options.is_plpgsql
+        && !options.security_definer
+        && !context.withholds_rights(&catalog, routine.owner)
+        && !options.has_settings()
+    {
+        frame.control = context.nesting.control.take();
+    }
+    set_rules(&mut frame, routine, actual.as_deref());
+    frame.outputs = variables(routine)
+        .enumerate()
+        .filter(|(_, own)| own.mode.is_output())
+        .map(|(at, _)| at)
+        .collect();
+    frame.run(context).await
+}
+
+/// Returns the types of the parameters and of the result of a polymorphic routine. A further argument contains them.
+fn actual_types(routine: &RoutineDescriptor, args: &[Datum]) -> Option<Arc<RowType>> {
+    let DataType::Row(all) = args.get(routine.signature().count())?.natural_type().element()?
+    else {
+        return None;
+    };
+    Some(all)
+}
+
+/// Gives the parameters and the result of a call their domains.
+fn set_rules(frame: &mut CallFrame, routine: &RoutineDescriptor, actual: Option<&RowType>) {
+    let rules = |at, domain| actual.map_or(TypeRules::of_domain(domain), |all| all.rules_at(at));
+    let all = routine
+        .parameters
+        .iter()
+        .enumerate()
+        .filter(|(_, own)| routine.options.is_plpgsql || own.mode.is_input());
+    frame
+        .slots
+        .iter_mut()
+        .zip(all)
+        .for_each(|(slot, (at, own))| slot.rules = rules(at, own.domain));
+    let result = rules(routine.parameters.len(), routine.domain);
+    frame.restricted =
+        (result.domain.is_some() || has_field_rules(&frame.returns)).then_some(result);
+}
+
+/// Whether a field within a result has rules. The row of the output parameters counts, too.
+fn has_field_rules(ty: &DataType) -> bool {
+    match ty {
+        DataType::Row(row) => row.restricts_fields(),
+        other => other.has_field_rules(),
+    }
+}
+
+/// Returns the first values of the variables for the parameters, and the type of the result.
+fn typed_values(
+    routine: &RoutineDescriptor,
+    args: Vec<Datum>,
+    types: Option<&RowType>,
+) -> (Vec<(Datum, DataType)>, DataType) {
+    let actual = |at: usize| Some(types?.fields.get(at)?.1.clone());
+    let (mut args, mut values) = (args.into_iter(), Vec::new());
+    for (at, own) in routine.parameters.iter().enumerate() {
+        if routine.options.is_plpgsql || own.mode.is_input() {
+            let value = own.mode.is_input().then(|| args.next()).flatten().unwrap_or(Datum::Null);
+            values.push((value, actual(at).unwrap_or_else(|| own.ty.clone())));
+        }
+    }
+    (values, actual(routine.parameters.len()).unwrap_or_else(|| routine.result()))
+}
+
+/// Applies the domains of a routine's result, or of its output parameters, to its value or to each row of its set.
+pub(super) async fn restrict_result(
+    result: Datum,
+    (ty, rules): (&DataType, TypeRules),
+    is_set: bool,
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    let result =
+        if has_field_rules(ty) { restrict_fields(result, ty, context).await? } else { result };
+    let restrict = async |value| restrict_value(value, ty, rules, context).await;
+    match result {
+        Datum::Array(set) if is_set => {
+            let mut rows = Vec::with_capacity(set.items.len());
+            for row in &set.items {
+                rows.push(Box::pin(restrict(row.clone())).await?);
+            }
+            Ok(Datum::array(set.element.clone(), rows))
+        }
+        value => Box::pin(restrict(value)).await,
+    }
+}
+
+/// Runs the query of a policy's condition for a row.
+/// After the row follows the role whose privileges the subqueries have.
+async fn policy_holds(
+    oid: u32,
+    mut row: Vec<Datum>,
+    context: &ExecContext,
+) -> Result<bool, SqlError> {
+    let role = row.pop().and_then(|role| role.as_i64()?.try_into().ok());
+    let code = async || {
+        let query = Statement::Query(Box::new(Query::of_stored(oid)));
+        Ok(CompiledCode::new(sql_code([query], "", &vec![""; row.len()]), ""))
+    };
+    let compiled = CompiledCode::cached(&*context.catalog()?, (oid, 0), code).await?;
+    let values = row.into_iter().map(|value| (value, DataType::Text)).collect();
+    let mut frame = CallFrame::new(compiled, values, DataType::Bool, context)?;
+    frame.context.nesting.plan_role = role;
+    Ok(frame.run(context).await? == Datum::Bool(true))
+}
+
+/// Runs a query that may not write, and returns an array of its rows.
+pub(super) async fn query_rows(text: &str, context: &ExecContext) -> Result<Datum, SqlError> {
+    let text = &context.conforming(text.to_owned())?;
+    let parsed = context
+        .services
+        .parsed(text, shardforge_parser::parse)
+        .await
+        .map_err(|error| in_text(error, text))?;
+    let Ok([query @ Statement::Query(_)]) =
+        <[_; 1]>::try_from(Vec::from_iter(parsed.into_iter().map(|own| own.statement)))
+    else {
+        return Err(SqlError::new(
+            shardforge_base::error::SqlState::new("42P11"),
+            "the text must be one query",
+        ));
+    };
+    let mut frame = CallFrame::new(
+        CompiledCode::new(sql_code([query], "", &[]), ""),
+        Vec::new(),
+        DataType::Void,
+        context,
+    )?;
+    (frame.is_volatile, frame.context.nesting.is_read_only) = (false, true);
+    let result = StackChecked(Box::pin(frame.site(0, usize::MAX))).await;
+    let result = context.absorb(&frame.context).and(result)?;
+    let (Some(ty), mut all) = (result.ty, shardforge_value::types::bounds::ArrayBuilder::default())
+    else {
+        return Ok(Datum::Null);
+    };
+    result.rows.into_iter().try_for_each(|row| all.push(Record::datum(&ty, row)))?;
+    Ok(all.into_array(DataType::Row(ty)))
+}
+
+/// Runs a DO block.
+pub(super) async fn anonymous(text: &str, context: &ExecContext) -> Result<(), SqlError> {
+    let text = &context.conforming(text.to_owned())?;
+    let code =
+        context.services.parsed(text, |text| parse_plpgsql(text, "inline_code_block", &[])).await;
+    let code = CompiledCode::new(
+        code.map_err(|error| in_text(error, text))?,
+        "PL/pgSQL function inline_code_block",
+    );
+    context.open.catalog().await?;
+    context.allow_nested_writes();
+    let mut frame = CallFrame::new(code, Vec::new(), DataType::Void, context)?;
+    frame.control = context.nesting.control.take();
+    frame.run(context).await.map(drop)
+}
+
+/// Evaluates the stored condition of a domain or trigger for a row. The catalog keeps its bound form under `key`.
+pub(super) async fn condition(
+    key: (u32, u32),
+    bind: impl FnOnce(&dyn Names) -> Result<(Expr, DataType), SqlError>,
+    row: &[Datum],
+    caller: &ExecContext,
+) -> Result<Option<bool>, SqlError> {
+    let catalog = caller.catalog()?;
+    let known = catalog.compiled.borrow().get(&key).and_then(|own| Rc::clone(own).downcast().ok());
+    let bound: Rc<Expr> = match known {
+        Some(bound) => bound,
+        None => {
+            let database = caller.facts.database.oid;
+            let names = CatalogScope { catalog: &catalog, database, path: &[] };
+            let (bound, bytes) =
+                budget::bounded(|| Ok((Rc::new(bind(&names)?.0), budget::built_bytes())))?;
+            catalog.compiled.borrow_mut().charge(bytes);
+            catalog.compiled.borrow_mut().insert(key, bound.clone());
+            bound
+        }
+    };
+    let (context, writes) = (caller.child(Rc::from([])), caller.open.txn.write_count());
+    context.nesting.allows_writes.set(true);
+    let value = StackChecked(Box::pin(Evaluator::of(&context).value(&bound, row))).await;
+    if writes != caller.open.txn.write_count() {
+        caller.nesting.has_nested_writes.set(true);
+    }
+    caller.absorb(&context)?;
+    Ok(value?.as_bool())
+}
+
+/// Applies a precision or a domain to a value.
+pub(crate) async fn restrict_value(
+    value: Datum,
+    ty: &DataType,
+    rules: TypeRules,
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    if rules == TypeRules::default() {
+        return Ok(value);
+    }
+    let value = restricted(Expr::Const(value, ty.clone()), ty, rules);
+    let child = context.child(Rc::from([]));
+    let value = Evaluator::of(&child).value(&value, &[]).await;
+    context.absorb(&child).and(value)
+}
+
+/// Applies precisions and domains to the fields and bounds within a value. Only a range needs its type.
+pub(super) fn restrict_fields<'a>(
+    value: Datum,
+    ty: &'a DataType,
+    context: &'a ExecContext,
+) -> StackChecked<'a, Datum> {
+    StackChecked(Box::pin(async move {
+        context.tick(1).await;
+        let mut parts = Vec::new();
+        match &value {
+            Datum::Array(array) => {
+                for item in &array.items {
+                    parts.push(
+                        restrict_fields(
+                            item.clone(),
+                            if ty.has_field_rules() { ty.innermost() } else { &array.element },
+                            context,
+                        )
+                        .await?,
+                    );
+                }
+                Ok(array.with_items(array.element.clone(), parts))
+            }
+            Datum::Record(record) => {
+                for (at, (field, ty)) in
+                    record.values.iter().cloned().zip(record.ty.types()).enumerate()
+                {
+                    let field = if ty.has_field_rules() {
+                        restrict_fields(field, ty, context).await?
+                    } else {
+                        field
+                    };
+                    parts.push(restrict_value(field, ty, record.ty.rules_at(at), context).await?);
+                }
+                Ok(Record::datum(&record.ty, parts))
+            }
+            Datum::Compound(own) if let DataType::Range(ty) = ty => {
+                for bound in ty.bounds(own) {
+                    context.tick(1).await;
+                    restrict_value(bound, &ty.bound, TypeRules::of_domain(ty.domain), context)
+                        .await?;
+                }
+                Ok(value)
+            }
+            _ => Ok(value), // null
+        }
+    }))
+}
+
+/// Applies a domain to each element of an array.
+async fn restrict_elements(
+    ty: &TypeDescriptor,
+    value: Datum,
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    let Datum::Array(array) = &value else { return Ok(value) };
+    let mut items = Vec::with_capacity(array.items.len());
+    for item in &array.items {
+        context.tick(1).await;
+        items.push(restrict(ty, ty, item.clone(), context).await?);
+    }
+    Ok(array.with_items(array.element.clone(), items))
+}
+
+/// Applies a domain and those on which it is based. An error has the name of the domain `named`.
+async fn restrict(
+    ty: &TypeDescriptor,
+    named: &TypeDescriptor,
+    value: Datum,
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    let TypeShape::Domain(domain) = &ty.shape else { return Ok(value) };
+    // Parameters and results have the base type without its modifier.
+    let value = match domain.base.typmod() {
+        -1 => value,
+        _ => Evaluator::of(context).with(|context| {
+            cast(&value, &domain.base.without_modifier(), &domain.base, false, context)
+        })?,
+    };
+    let catalog = context.catalog()?;
+    let below = domain.rules.domain.and_then(|oid| {
+        catalog.type_by_oid(oid).filter(|own| own.descriptor.definition.oid == oid)
+    });
+    let value = match below {
+        Some(own) => {
+            StackChecked(Box::pin(restrict(&own.descriptor, named, value, context))).await?
+        }
+        None => restrict_value(value, &domain.base, domain.rules, context).await?,
+    };
+    let shown = || {
+        shardforge_pg_catalog::name_of(context, &DataType::Regtype, named.definition.oid)
+            .unwrap_or_else(|| named.definition.shown())
+    };
+    let violation = |state, message: String| {
+        let (schema, name) = (named.definition.schema.clone(), named.definition.name.clone());
+        SqlError::new(state, message)
+            .with(|own| (own.schema, own.data_type) = (Some(schema), Some(name)))
+    };
+    if domain.not_null && value.is_null() {
+        let message = format!("domain {} does not allow null values", shown());
+        return Err(violation(sqlstate::NOT_NULL_VIOLATION, message));
+    }
+    for at in check_order(&domain.checks) {
+        let check = &domain.checks[at];
+        let bind = |names: &dyn Names| {
+            let collation = catalog.domain_collation(domain.rules.domain);
+            let table = Rc::new(DomainDefinition::table_for("", &domain.base, collation));
+            bind_stored(&check.expr, StoredKind::Check(&table), names)
+        };
+        let row = std::slice::from_ref(&value);
+        if condition((check.oid, 0), bind, row, context).await? == Some(false) {
+            let error = violation(
+                sqlstate::CHECK_VIOLATION,
+                format!(
+                    "value for domain {} violates check constraint \"{}\"",
+                    shown(),
+                    check.name
+                ),
+            );
+            return Err(error.with(|fields| fields.constraint = Some(check.name.clone())));
+        }
+    }
+    Ok(value)
+}

@@ -1,0 +1,200 @@
+//! Errors and messages in PL/pgSQL: RAISE, ASSERT, exception handlers and GET DIAGNOSTICS.
+
+use super::frame::{CallFrame, TypedValue, VariableSlot};
+use super::step::CodeFlow;
+use shardforge_base::bug;
+use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_parser::plpgsql::condition_state;
+use shardforge_parser::plpgsql::program::{CodeBlock, RaiseStep, SiteId};
+use shardforge_sql::protocol::NoticeSeverity;
+use shardforge_value::datum::Datum;
+use shardforge_value::types::DataType;
+use shardforge_value::types::bounds::check_size;
+use std::rc::Rc;
+
+/// Whether a handler catches an error. Conflicts, failures of the cluster and cancellations always end the statement.
+fn catches(condition: Option<SqlState>, state: SqlState) -> bool {
+    let class = &state.0[..2];
+    !matches!(class, b"40" | b"57" | b"72" | b"XX")
+        && condition.map_or(state != sqlstate::ASSERT_FAILURE, |own| {
+            own == state || own.0.strip_suffix(b"000") == Some(class)
+        })
+}
+
+impl CallFrame {
+    pub(super) async fn block(&mut self, block: &CodeBlock) -> Result<CodeFlow, SqlError> {
+        if !block.declarations.is_empty() {
+            self.steps(&block.declarations).await?;
+        }
+        let flow = if block.handlers.is_empty() {
+            self.steps(&block.steps).await?
+        } else {
+            Box::pin(self.guarded(block)).await?
+        };
+        Ok(match flow {
+            CodeFlow::Leave { label, .. } if !label.is_empty() && label == block.label => {
+                CodeFlow::Next
+            }
+            other => other,
+        })
+    }
+
+    /// Runs a block that has handlers within a savepoint.
+    async fn guarded(&mut self, block: &CodeBlock) -> Result<CodeFlow, SqlError> {
+        let open = Rc::clone(&self.context.open);
+        let savepoint = (!self.context.nesting.is_read_only).then(|| open.set_inner_savepoint());
+        let settings = self.context.mark_settings();
+        let advisory_calls = self.context.facts.advisory.calls();
+        self.guards += 1;
+        let result = self.steps(&block.steps).await.map_err(|error| self.place.traced(error));
+        self.guards -= 1;
+        let handler = result.as_ref().err().and_then(|error| {
+            block
+                .handlers
+                .iter()
+                .find(|(conditions, _)| conditions.iter().any(|own| catches(*own, error.state)))
+        });
+        if let (Err(error), Some(_)) = (&result, handler) {
+            self.context.audit_error(error).await;
+            self.context.restore_settings(settings);
+        }
+        if let Some(savepoint) = savepoint {
+            // B77: the block is not rolled back.
+            if bug!(self.context.services.config.faults, 77, false, handler.is_some()) {
+                open.roll_back_to(savepoint.0, &self.context.services).await?;
+                open.catalog().await?;
+            }
+            open.release_inner_savepoint(savepoint);
+        }
+        let (error, steps) = match (result, handler) {
+            (Err(error), Some((_, steps))) => (error, steps),
+            (result, _) => return result,
+        };
+        self.context.facts.advisory.roll_back_to(advisory_calls).await;
+        for (at, text) in [(block.state, error.state.as_str()), (block.state + 1, &error.message)] {
+            self.store(at, VariableSlot::new((Datum::text(text), DataType::Text))).await?;
+        }
+        let bytes = error.size_bytes();
+        self.context.charge(bytes)?;
+        let outer = self.caught.replace(error);
+        let flow = self.steps(steps).await;
+        self.context.release(bytes);
+        self.caught = outer;
+        flow
+    }
+
+    pub(super) fn handled(&self, what: &str) -> Result<&SqlError, SqlError> {
+        self.caught.as_ref().ok_or_else(|| {
+            SqlError::new(
+                sqlstate::NO_ACTIVE_HANDLER,
+                format!("{what} cannot be used outside an exception handler"),
+            )
+        })
+    }
+
+    pub(super) fn diagnostic(&self, name: &str) -> Result<TypedValue, SqlError> {
+        if name == "row_count" {
+            return Ok((Datum::Int8(self.row_count as i64), DataType::Int8));
+        }
+        if name == "pg_context" {
+            return Ok((Datum::text(&self.place.lines()), DataType::Text));
+        }
+        let error = self.handled("GET STACKED DIAGNOSTICS")?;
+        let text = match name {
+            "returned_sqlstate" => Some(error.state.as_str()),
+            "message_text" => Some(error.message.as_str()),
+            "pg_exception_detail" => error.detail.as_deref(),
+            "pg_exception_hint" => error.hint.as_deref(),
+            "table_name" => error.table.as_deref(),
+            "column_name" => error.column.as_deref(),
+            "constraint_name" => error.constraint.as_deref(),
+            "pg_exception_context" => error.context.as_deref(),
+            "schema_name" => error.schema.as_deref(),
+            "pg_datatype_name" => error.data_type.as_deref(),
+            _ => return Err(SqlError::unsupported(format!("diagnostics item {name}"))),
+        };
+        Ok((Datum::text(text.unwrap_or_default()), DataType::Text))
+    }
+
+    pub(super) async fn assert(
+        &self,
+        condition: SiteId,
+        message: Option<SiteId>,
+    ) -> Result<(), SqlError> {
+        let setting = self.context.settings().show("plpgsql.check_asserts").unwrap_or_default();
+        if matches!(&*setting.to_ascii_lowercase(), "off" | "false" | "no" | "0")
+            || self.holds(Some(condition)).await?
+        {
+            return Ok(());
+        }
+        let message = match message {
+            Some(site) => self.text(site).await?,
+            None => None,
+        };
+        Err(SqlError::new(
+            sqlstate::ASSERT_FAILURE,
+            message.as_deref().unwrap_or("assertion failed"),
+        ))
+    }
+
+    pub(super) async fn raise(&self, raise: &RaiseStep) -> Result<(), SqlError> {
+        let state = match raise.level.as_str() {
+            "exception" => sqlstate::RAISE_EXCEPTION,
+            "warning" => sqlstate::WARNING,
+            _ => sqlstate::SUCCESS,
+        };
+        let (mut error, mut condition) = (SqlError::new(state, ""), raise.condition.clone());
+        for (at, part) in raise.format.iter().enumerate() {
+            error.message.push_str(part);
+            if let Some(site) = raise.arguments.get(at) {
+                let text = self.context.holding(error.size_bytes(), self.text(*site)).await?;
+                error.message.push_str(text.as_deref().unwrap_or("<NULL>"));
+                check_size(error.message.len())?;
+            }
+        }
+        let mut message = (!raise.format.is_empty()).then(|| error.message.clone());
+        for (name, site) in &raise.options {
+            let held = error.size_bytes() + message.as_ref().map_or(0, String::len);
+            let Some(text) = self.context.holding(held, self.text(*site)).await? else {
+                return Err(SqlError::new(
+                    sqlstate::NULL_VALUE_NOT_ALLOWED,
+                    "RAISE statement option cannot be null",
+                ));
+            };
+            let field = match name.as_str() {
+                "message" => &mut message,
+                "errcode" => &mut condition,
+                "detail" => &mut error.detail,
+                "hint" => &mut error.hint,
+                "table" => &mut error.table,
+                "column" => &mut error.column,
+                "constraint" => &mut error.constraint,
+                "schema" => &mut error.schema,
+                "datatype" => &mut error.data_type,
+                _ => {
+                    return Err(SqlError::new(
+                        sqlstate::SYNTAX_ERROR,
+                        "unrecognized RAISE statement option",
+                    ));
+                }
+            };
+            if field.replace(text).is_some() {
+                let message = format!("RAISE option already specified: {}", name.to_uppercase());
+                return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
+            }
+        }
+        if let Some(condition) = &condition {
+            error.state = condition_state(condition)?;
+        }
+        error.message = message.or(condition).unwrap_or_else(|| state.to_string());
+        let severity = match raise.level.as_str() {
+            "exception" => return Err(error.with(|fields| fields.is_raised = true)),
+            "warning" => NoticeSeverity::Warning,
+            "notice" => NoticeSeverity::Notice,
+            "info" => NoticeSeverity::Info,
+            _ => return Ok(()), // the server's log never contains values
+        };
+        self.context.notice(severity, error);
+        Ok(())
+    }
+}

@@ -1,0 +1,194 @@
+//! The simple query protocol: a string with one or more statements.
+
+use std::rc::Rc;
+
+use crate::cache::Lookup;
+use crate::inbox::Signal;
+use crate::prepared::{PortalState, Prepared};
+use crate::run::{Completion, Request};
+use crate::session::{End, Flow, Session};
+use crate::transaction::Block;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::Parsed;
+use shardforge_parser::ast::Runner;
+use shardforge_sql::context::activity::describe_deadlock;
+use shardforge_sql::protocol::{ClientReply, NoticeSeverity};
+
+impl Session {
+    /// Handles a Query message, including ReadyForQuery.
+    pub(crate) async fn simple_query(&mut self, sql: &str) -> Flow {
+        self.portals.remove("");
+        let result = match self.begin_text(sql) {
+            Ok(converted) => self.run_script(converted.as_deref().unwrap_or(sql)).await,
+            Err(error) => Err(error),
+        };
+        self.services.pause_if_spent().await;
+        self.end_running();
+        if let Err(error) = result {
+            self.fail(error).await?;
+        }
+        self.ready();
+        Ok(())
+    }
+
+    /// Begins the work for a text of the client. With `standard_conforming_strings = off`, returns the text to parse in its place.
+    #[inline]
+    pub(crate) fn begin_text(&mut self, sql: &str) -> Result<Option<String>, SqlError> {
+        if self.settings.hot().has_escapes
+            && let Some(own) = self.settings_view().conforming(sql)
+        {
+            self.begin_running(&own.text);
+            own.warnings.into_iter().for_each(|it| self.tell(NoticeSeverity::Warning, it));
+            return own.refusal.map_or(Ok(Some(own.text)), Err);
+        }
+        self.begin_running(sql);
+        Ok(None)
+    }
+
+    /// Sends an error to the client. The transaction is rolled back, as far as its newest savepoint if it has one. An
+    /// explicit transaction block becomes a failed one.
+    pub(crate) async fn fail(&mut self, error: SqlError) -> Flow {
+        if error.state == sqlstate::TRANSACTION_TIMEOUT {
+            return Err(End::Fatal(error));
+        } else if error.state == sqlstate::QUERY_CANCELED && self.inbox.is_terminated() {
+            return Err(self.end_of(Signal::Stopped));
+        }
+        let services = Rc::clone(&self.services);
+        self.drop_closed_cursors();
+        self.audit_error(&error);
+        self.objects.audit.pace_denials(&services).await;
+        self.transactions.journal.end();
+        let mut error = shown(error);
+        self.observe_failure(&error);
+        if error.state == sqlstate::DEADLOCK_DETECTED
+            && let Some(cycle) = &error.detail
+            && let Some(processes) = Box::pin(describe_deadlock(&services, cycle)).await
+        {
+            error.detail = Some(processes);
+        }
+        if self.fail_to_savepoint().await {
+            self.replies.push(ClientReply::Error(error));
+            return Ok(());
+        }
+        let then = match self.transactions.block {
+            Block::Idle | Block::Implicit | Block::Batch => Block::Idle,
+            Block::Explicit | Block::Failed => Block::Failed,
+        };
+        self.stop_portals(then == Block::Failed);
+        self.transactions.abort(&services, then).await;
+        // The settings of a failed block are restored when the block ends.
+        if then == Block::Idle {
+            self.settings.transaction_ended(false);
+        }
+        self.replies.push(ClientReply::Error(error));
+        Ok(())
+    }
+
+    /// Closes all portals, because their cursors belong to the transaction that ends. Only SQL cursors that an earlier
+    /// transaction has kept remain open.
+    pub(crate) fn end_transaction_portals(&mut self) {
+        self.stop_portals(false);
+    }
+
+    /// Drops the cursors of the transaction. The portals of a failed block keep their names until it ends.
+    fn stop_portals(&mut self, keeps_names: bool) {
+        self.portals.retain(|_, portal| match &portal.state {
+            PortalState::Declared(cursor) => cursor.line.tracking.is_held.get(),
+            _ => {
+                portal.state = PortalState::Done;
+                keeps_names
+            }
+        });
+    }
+
+    async fn run_script(&mut self, sql: &str) -> Result<(), SqlError> {
+        let mut failed = None;
+        match self.cached_statement(uncommented(sql)) {
+            Lookup::Hit(hit) => {
+                if let Some(result) = self.run_cached(uncommented(sql), hit).await {
+                    return result;
+                }
+            }
+            Lookup::Failed(key) => failed = Some((key, self.last_catalog().version())),
+            Lookup::Excluded => {}
+        }
+        let mut statements =
+            self.parsed(sql, shardforge_parser::parse).await?.into_iter().peekable();
+        if statements.peek().is_none() {
+            self.replies.push(ClientReply::EmptyQueryResponse);
+            return Ok(());
+        }
+        let several = 1 < statements.len();
+        while let Some(parsed) = statements.next() {
+            self.services.pause_if_spent().await;
+            let is_last = statements.peek().is_none();
+            self.run_parsed(sql, parsed, several, is_last).await?;
+        }
+        // With an older catalog, the reason may have been a table that was still missing.
+        if let Some((key, version)) = failed
+            && version == self.last_catalog().version()
+        {
+            self.add_to_cache(key, None);
+        }
+        Ok(())
+    }
+
+    async fn run_parsed(
+        &mut self,
+        sql: &str,
+        parsed: Parsed,
+        several: bool,
+        is_last: bool,
+    ) -> Result<(), SqlError> {
+        let text: Rc<str> = Rc::from(sql.get(parsed.range.clone()).unwrap_or(sql));
+        let statement = Rc::new(parsed.statement);
+        let runner = statement.properties().runner;
+        if several && self.transactions.block.is_absent() && runner != Runner::Block {
+            self.transactions.enter(Block::Implicit, None);
+        }
+        let prepared = Rc::new(Prepared::raw(text, statement));
+        let autocommit = !several;
+        let request = Request { prepared, parameters: Rc::from([]), formats: None, autocommit };
+        let completion = self.run_retried(&request).await?;
+        if is_last && matches!(self.transactions.block, Block::Implicit | Block::Batch) {
+            self.keep_cursors().await?;
+            self.end_transaction_portals();
+            self.commit_block().await?;
+        }
+
+        self.complete(&request.prepared, completion);
+        Ok(())
+    }
+
+    pub(crate) fn complete(&mut self, prepared: &Prepared, completion: Completion) {
+        match completion {
+            Completion::Tag(tag) => {
+                self.observe_success(prepared, &tag);
+                self.replies.push(ClientReply::CommandComplete(tag));
+            }
+            Completion::Empty => self.replies.push(ClientReply::EmptyQueryResponse),
+            Completion::Suspended => self.replies.push(ClientReply::PortalSuspended),
+        }
+    }
+}
+
+/// Replaces internal error codes by those that clients see.
+fn shown(mut error: SqlError) -> SqlError {
+    if matches!(error.state, sqlstate::STATEMENT_RETRY | sqlstate::SCHEMA_RETRY) {
+        error.state = sqlstate::SERIALIZATION_FAILURE;
+    }
+    error
+}
+
+/// Removes a comment at the end, such as one with a `traceparent`, which would keep each statement out of the plan cache. If it
+/// only looks like a comment, the rest has an open quote or comment, and the cache refuses that.
+fn uncommented(sql: &str) -> &str {
+    let parts = sql
+        .strip_suffix(';')
+        .unwrap_or(sql)
+        .strip_suffix("*/")
+        .and_then(|rest| rest.rsplit_once(" /*"));
+    parts
+        .filter(|(_, comment)| !comment.contains('*') && !comment.ends_with('/'))
+        .map_or(sql, |(statement, _)| statement)
+}

@@ -14,7 +14,7 @@ test *stages:
 
 # Test the core (no C++, no async runtime)
 core filter="":
-    cargo test -p shardforge-core -p shardforge-base -p shardforge-kv -p shardforge-value -p shardforge-parser -p shardforge-planner -p shardforge-sql {{filter}}
+    cargo test -p core-tests {{filter}}
 
 # Replay one seed of the simulator and write a trace
 seed number filter="":
@@ -28,16 +28,16 @@ swarm seeds="2000" base="1":
 planted:
     scripts/campaign.sh bugs
 
-# Build the server with this machine's RocksDB archive
+# Build the server
 server:
-    eval "$(scripts/rocksdb-archive.sh)" && cargo build --release -p shardforge-io-real
+    cargo build --release
 
 # Update the golden files from the present results. Review the diff before you commit it
 golden:
-    UPDATE=1 cargo test -p shardforge-core --test golden
+    UPDATE=1 cargo test --test golden
 
 fmt:
     cargo fmt --all
 
 lint:
-    cargo clippy --workspace --exclude shardforge-io-real --all-targets -- -D warnings
+    cargo clippy --workspace --all-targets -- -D warnings

@@ -29,8 +29,7 @@ command -v strip dpkg-shlibdeps | [[ $(wc -l) -eq 2 ]] || die "tools are missing
 
 if [[ -z $binary ]]; then
     "$root/scripts/setup.sh" --for server
-    use_rocksdb_archive
-    cargo build --release --locked --manifest-path "$root/Cargo.toml" -p shardforge-io-real --bin shardforge
+    (cd -- "$root" && cargo build --release --locked --bin shardforge)
     binary=$CARGO_TARGET_DIR/release/shardforge
 fi
 binary=$(realpath -m -- "$binary")

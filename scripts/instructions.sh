@@ -12,4 +12,4 @@ source "$(dirname -- "${BASH_SOURCE[0]}")/env.sh"
 cd -- "$root"
 
 [[ ${1:-} == --no-run ]] || set -- -- "$@"
-cargo_suite bench --bench instructions "$@"
+cargo test --locked --release --workspace --bench instructions "$@"

@@ -5,7 +5,7 @@
 #     scripts/setup.sh [--yes] [--for sim|server|test]...
 #
 #     sim      for cargo test -p sim-tests, and all crates except for the server
-#     server   for building the server and connecting to it
+#     server   for building the server and connecting to it; also compiles RocksDB, once per machine
 #     test     for everything that scripts/test.sh runs (default)
 #
 # Lists the missing packages and asks before it installs them. It does not ask with --yes, with CI=true, or if
@@ -132,3 +132,7 @@ has cargo || die "cargo not found: install Rust 1.95 or newer (https://rustup.rs
 version=$(rustc --version | cut -d' ' -f2)
 [[ $(printf '1.95.0\n%s\n' "${version%%-*}" | sort -V | head -n 1) == 1.95.0 ]] ||
     die "Rust $version is too old: install 1.95 or newer (rustup update stable)"
+
+if [[ $groups == *" server "* ]]; then
+    "$(dirname -- "${BASH_SOURCE[0]}")/rocksdb-archive.sh" || log "continuing without the RocksDB archive"
+fi

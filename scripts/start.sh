@@ -21,10 +21,8 @@ while [[ $# -gt 0 ]]; do
 done
 
 "$here/setup.sh" "${setup[@]}"
-use_rocksdb_archive
-printf 'start.sh: building the server (the first build takes minutes)\n' >&2
-cargo build --release --locked --manifest-path "$root/Cargo.toml" \
-    -p shardforge-io-real --bin shardforge
+echo "start.sh: building the server; cargo names each crate, and the largest ones come last" >&2
+(cd -- "$root" && cargo build --release --locked --bin shardforge)
 
 # `exec` gives the server this script's process id, so that it receives all signals sent to the script.
 exec "$CARGO_TARGET_DIR/release/shardforge" start --single-node ${flags[@]+"${flags[@]}"}

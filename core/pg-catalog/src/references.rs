@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use crate::names::relation_name;
 use crate::relations::vector;
 use crate::rows::Source;
 use shardforge_planner::bind::deparse::identifier;
@@ -203,13 +204,10 @@ pub(crate) fn definition(context: &ExecContext, catalog: &Catalog, oid: u32) -> 
         let names: Vec<_> = ids.iter().map(|id| identifier(column_name(table, *id))).collect();
         names.join(", ")
     };
-    let is_visible = context.facts.search_path().iter().any(|schema| *schema == parent.schema);
-    let schema =
-        if is_visible { String::new() } else { format!("{}.", identifier(&parent.schema)) };
     let mut text = format!(
-        "FOREIGN KEY ({}) REFERENCES {schema}{}({})",
+        "FOREIGN KEY ({}) REFERENCES {}({})",
         names(table, &key.columns),
-        identifier(&parent.name),
+        relation_name(context, catalog, &Relation::Table(Rc::clone(parent))),
         names(parent, &key.referenced),
     );
     if key.match_full {

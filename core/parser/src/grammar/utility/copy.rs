@@ -283,6 +283,9 @@ fn settle(written: Written, from_stdin: bool) -> Result<CopyOptions, SqlError> {
     if csv && quote == delimiter {
         return Err(invalid("COPY delimiter and quote must be different"));
     }
+    if csv && null.as_bytes().contains(&quote) {
+        return Err(refused("CSV quote character must not appear in the NULL specification"));
+    }
     let escape = one(written.escape, quote, "escape")?;
     Ok(CopyOptions {
         format,

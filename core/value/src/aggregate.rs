@@ -279,12 +279,7 @@ impl Accumulator {
             State::Float { count, sum, spread } => {
                 add_float(count, sum, spread, float(value))?;
             }
-            State::Float4(sum) => {
-                let number = float(value) as f32;
-                let total = sum.unwrap_or(0.0) + number;
-                check_sum(f64::from(total), [f64::from(sum.unwrap_or(0.0)), f64::from(number)])?;
-                *sum = Some(total);
-            }
+            State::Float4(sum) => add_float4(sum, float(value) as f32)?,
             State::Datum(best) => combine(kind, best, value)?,
             State::Intervals { count, sum } => {
                 *count += 1;
@@ -382,7 +377,7 @@ impl Accumulator {
             }
             (State::Float4(left), State::Float4(right)) => {
                 if let Some(right) = right {
-                    *left = Some(left.unwrap_or(0.0) + right);
+                    add_float4(left, right)?;
                 }
             }
             (State::Datum(best), State::Datum(value)) if !value.is_null() => {
@@ -520,6 +515,15 @@ fn check_sum(sum: f64, parts: [f64; 2]) -> Result<(), SqlError> {
         let message = "value out of range: overflow";
         return Err(SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message));
     }
+    Ok(())
+}
+
+/// Adds a number to a sum of `real`. Fails with 22003 if the sum overflows.
+fn add_float4(sum: &mut Option<f32>, number: f32) -> Result<(), SqlError> {
+    let earlier = sum.unwrap_or(0.0);
+    let total = earlier + number;
+    check_sum(f64::from(total), [f64::from(earlier), f64::from(number)])?;
+    *sum = Some(total);
     Ok(())
 }
 

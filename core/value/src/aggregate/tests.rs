@@ -45,6 +45,17 @@ fn aggregates_agree_with_postgres() {
     });
 }
 
+#[test]
+fn a_merged_sum_of_real_does_not_overflow_unnoticed() {
+    let (call, values) = parse_case(&["sum", "float4", "3e38"], &Zone::parse("UTC").unwrap());
+    let mut left = feed(&call, &values).unwrap();
+    let error = left.merge(feed(&call, &values).unwrap()).unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        feed(&call, &[values.clone(), values].concat()).unwrap_err().to_string()
+    );
+}
+
 /// Partial results of two shards merge into the result for all rows.
 #[test]
 fn partial_results_merge() {

@@ -13,17 +13,6 @@ use crate::dialect::Postgres;
 use crate::error::{too_many_dots, unsupported};
 use crate::lexer::{Scan, string_of, tokenize};
 
-/// Where a text comes from.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) enum Origin {
-    /// A statement of a client.
-    #[default]
-    Client,
-    /// A definition or the body of a routine. Earlier versions have stored forms that PostgreSQL refuses, and these remain
-    /// valid: `a = b = c`, `a == b`, `a!=-1`, `f(a)[1]`, a column `left` without quotes, AT TIME ZONE in a lower bound of BETWEEN.
-    Catalog,
-}
-
 /// The tokens that a cursor can read, by their indexes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Visible {
@@ -66,7 +55,6 @@ impl Postgres {
 /// Parses a whole text within the budget of its statement.
 pub(crate) fn parse_text<T>(
     text: &str,
-    origin: Origin,
     parse: impl FnOnce(&mut Cursor) -> Result<T, SqlError>,
 ) -> Result<T, SqlError> {
     PanicSite::Parser.pass();
@@ -76,18 +64,17 @@ pub(crate) fn parse_text<T>(
     }
     budget::bounded(|| {
         budget::cover_text(text.len());
-        read_text(text, origin, parse)
+        read_text(text, parse)
     })
 }
 
 /// Splits a text into tokens, and calls `read` with the only `Parser` for them. Fails if tokens are left.
 pub(crate) fn read_text<T>(
     text: &str,
-    origin: Origin,
     read: impl FnOnce(&mut Cursor) -> Result<T, SqlError>,
 ) -> Result<T, SqlError> {
-    let (scan, tokens) = tokenize(text, origin)?;
-    let (dialect, all) = (Postgres::new(scan, origin), Visible::before(tokens.len()));
+    let (scan, tokens) = tokenize(text)?;
+    let (dialect, all) = (Postgres::new(scan), Visible::before(tokens.len()));
     let mut parser = Parser::new(&dialect)
         .with_recursion_limit(RECURSION_MAX)
         .with_tokens_with_locations(tokens);
@@ -116,11 +103,6 @@ impl<'a, 'p> Cursor<'a, 'p> {
         let parsed = parse(self).and_then(|parsed| self.expect_end().map(|()| parsed));
         self.dialect.visible.set(outer);
         parsed
-    }
-
-    /// Whether the text has [`Origin::Catalog`].
-    pub(crate) fn is_stored(&self) -> bool {
-        self.dialect.origin == Origin::Catalog
     }
 
     /// Returns the index of the next token.
@@ -290,11 +272,7 @@ impl<'a, 'p> Cursor<'a, 'p> {
 
     /// Reads the name of a column, a table or a similar object: PostgreSQL's `ColId`.
     pub(crate) fn name(&mut self) -> Result<Name, SqlError> {
-        if self.at_name() || self.is_stored() {
-            self.unreserved_name()
-        } else {
-            Err(self.unexpected())
-        }
+        if self.at_name() { self.unreserved_name() } else { Err(self.unexpected()) }
     }
 
     /// Reads a word that is not reserved, such as the name of a role.

@@ -43,7 +43,7 @@ use sqlparser::dialect::{Dialect, PostgreSqlDialect};
 use sqlparser::parser::{Parser, ParserError};
 
 use crate::ast::Expr;
-use crate::cursor::{Cursor, Origin, Visible};
+use crate::cursor::{Cursor, Visible};
 use crate::depth::Depth;
 use crate::error::too_complex;
 use crate::grammar::expr;
@@ -54,7 +54,6 @@ use crate::precedence::Precedence;
 #[derive(Debug, Default)]
 pub(crate) struct Postgres {
     pub(crate) scan: Scan,
-    pub(crate) origin: Origin,
     pub(crate) visible: Cell<Visible>,
     pub(crate) depth: Cell<Depth>,
     /// Whether the innermost expression is that of [`Cursor::restricted_expr`].
@@ -70,8 +69,8 @@ pub(crate) struct Postgres {
 }
 
 impl Postgres {
-    pub(crate) fn new(scan: Scan, origin: Origin) -> Self {
-        Self { scan, origin, ..Self::default() }
+    pub(crate) fn new(scan: Scan) -> Self {
+        Self { scan, ..Self::default() }
     }
 
     /// Returns the level of the next token as an operator after an operand.

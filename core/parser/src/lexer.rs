@@ -16,7 +16,6 @@ use shardforge_base::{budget, limit};
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer, Word};
 
-use crate::cursor::Origin;
 use crate::dialect::Postgres;
 use crate::error::{error_at_end, error_near, scan_error, too_complex, unsupported};
 use crate::escape::{escaped_string, unicode_string};
@@ -51,12 +50,12 @@ pub(crate) struct Place {
 ///
 /// 42601 for an unterminated literal, comment or name, for letters directly after a number, and for an invalid escape.
 /// 22021 for the zero character. 54001 if more than [`limit::NESTING_MAX`] brackets are open.
-pub(crate) fn tokenize(text: &str, origin: Origin) -> Result<(Scan, Vec<TokenWithSpan>), SqlError> {
+pub(crate) fn tokenize(text: &str) -> Result<(Scan, Vec<TokenWithSpan>), SqlError> {
     if text.contains('\0') {
         let message = "invalid byte sequence for encoding \"UTF8\": 0x00";
         return Err(SqlError::new(sqlstate::CHARACTER_NOT_IN_REPERTOIRE, message));
     }
-    let mut lexer = Lexer { text, origin, position: 1, ..Lexer::default() };
+    let mut lexer = Lexer { text, position: 1, ..Lexer::default() };
     read_all(&mut lexer)?;
     Ok((Scan { text: text.to_owned(), places: lexer.places, end: lexer.position }, lexer.tokens))
 }
@@ -131,7 +130,6 @@ pub(crate) fn string_of(token: &Token) -> Option<&str> {
 #[derive(Default)]
 struct Lexer<'a> {
     text: &'a str,
-    origin: Origin,
     tokens: Vec<TokenWithSpan>,
     places: Vec<Place>,
     /// The first byte that has not been read, and its position.
@@ -234,8 +232,7 @@ impl Lexer<'_> {
             return Err(unsupported("a comment directly after this operator", place.position));
         }
         let bare = signs.trim_end_matches(['+', '-']);
-        let is_old_form = self.origin == Origin::Catalog && matches!(bare, "!=" | "^");
-        let first = if signs.contains(CUSTOM_SIGNS) && !is_old_form { signs } else { bare };
+        let first = if signs.contains(CUSTOM_SIGNS) { signs } else { bare };
         let mut start = place.bytes.start;
         for end in place.bytes.start + first.len().max(1)..=place.bytes.end {
             self.push_part(operator(&self.text[start..end]), &place, start..end);

@@ -11,7 +11,6 @@
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::Token;
 
-use crate::cursor::Origin;
 use crate::dialect::Postgres;
 
 /// The levels, from the lowest to the highest.
@@ -67,12 +66,10 @@ impl Precedence {
 
     /// Returns the level of the next token after an operand.
     pub(crate) fn of_infix(dialect: &Postgres, parser: &Parser<'_>, is_restricted: bool) -> Self {
-        let is_stored = dialect.origin == Origin::Catalog;
         let word = |ahead| dialect.keyword(parser, ahead).map_or("", |keyword| keyword.text);
         match dialect.token(parser, 0) {
             None => return Self::End,
             Some(Token::DoubleColon) => return Self::Cast,
-            Some(Token::DoubleEq) if is_stored => return Self::Comparison,
             Some(Token::Word(_)) => {}
             Some(symbol) => return Self::of_symbol(symbol),
         }
@@ -80,8 +77,8 @@ impl Precedence {
         match (word(0), word(1)) {
             ("operator", _) if second == Some(&Token::LParen) => Self::Symbol,
             ("is", next) if next == "distinct" || word(2) == "distinct" => Self::Is,
-            ("at", "time") if !is_restricted || is_stored => Self::AtTimeZone,
-            ("collate", _) if !is_restricted || is_stored => Self::Collate,
+            ("at", "time") if !is_restricted => Self::AtTimeZone,
+            ("collate", _) if !is_restricted => Self::Collate,
             _ if is_restricted => Self::End,
             ("or", _) => Self::Or,
             ("and", _) => Self::And,

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use sqlparser::tokenizer::Token;
 
-use crate::cursor::{Cursor, Origin, read_text};
+use crate::cursor::{Cursor, read_text};
 use crate::grammar::ddl::standard_body;
 use crate::grammar::query::query;
 use crate::precedence::Precedence;
@@ -35,7 +35,7 @@ pub fn with_schemas(marked: String) -> String {
             marks.entry(text.len()).or_default().insert(number.parse().ok(), operator);
         }
     }
-    let new = read_text(&text, Origin::Catalog, |cursor| Ok(rewritten(cursor, &text, &marks)));
+    let new = read_text(&text, |cursor| Ok(rewritten(cursor, &text, &marks)));
     new.ok().flatten().unwrap_or_else(|| marked.replace('\0', " "))
 }
 

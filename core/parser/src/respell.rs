@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use sqlparser::tokenizer::Token;
 
 use crate::ast::{ExprKind, ObjectName, TableAlias, column_name};
-use crate::cursor::{Cursor, Origin, read_text};
+use crate::cursor::{Cursor, read_text};
 use crate::lexer::{Scan, string_of, tokenize};
 use shardforge_base::error::SqlError;
 use shardforge_base::identifier::quote_ident;
@@ -107,7 +107,7 @@ pub fn respelled(
     tables: &BTreeMap<u32, (usize, String)>,
     replace: impl FnMut(TextPart<'_>) -> Option<String>,
 ) -> String {
-    read_text(text, Origin::Catalog, |cursor| Ok(copy(cursor, text, tables, replace)))
+    read_text(text, |cursor| Ok(copy(cursor, text, tables, replace)))
         .unwrap_or_else(|_| text.to_owned())
 }
 
@@ -339,7 +339,7 @@ fn track(
 ///
 /// Those of the tokenizer.
 pub fn table_ends(text: &str, tables: &[TableMention]) -> Result<Vec<usize>, SqlError> {
-    let (scan, _) = tokenize(text, Origin::Catalog)?;
+    let (scan, _) = tokenize(text)?;
     let end = |table: &TableMention| {
         let last = match &table.alias {
             // The parenthesis after the last column belongs to the alias.

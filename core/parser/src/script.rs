@@ -6,7 +6,7 @@ use shardforge_base::error::SqlError;
 use sqlparser::tokenizer::Token;
 
 use crate::ast::{Expr, Query, Statement, TypeName};
-use crate::cursor::{Cursor, Origin, Visible, parse_text};
+use crate::cursor::{Cursor, Visible, parse_text};
 use crate::error::syntax_error;
 use crate::grammar;
 
@@ -26,7 +26,7 @@ pub struct Parsed {
 /// 42601 for syntax errors and 0A000 for PostgreSQL features that are not supported, both with a position.
 /// 54000 for texts that are too long, and 54001 for statements that nest too deeply.
 pub fn parse(text: &str) -> Result<Vec<Parsed>, SqlError> {
-    parse_text(text, Origin::Client, statements)
+    parse_text(text, statements)
 }
 
 /// Parses a single statement, for the extended protocol and PREPARE. Returns `None` if the text is empty.
@@ -48,7 +48,7 @@ pub fn parse_one(text: &str) -> Result<Option<Parsed>, SqlError> {
 ///
 /// Those of [`parse`].
 pub fn parse_query(text: &str) -> Result<Query, SqlError> {
-    parse_text(text, Origin::Catalog, grammar::query::query)
+    parse_text(text, grammar::query::query)
 }
 
 /// Parses a stored expression. Its positions refer to `text`.
@@ -57,7 +57,7 @@ pub fn parse_query(text: &str) -> Result<Query, SqlError> {
 ///
 /// Those of [`parse`].
 pub fn parse_expression(text: &str) -> Result<Expr, SqlError> {
-    parse_text(text, Origin::Catalog, |cursor| cursor.expr())
+    parse_text(text, |cursor| cursor.expr())
 }
 
 /// Parses the name of a type, such as the input of `regtype`.
@@ -66,7 +66,7 @@ pub fn parse_expression(text: &str) -> Result<Expr, SqlError> {
 ///
 /// Those of [`parse`], without a position. The result has no positions either.
 pub fn parse_type_name(text: &str) -> Result<TypeName, SqlError> {
-    let parsed = parse_text(text, Origin::Client, |cursor| cursor.type_name());
+    let parsed = parse_text(text, |cursor| cursor.type_name());
     let mut ty = parsed.map_err(SqlError::without_position)?;
     ty.name.parts.iter_mut().for_each(|part| part.position = 0);
     Ok(TypeName { position: 0, ..ty })

@@ -43,7 +43,7 @@ pub use linguistic::{LinguisticAction, LinguisticOption, LinguisticStatement, Ma
 
 pub use lock::{LockTables, TableLockMode};
 pub use merge::{MergeClause, MergeStatement, MergeVerb};
-pub use name::{INTERVAL_FIELDS, Name, ObjectName, STORED_EQUALS, TypeName};
+pub use name::{INTERVAL_FIELDS, Name, ObjectName, TypeName};
 pub use naming::column_name;
 pub use objects::{
     AlterObject, Comment, CommentTarget, CreateEnum, CreateExtension, CreateSchema, CreateTableAs,

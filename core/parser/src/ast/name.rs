@@ -95,6 +95,3 @@ pub struct TypeName {
 
 /// The fields of an interval. A type with fields has three modifiers: the digits of its seconds or -1, and the positions of its first and last field.
 pub const INTERVAL_FIELDS: [&str; 6] = ["year", "month", "day", "hour", "minute", "second"];
-
-/// The symbol `==` in a definition or a routine. Earlier programs have read it as `=`, so it has that precedence.
-pub const STORED_EQUALS: &str = "= or ==";

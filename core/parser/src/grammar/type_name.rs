@@ -50,8 +50,7 @@ pub(super) fn interval_fields(cursor: &mut Cursor) -> Result<Vec<i64>, SqlError>
         }
         false => first,
     };
-    let has_digits =
-        cursor.peek_is_open() && (INTERVAL_FIELDS[last] == "second" || cursor.is_stored());
+    let has_digits = cursor.peek_is_open() && INTERVAL_FIELDS[last] == "second";
     let digits = if has_digits { cursor.enclosed(Cursor::integer)? } else { -1 };
     Ok(vec![digits, first as i64, last as i64])
 }

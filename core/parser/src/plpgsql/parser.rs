@@ -7,7 +7,7 @@ use super::program::{
     TargetStep,
 };
 use crate::ast::{Name, Statement};
-use crate::cursor::{Cursor, Origin, Visible, parse_text};
+use crate::cursor::{Cursor, Visible, parse_text};
 use crate::error::{scan_error, syntax_error};
 use crate::grammar::{ddl, query};
 use crate::{NamePrecedence, script};
@@ -41,7 +41,7 @@ fn with_parameters(routine: &str, parameters: &[&str]) -> RoutineCode {
 
 /// Parses the body of a routine in SQL.
 pub fn parse_sql(text: &str, routine: &str, parameters: &[&str]) -> Result<RoutineCode, SqlError> {
-    let statements = parse_text(text, Origin::Catalog, script::statements)?;
+    let statements = parse_text(text, script::statements)?;
     let mut code =
         sql_code(statements.into_iter().map(|parsed| parsed.statement), routine, parameters);
     let source = SiteSource { text: text.into(), ..SiteSource::default() };
@@ -55,7 +55,7 @@ pub fn parse_standard(
     routine: &str,
     parameters: &[&str],
 ) -> Result<RoutineCode, SqlError> {
-    Ok(sql_code(parse_text(text, Origin::Catalog, ddl::standard_body)?, routine, parameters))
+    Ok(sql_code(parse_text(text, ddl::standard_body)?, routine, parameters))
 }
 
 /// Returns the code that runs statements, and has the result of the last one.
@@ -88,7 +88,7 @@ pub fn parse_plpgsql(
     routine: &str,
     parameters: &[&str],
 ) -> Result<RoutineCode, SqlError> {
-    parse_text(text, Origin::Catalog, |cursor| parse_body(cursor, text, routine, parameters))
+    parse_text(text, |cursor| parse_body(cursor, text, routine, parameters))
 }
 
 fn parse_body(

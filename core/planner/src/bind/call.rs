@@ -139,23 +139,14 @@ impl Binder<'_> {
     ) -> Vec<Candidate> {
         let (schema, count) = (call.name.schema().map(|schema| schema.text.as_str()), types.len());
         let visible = all.iter().filter(|def| {
-            self.sees(def.oid, schema) && (def.oid != UNACCENT_BY_TEXT || self.names_by_text(types))
+            self.sees(def.oid, schema)
+                && (def.oid != UNACCENT_BY_TEXT || types.first() != Some(&DataType::Unknown))
         });
         let fitting = visible.filter_map(|def| match call.variadic {
             true => Candidate::new(def, def.args).filter(|own| own.args.len() == count),
             false => registry::spelled_out(def, count),
         });
         fitting.collect()
-    }
-
-    /// Whether the first argument of `unaccent` is `text`. Earlier programs stored a literal with that type, which PostgreSQL lacks.
-    #[cold]
-    fn names_by_text(&self, types: &[DataType]) -> bool {
-        let mut literals = self.resolver.resolved().into_iter().flat_map(|own| own.literals.keys());
-        types.first() != Some(&DataType::Unknown)
-            || self.resolver.is_stored()
-                && self.trace.is_none()
-                && literals.all(|(_, ty, _)| *ty != oid::REGDICTIONARY)
     }
 
     /// Binds a call whose overload is chosen. [`Self::aggregate`] describes `captures`.

@@ -18,7 +18,7 @@ use crate::catalog::routine::RoutineDescriptor;
 use crate::catalog::routine_form::{AggregateSteps, RoutineForm};
 use crate::catalog::stored::IMPLIED;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{self, ExprKind, FunctionCall, Name, ObjectName, STORED_EQUALS};
+use shardforge_parser::ast::{FunctionCall, Name, ObjectName};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
 use shardforge_value::functions::{self, FunctionId};
@@ -344,15 +344,6 @@ impl<'a> Binder<'a> {
         self.operator_call(op, operands, &single(op, position))
     }
 
-    /// Whether a comparison at a position follows PostgreSQL. Definitions of earlier programs ignored `OPERATOR(pg_catalog.…)`
-    /// for `citext`, and the types of some items and fields. They keep that meaning, because indexes have their results.
-    #[cold]
-    pub(super) fn has_revised_comparison(&mut self, position: u32) -> bool {
-        let key = single(&format!("{IMPLIED}revised"), position);
-        self.record_routine(&key, 0);
-        !self.resolver.is_stored() || self.resolved_routine(&key).is_some()
-    }
-
     /// Returns the user-defined operator that a stored text has at a position, with or without its symbol.
     pub(super) fn recorded_operator(
         &self,
@@ -405,18 +396,10 @@ impl<'a> Binder<'a> {
         Ok(self.compare(op, compare, left, right, position)?.expr)
     }
 
-    /// Returns the symbol of an operator. [`STORED_EQUALS`] is `=`, unless a user has defined `==`.
+    /// Returns the symbol of an operator.
     #[inline]
-    pub(super) fn symbol<'o>(
-        &self,
-        op: &'o str,
-        operands: &[&ast::Expr],
-        position: u32,
-    ) -> Result<&'o str, SqlError> {
-        if 2 < op.len() && op.contains('.') {
-            return Ok(self.qualified_symbol(op, position));
-        }
-        if op == STORED_EQUALS { self.stored_equals(operands, position) } else { Ok(op) }
+    pub(super) fn symbol<'o>(&self, op: &'o str, position: u32) -> &'o str {
+        if 2 < op.len() && op.contains('.') { self.qualified_symbol(op, position) } else { op }
     }
 
     /// Returns the name of an operator with a schema. It keeps the schema if a user has defined such an operator.
@@ -425,35 +408,6 @@ impl<'a> Binder<'a> {
         let is_defined =
             !self.visible_operators(&operator_name(op, position), &single(op, position)).is_empty();
         if is_defined { op } else { self.without_extension_schema(op) }
-    }
-
-    fn stored_equals(
-        &self,
-        operands: &[&ast::Expr],
-        position: u32,
-    ) -> Result<&'static str, SqlError> {
-        let name = single("==", position);
-        let Some(found) = self.visible_operators(&name, &name).pop() else { return Ok("=") };
-        // With the precedence of `==`, such an operand could be another one.
-        let is_loose = |own: &&ast::Expr| match &own.kind {
-            ExprKind::Binary { op, .. } if own.position < position => comparison(op).is_some(),
-            ExprKind::Binary { op, .. } => !matches!(&**op, "+" | "-" | "*" | "/" | "%" | "^"),
-            ExprKind::InList { .. }
-            | ExprKind::InQuery { .. }
-            | ExprKind::Between { .. }
-            | ExprKind::Like { .. }
-            | ExprKind::AnyAll { .. }
-            | ExprKind::AnyAllQuery { .. } => true,
-            _ => false,
-        };
-        if operands.iter().any(is_loose) {
-            return Err(SqlError::unsupported(
-                "== beside this operator in a definition or routine",
-            )
-            .at(position)
-            .hint(format!("Write OPERATOR({}.==).", found.schema)));
-        }
-        Ok("==")
     }
 
     /// Binds the user-defined operator for some operands, and records it under a key.

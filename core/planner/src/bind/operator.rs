@@ -28,6 +28,11 @@ pub(super) fn has_no_overloads(op: &str, types: &[DataType]) -> bool {
     }
 }
 
+/// Whether an operator has the schema `pg_catalog`. For `citext` it is then the one for `text`.
+pub(super) fn names_catalog(op: &str) -> bool {
+    without_catalog(op) != op
+}
+
 /// Returns the comparison for an operator's name, or `None` for other operators.
 pub(super) fn comparison(op: &str) -> Option<CompareOp> {
     Some(match without_catalog(op) {
@@ -51,15 +56,10 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Typed, SqlError> {
         // A chain of operators is as deep as it is long. A loop needs no stack for it.
-        let mut spine = vec![(self.symbol(op, &[left, right], position)?, right, position, left)];
+        let mut spine = vec![(self.symbol(op, position), right, position, left)];
         let mut leftmost = left;
         while let ExprKind::Binary { op, left, right } = &leftmost.kind {
-            spine.push((
-                self.symbol(op, &[left, right], leftmost.position)?,
-                right,
-                leftmost.position,
-                left,
-            ));
+            spine.push((self.symbol(op, leftmost.position), right, leftmost.position, left));
             leftmost = left;
         }
         let mut value = self.expr(leftmost)?;
@@ -104,8 +104,8 @@ impl Binder<'_> {
             && is_textual(&right.ty)
         {
             self.trace_operator((position, None), op, left.ty.oid());
-            let case_insensitive = case_insensitive
-                || left.ty.oid() == oid::CITEXT && !self.names_catalog(op, position);
+            let case_insensitive =
+                case_insensitive || left.ty.oid() == oid::CITEXT && !names_catalog(op);
             let collation = self.common_collation([&left, &right])?;
             let is_like = op.contains("~~");
             let pattern = Box::new(self.coerce(right, &DataType::Text)?.expr);
@@ -204,8 +204,8 @@ impl Binder<'_> {
         }
     }
 
-    /// Fails with 42883 if a type lacks the `kind` of operator: `ordering` or `equality`. Earlier programs stored definitions
-    /// without this check.
+    /// Fails with 42883 if a type lacks the `kind` of operator: `ordering` or `equality`. A stored definition is not checked again,
+    /// because a composite type may have got further fields.
     pub(super) fn check_sortable(
         &self,
         ty: &DataType,
@@ -258,7 +258,7 @@ impl Binder<'_> {
         let is_citext = |own: &Typed| own.ty.oid() == oid::CITEXT;
         if self.prefers_text(&left, &right)
             || self.prefers_text(&right, &left)
-            || (is_citext(&left) || is_citext(&right)) && self.names_catalog(op, position)
+            || (is_citext(&left) || is_citext(&right)) && names_catalog(op)
         {
             return Ok((self.coerce(left, &DataType::Text)?, self.coerce(right, &DataType::Text)?));
         }
@@ -285,15 +285,10 @@ impl Binder<'_> {
         }
     }
 
-    /// Whether an operator for `citext` has the schema `pg_catalog`, which makes it the one for `text`.
-    pub(super) fn names_catalog(&mut self, op: &str, position: u32) -> bool {
-        without_catalog(op) != op && self.has_revised_comparison(position)
-    }
-
     /// Whether an enum is compared with a literal as text. An implicit cast to `text` has that effect in PostgreSQL.
     #[inline]
     fn prefers_text(&self, value: &Typed, literal: &Typed) -> bool {
-        // A definition of an earlier program has read the literal as a label.
+        // A definition that is older than the cast has read the literal as a label.
         let is_label = || {
             let mut all =
                 self.resolver.resolved().into_iter().flat_map(|own| own.literals.values());

@@ -11,7 +11,6 @@ use super::types::common;
 use crate::catalog::objects::TypeRules;
 use crate::catalog::routine::RoutineDescriptor;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::{Name, ObjectName};
 use shardforge_value::functions::FunctionDef;
 use shardforge_value::types::DataType;
 use shardforge_value::types::compound::range::RangeFamily;
@@ -141,9 +140,8 @@ impl ActualTypes {
         TypeRules::of_domain(domain.or_else(|| self.domains.actual(ty)))
     }
 
-    /// Returns `None` if the arguments do not fit together. With `is_lenient` the first argument decides, as it did when
-    /// earlier programs stored their definitions.
-    pub(super) fn of(declared: &[DataType], given: &[DataType], is_lenient: bool) -> Option<Self> {
+    /// Returns `None` if the arguments do not fit together.
+    pub(super) fn of(declared: &[DataType], given: &[DataType]) -> Option<Self> {
         let (mut found, mut elements) = (Self::default(), [Vec::new(), Vec::new()]);
         for (declared, ty) in declared.iter().zip(given).filter(|(_, ty)| **ty != DataType::Unknown)
         {
@@ -162,13 +160,10 @@ impl ActualTypes {
             };
             elements[group].push(element.without_modifier());
         }
-        if !is_lenient && elements[0].iter().any(|ty| ty.oid() != elements[0][0].oid()) {
+        if elements[0].iter().any(|ty| ty.oid() != elements[0][0].oid()) {
             return None;
         }
-        found.elements = [
-            elements[0].first().cloned().or(is_lenient.then_some(DataType::Text)),
-            Some(common(elements[1].iter()).ok()?),
-        ];
+        found.elements = [elements[0].first().cloned(), Some(common(elements[1].iter()).ok()?)];
         let fits = |(group, shape): (usize, Shape)| match (shape, &found.elements[group]) {
             (Shape::Enum, ty) => matches!(ty, Some(DataType::Enum(_))),
             (Shape::NonArray, ty) => !matches!(ty, Some(DataType::Array(_))),
@@ -242,12 +237,6 @@ impl Binder<'_> {
         {
             return Ok(args);
         }
-        // Earlier programs took the first type. Their definitions lack this entry, and keep their types and index keys.
-        let key = ObjectName { parts: vec![Name::new("common elements", true, 0)] };
-        if self.resolver.is_stored() && self.resolved_routine(&key).is_none() {
-            return Ok(args);
-        }
-        self.record_routine(&key, 0);
         let ty = match common(types.iter()) {
             Ok(ty) => ty,
             Err(_) if types.iter().all(|ty| can_cast(ty, &types[0], CastContext::Implicit)) => {

@@ -91,10 +91,10 @@ impl Binder<'_> {
                 Ok(boolean(like, position))
             }
             ExprKind::AnyAll { op, all, left, right } => {
-                self.any_all(self.symbol(op, &[left], position)?, *all, left, right, position)
+                self.any_all(self.symbol(op, position), *all, left, right, position)
             }
             ExprKind::AnyAllQuery { op, all, left, query } => {
-                let op = self.symbol(op, &[left], position)?;
+                let op = self.symbol(op, position);
                 self.compare_query(op, *all, left, query, position)
             }
             _ => Err(SqlError::unsupported("this predicate").at(position)), // the caller passes only predicates
@@ -214,7 +214,7 @@ impl Binder<'_> {
             && items.iter().any(|own| self.implies_operator(op, [&operand, own], position));
         if let (false, Ok(ty)) = (is_row || is_defined, common)
             && compares_in(&ty, &operand, &items)
-            && !(keeps_citext(&ty, &operand, &items) && self.has_revised_comparison(position))
+            && !keeps_citext(&ty, &operand, &items)
             && items.iter().all(|item| item.collation.is_none() || item.expr.columns().is_empty())
         {
             for at in (0..items.len()).filter(|_| extension_of(ty.oid()).is_some()) {
@@ -265,11 +265,7 @@ impl Binder<'_> {
         let to = Typed::new(Expr::Column(0), ty.without_modifier(), position)
             .ruled(TypeRules::common(all().map(|own| own.rules)));
         let is_defined = |item: &Typed| self.implies_operator(op, [operand, item], position);
-        // A definition of an earlier program keeps the operator of each item.
-        if ty.is_pseudo()
-            || !(is_defined(&to)
-                || all().skip(1).any(is_defined) && self.has_revised_comparison(position))
-        {
+        if ty.is_pseudo() || !(is_defined(&to) || all().skip(1).any(is_defined)) {
             return Ok(());
         }
         for item in fixed {

@@ -123,13 +123,12 @@ pub(super) fn reserved_operands(op: &str, types: &[DataType; 2]) -> Option<Vec<D
 }
 
 impl<'a> Binder<'a> {
-    /// Returns the routines that a call may refer to. A call such as `TRIM(…)` or `COALESCE(…)` refers to none, unless an
-    /// earlier program has stored it so.
+    /// Returns the routines that a call may refer to. A call such as `TRIM(…)` or `COALESCE(…)` refers to none.
     pub(super) fn routines_for(
         &self,
         call: &FunctionCall,
     ) -> Result<Vec<&'a Rc<RoutineDescriptor>>, SqlError> {
-        if call.is_keyword && self.resolved_routine(&call.name).is_none() {
+        if call.is_keyword {
             return Ok(Vec::new());
         }
         self.routines_named(&call.name)

@@ -72,8 +72,7 @@ impl Binder<'_> {
         declared: Vec<DataType>,
         types: &[DataType],
     ) -> Option<Candidate> {
-        ActualTypes::of(&declared, types, self.resolver.is_stored())
-            .filter(|_| declared.len() == types.len())?;
+        ActualTypes::of(&declared, types).filter(|_| declared.len() == types.len())?;
         Some(Candidate {
             function: functions::by_id(caller_for(routine.options.volatility))?,
             args: declared
@@ -273,13 +272,12 @@ impl Binder<'_> {
             declared.push(own.ty.clone());
             places.push(at);
         }
-        let mut types = ActualTypes::of(&declared, &types_of(&args), self.resolver.is_stored())
-            .ok_or_else(|| {
-                SqlError::new(
-                    sqlstate::DATATYPE_MISMATCH,
-                    "the polymorphic arguments are not all alike",
-                )
-            })?;
+        let mut types = ActualTypes::of(&declared, &types_of(&args)).ok_or_else(|| {
+            SqlError::new(
+                sqlstate::DATATYPE_MISMATCH,
+                "the polymorphic arguments are not all alike",
+            )
+        })?;
         let typed = declared.iter().zip(&args).filter(|(_, arg)| arg.ty != DataType::Unknown);
         types.domains = ActualDomains::of(self, typed);
         let mut values = vec![None; routine.parameters.len()];

@@ -359,7 +359,6 @@ impl Binder<'_> {
         if !both.into_iter().all(is_constructor)
             || one.fields.len() != other.fields.len()
             || one.types().eq(other.types())
-            || !self.has_revised_comparison(position)
         {
             return None;
         }

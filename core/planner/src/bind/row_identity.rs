@@ -99,10 +99,7 @@ impl Binder<'_> {
         query: &Query,
     ) -> Result<LogicalPlan, SqlError> {
         let (scope, has_seed) = (std::mem::take(&mut self.level().scope), 1 < query.sample.len());
-        // Earlier programs have stored views with samples of other relations.
-        if !self.resolver.is_stored()
-            && !scope.columns.iter().any(|own| matches!(own.origin, ColumnOrigin::Scan(_)))
-        {
+        if !scope.columns.iter().any(|column| matches!(column.origin, ColumnOrigin::Scan(_))) {
             let message = "TABLESAMPLE clause can only be applied to tables and materialized views";
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
         }

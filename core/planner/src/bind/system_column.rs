@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::binder::{Binder, Clause, Typed};
+use super::binder::{Binder, Typed};
 use super::coerce::cast_to;
-use super::scope::{ColumnOrigin, Lookup, Scope, ScopeColumn};
+use super::scope::{ColumnOrigin, Scope, ScopeColumn};
 use crate::catalog::authorize::Operation;
 use crate::plan::{LogicalPlan, ScanSource};
 use shardforge_base::auth::privilege;
@@ -34,7 +34,7 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Option<Typed>, SqlError> {
         let Some((name, qualifiers)) = names.split_last() else { return Ok(None) };
-        let Some(number) = self.system_number(depth, name, qualifiers.is_empty())? else {
+        let Some(number) = self.system_number(name, qualifiers.is_empty()) else {
             return Ok(None);
         };
         let columns = &self.levels[depth].scope.columns;
@@ -124,40 +124,19 @@ impl Binder<'_> {
     }
 
     /// Returns the `attnum` of the system column with a name. `is_bare` means that no table precedes the name.
-    fn system_number(
-        &self,
-        depth: usize,
-        name: &Name,
-        is_bare: bool,
-    ) -> Result<Option<i16>, SqlError> {
-        Ok(Some(match name.text.as_str() {
+    fn system_number(&self, name: &Name, is_bare: bool) -> Option<i16> {
+        Some(match name.text.as_str() {
             "tableoid" => TABLE_OID,
             "ctid" => CTID,
             "xmax" => XMAX,
             "xmin" | "cmin" | "cmax" if is_bare && self.is_variable(std::slice::from_ref(name)) => {
-                return Ok(None);
-            }
-            // In a definition of an earlier program, the name refers to an outer column or to an item of the select list.
-            "xmin"
-                if is_bare
-                    && self.resolver.resolved().is_some()
-                    && (self.levels[depth].clause == Clause::GroupBy
-                        || self.levels[..depth]
-                            .iter()
-                            .any(|own| !matches!(own.scope.by_name("xmin"), Lookup::Nothing))) =>
-            {
-                let error = SqlError::unsupported("xmin without its table in this place");
-                return if self.resolver.is_stored() {
-                    Ok(None)
-                } else {
-                    Err(error.at(name.position))
-                };
+                return None;
             }
             "xmin" => XMIN,
             "cmin" if !self.resolver.is_stored() => CMIN,
             "cmax" if !self.resolver.is_stored() => CMAX,
-            _ => return Ok(None),
-        }))
+            _ => return None,
+        })
     }
 
     /// Whether the text belongs to a routine that has a variable with this name.

@@ -21,10 +21,7 @@ pub(super) fn operand(cursor: &mut Cursor) -> Result<Expr, SqlError> {
     if matches!(expr.kind, ExprKind::Row(_)) && cursor.at_word("overlaps") {
         return overlaps(cursor, expr);
     }
-    if is_enclosed
-        || matches!(expr.kind, ExprKind::Column(_) | ExprKind::Param(_))
-        || cursor.is_stored()
-    {
+    if is_enclosed || matches!(expr.kind, ExprKind::Column(_) | ExprKind::Param(_)) {
         // The binder distinguishes `(a[1:2])[1]` from `a[1:2][1]` by the positions.
         let has_brackets = matches!(expr.kind, ExprKind::Subscript { .. } | ExprKind::Slice { .. });
         let position = expr.position.saturating_sub(u32::from(has_brackets));
@@ -140,7 +137,7 @@ fn named(cursor: &mut Cursor) -> Result<Expr, SqlError> {
         return Err(too_many_dots(&parts));
     }
     match is_column {
-        true if is_function && !cursor.is_stored() => Err(cursor.unexpected()),
+        true if is_function => Err(cursor.unexpected()),
         true => Ok(Expr::column(parts)),
         false if literal::at_typed_string(cursor, 0) => {
             literal::of_type(cursor, ObjectName { parts })

@@ -5,7 +5,7 @@ use sqlparser::tokenizer::Token;
 
 use super::call::named_call;
 use super::operand::{Enclosed, enclosed, operand};
-use crate::ast::{Expr, ExprKind, LikeKind, STORED_EQUALS};
+use crate::ast::{Expr, ExprKind, LikeKind};
 use crate::cursor::Cursor;
 use crate::error::error_near;
 use crate::precedence::Precedence;
@@ -16,7 +16,7 @@ pub(crate) fn prefix(cursor: &mut Cursor) -> Result<Expr, SqlError> {
         (Some(Token::Plus | Token::Minus), _) => Precedence::Sign,
         (Some(Token::CustomBinaryOperator(_) | Token::DoubleEq), _) => Precedence::Symbol,
         (_, "operator") if cursor.second_is_open() => Precedence::Symbol,
-        (_, "not") if !cursor.is_restricted() || cursor.is_stored() => {
+        (_, "not") if !cursor.is_restricted() => {
             cursor.skip(1);
             let operand = right(cursor, Precedence::Not)?;
             return Ok(Expr { position: operand.position, kind: ExprKind::Not(operand) });
@@ -58,10 +58,8 @@ pub(crate) fn infix(cursor: &mut Cursor, left: Expr, level: Precedence) -> Resul
         }
         // The operators of the remaining levels are symbols.
         _ => {
-            let (at, mut op) = (cursor.index(), symbol(cursor)?);
-            if cursor.is_stored() && op == "==" {
-                op = STORED_EQUALS.to_owned();
-            }
+            let at = cursor.index();
+            let op = symbol(cursor)?;
             let kind = match at_quantifier(cursor) {
                 true => quantified(cursor, op, operand)?,
                 false => ExprKind::Binary { op, left: operand, right: right(cursor, level)? },
@@ -76,10 +74,7 @@ pub(crate) fn infix(cursor: &mut Cursor, left: Expr, level: Precedence) -> Resul
 /// Parses the last operand of an operator.
 fn right(cursor: &mut Cursor, level: Precedence) -> Result<Box<Expr>, SqlError> {
     let operand = cursor.expr_above(level)?;
-    if !level.is_associative()
-        && !cursor.is_stored()
-        && cursor.dialect.level(cursor.parser) == level
-    {
+    if !level.is_associative() && cursor.dialect.level(cursor.parser) == level {
         return Err(cursor.unexpected());
     }
     Ok(Box::new(operand))

@@ -117,8 +117,7 @@ fn item(cursor: &mut Cursor) -> Result<SelectItem, SqlError> {
         return Ok(SelectItem::Star { table: None, position });
     }
     let expr = cursor.expr()?;
-    let is_bare = cursor.category().is_some()
-        && (!SqlKeyword::needs_as(cursor.keyword()) || cursor.is_stored() && cursor.at_name());
+    let is_bare = cursor.category().is_some() && !SqlKeyword::needs_as(cursor.keyword());
     let alias = (cursor.eat("as") || is_bare).then(|| cursor.label()).transpose()?;
     if is_name
         && expr.is_all_fields()

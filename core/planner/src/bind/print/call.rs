@@ -166,7 +166,7 @@ impl QueryPrinter<'_, '_> {
     ) -> Vec<Typed> {
         let (declared, domains): (Vec<_>, Vec<_>) = declared.into_iter().unzip();
         let types = Vec::from_iter(given.iter().map(|own| own.ty.clone()));
-        let actual = ActualTypes::of(&declared, &types, true).unwrap_or_default();
+        let actual = ActualTypes::of(&declared, &types).unwrap_or_default();
         let typed = declared.iter().zip(given.iter().copied());
         let of_generic =
             ActualDomains::of(&self.binder, typed.filter(|own| own.1.ty != DataType::Unknown));

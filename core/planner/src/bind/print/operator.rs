@@ -4,7 +4,9 @@ use super::layout::{Printed, unprintable};
 use super::query::QueryPrinter;
 use super::term::{Around, PrintedTerm, TermResult, TermShape, of_type};
 use crate::bind::binder::Typed;
-use crate::bind::operator::{comparison, comparison_type, has_no_overloads, without_catalog};
+use crate::bind::operator::{
+    comparison, comparison_type, has_no_overloads, names_catalog, without_catalog,
+};
 use crate::bind::registry::{Choice, choose_operator};
 use crate::bind::reserved::reserved_operands;
 use crate::catalog::lookup::extension_of;
@@ -64,7 +66,7 @@ impl QueryPrinter<'_, '_> {
                 (both[0].ty.element().map_or(both[0].ty.oid(), |_| 0), both)
             }
             _ if has_no_overloads(op, &types) => {
-                let both = self.matched(op, &types, position);
+                let both = Self::matched(op, &types);
                 (both[0].oid(), both.iter().map(of_type).collect())
             }
             (_, Choice::One(own)) => (own.function.oid, self.parameters(&own, given)),
@@ -109,9 +111,9 @@ impl QueryPrinter<'_, '_> {
     }
 
     /// Returns the types of the operands of a pattern operator.
-    fn matched(&mut self, op: &str, types: &[DataType], position: u32) -> [DataType; 2] {
+    fn matched(op: &str, types: &[DataType]) -> [DataType; 2] {
         match &types[0] {
-            own if own.oid() == oid::CITEXT && !self.binder.names_catalog(op, position) => {
+            own if own.oid() == oid::CITEXT && !names_catalog(op) => {
                 let is_same = types[1] == *own || types[1] == DataType::Unknown;
                 [own.clone(), if is_same { own.clone() } else { DataType::Text }]
             }
@@ -141,7 +143,7 @@ impl QueryPrinter<'_, '_> {
         position: u32,
         indent: usize,
     ) -> TermResult {
-        let op = self.binder.symbol(op, &[left, right], position)?;
+        let op = self.binder.symbol(op, position);
         let first = self.term(left, indent)?;
         if let (TermShape::Row(_), ExprKind::ScalarQuery(query), Some(_)) =
             (&first.kind, &right.kind, comparison(op))

@@ -58,10 +58,10 @@ impl QueryPrinter<'_, '_> {
             }
             ExprKind::AnyAll { op, all, left, right } => {
                 let both = [self.term(left, indent)?, self.term(right, indent)?];
-                self.with_array((self.binder.symbol(op, &[left], position)?, *all), both, position)?
+                self.with_array((self.binder.symbol(op, position), *all), both, position)?
             }
             ExprKind::AnyAllQuery { op, all, left, query } => {
-                let how = (self.binder.symbol(op, &[left], position)?, quantifier(*all));
+                let how = (self.binder.symbol(op, position), quantifier(*all));
                 let left = self.term(left, indent)?;
                 self.with_query(how, left, query, position, indent)?
             }

@@ -158,8 +158,7 @@ impl World {
         let machine = id.machine_number();
         (config.peer_addr, config.sql_addr) =
             (format!("n{machine}:7432"), format!("n{machine}:5432"));
-        (config.zone, config.single_node, config.version_max) =
-            (zone, false, ClusterVersion::NEWEST);
+        (config.zone, config.single_node, config.version_max) = (zone, false, ClusterVersion::TEST);
         config.join = self.hosts.values().map(|host| host.config.peer_addr.clone()).collect();
         let faults = config.faults.clone();
         let mut host = Host::new(id, config, model.clock.clone(), faults);

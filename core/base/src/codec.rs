@@ -1,4 +1,6 @@
-//! Byte formats: a reader with checked lengths, and a versioned envelope for serde types.
+//! Byte formats: a reader with checked lengths, and two versioned envelopes for serde types.
+//!
+//! Log entries and messages use postcard, which is compact. Descriptors use MessagePack, which has the names of fields.
 
 use bytes::{BufMut, Bytes};
 use serde::Serialize;
@@ -168,7 +170,7 @@ pub fn from_versioned<T: DeserializeOwned>(format: Format, bytes: &[u8]) -> Resu
     from_postcard(split_version(format, bytes)?.1)
 }
 
-/// Returns the version of an encoded value, and its postcard form.
+/// Returns the version of an encoded value, and the bytes after it.
 ///
 /// # Errors
 ///
@@ -192,4 +194,40 @@ pub fn from_postcard<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
         Ok(_) => Err(CodecError::Malformed("bytes after the value")),
         Err(_) => Err(CodecError::Malformed("not a value of this type")),
     }
+}
+
+/// The deepest nesting of maps and arrays that [`from_named`] reads. No descriptor needs half of it.
+const NAMED_DEPTH_MAX: usize = 48;
+
+/// Encodes a value as a version byte followed by MessagePack with the names of its fields.
+///
+/// # Panics
+///
+/// If the value cannot be serialised. All descriptors can.
+pub fn to_named<T: Serialize>(format: Format, value: &T) -> Bytes {
+    let mut out = vec![format.version];
+    let written = rmp_serde::encode::write_named(&mut out, value);
+    assert!(written.is_ok(), "a value cannot be serialised: {written:?}");
+    out.into()
+}
+
+/// Decodes a value encoded by [`to_named`]. Never panics, whatever the bytes are.
+///
+/// # Errors
+///
+/// As [`from_versioned`].
+pub fn from_named<T: DeserializeOwned>(format: Format, bytes: &[u8]) -> Result<T, CodecError> {
+    let (_, mut rest) = split_version(format, bytes)?;
+    let mut decoder = rmp_serde::Deserializer::new(&mut rest);
+    decoder.set_max_depth(NAMED_DEPTH_MAX);
+    match T::deserialize(&mut decoder) {
+        Ok(value) if rest.is_empty() => Ok(value),
+        Ok(_) => Err(CodecError::Malformed("bytes after the value")),
+        Err(_) => Err(CodecError::Malformed("not a value of this type")),
+    }
+}
+
+/// Whether a field has its default, which [`to_named`] need not write. Postcard cannot read a type that omits fields.
+pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }

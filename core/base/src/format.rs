@@ -1,8 +1,8 @@
 //! The table of formats: every record that is stored on disk or sent between nodes, with its versions.
 //!
-//! The types are in the modules that use them. Until the first release a type changes in place: raise the version of
-//! [`DATA_DIRECTORY`] or [`PEER_MESSAGE`], and record the sample again under `core/tests/formats/`. `docs/FORMATS.md` describes the
-//! formats and has the same list. Tests compare both with this table.
+//! The types are in the modules that use them. Until the first release every record has version 1 and changes in place: raise
+//! [`DATA_DIRECTORY`], and record the sample again under `core/tests/formats/`. `docs/FORMATS.md` describes the formats and has the
+//! same list. Tests compare both with this table.
 //!
 //! Some records have no version byte of their own, because they are small and numerous.
 
@@ -23,40 +23,13 @@
 pub struct ClusterVersion(pub u8);
 
 impl ClusterVersion {
-    /// The nodes and replicas are those of `init`.
-    pub const FIXED: Self = Self(1);
-    /// Nodes join and leave, and replicas move. Adds [`TOPOLOGY`], [`REPLICA`] and version 6 of [`COMMAND`].
-    pub const ELASTIC: Self = Self(2);
-    /// Shards split, and followers serve stale reads. Adds [`RETIREMENT`], [`HASHES`], version 2 of [`TOPOLOGY`] and
-    /// version 7 of [`COMMAND`].
-    pub const SPLITS: Self = Self(3);
-    /// Shards merge, and idle groups are quiet. Adds [`FREEZE`], version 2 of [`REPLICA`], version 3 of [`TOPOLOGY`] and
-    /// version 8 of [`COMMAND`].
-    pub const MERGES: Self = Self(4);
-    /// Nodes ask each other for their API addresses.
-    pub const API: Self = Self(5);
-    /// Stored values of `bpchar` without a length keep their trailing blanks. Adds version 2 of [`ROW`].
-    pub const PADDING: Self = Self(6);
-    /// New GIN and GiST indexes have entries. Adds version 5 of [`TABLE`], and [`TERM`].
-    pub const INVERTED: Self = Self(7);
-    /// Partitions are tables, and large values have keys of their own. Adds version 6 of [`TABLE`] and version 3 of [`ROW`].
-    pub const PARTITIONS: Self = Self(8);
-    /// Tables have jobs, index entries with included values, and primary keys in secondary indexes. Adds version 7 of [`TABLE`].
-    pub const JOBS: Self = Self(9);
-    /// Descriptors have named properties. Adds [`PROPERTIES`].
-    pub const PROPERTIES: Self = Self(10);
-    /// Further properties and kinds of objects, such as collations and large objects.
-    pub const COLLATIONS: Self = Self(11);
-    /// Further properties, such as row types of tables in columns and the fields of intervals.
-    pub const ROW_TYPES: Self = Self(12);
-    /// The fences of dropped tables are removed. Adds version 9 of [`COMMAND`].
-    pub const FENCE_REMOVAL: Self = Self(13);
-    /// Parts of queries run on the nodes that lead the shards. Adds [`FRAGMENT`].
-    pub const FRAGMENTS: Self = Self(14);
-    /// Databases have publications and replication slots. Adds [`RECORDED_COMMIT`], [`RECORDED_CHANGE`] and [`SLOTS`].
-    pub const PUBLICATIONS: Self = Self(15);
-    /// The newest version that this program supports.
-    pub const NEWEST: Self = Self::PUBLICATIONS;
+    /// The version of the first release.
+    pub const FIRST: Self = Self(1);
+    /// The newest version that this program supports, unless a test chooses [`Self::TEST`].
+    pub const NEWEST: Self = Self::FIRST;
+    /// The target of the tests of rolling upgrades. It adds the field `TableDescriptor::upgrade_test` and the command
+    /// `Part::UpgradeTest`.
+    pub const TEST: Self = Self(Self::NEWEST.0 + 1);
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -93,9 +66,9 @@ macro_rules! formats {
 }
 
 formats! {
-    /// The data directory as a whole. Programs refuse a directory or a backup with another version, so raise it whenever a
-    /// stored record changes.
-    DATA_DIRECTORY: "data-directory", version 10, oldest 10;
+    /// The marker of a data directory or a backup as a whole. Programs refuse any other marker, so raise it whenever a record
+    /// changes in place.
+    DATA_DIRECTORY: "data-directory", version 11, oldest 11;
     /// A batch of the log: `storage::log`.
     LOG_BATCH: "log-batch", version 1, oldest 1;
     /// A copy of the vote file: `storage::log`.
@@ -106,7 +79,7 @@ formats! {
     /// The number of the node's last start.
     INCARNATION: "incarnation", version 1, oldest 1;
     /// The cluster as `init` has created it: `node::identity::ClusterRecord`.
-    CLUSTER: "cluster", version 2, oldest 2;
+    CLUSTER: "cluster", version 1, oldest 1;
     /// The newest cluster version that the node has used.
     CLUSTER_VERSION: "cluster-version", version 1, oldest 1;
     /// The addresses of the other nodes.
@@ -115,13 +88,13 @@ formats! {
     /// The vote of a node in a group: `raft::Ballot`.
     VOTE: "vote", version 1, oldest 1;
     /// Follows the vote of a replica whose group has changed its members: `raft::ReplicaRecord`.
-    REPLICA: "replica", version 2, oldest 1;
+    REPLICA: "replica", version 1, oldest 1;
     /// The nodes of the cluster and the replicas of its shards: `shard::topology`.
-    TOPOLOGY: "topology", version 3, oldest 1;
+    TOPOLOGY: "topology", version 1, oldest 1;
     /// The members of a group in a log entry: `raft::Membership`.
     MEMBERSHIP: "membership", version 1, oldest 1;
     /// A shard's command in a log entry: `replica::command`.
-    COMMAND: "command", version 9, oldest 2;
+    COMMAND: "command", version 1, oldest 1;
 
     /// The position of the last applied log entry, in a shard's store.
     APPLIED_POSITION: "applied-position", version 1, oldest 1;
@@ -155,49 +128,46 @@ formats! {
     /// A stored version of a key, without a version byte: `mvcc::version`.
     ROW_VERSION: "row-version", version 1, oldest 1;
     /// A row, without a version byte: `value::codec`.
-    ROW: "row", version 3, oldest 1;
+    ROW: "row", version 1, oldest 1;
     /// The key of a row or of an index entry, without a version byte: `value::codec`.
     ROW_KEY: "row-key", version 1, oldest 1;
     /// The terms of a value in an inverted index, without a version byte: `value::terms`.
     TERM: "term", version 1, oldest 1;
 
-    /// The keys of the system tables. The catalog contains this number, and an older one is upgraded before the
-    /// first node accepts SQL: `sql::store::upgrade`.
-    CATALOG: "catalog", version 3, oldest 1;
+    /// The keys of the system tables, without a version byte: `planner::catalog::system_table`.
+    CATALOG: "catalog", version 1, oldest 1;
     /// The descriptor of a database.
     DATABASE: "database", version 1, oldest 1;
     /// The descriptor of a table.
-    TABLE: "table", version 7, oldest 1;
+    TABLE: "table", version 1, oldest 1;
     /// The descriptor of a sequence.
-    SEQUENCE: "sequence", version 2, oldest 1;
+    SEQUENCE: "sequence", version 1, oldest 1;
     /// The descriptor of a schema.
     SCHEMA: "schema", version 1, oldest 1;
     /// The descriptor of a user-defined type.
-    TYPE: "type", version 3, oldest 1;
+    TYPE: "type", version 1, oldest 1;
     /// The descriptor of a view.
-    VIEW: "view", version 2, oldest 1;
+    VIEW: "view", version 1, oldest 1;
     /// A comment on an object.
     COMMENT: "comment", version 1, oldest 1;
     /// An extension that was created in a database.
     EXTENSION: "extension", version 1, oldest 1;
     /// A function or procedure: `planner::catalog::routine`.
-    ROUTINE: "routine", version 2, oldest 1;
+    ROUTINE: "routine", version 1, oldest 1;
     /// The default of a setting for a database or role.
     DEFAULT_SETTING: "default-setting", version 1, oldest 1;
     /// A transaction of PREPARE TRANSACTION: `sql::store::two_phase`.
-    PREPARED_TRANSACTION: "prepared-transaction", version 2, oldest 1;
+    PREPARED_TRANSACTION: "prepared-transaction", version 1, oldest 1;
     /// A role: `auth::principal`.
-    ROLE: "role", version 2, oldest 1;
+    ROLE: "role", version 1, oldest 1;
     /// The privileges and policies of an object.
-    PROTECTION: "protection", version 2, oldest 1;
+    PROTECTION: "protection", version 1, oldest 1;
     /// The statistics of a table.
     STATISTICS: "statistics", version 1, oldest 1;
-    /// The sources of a copied table. Earlier programs do not read its system table.
+    /// The sources of a copied table.
     LINEAGE: "lineage", version 1, oldest 1;
     /// The owner, the privileges and the size of a large object: `sql::store::large_object`.
     LARGE_OBJECT: "large-object", version 1, oldest 1;
-    /// A descriptor with named properties: `planner::catalog::property`.
-    PROPERTIES: "properties", version 1, oldest 1;
     /// A transaction in the change log: `txn::change_log`.
     RECORDED_COMMIT: "recorded-commit", version 1, oldest 1;
     /// An entry of such a transaction: `sql::replication::record`.
@@ -208,11 +178,11 @@ formats! {
     SUBSCRIPTION: "subscription", version 1, oldest 1;
 
     /// A chunk of a snapshot: `storage::chunk`. Chunks are sent, and stored until the snapshot is installed.
-    SNAPSHOT_CHUNK: "snapshot-chunk", version 2, oldest 2;
+    SNAPSHOT_CHUNK: "snapshot-chunk", version 1, oldest 1;
     /// Rows of a backup.
     BACKUP_BLOCK: "backup-block", version 1, oldest 1;
     /// A part of a query for another node, or its output: `value::vector::wire`.
     FRAGMENT: "fragment", version 1, oldest 1;
-    /// A message between nodes: `node::message`. Nodes whose versions differ by more than this do not communicate.
-    PEER_MESSAGE: "peer-message", version 9, oldest 9;
+    /// A message between nodes: `node::message`. A node refuses the frames of an unsupported version.
+    PEER_MESSAGE: "peer-message", version 1, oldest 1;
 }

@@ -4,7 +4,6 @@ use crate::alter_table::notice;
 use crate::change::TableChange;
 use crate::create_table;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::{Name, TableConstraint, TableConstraintKind};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -53,10 +52,7 @@ pub(crate) async fn adopt_index(
 
 /// Makes the unique index at a position the primary key. The rows keep their place, and are read only to exclude NULL.
 fn adopt_primary_key(change: &mut TableChange<'_>, at: usize) -> Result<(), SqlError> {
-    if change.context.services.config.node_services.cluster_version() < ClusterVersion::JOBS {
-        return Err(SqlError::unsupported("PRIMARY KEY USING INDEX during an upgrade")
-            .hint("Run `shardforge cluster finalize` first."));
-    } else if change.new.declared_key().is_some() {
+    if change.new.declared_key().is_some() {
         return Err(super::change::second_primary_key(&change.new));
     }
     change.new.indexes[at].options.is_adopted_key = true;

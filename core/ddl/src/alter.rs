@@ -28,7 +28,7 @@ pub(crate) async fn create_index(
         let skipped = create.if_not_exists && is_taken(catalog, &table, create.name.as_ref());
         Ok((!skipped).then_some(table))
     };
-    let is_online = create.concurrently && index_job::is_possible(context);
+    let is_online = create.concurrently;
     let locked = lock::bind_against(context, (!is_online).then_some(TableUse::Write), find).await?;
     let Some(locked) = locked else {
         let name = create.name.as_ref().map_or("", |name| &name.text);
@@ -144,7 +144,6 @@ pub(crate) async fn replace_with(
     how: &Recursion,
 ) -> Result<(), SqlError> {
     super::publication::check_change(&old.value, new)?;
-    let new = &*super::tuning::storable(new, context);
     let changed = Box::pin(super::row_type::change_table(&old.value, new, context)).await?;
     let new = &*changed;
     let has_heirs = context.open.catalog().await?.heirs(new.oid).next().is_some();

@@ -336,14 +336,14 @@ async fn check_references(
     for key in own {
         if let Some(parent) = catalog.table_by_oid(key.table) {
             let parent = if parent.oid == table.oid { table } else { &**parent };
-            foreign_key::check_columns(table, parent, key, change.context)?;
+            foreign_key::check_columns(table, parent, key)?;
         }
     }
     for (other, at) in change.references_to(Some(id), None).await? {
         let other = if other.oid == table.oid { table } else { &*other };
         if let Some(key) = other.foreign_keys.get(at) {
-            foreign_key::check_columns(other, table, key, change.context)?;
-            super::collation::check_reference(table, key, (&catalog, change.context))?;
+            foreign_key::check_columns(other, table, key)?;
+            super::collation::check_reference(table, key, &catalog)?;
         }
         let rule = |own: &ColumnDescriptor| catalog.equality_rule(own.tuning.collation);
         if rule(old).is_some() && rule(old) != table.column_by_id(id).and_then(rule) {

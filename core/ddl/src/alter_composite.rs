@@ -6,7 +6,6 @@ use crate::depend::{self, Object};
 use crate::row_type::{self, RowEffect, refused};
 use crate::{alter_column, alter_table, domain, lock, names, rename};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::limit;
 use shardforge_parser::ast::{
     AttributeChange, ColumnChange, ColumnDefinition, ColumnSetting, Name, ObjectName,
@@ -129,8 +128,7 @@ pub(crate) async fn change_field(
     *rules = TypeRules::of_fields(rules.iter().copied());
     let (catalog, own) = (context.open.catalog().await?, (&*name.name().text, oid));
     fields.iter().try_for_each(|(_, ty)| row_type::check_acyclic(own, ty, &catalog))?;
-    let converts = matches!(change, AttributeChange::Retype(_))
-        || context.services.config.node_services.cluster_version() < ClusterVersion::PROPERTIES;
+    let converts = matches!(change, AttributeChange::Retype(_));
     row_type::update_holders(
         own,
         if converts { RowEffect::Values } else { RowEffect::Keys },

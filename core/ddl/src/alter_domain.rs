@@ -49,7 +49,7 @@ pub(crate) async fn alter(
     };
     let tables = catalog
         .tables(context.facts.database.oid)
-        .filter(|own| !own.is_inline() && own.columns.iter().any(|own| usage(own).is_some()));
+        .filter(|own| own.columns.iter().any(|own| usage(own).is_some()));
     for table in Vec::from_iter(tables.map(|own| own.oid)) {
         let find = |catalog: &Catalog| Ok(catalog.table_by_oid(table).cloned());
         let Some(table) = lock::bind(context, find).await? else { continue };

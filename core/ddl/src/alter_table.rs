@@ -237,6 +237,10 @@ async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Resul
             Err(SqlError::new(sqlstate::SYNTAX_ERROR, "syntax error at or near \"schema\"")
                 .at(name.position))
         }
+        AlterTableAction::Options(options) if tuning::is_upgrade_test(options, context) => {
+            change.new.upgrade_test = true;
+            Ok(())
+        }
         AlterTableAction::Options(options) => tuning::set_parameters(&mut change.new, options),
         AlterTableAction::ResetOptions(options) => {
             parameters::reset(&mut change.new.tuning.parameters, options)

@@ -188,10 +188,7 @@ pub(crate) async fn permitted(
                 NoticeSeverity::Warning,
                 SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, message),
             );
-        } else if !table.is_inline()
-            && table.routing().is_none()
-            && context.check_session(&catalog, table.oid).is_ok()
-        {
+        } else if table.routing().is_none() && context.check_session(&catalog, table.oid).is_ok() {
             oids.push(table.oid);
             if statement.verbose {
                 let message = format!(

@@ -222,7 +222,6 @@ impl<'a> TableChange<'a> {
     pub(crate) async fn copy_index(&mut self, index: &IndexDescriptor) -> Result<u32, SqlError> {
         let mut options = index.options.clone();
         options.collation.renew();
-        options.is_revised = super::index::is_revised(&options, self.context);
         if index.constraint {
             return self
                 .add_key(None, index.columns.clone(), index.is_declared_key(), options)
@@ -299,13 +298,7 @@ impl<'a> TableChange<'a> {
     ) -> Result<Vec<Rc<ViewDescriptor>>, SqlError> {
         let column = ViewUse { oid: self.new.oid, column: Some(self.new.columns[ordinal].id) };
         let catalog = self.context.open.catalog().await?;
-        let views = catalog.queries(self.new.database).filter(|view| {
-            view.uses.contains(&column)
-                || self
-                    .new
-                    .inline_partitions()
-                    .any(|part| view.uses.contains(&ViewUse { oid: part.oid, ..column }))
-        });
+        let views = catalog.queries(self.new.database).filter(|view| view.uses.contains(&column));
         Ok(views.cloned().map(Rc::new).collect())
     }
 

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::linguistic::{are_stored, flag, value};
+use crate::linguistic::{flag, value};
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::IndexId;
 use shardforge_execute::planned::PlanFacts;
 use shardforge_parser::ast::{LinguisticOption, ObjectName, PartitionStrategy};
@@ -138,18 +137,11 @@ pub(crate) fn named(
     Ok(oid)
 }
 
-/// Returns the collations of the columns of a new view. Orders of bytes are omitted during an upgrade, as by the previous program.
-pub(crate) fn of_view(
-    fields: &[Field],
-    context: &ExecContext,
-) -> Result<BTreeMap<usize, u32>, SqlError> {
+/// Returns the collations of the columns of a new view.
+pub(crate) fn of_view(fields: &[Field]) -> Result<BTreeMap<usize, u32>, SqlError> {
     let mut all = BTreeMap::new();
     for (at, field) in fields.iter().enumerate() {
-        all.extend(
-            column_collation(field)?
-                .filter(|oid| FIRST_LOCALE <= *oid || are_stored(context))
-                .map(|oid| (at, oid)),
-        );
+        all.extend(column_collation(field)?.map(|oid| (at, oid)));
     }
     Ok(all)
 }
@@ -162,8 +154,7 @@ pub(crate) fn check_view(
 ) -> Result<(), SqlError> {
     for (at, column) in old.columns.iter().enumerate() {
         let [from, to] = [old, new].map(|view| view.settings.collations.get(&at).copied());
-        // Earlier programs stored no collation for a view.
-        if from != to && (from.is_some() || Some(FIRST_LOCALE) <= to) {
+        if from != to {
             let [from, to] = [from, to].map(|oid| catalog.collation_name(oid));
             let message = format!(
                 "cannot change collation of view column \"{}\" from \"{from}\" to \"{to}\"",
@@ -188,29 +179,18 @@ pub(crate) fn compares_as_columns(
     })
 }
 
-/// Fails with 0A000 if the index of a foreign key has another equality than its columns, or if a node would compare bytes instead.
+/// Fails with 0A000 if the index of a foreign key has another equality than its columns.
 pub(crate) fn check_reference(
     parent: &TableDescriptor,
     key: &ForeignKeyDescriptor,
-    (catalog, context): (&Catalog, &ExecContext),
+    catalog: &Catalog,
 ) -> Result<(), SqlError> {
-    let is_folded = |id: &u16| {
-        parent
-            .column_by_id(*id)
-            .and_then(|own| catalog.equality_rule(own.tuning.collation))
-            .is_some()
-    };
     if parent
         .indexes
         .iter()
         .any(|own| own.oid == key.index && !compares_as_columns(parent, own, catalog))
     {
         Err(nondeterministic("a referenced index whose column has another collation"))
-    } else if key.referenced.iter().any(is_folded)
-        && context.services.config.node_services.cluster_version() < ClusterVersion::ROW_TYPES
-    {
-        Err(nondeterministic("referenced columns during an upgrade")
-            .hint("Run `shardforge cluster finalize` first."))
     } else {
         Ok(())
     }
@@ -234,10 +214,6 @@ pub(crate) fn settle(table: &mut TableDescriptor, context: &ExecContext) -> Resu
                 return Err(nondeterministic("this kind of key"));
             }
         }
-    }
-    if has_locale && !are_stored(context) {
-        return Err(SqlError::unsupported("this collation during an upgrade")
-            .hint("Run `shardforge cluster finalize` first."));
     }
     context.named_objects.borrow_mut().extend(table.collations());
     if !table.indexes.iter().chain(table.partitioning.iter().map(|own| &own.key)).any(is_affected) {

@@ -295,7 +295,7 @@ impl<'a> Draft<'a> {
         };
         let oid = self.context.new_number().await?;
         let mut made = sequence::with_defaults(self.context, oid, schema, &name, &column.ty);
-        made.is_unlogged = self.table.tuning.is_unlogged && super::tuning::are_stored(self.context);
+        made.is_unlogged = self.table.tuning.is_unlogged;
         sequence::apply(options, &mut made, true, self.context).await?;
         made.owner = self.table.owner;
         made.owned_by = Some((self.table.oid, column.id));
@@ -442,8 +442,7 @@ impl<'a> Draft<'a> {
         for (column, text) in &self.comments {
             comment::on_column(context, self.table.oid, *column, text).await?;
         }
-        rows::insert_described(&context.open.txn, &*super::tuning::storable(&self.table, context))
-            .await?;
+        rows::insert_described(&context.open.txn, &self.table).await?;
         context.open.made_table(self.table.id);
         context.open.catalog_changed();
         self.copy_comments().await

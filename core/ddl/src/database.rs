@@ -207,8 +207,8 @@ pub(crate) async fn drop(
     Box::pin(sweep(locked.value.oid, Sweep::DropDatabase, context)).await?;
     let catalog = context.open.catalog().await?;
     Box::pin(super::comment::remove_in(context, &catalog, locked.value.oid)).await?;
-    // Indexes and inline partitions are removed with their table.
-    let tables = catalog.tables(locked.value.oid).filter(|own| !own.is_inline()).map(|own| own.oid);
+    // Indexes are removed with their table.
+    let tables = catalog.tables(locked.value.oid).map(|own| own.oid);
     for table in lock::fenced_tables(context, &Vec::from_iter(tables)).await? {
         context.tick(lock::LOOKUP_ROWS).await;
         drop::remove_table(context, &table).await?;

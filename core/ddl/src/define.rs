@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::routine_rules::invalid;
-use crate::{lock, names, permit, routine};
+use crate::{lock, permit, routine};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::identifier::quote_ident;
@@ -377,7 +377,6 @@ impl Parts<'_> {
         }
         let domain = self.new.inputs().position(|own| own.domain.is_some());
         if let Some(side) = domain.map(|at| ["source", "target"][at]) {
-            names::check_version(self.context, "a domain in a cast")?;
             let message = format!("cast will be ignored because the {side} data type is a domain");
             self.context.notice(
                 NoticeSeverity::Warning,
@@ -425,10 +424,7 @@ impl Parts<'_> {
                     "argument of cast function must match or be binary-coercible from source data type",
                 );
             }
-            [_] => {}
-            [_, DataType::Int4] | [_, DataType::Int4, DataType::Bool] => {
-                names::check_version(self.context, "a cast function with several arguments")?
-            }
+            [_] | [_, DataType::Int4] | [_, DataType::Int4, DataType::Bool] => {}
             [_, DataType::Int4, _] => {
                 return refused("third argument of cast function must be type boolean");
             }
@@ -451,7 +447,6 @@ impl Parts<'_> {
         if !self.context.authority(&self.facts.catalog).is_superuser() {
             return Err(self.context.denied("must be superuser to create a cast WITHOUT FUNCTION"));
         }
-        names::check_version(self.context, "a cast WITHOUT FUNCTION")?;
         let has = |category| from.category() == category || to.category() == category;
         // PostgreSQL holds these types in their binary format.
         let is_plain = |ty: &DataType| {

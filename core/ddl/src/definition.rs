@@ -89,11 +89,7 @@ pub(crate) fn resolve_again(
 ) -> Result<Defined, SqlError> {
     let facts = PlanFacts::held(context)?;
     let (spelling, routines) = (spelling(context, &facts.catalog), Vec::from_iter(stored.uses()));
-    let definer = Definer {
-        routines: Some(&routines),
-        nests_arrays: stored.resolved.nests_arrays,
-        ..Definer::new(&facts, context)
-    };
+    let definer = Definer { routines: Some(&routines), ..Definer::new(&facts, context) };
     // The printed form names the type of each constant.
     let typed = || {
         printed_expression((stored, StoredKind::Key(before)), false, spelling, definer)

@@ -322,7 +322,7 @@ impl<'a> Search<'a> {
             found.extend(own.routines.iter().copied().map(Object::Routine));
         }
         found.extend(self.types_with(oid));
-        for table in self.tables_with(oid).filter(|table| !table.is_inline() && table.oid != oid) {
+        for table in self.tables_with(oid).filter(|table| table.oid != oid) {
             // The parts and the default of a column of a dropped type are removed with the column.
             for (at, column) in table.columns.iter().enumerate().filter(|(_, column)| {
                 column.user_type() != Some(oid) && !(column.is_computed() && table.parent.is_some())

@@ -102,7 +102,6 @@ async fn authorized(
     if statement.properties().tag.starts_with("CREATE") {
         context.named_objects.borrow_mut().push(context.facts.user.oid); // the owner
     }
-    Box::pin(super::routine_columns::complete(statement, &before, context)).await?;
     Box::pin(super::foreign_key::fence_referring(context)).await?;
     hold::named_objects(context, &before).await?;
     if before.version() != context.open.txn.catalog_version()

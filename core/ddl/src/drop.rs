@@ -370,9 +370,6 @@ async fn lock_targets(
                 Some(Relation::Table(table)) if table.parent.is_some() => {
                     let parent =
                         table.parent.as_ref().map(|own| own.oid).filter(|own| !is_target(*own));
-                    if table.is_inline() && parent.is_none() {
-                        continue;
-                    }
                     lock_partition(table, parent, context).await?
                 }
                 found => lock_relation(found, oid, context).await?,
@@ -489,9 +486,6 @@ pub(crate) async fn remove_table(
     super::table_as::remove_lineage(table.oid, context).await?;
     rows::delete(&context.open.txn, locked).await?;
     names::release(context, table.database, &table.schema, &table.name).await?;
-    for part in table.inline_partitions() {
-        names::release(context, table.database, &part.schema, &part.name).await?;
-    }
     for index in &table.indexes {
         names::release(context, table.database, &table.schema, &index.name).await?;
     }

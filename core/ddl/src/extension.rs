@@ -255,7 +255,7 @@ pub(crate) fn declared(catalog: &Catalog, database: u32, oid: u32) -> Option<Obj
 /// Returns the objects whose definitions name a type, a function or a kind of index of an extension.
 pub(crate) fn dependents(catalog: &Catalog, extension: &ExtensionDescriptor) -> Vec<Object> {
     let (members, database, mut all) = (Members(&extension.name), extension.database, Vec::new());
-    for table in catalog.tables_and_views(database).filter(|own| !own.is_inline()) {
+    for table in catalog.tables_and_views(database) {
         members.add_parts(table, catalog, &mut all);
     }
     let views = catalog.queries(database).filter(|own| {

@@ -14,7 +14,6 @@ use crate::fill::Rows;
 use crate::{alter, lock, names, permit};
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::routing::IndexRef;
 use shardforge_execute::foreign_key::{ForeignLink, find_missing};
 use shardforge_kv::replica::request::TableUse;
@@ -71,8 +70,8 @@ pub(crate) async fn add(
     let parent = locked.as_ref().map_or(&*table, |locked| &*locked.value);
     let name = chosen_name(&catalog, table, name.as_ref(), columns)?;
     let key = describe(table, parent, (oid, name), columns, clause, &catalog)?;
-    check_columns(table, parent, &key, context)?;
-    super::collation::check_reference(parent, &key, (&catalog, context))?;
+    check_columns(table, parent, &key)?;
+    super::collation::check_reference(parent, &key, &catalog)?;
     permit::authorize_reference(context, &*context.open.catalog().await?, table.oid, &key)?;
     if locked.is_some() {
         raise_versions(key.table, table.oid, context).await?;
@@ -344,19 +343,9 @@ fn referenced<'a>(
 }
 
 /// Fails unless values of the two columns can be compared as keys.
-fn check_types(
-    name: &str,
-    from: &ColumnDescriptor,
-    to: &ColumnDescriptor,
-    version: ClusterVersion,
-) -> Result<(), SqlError> {
+fn check_types(name: &str, from: &ColumnDescriptor, to: &ColumnDescriptor) -> Result<(), SqlError> {
     let comparison = KeyComparison::of(&from.ty, &to.ty);
-    let is_known = comparison.is_some_and(|own| match own {
-        KeyComparison::Alike => !from.ty.has_tsquery(),
-        KeyComparison::Widened => ClusterVersion::COLLATIONS <= version,
-        KeyComparison::Cast | KeyComparison::ExactCast => ClusterVersion::ROW_TYPES <= version,
-    });
-    if is_known {
+    if comparison.is_some_and(|kind| kind != KeyComparison::Alike || !from.ty.has_tsquery()) {
         return Ok(());
     }
     let (one, other) = (from.ty.base_name(), to.ty.base_name());
@@ -462,16 +451,10 @@ pub(crate) fn check_columns(
     table: &TableDescriptor,
     parent: &TableDescriptor,
     key: &ForeignKeyDescriptor,
-    context: &ExecContext,
 ) -> Result<(), SqlError> {
     for (from, to) in key.columns.iter().zip(&key.referenced) {
         if let (Some(from), Some(to)) = (table.column_by_id(*from), parent.column_by_id(*to)) {
-            check_types(
-                &key.name,
-                from,
-                to,
-                context.services.config.node_services.cluster_version(),
-            )?;
+            check_types(&key.name, from, to)?;
         }
     }
     Ok(())

@@ -6,7 +6,6 @@ use crate::{names, permit};
 use shardforge_base::auth::privilege;
 use shardforge_base::auth::privilege::{AclItem, Rights, SecuredKind};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::{
     GrantTarget, Name, ObjectName, PrivilegeChange, RoutineKind, RoutineName, TypeReference,
 };
@@ -493,12 +492,7 @@ fn routine(
             "REVOKE FROM PUBLIC on the function of a built-in operator",
         ));
     }
-    let is_public = catalog
-        .secured(context.facts.database.oid, function.oid)
-        .is_some_and(|own| own.restricted_to().is_none());
-    let is_old =
-        context.services.config.node_services.cluster_version() < ClusterVersion::ROW_TYPES;
-    Ok(Some(function.oid).filter(|_| !(is_old && is_public && change.is_grant && !change.option)))
+    Ok(Some(function.oid))
 }
 
 /// Whether a function is a member of an extension only in PostgreSQL. Dumps name these after GRANT ON ALL FUNCTIONS.

@@ -9,7 +9,6 @@ use std::rc::Rc;
 
 use crate::lock::{LOOKUP_ROWS, see_dependents, used_oid};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::key::{Key, Span};
 use shardforge_kv::replica::request::LockMode;
 use shardforge_planner::catalog::descriptor::{FIRST_USER_OID, TableDescriptor};
@@ -32,11 +31,8 @@ pub(crate) fn name_all(context: &ExecContext, text: &StoredSql) {
 /// Keeps other transactions from dropping the objects that a statement has named. Fails with 42704 if one has done so.
 /// The statement has begun with the catalog `before`.
 pub(crate) async fn named_objects(context: &ExecContext, before: &Catalog) -> Result<(), SqlError> {
-    let named = context.named_objects.take().into_iter();
-    if named.clone().any(|oid| is_too_new(context, oid)) {
-        return Err(SqlError::unsupported("a type of the system views before cluster version 12"));
-    }
-    let named: BTreeSet<u32> = named.filter(|oid| FIRST_USER_OID <= *oid).collect();
+    let named: BTreeSet<u32> =
+        context.named_objects.take().into_iter().filter(|oid| FIRST_USER_OID <= *oid).collect();
     if named.is_empty() {
         return Ok(());
     }
@@ -85,12 +81,6 @@ pub(crate) async fn relation(context: &ExecContext, oid: u32) -> Result<(), SqlE
         see_dependents(context).await?;
     }
     Ok(())
-}
-
-/// Whether an OID is that of a type of the system views which the program of another node may lack.
-pub(crate) fn is_too_new(context: &ExecContext, oid: u32) -> bool {
-    (is_standard_domain(oid) || shardforge_planner::catalog::system_views::by_type(oid).is_some())
-        && context.services.config.node_services.cluster_version() < ClusterVersion::ROW_TYPES
 }
 
 fn is_written(context: &ExecContext, key: Key) -> bool {

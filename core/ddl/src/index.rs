@@ -2,7 +2,6 @@
 
 use crate::definition::{Defined, resolve, resolve_again};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::format::ClusterVersion;
 use shardforge_execute::planned::PlanFacts;
 use shardforge_parser::ast::IndexElement;
 use shardforge_parser::ast::{CreateIndex, KeyOptions, SourceExpr};
@@ -51,14 +50,13 @@ pub(crate) fn describe(
         check_expression(source, (&bound, true), table)?;
         options.uses.extend(stored.columns());
         options.predicate = Some(stored);
-        options.is_revised = is_revised(&options, context);
     }
     super::vector_index::check(table, &columns, &options)?;
     if options.vector_class().is_some_and(|own| own.is_default) {
         options.classes = vec![None];
     }
-    options.is_inverted = has_terms(table, &columns, &options, context);
-    options.is_covering = is_covering(create.unique, &options, context);
+    options.is_inverted = has_terms(table, &columns, &options);
+    options.is_covering = is_covering(create.unique, &options);
     Ok((columns, options))
 }
 
@@ -177,7 +175,6 @@ pub(crate) fn describe_keys(
             nulls_first: key.nulls_first,
         });
     }
-    options.is_revised = is_revised(options, context);
     Ok(columns)
 }
 
@@ -233,37 +230,26 @@ fn resolve_operator(
     Ok(())
 }
 
-/// Returns [`IndexOptions::is_revised`] for an index that is built now.
-pub(crate) fn is_revised(options: &IndexOptions, context: &ExecContext) -> [bool; 3] {
-    let version = context.services.config.node_services.cluster_version();
-    [ClusterVersion::PROPERTIES, ClusterVersion::COLLATIONS, ClusterVersion::ROW_TYPES]
-        .map(|first| options.stored().next().is_some() && first <= version)
-}
-
-/// Whether the entries of an index get its included values if it is built now. Those of a unique index do not: they are
+/// Whether the entries of an index get its included values. Those of a unique index do not: they are
 /// locks, too, and each update of such a value would conflict with the checks of foreign keys and upserts.
-pub(crate) fn is_covering(is_unique: bool, options: &IndexOptions, context: &ExecContext) -> bool {
+pub(crate) fn is_covering(is_unique: bool, options: &IndexOptions) -> bool {
     !(is_unique || options.include.is_empty() || options.is_checked_later())
         && options.has_entries()
         && options.expressions.is_empty()
-        && ClusterVersion::JOBS <= context.services.config.node_services.cluster_version()
 }
 
-/// Whether an index is inverted if it is built now.
+/// Whether an index is inverted.
 pub(crate) fn has_terms(
     table: &TableDescriptor,
     columns: &[IndexColumn],
     options: &IndexOptions,
-    context: &ExecContext,
 ) -> bool {
     let ty = |key: &IndexColumn| match key.column.checked_sub(FIRST_EXPRESSION) {
         Some(at) => &options.expressions[usize::from(at)].1,
         None => &table.columns[usize::from(key.column)].ty,
     };
-    let first = if options.has_entries() { ClusterVersion::JOBS } else { ClusterVersion::INVERTED };
     (!options.has_entries() || options.operators.iter().any(|own| own == "&&"))
         && !matches!(options.method.as_deref(), Some("brin" | "bloom"))
-        && first <= context.services.config.node_services.cluster_version()
         && columns.iter().enumerate().any(|(at, key)| options.term_kind(at, ty(key)).is_some())
 }
 

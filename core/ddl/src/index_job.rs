@@ -18,7 +18,6 @@ use std::time::Duration;
 use crate::{alter, fill, foreign_key, lock, maintenance, names};
 use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::IndexId;
 use shardforge_base::id::TableId;
 use shardforge_base::key::Span;
@@ -79,11 +78,6 @@ enum Step {
     Fill(Span, usize),
     Compare,
     Publish,
-}
-
-/// Whether all nodes can read the descriptor of an invalid index.
-pub(crate) fn is_possible(context: &ExecContext) -> bool {
-    ClusterVersion::INVERTED <= context.services.config.node_services.cluster_version()
 }
 
 /// Returns the process number and the start of a statement's session.
@@ -298,7 +292,6 @@ impl IndexJob {
                         std::mem::swap(&mut old.id, &mut new.id);
                         std::mem::swap(&mut old.options.is_covering, &mut new.options.is_covering);
                         std::mem::swap(&mut old.options.is_inverted, &mut new.options.is_inverted);
-                        std::mem::swap(&mut old.options.is_revised, &mut new.options.is_revised);
                     }
                     Some(BuildPhase::Replaced)
                 }

@@ -492,8 +492,7 @@ pub(crate) async fn add_copies(
     super::trigger_rules::check_child(&change.new)?;
     let is_reordered =
         parent.columns.iter().zip(&part.columns).any(|(one, other)| one.name != other.name);
-    change.new.parent =
-        Some(ParentTable { oid: parent.oid, copies, is_inline: false, is_reordered });
+    change.new.parent = Some(ParentTable { oid: parent.oid, copies, is_reordered });
     Ok(())
 }
 

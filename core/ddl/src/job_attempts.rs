@@ -7,7 +7,6 @@ use std::cell::OnceCell;
 use std::rc::Rc;
 
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::time::Wall;
 use shardforge_kv::knob;
 use shardforge_kv::txn::transaction::Transaction;
@@ -92,8 +91,6 @@ impl JobId {
         };
         let mut new =
             TableDescriptor { version: locked.value.version + 1, ..(*locked.value).clone() };
-        // An earlier version of the cluster cannot store the attempts.
-        let is_stored = ClusterVersion::NEWEST <= services.config.node_services.cluster_version();
         let index = new.indexes.iter_mut().find(|index| index.oid == self.object);
         if let Some(build) = index.and_then(|index| index.options.build.as_mut()) {
             change(&mut build.attempts, build.session);
@@ -102,17 +99,8 @@ impl JobId {
             {
                 (build.phase, build.since) = (BuildPhase::Failed, new.version);
             }
-            if !is_stored {
-                build.attempts = JobAttempts::default();
-            }
-        } else if let Some(at) = new.jobs.iter().position(|job| job.object == self.object) {
-            let mut job = new.jobs[at];
+        } else if let Some(job) = new.jobs.iter_mut().find(|job| job.object == self.object) {
             change(&mut job.attempts, job.session);
-            if is_stored {
-                new.jobs[at] = job;
-            } else if job.attempts.is_abandoned {
-                new.jobs.remove(at);
-            }
         } else {
             return Ok(());
         }

@@ -148,9 +148,7 @@ pub(crate) async fn sweep(
         Sweep::DropOwned(_) | Sweep::Reassign(..) => Some(old.clone()),
     };
     let command = if let Sweep::Reassign(..) = what { "REASSIGN OWNED" } else { "DROP OWNED" };
-    while context.has_large_objects()
-        && let Some(batch) = scan.next(&context.open.txn, CommandNumber::NEWEST).await?
-    {
+    while let Some(batch) = scan.next(&context.open.txn, CommandNumber::NEWEST).await? {
         for found in batch {
             context.tick(2).await;
             let (id, old) = (LargeObjectId::of_key(&found.key).0, LargeObject::decode(&found)?);
@@ -175,8 +173,7 @@ pub(crate) async fn uses_of(role: u32, context: &ExecContext) -> Result<Vec<Stri
     let (txn, mut scan, mut uses) =
         (&context.open.txn, LargeObjectScan::new(OBJECTS, &[]), Vec::new());
     let _view = txn.view_newest().await?;
-    while context.has_large_objects()
-        && uses.is_empty()
+    while uses.is_empty()
         && let Some(batch) = scan.next(txn, CommandNumber::NEWEST).await?
     {
         context.tick(batch.len()).await;

@@ -85,7 +85,6 @@ mod trigger_rules;
 mod truncate;
 mod tuning;
 mod typed_table;
-mod upgrade;
 mod validate;
 mod vector_index;
 mod view;

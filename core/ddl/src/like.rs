@@ -199,8 +199,7 @@ impl Draft<'_> {
     /// Adds the copied indexes to the table. `taken` are names that it uses already.
     pub(crate) async fn copy_indexes(&mut self, taken: &[String]) -> Result<(), SqlError> {
         let mut taken = taken.to_vec();
-        for mut index in std::mem::take(&mut self.indexes) {
-            index.options.is_revised = super::index::is_revised(&index.options, self.context);
+        for index in std::mem::take(&mut self.indexes) {
             let table = &mut self.table;
             let keys = index.columns.iter().map(|key| key.column);
             let joined = super::index::key_words(table, keys, &index.options);
@@ -221,7 +220,7 @@ impl Draft<'_> {
         &mut self,
         clause: &shardforge_parser::ast::PartitionOf,
     ) -> Result<u32, SqlError> {
-        let parent = super::partition::lock_named(&clause.table, self.context).await?.value;
+        let parent = super::lock::named_table(self.context, &clause.table).await?.value;
         super::partition_rules::check_persistence("create", &self.table, &parent)?;
         self.inherit(&parent).await.map(|()| parent.oid)
     }

@@ -2,7 +2,6 @@
 
 use crate::{collation, names, routine, text_search};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::{
     LinguisticAction, LinguisticOption, LinguisticStatement, ObjectName, RoutineKind, RoutineName,
 };
@@ -51,7 +50,7 @@ pub(crate) async fn run(
     names::hold_schema(context, &schema).await?;
     let (oid, owner, returns) =
         (context.new_number().await?, context.facts.user.oid, DataType::Void);
-    let (parameters, domain, options, resolved, has_declared_key) = Default::default();
+    let (parameters, domain, options, resolved) = Default::default();
     routine::store(
         RoutineDescriptor {
             oid,
@@ -65,17 +64,11 @@ pub(crate) async fn run(
             options,
             resolved,
             form,
-            has_declared_key,
         },
         false,
         context,
     )
     .await
-}
-
-/// Whether the cluster can store collations of ICU, and those of views and domains.
-pub(crate) fn are_stored(context: &ExecContext) -> bool {
-    ClusterVersion::COLLATIONS <= context.services.config.node_services.cluster_version()
 }
 
 /// Finds an object that a statement changes. Fails with 42704 if there is none, and with 0A000 if it is built in.

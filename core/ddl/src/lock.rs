@@ -144,7 +144,6 @@ async fn close(
 ) -> Result<(), SqlError> {
     let (open, wait) = (&context.open, context.facts.wait);
     for table in &tables {
-        table.check_stored()?;
         let catalog = open.catalog().await?;
         if catalog.ancestors(table).any(|own| context.nesting.tables.borrow().contains(&own.id)) {
             let message =
@@ -214,9 +213,6 @@ pub(crate) async fn used(
         context.tick(1).await;
         let catalog = open.catalog().await?;
         let Some(table) = find(&catalog)? else { return Ok(None) };
-        if what == TableUse::Write {
-            table.check_stored()?;
-        }
         let uses = Vec::from_iter(catalog.partition_tree(&table).map(|own| (own.id, what)));
         let Some(closed) = open.use_tables(&uses, false) else { return Ok(Some(table)) };
         open.await_tables(closed, &uses, wait, &context.services).await?;

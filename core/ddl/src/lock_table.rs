@@ -70,7 +70,6 @@ async fn lock_one(
             if is_weak {
                 used(context, (what, wait), |now| Ok(now.table_by_oid(table.oid).cloned())).await?;
             } else {
-                table.check_stored()?;
                 open.txn.begin_definitions(SystemTable::definitions).await?;
                 open.txn.lock_table(table.id, what, wait).await?;
                 open.renew_catalog(&context.services).await?;

@@ -110,8 +110,7 @@ fn stored_row((key, value): (Bytes, Bytes)) -> Result<BulkRow, CodecError> {
     Ok(BulkRow { index_ref, hash: header.hash, key, row })
 }
 
-/// Restores one block and returns the number of its rows. The empty block is the last one: it upgrades the catalog, which
-/// an earlier program may have written.
+/// Restores one block and returns the number of its rows.
 async fn import(block: &Bytes, context: &ExecContext) -> Result<i64, SqlError> {
     let invalid = |error: CodecError| {
         SqlError::new(
@@ -130,9 +129,6 @@ async fn import(block: &Bytes, context: &ExecContext) -> Result<i64, SqlError> {
             .hint("Start a node with an empty data directory, and restore into that one."));
     }
     let stored = block_rows(block).map_err(invalid)?;
-    if stored.is_empty() {
-        return Ok(shardforge_execute::upgrade::resolve_all(txn).await.map(|()| 0)?);
-    }
     let (mut rows, mut count) = (Vec::new(), 0);
     for row in stored {
         let row = stored_row(row).map_err(invalid)?;

@@ -6,7 +6,6 @@ use crate::{lock, permit};
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::format::ClusterVersion;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{Name, ObjectName};
 use shardforge_pg_catalog::scope;
@@ -389,11 +388,6 @@ pub(crate) async fn hold_type(context: &ExecContext, oid: Option<u32>) -> Result
         return Box::pin(super::row_type::hold(oid, context)).await;
     }
     if let Some(ty) = open.catalog().await?.type_by_oid(oid) {
-        if oid == ty.descriptor.definition.array_oid
-            && context.services.config.node_services.cluster_version() < ClusterVersion::PROPERTIES
-        {
-            return Err(SqlError::unsupported("an array of a domain before cluster version 10"));
-        }
         open.change_catalog()?;
         context.authorize(
             &*open.catalog().await?,
@@ -405,13 +399,4 @@ pub(crate) async fn hold_type(context: &ExecContext, oid: Option<u32>) -> Result
     open.catalog().await?.type_by_oid(oid).map(drop).ok_or_else(|| {
         SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("type with OID {oid} does not exist"))
     })
-}
-
-/// Fails with 0A000 before cluster version 12. It is for a feature that no property of a descriptor shows.
-pub(crate) fn check_version(context: &ExecContext, what: &str) -> Result<(), SqlError> {
-    if ClusterVersion::ROW_TYPES <= context.services.config.node_services.cluster_version() {
-        return Ok(());
-    }
-    Err(SqlError::unsupported(format!("{what} during an upgrade"))
-        .hint("Run `shardforge cluster finalize` first."))
 }

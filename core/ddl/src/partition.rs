@@ -10,7 +10,7 @@ use std::rc::Rc;
 use crate::change::TableChange;
 use crate::check::CheckDraft;
 use crate::fill::Rows;
-use crate::{alter, foreign_key, inherit, lock, names, partition_bound, partition_rules, upgrade};
+use crate::{alter, foreign_key, inherit, lock, names, partition_bound, partition_rules};
 use shardforge_base::bug;
 use shardforge_base::error::SqlError;
 use shardforge_base::error::sqlstate;
@@ -31,19 +31,6 @@ use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::store::rows::Locked;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
-
-/// Locks a table that gets or loses a partition, or that becomes one.
-pub(crate) async fn lock_named(
-    name: &ObjectName,
-    context: &ExecContext,
-) -> Result<Locked<TableDescriptor>, SqlError> {
-    let locked = lock::named_table(context, name).await?;
-    if Box::pin(upgrade::move_rows(&locked, context)).await? {
-        lock::named_table(context, name).await
-    } else {
-        Ok(locked)
-    }
-}
 
 /// Locks a table again after a change of this statement.
 pub(crate) async fn lock_again(
@@ -74,12 +61,13 @@ pub(crate) async fn alter(
     action: &AlterTableAction,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let parent = lock_named(table, context).await?.value;
+    let parent = lock::named_table(context, table).await?.value;
     let unready =
         |message: &str| SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
     match action {
         AlterTableAction::Attach(name, bound) => {
-            attach([parent.oid, lock_named(name, context).await?.value.oid], bound, context).await
+            attach([parent.oid, lock::named_table(context, name).await?.value.oid], bound, context)
+                .await
         }
         // DETACH is one transaction, so none is ever pending.
         AlterTableAction::Detach { name, finalize: true, .. } => {

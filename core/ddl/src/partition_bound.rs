@@ -37,7 +37,6 @@ pub(crate) fn key(
     (strategy, keys): &(PartitionStrategy, Vec<IndexElement>),
     context: &ExecContext,
 ) -> Result<Box<Partitioning>, SqlError> {
-    super::upgrade::check_version(context)?;
     if *strategy == PartitionStrategy::List && 1 < keys.len() {
         return Err(invalid("cannot use \"list\" partition strategy with more than one column"));
     }
@@ -62,22 +61,9 @@ _ => error,
     for (at, key) in keys.iter().enumerate() {
         let ty = &own.key.key_type(table, own.key.columns[at].column).clone();
         own.key.options.classes[at] = class(key, method, ty)?;
-        let has_parts = matches!(
-            ty,
-            DataType::Range(_)
-                | DataType::Compound(_)
-                | DataType::Row(_)
-                | DataType::Array(_)
-                | DataType::Jsonb
-        );
         let is_hash = *strategy == PartitionStrategy::Hash;
         if is_hash && !ty.has_hash() {
             return Err(with_hint(super::index::no_default_class(ty, method)));
-        } else if has_parts && (ty.user_oid().is_some() || is_hash) {
-            super::names::check_version(
-                context,
-                &format!("a {} partition key of type {ty}", strategy.word()),
-            )?;
         }
         if super::collation::has_locale_field(ty, &*context.catalog()?, context.facts.database.oid)
         {

@@ -432,9 +432,7 @@ async fn store(
             |own| catalog.ancestors(own).any(is_listed_anew) || !is_same && is_contained(own);
         Ok(catalog
             .tables(database.oid)
-            .filter(|&own| {
-                is_listed_anew(own) || database.records_changes && !own.is_inline() && changes(own)
-            })
+            .filter(|&own| is_listed_anew(own) || database.records_changes && changes(own))
             .cloned()
             .collect())
     };

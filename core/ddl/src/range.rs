@@ -240,7 +240,6 @@ async fn constructors(ty: &DefinedRange, context: &ExecContext) -> Result<(), Sq
             domain: None,
             options,
             resolved: None,
-            has_declared_key: false,
             form: RoutineForm::Constructor,
         };
         routine::store(new, false, context).await?;

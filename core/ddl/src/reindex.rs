@@ -1,6 +1,4 @@
 //! REINDEX: gives indexes new entries. A primary key has none, because the rows are stored under it.
-//!
-//! REINDEX TABLE also upgrades a table with inline partitions.
 
 use crate::{alter, fill, index, index_job, lock, names};
 use shardforge_base::error::{SqlError, sqlstate};
@@ -22,9 +20,7 @@ pub(crate) async fn reindex(
 ) -> Result<(), SqlError> {
     let (catalog, database, last) =
         (context.open.catalog().await?, &context.facts.database, &name.name().text);
-    let all = || {
-        catalog.tables(database.oid).filter(|own| !own.is_inline() && !is_temporary(&own.schema))
-    };
+    let all = || catalog.tables(database.oid).filter(|own| !is_temporary(&own.schema));
     let (tables, only): (Vec<u32>, _) = match kind {
         ObjectKind::Index => {
             match names::find(context, &catalog, name)?.ok_or_else(|| names::undefined(name))? {
@@ -61,10 +57,6 @@ pub(crate) async fn reindex(
     .into_values()
     .filter(|own| own.routing().is_none())
     {
-        if table.partitioning.is_some() && kind == ObjectKind::Table && !concurrently {
-            super::partition::lock_named(name, context).await?;
-            continue;
-        }
         let copy =
             only.and_then(|oid| catalog.index_in(table, oid)).map(|at| table.indexes[at].oid);
         if kind == ObjectKind::Table && table.indexes.is_empty() && tables == [table.oid] {
@@ -72,13 +64,7 @@ pub(crate) async fn reindex(
                 if concurrently { "that can be reindexed concurrently" } else { "to reindex" };
             super::alter_table::notice(context, format!("table \"{last}\" has no indexes {which}"));
         }
-        rebuild(
-            table.oid,
-            copy.or(only),
-            (concurrently && index_job::is_possible(context), verbose),
-            context,
-        )
-        .await?;
+        rebuild(table.oid, copy.or(only), (concurrently, verbose), context).await?;
     }
     Ok(())
 }
@@ -107,9 +93,8 @@ async fn rebuild(
     for (at, own) in old.indexes.iter().enumerate() {
         let mut own = own.clone();
         own.options.collation.renew();
-        own.options.is_inverted = index::has_terms(old, &own.columns, &own.options, context);
-        own.options.is_covering = index::is_covering(own.unique, &own.options, context);
-        own.options.is_revised = index::is_revised(&own.options, context);
+        own.options.is_inverted = index::has_terms(old, &own.columns, &own.options);
+        own.options.is_covering = index::is_covering(own.unique, &own.options);
         if own.primary || only.is_some_and(|only| only != own.oid) || !own.options.is_built() {
             continue;
         }

@@ -4,7 +4,6 @@ use crate::depend::Object;
 use crate::routine_rules::{self, invalid};
 use crate::{default, definition, lock, names, temporary};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::format::ClusterVersion;
 use shardforge_execute::planned::PlanFacts;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{
@@ -19,7 +18,6 @@ use shardforge_planner::catalog::descriptor::ColumnDescriptor;
 use shardforge_planner::catalog::routine::{RoutineDescriptor, RoutineParameter};
 use shardforge_planner::catalog::routine_form::RoutineForm;
 use shardforge_planner::catalog::snapshot::Catalog;
-use shardforge_planner::catalog::system_table::Described;
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::store::rows;
 use shardforge_sql::store::rows::Locked;
@@ -100,7 +98,6 @@ pub(crate) async fn described(
         options: create.options.clone(),
         resolved: create.is_standard.then(Box::default),
         form: RoutineForm::Code,
-        has_declared_key: false,
     };
     context.open.catalog().await?;
     create
@@ -150,12 +147,7 @@ pub(crate) async fn store(
     rows::replace(
         &context.open.txn,
         &locked,
-        &RoutineDescriptor {
-            oid: old.oid,
-            owner: old.owner,
-            has_declared_key: old.has_declared_key,
-            ..new
-        },
+        &RoutineDescriptor { oid: old.oid, owner: old.owner, ..new },
     )
     .await?;
     context.open.catalog_changed();
@@ -164,24 +156,19 @@ pub(crate) async fn store(
 
 async fn insert(new: &RoutineDescriptor, context: &ExecContext) -> Result<(), SqlError> {
     context.open.change_catalog()?;
-    let (catalog, mut new) = (context.open.catalog().await?, new.clone());
+    let catalog = context.open.catalog().await?;
     let others = Vec::from_iter(
         catalog.routines(new.database).filter(|own| own.name == new.name && own.oid != new.oid),
     );
-    // During an upgrade, only a routine that earlier programs would misread gets the new form of keys.
-    let version = context.services.config.node_services.cluster_version();
-    new.has_declared_key |= 0 < new.count_domains()
-        && (ClusterVersion::COLLATIONS <= version || new.form != RoutineForm::Code)
-        || others.iter().any(|own| own.key() == new.key());
     let mut extensions = catalog.extensions(new.database).filter(|own| own.schema == new.schema);
-    let exists = others.iter().any(|own| own.is_named_like(&new))
-        || extensions.any(|own| shardforge_planner::bind::repeats_member(&new, &own.name))
-        || match rows::insert_described(&context.open.txn, &new).await {
+    let exists = others.iter().any(|own| own.is_named_like(new))
+        || extensions.any(|own| shardforge_planner::bind::repeats_member(new, &own.name))
+        || match rows::insert_described(&context.open.txn, new).await {
             Err(TxnError::Duplicate { .. }) => true,
             other => other.map(|()| false)?,
         };
     if exists {
-        return Err(already_exists(&new));
+        return Err(already_exists(new));
     }
     context.open.catalog_changed();
     Ok(())

@@ -2,22 +2,16 @@
 //!
 //! The catalog stores the names that these columns had. See `docs/decisions/0932-columns-of-bodies.md`.
 
-use std::rc::Rc;
-
 use crate::depend::{Object, describe};
 use crate::lock::BINDS_MAX;
-use crate::{hold, lock, routine_rules};
+use crate::{hold, routine_rules};
 use shardforge_base::error::SqlError;
-use shardforge_base::format::ClusterVersion;
 use shardforge_execute::planned::PlanFacts;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_parser::ast::Statement;
 use shardforge_planner::bind::body_references;
 use shardforge_planner::catalog::objects::ViewUse;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
-use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::context::execution::ExecContext;
-use shardforge_sql::store::rows;
 
 /// Resolves the body of a new routine. Its tables and views cannot change until the transaction ends.
 pub(crate) async fn resolve(
@@ -62,66 +56,4 @@ pub(crate) async fn users(
         );
     }
     Ok(found)
-}
-
-/// Records the columns of the relations that a statement has changed in the bodies of earlier programs. The statement has
-/// begun with the catalog `before`. Fails with 0A000 while such programs can run, because they use the present names.
-pub(crate) async fn complete(
-    statement: &Statement,
-    before: &Rc<Catalog>,
-    context: &ExecContext,
-) -> Result<(), SqlError> {
-    use Statement::{AlterTable, CreateView, Drop, Rename};
-    if !matches!(
-        statement,
-        AlterTable(_) | CreateView(_) | Drop(_) | Rename(_) | Statement::Object(_)
-    ) {
-        return Ok(());
-    }
-    let database = context.facts.database.oid;
-    let bodies = |catalog: &Catalog| {
-        Vec::from_iter(catalog.routines(database).filter(|own| own.resolved.is_some()).cloned())
-    };
-    if before.version() == context.open.txn.catalog_version() && bodies(before).is_empty() {
-        return Ok(());
-    }
-    let now = context.open.catalog().await?;
-    for routine in bodies(&now) {
-        context.tick(1 + routine.options.body.len() / 32).await;
-        let mut changed = now.row_sources(&routine);
-        changed.retain(|oid| is_changed(*oid, before, &now));
-        if !changed.is_empty()
-            && context.services.config.node_services.cluster_version() < ClusterVersion::COLLATIONS
-        {
-            let what = format!(
-                "during an upgrade, a change of a relation that routine {} uses",
-                routine.name
-            );
-            return Err(
-                SqlError::unsupported(what).hint("Run `shardforge cluster finalize` first.")
-            );
-        }
-        changed.retain(|oid| routine.resolved.iter().any(|own| own.former_columns(*oid).is_none()));
-        if changed.is_empty() {
-            continue;
-        }
-        let find = |catalog: &Catalog| Ok(catalog.routine(routine.oid).cloned());
-        let Some(locked) = lock::bind(context, find).await? else { continue };
-        let mut new = (*locked.value).clone();
-        for oid in changed {
-            new.resolved.iter_mut().for_each(|own| own.record_columns(oid, before));
-        }
-        rows::replace(&context.open.txn, &locked, &new).await?;
-        context.open.catalog_changed();
-    }
-    Ok(())
-}
-
-/// Whether a table or view has another name or other columns in `catalog`.
-fn is_changed(oid: u32, before: &Catalog, catalog: &Catalog) -> bool {
-    let Some((old, new)) = before.relation_by_oid(oid).zip(catalog.relation_by_oid(oid)) else {
-        return false;
-    };
-    before.columns_by_id(oid) != catalog.columns_by_id(oid)
-        || (old.schema(), old.name()) != (new.schema(), new.name())
 }

@@ -48,11 +48,6 @@ pub(crate) fn apply(
         {
             return Err(context.denied("only superuser can define a leakproof function"));
         }
-        RoutineClause::Leakproof(true) | RoutineClause::Cost(_) | RoutineClause::Rows(_)
-            if !super::tuning::are_stored(context) =>
-        {
-            super::tuning::warn_omitted(context)
-        }
         RoutineClause::Leakproof(is_set) => options.clauses.leakproof = *is_set,
         RoutineClause::Cost(value) => options.clauses.cost = number("COST", *value, 100.0)?,
         RoutineClause::Rows(value) if options.returns_set => {

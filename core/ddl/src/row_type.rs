@@ -44,13 +44,11 @@ pub(crate) fn types_with(
 
 /// Keeps a table as it is, for a new column, field or domain with the type of its rows.
 pub(crate) async fn hold(oid: u32, context: &ExecContext) -> Result<(), SqlError> {
-    super::names::check_version(context, "storing the row type of a table")?;
     let before = context.open.catalog().await?;
     let Some(table) = before.table_by_oid(oid) else {
         return Err(SqlError::unsupported("storing the row type of a view")
             .hint("Create a composite type with its columns."));
     };
-    table.check_stored()?;
     context.check_session(&before, oid)?;
     // Like a foreign key, the new column can prevent changes of the table.
     context.authorize(&before, Operation::Whole(privilege::REFERENCES), oid)?;
@@ -179,7 +177,7 @@ pub(crate) async fn update_holders(
     } else {
         ("type", "it")
     };
-    for table in catalog.tables(database).filter(|own| !own.is_inline()) {
+    for table in catalog.tables(database) {
         context.tick(table.columns.len()).await;
         let keys = table.indexes.iter().chain(table.partitioning.iter().map(|own| &own.key));
         if keys.flat_map(|own| &own.options.expressions).any(|own| contains(&own.1, oid)) {

@@ -10,7 +10,7 @@ use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{
     Name, StorageOption, SubscriptionAction as Action, SubscriptionStatement,
 };
-use shardforge_pg_catalog::replication::creation::{check_name, check_version};
+use shardforge_pg_catalog::replication::creation::check_name;
 use shardforge_pg_catalog::replication::pgoutput::flag;
 use shardforge_pg_catalog::replication::subscriber::link::{
     Link, in_time, literals, parse_lsn, session_name,
@@ -55,16 +55,13 @@ pub(crate) async fn run(
         .and_then(|own| own.subscriptions.iter().find(|own| own.name == *name));
     let mut new = match (&statement.action, old) {
         (Action::Create(_), Some(_)) => return Err(duplicate(name)),
-        (Action::Create(_), None) => {
-            check_version(context, "a subscription")?;
-            Subscription {
-                oid: context.new_number().await?,
-                name: name.clone(),
-                owner: context.facts.user.oid,
-                slot: Some(name.clone()),
-                ..Subscription::default()
-            }
-        }
+        (Action::Create(_), None) => Subscription {
+            oid: context.new_number().await?,
+            name: name.clone(),
+            owner: context.facts.user.oid,
+            slot: Some(name.clone()),
+            ..Subscription::default()
+        },
         (action, None) => {
             let missing = SqlError::new(
                 sqlstate::UNDEFINED_OBJECT,

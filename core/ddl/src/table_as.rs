@@ -163,7 +163,6 @@ async fn table(
         let id = u16::try_from(at).unwrap_or(u16::MAX);
         let mut column = ColumnDescriptor::new(id, &name, field.ty.clone());
         (column.rules, column.default) = (field.rules, default_of(field.rules, &catalog));
-        column.rules.domain.take_if(|oid| super::hold::is_too_new(context, *oid));
         column.tuning.collation = shardforge_planner::bind::column_collation(field)?;
         draft.size.add_column(&column)?;
         draft.table.columns.push(column);

@@ -158,10 +158,7 @@ fn has_job(table: &TableDescriptor) -> bool {
 fn check_partitioning(table: &TableDescriptor, map: &mut Renumbering<'_>) -> Result<(), SqlError> {
     let Some(own) = &table.partitioning else { return Ok(()) };
     let columns = own.key.ordinals(table).filter_map(|at| table.columns.get(at)).map(|own| &own.ty);
-    if own.inline.is_some() {
-        map.refuse("partitions in the format of an earlier version");
-    } else if columns.chain(own.key.options.expressions.iter().map(|own| &own.1)).any(contains_oids)
-    {
+    if columns.chain(own.key.options.expressions.iter().map(|own| &own.1)).any(contains_oids) {
         map.refuse("OIDs in a partition key");
     }
     map.check()
@@ -228,7 +225,7 @@ async fn copy_large_objects(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let (txn, database) = (&context.open.txn, context.facts.database.oid);
-    for table in LARGE_OBJECT_TABLES.into_iter().filter(|_| context.has_large_objects()) {
+    for table in LARGE_OBJECT_TABLES {
         let mut scan = LargeObjectScan::new(table, &[template]);
         while let Some(batch) = scan.next(txn, CommandNumber::NEWEST).await? {
             context.tick(batch.len()).await;
@@ -261,9 +258,7 @@ async fn check_plain_oids(
     for oid in std::mem::take(&mut map.ambiguous) {
         context.tick(LOOKUP_ROWS).await;
         let id = LargeObjectId { database, oid };
-        if !context.has_large_objects()
-            || id.find(&context.open.txn, CommandNumber::NEWEST).await?.is_none()
-        {
+        if id.find(&context.open.txn, CommandNumber::NEWEST).await?.is_none() {
             map.refuse("the number of one of its objects in a value of type oid");
             break;
         }

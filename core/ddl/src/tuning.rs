@@ -1,6 +1,5 @@
 //! Changes the settings of tables, columns and indexes.
 
-use std::borrow::Cow;
 use std::rc::Rc;
 
 use crate::change::{TableChange, owned_sequences};
@@ -30,6 +29,12 @@ pub(crate) fn set_parameters(
 ) -> Result<(), SqlError> {
     let kind = if table.partitioning.is_some() { "partitioned" } else { "heap" };
     parameters::set(&mut table.tuning.parameters, kind, options)
+}
+
+/// Whether ALTER TABLE … SET has only the parameter `upgrade_test`, on a node that supports [`ClusterVersion::TEST`].
+pub(crate) fn is_upgrade_test(options: &[StorageOption], context: &ExecContext) -> bool {
+    ClusterVersion::TEST <= context.services.config.version_max
+        && matches!(options, [option] if option.name.text == "upgrade_test")
 }
 
 /// Returns the value for SET STATISTICS, or `None` for the default.
@@ -322,35 +327,4 @@ pub(crate) async fn alter_index(
         }
     }
     change.finish().await
-}
-
-/// Whether the cluster can store settings. During an upgrade it omits them, as the previous program does.
-pub(crate) fn are_stored(context: &ExecContext) -> bool {
-    ClusterVersion::PROPERTIES <= context.services.config.node_services.cluster_version()
-}
-
-/// Sends a warning that settings were omitted.
-pub(crate) fn warn_omitted(context: &ExecContext) {
-    let warning = SqlError::new(
-        sqlstate::WARNING,
-        "settings without effect are not stored during an upgrade",
-    );
-    context.notice(NoticeSeverity::Warning, warning.hint("Run `shardforge cluster finalize`."));
-}
-
-/// Returns a table without the settings that the cluster cannot store yet.
-pub(crate) fn storable<'t>(
-    table: &'t TableDescriptor,
-    context: &ExecContext,
-) -> Cow<'t, TableDescriptor> {
-    if are_stored(context) {
-        return Cow::Borrowed(table);
-    }
-    let mut plain = TableDescriptor { tuning: Default::default(), ..table.clone() };
-    plain.columns.iter_mut().for_each(|own| own.tuning = Default::default());
-    plain.indexes.iter_mut().for_each(|own| own.options.tuning = Default::default());
-    if plain != *table {
-        warn_omitted(context);
-    }
-    Cow::Owned(plain)
 }

@@ -262,7 +262,7 @@ pub(crate) fn describe(
         tables: query.tables,
         uses: query.uses,
         settings: ViewSettings {
-            collations: super::collation::of_view(&query.fields, context)?,
+            collations: super::collation::of_view(&query.fields)?,
             ..Default::default()
         },
     })

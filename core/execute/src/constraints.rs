@@ -17,7 +17,6 @@ use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 use shardforge_value::expr::is_identical;
 use shardforge_value::functions::FunctionId;
-use shardforge_value::revision;
 use shardforge_value::terms::Term;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
@@ -235,19 +234,13 @@ pub(crate) async fn written_keys(
     }
 
     let bound = bind_index(&access.descriptor, index, &PlanFacts::held(context)?)?;
-    let mut computing = std::pin::pin!(async {
-        let evaluator = Evaluator::of(context);
-        if let Some(predicate) = &bound.predicate
-            && evaluator.value(predicate, row).await? != Datum::Bool(true)
-        {
-            return Ok(None);
-        }
-        evaluator.values(bound.expressions.iter(), row).await.map(Some)
-    });
-    let revised = std::future::poll_fn(|task| {
-        revision::with(bound.revision, || computing.as_mut().poll(task))
-    });
-    let Some(computed) = revised.await? else { return Ok(None) };
+    let evaluator = Evaluator::of(context);
+    if let Some(predicate) = &bound.predicate
+        && evaluator.value(predicate, row).await? != Datum::Bool(true)
+    {
+        return Ok(None);
+    }
+    let computed = evaluator.values(bound.expressions.iter(), row).await?;
     let value = |key: &IndexColumn| match key.column.checked_sub(FIRST_EXPRESSION) {
         Some(at) => computed[usize::from(at)].clone(),
         None => row[usize::from(key.column)].clone(),

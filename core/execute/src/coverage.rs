@@ -110,13 +110,8 @@ impl Coverage<'_> {
         if scan.lock.is_some() {
             self.lock(table)?;
         }
-        // Policies, locks and the bound of an inline partition read columns that the statement does not receive.
-        if is_carried
-            || table.is_inline()
-            || self.needs.has_policies
-            || scan.row_ids
-            || scan.lock.is_some()
-        {
+        // Policies and locks read columns that the statement does not receive.
+        if is_carried || self.needs.has_policies || scan.row_ids || scan.lock.is_some() {
             return Ok(());
         }
         let object = table.oid;

@@ -59,7 +59,6 @@ mod subquery;
 mod system_view;
 mod table_uses;
 pub mod trigger;
-pub mod upgrade;
 mod vector_search;
 pub mod waiting;
 mod window;

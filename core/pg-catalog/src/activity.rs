@@ -188,7 +188,7 @@ fn of_transaction(line: RowBuilder, holder: Option<&SessionView>) -> RowBuilder 
 /// Returns the running builds of the current database. Only the node of a build has the number of its rows.
 pub(crate) fn index_builds(source: &Source<'_>) -> Vec<Row> {
     let (context, mut rows) = (source.context, Vec::new());
-    for table in source.catalog.present().tables(source.database).filter(|own| !own.is_inline()) {
+    for table in source.catalog.present().tables(source.database) {
         for (index, build) in
             table.indexes.iter().filter_map(|own| Some((own.oid, own.options.build?)))
         {

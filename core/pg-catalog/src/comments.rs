@@ -109,8 +109,7 @@ pub(crate) fn description(
 fn on_public(context: &ExecContext, catalog: &Catalog) -> Option<std::rc::Rc<CommentDescriptor>> {
     let (object, database) = (CommentDescriptor::PUBLIC, context.facts.database.oid);
     catalog.schemas(database).find(|own| own.oid == object)?;
-    // Earlier programs have stored one comment for all databases.
-    let stored = catalog.comments_on(object).filter(|own| [0, database].contains(&own.part)).last();
+    let stored = catalog.comments_on(object).find(|comment| comment.part == database);
     let text = stored.map_or("standard public schema", |own| &own.text).to_owned();
     let class = views::view("pg_catalog", "pg_namespace")?.oid;
     (!text.is_empty()).then(|| CommentDescriptor { class, object, part: 0, text, author: 0 }.into())

@@ -150,11 +150,7 @@ impl Source<'_> {
             }
             KeyKind::Parent => {
                 let tables = oids.filter_map(|oid| catalog.relation_by_oid(oid)?.base_table());
-                tables
-                    .flat_map(|table| {
-                        table.inline_partitions().map(|own| own.oid).chain(catalog.children(table))
-                    })
-                    .collect()
+                tables.flat_map(|table| catalog.children(table)).collect()
             }
             KeyKind::Tested => return None,
         })

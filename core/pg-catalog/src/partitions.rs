@@ -18,7 +18,6 @@ use shardforge_sql::context::execution::ExecContext;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::EvalContext;
 use shardforge_value::expr::eval;
-use shardforge_value::revision;
 use shardforge_value::types::DataType;
 use std::rc::Rc;
 
@@ -381,9 +380,7 @@ pub(crate) fn partition_of(
         let row = &named.map_or_else(|| row.to_vec(), |named| table.row_from(named, row));
         let bound = bind_index(table, &own.key, &super::scope(context, &catalog))?;
         let value = |key: &IndexColumn| match key.column.checked_sub(FIRST_EXPRESSION) {
-            Some(at) => revision::with(bound.revision, || {
-                eval(&bound.expressions[usize::from(at)], row, evaluation)
-            }),
+            Some(at) => eval(&bound.expressions[usize::from(at)], row, evaluation),
             None => Ok(row.get(usize::from(key.column)).cloned().unwrap_or_default()),
         };
         let Some(part) =

@@ -48,7 +48,7 @@ pub(crate) fn prepared_statements(source: &Source<'_>) -> Vec<Row> {
 pub(crate) async fn prepared_transactions(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
     let all: Vec<PreparedTransaction> = rows::load_all(&source.context.open.txn).await?;
     let line = |prepared: &PreparedTransaction| {
-        let owner = source.catalog.principals().find(|role| prepared.owner.is(role));
+        let owner = source.catalog.principals().find(|role| role.oid == prepared.owner);
         source
             .line()
             .text("gid", &prepared.gid)

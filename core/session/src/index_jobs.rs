@@ -16,7 +16,6 @@ use crate::session::Session;
 use crate::transaction::Block;
 use shardforge_base::auth::principal::SUPERUSER_OID;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::identifier::quote_ident;
 use shardforge_base::time::Wall;
 use shardforge_ddl::index_job::{IndexJob, give_up};
@@ -31,7 +30,6 @@ use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::modes::Modes;
 use shardforge_sql::context::temporary::is_temporary;
 use shardforge_sql::protocol::{ClientReply, ClientRequest};
-use shardforge_value::revision::FunctionRevision;
 
 /// Whether an error comes from other transactions, the cluster or the connection. A routine can raise any code, so its errors never do.
 fn is_transient(error: &SqlError) -> bool {
@@ -97,7 +95,6 @@ impl Session {
         request.prepared.statement.as_deref().and_then(table_job::target).is_some()
             && !self.objects.has_table_job.get()
             && !self.default_modes().read_only
-            && ClusterVersion::JOBS <= self.services.config.node_services.cluster_version()
     }
 
     /// Records a statement and runs it. Its commit removes the record.
@@ -234,10 +231,7 @@ struct Unfinished {
 fn unfinished(catalog: &Catalog) -> Vec<Unfinished> {
     let mut all = Vec::new();
     for database in catalog.databases() {
-        for table in catalog
-            .tables(database.oid)
-            .filter(|own| !own.is_inline() && !is_temporary(&own.schema))
-        {
+        for table in catalog.tables(database.oid).filter(|own| !is_temporary(&own.schema)) {
             let name = |own| format!("{}.{}", quote_ident(&table.schema), quote_ident(own));
             let builds = table.indexes.iter().filter_map(|index| {
                 let build = index.options.build.filter(|build| {
@@ -272,7 +266,8 @@ impl Instance {
     /// Continues builds without a session and maintains the replication slots, while this node leads the system shard. It never ends.
     pub fn resume_index_jobs(self: Rc<Self>) -> LocalBoxFuture<'static, ()> {
         Box::pin(async move {
-            let (services, mut checked, mut tried) = (&self.services, None, BTreeSet::new());
+            let services = &self.services;
+            let mut checked = None;
             // Each owner has one task, so its slow expression delays only its own builds.
             let busy = Rc::new(RefCell::new(BTreeSet::new()));
 
@@ -289,26 +284,17 @@ impl Instance {
                     checked = None;
                     continue;
                 }
-                let version = services.config.node_services.cluster_version();
-                let Some(catalog) = services
-                    .catalog
-                    .newest()
-                    .filter(|own| checked != Some((own.version(), version)))
+                let Some(catalog) =
+                    services.catalog.newest().filter(|own| checked != Some(own.version()))
                 else {
                     continue;
                 };
-                if ClusterVersion::PARTITIONS <= version {
-                    self.upgrade_partitions(&catalog, &mut tried).await;
-                }
-                if ClusterVersion::ROW_TYPES <= version {
-                    self.rebuild_outdated(&catalog, &mut tried);
-                }
                 let mut builds = unfinished(&catalog);
                 let alarms = builds.extract_if(.., |job| job.is_abandoned).map(|job| {
                     format!("a job has failed in database {}: drop its object, or correct it and run {}", quote_ident(&job.database), job.sql)
                 });
                 services.job_alarms.replace(alarms.collect());
-                checked = builds.is_empty().then_some((catalog.version(), version));
+                checked = builds.is_empty().then_some(catalog.version());
                 while let Some(owner) = builds.first().map(|build| build.owner) {
                     let own: Vec<_> = builds.extract_if(.., |build| build.owner == owner).collect();
                     if !busy.borrow_mut().insert(owner) {
@@ -358,62 +344,6 @@ impl Instance {
             services.catalog.refresh(&services.source).await?;
         }
         Ok(())
-    }
-
-    /// Upgrades the tables with inline partitions. A table whose upgrade fails is not tried again before a restart.
-    async fn upgrade_partitions(self: &Rc<Self>, catalog: &Catalog, tried: &mut BTreeSet<u32>) {
-        for database in catalog.databases() {
-            for table in catalog.tables(database.oid).filter(|own| {
-                own.partitioning.is_some() && own.routing().is_none() && tried.insert(own.oid)
-            }) {
-                // Ignore a failure. The same statement shows its reason to the owner.
-                let _ = self
-                    .run_maintenance(
-                        Some(table.owner),
-                        database.name.clone(),
-                        format!(
-                            "REINDEX TABLE {}.{}",
-                            quote_ident(&table.schema),
-                            quote_ident(&table.name)
-                        ),
-                    )
-                    .await;
-            }
-        }
-    }
-
-    /// Starts to rebuild the outdated indexes, one after the other. A failure leaves an invalid index, and its table is then skipped.
-    fn rebuild_outdated(self: &Rc<Self>, catalog: &Catalog, tried: &mut BTreeSet<u32>) {
-        let mut all = Vec::new();
-        for database in catalog.databases() {
-            for table in catalog.tables(database.oid).filter(|own| {
-                own.partitioning.is_none()
-                    && !is_temporary(&own.schema)
-                    && own.indexes.iter().all(|index| index.options.build.is_none())
-            }) {
-                for index in table.indexes.iter().filter(|own| {
-                    catalog.revision_of(table, own) != FunctionRevision::Present
-                        && tried.insert(own.oid)
-                }) {
-                    let (schema, name) = (quote_ident(&table.schema), quote_ident(&index.name));
-                    all.push((
-                        table.owner,
-                        database.name.clone(),
-                        format!("REINDEX INDEX CONCURRENTLY {schema}.{name}"),
-                    ));
-                }
-            }
-        }
-        if all.is_empty() {
-            return;
-        }
-        let instance = Rc::clone(self);
-        self.services.clock.spawn_detached(async move {
-            for (owner, database, sql) in all {
-                // Ignore a failure. The same statement shows its reason to the owner.
-                let _ = instance.run_maintenance(Some(owner), database, sql).await;
-            }
-        });
     }
 
     /// Runs a statement with `role` as the user of the session. Routines and policies may trust that name.

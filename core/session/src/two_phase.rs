@@ -15,7 +15,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_sql::context::transaction::OpenTransaction;
 use shardforge_sql::store::rows;
-use shardforge_sql::store::two_phase::{PreparedOwner, PreparedTransaction};
+use shardforge_sql::store::two_phase::PreparedTransaction;
 
 /// Length of a transaction's name, in bytes.
 const GID_BYTES_MAX: usize = 199;
@@ -51,7 +51,7 @@ impl Session {
             self.check_prepared(gid, &open).await?;
             let prepared = PreparedTransaction {
                 gid: gid.to_owned(),
-                owner: PreparedOwner::Role(self.role().oid),
+                owner: self.role().oid,
                 database: self.database.name.clone(),
                 prepared_us: self.services.clock.now().wall.0,
                 changes: open.txn.detach_changes().await?,
@@ -130,7 +130,7 @@ impl Session {
             )));
         }
         let context = self.context(open, &Rc::from([]));
-        if !context.authority(&*open.catalog().await?).has(|role| locked.value.owner.is(role)) {
+        if !context.authority(&*open.catalog().await?).has(|role| role.oid == locked.value.owner) {
             return Err(context.denied("permission denied to finish prepared transaction"));
         }
         rows::delete(&open.txn, &locked).await?;

@@ -32,7 +32,6 @@ use super::topology;
 use super::wiring::calls::PendingCalls;
 use super::wiring::pace::Pace;
 use shardforge_base::codec::to_versioned;
-use shardforge_base::format::Format;
 use shardforge_base::id::{Incarnation, NodeId, STORAGE_CELL, ShardId};
 use shardforge_base::rng::Rng;
 use shardforge_kv::raft::RecoveredLog;

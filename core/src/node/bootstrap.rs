@@ -17,7 +17,6 @@ use super::shared::Shared;
 use super::{boot, topology};
 use shardforge_base::error::SqlError;
 use shardforge_base::id::{ClusterId, NodeId};
-use shardforge_execute::upgrade::upgrade_definitions;
 use shardforge_sql::store::bootstrap::bootstrap;
 
 use shardforge_kv::knob;
@@ -193,8 +192,7 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
             topology?;
             source.set_lacks_majority(false);
             let isolation = shared.config.tuning.sql.default_isolation.as_deref();
-            bootstrap(&source, record.superuser.clone(), isolation).await?;
-            Ok::<_, SqlError>(upgrade_definitions(&source).await?)
+            Ok::<_, SqlError>(bootstrap(&source, record.superuser.clone(), isolation).await?)
         };
         match prepared.await {
             Ok(()) => break,

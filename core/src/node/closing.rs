@@ -8,7 +8,6 @@ use shardforge_kv::replica::replica::Replica;
 use super::host::ShardHost;
 use super::message::{ClosedReport, PeerMessage};
 use super::shared::Shared;
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::NodeId;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::knob;
@@ -23,7 +22,7 @@ pub(super) async fn run(shared: Rc<Shared>) {
         shared.step.sleep(knob::close_every()).await;
         let peers: Vec<NodeId> = shared.membership.borrow().peers.keys().copied().collect();
         let Some(source) = shared.txns.borrow().clone() else { continue };
-        if !peers.is_empty() && ClusterVersion::SPLITS <= shared.topology().version {
+        if !peers.is_empty() {
             let report = PeerMessage::Closed(Box::new(close(&shared, &source).await));
             peers.into_iter().for_each(|node| shared.send(node, &report));
         }

@@ -45,7 +45,7 @@ pub struct CoreConfig {
     pub replication_factor: usize,
     /// Nodes of one zone may fail together.
     pub zone: String,
-    /// The newest cluster version that this node supports. A lower one makes it act as an older program.
+    /// The newest cluster version that this node supports. Tests choose [`ClusterVersion::TEST`] to act as a newer program.
     pub version_max: ClusterVersion,
     /// Number of data shards that `init` creates.
     pub initial_shard_count: u32,

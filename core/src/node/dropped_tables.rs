@@ -16,7 +16,6 @@ use bytes::Bytes;
 
 use super::host::ShardHost;
 use super::shared::Shared;
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{IndexId, SYSTEM_SHARD, ShardId, TableId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::time::Mono;
@@ -74,10 +73,8 @@ impl MissingPlaces {
             if host.shard != SYSTEM_SHARD && host.replica.is_serving() {
                 // If the store does not answer, the next comparison includes the shard.
                 let mut found = places_of(&host).await.unwrap_or_default();
-                if ClusterVersion::FENCE_REMOVAL <= shared.topology().version {
-                    let fences = host.replica.machine().fences(|_, _| true);
-                    found.extend(fences.iter().map(|own| (host.shard, own.0, None)));
-                }
+                let fences = host.replica.machine().fences(|_, _| true);
+                found.extend(fences.iter().map(|own| (host.shard, own.0, None)));
                 places.extend(found.into_iter().map(|place| (place, Rc::clone(&host))));
             }
         }

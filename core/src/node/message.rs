@@ -151,7 +151,7 @@ pub enum PeerMessage {
     RemoveReplica(ReplicaOrder),
     /// The leader of a shard in a term sends its locks to its successor.
     Locks(ShardId, u64, GrantedLocks),
-    /// The sender's closed timestamp. This and the following messages need [`ClusterVersion::SPLITS`].
+    /// The sender's closed timestamp.
     Closed(Box<ClosedReport>),
     /// Requests the sessions of the receiver.
     SessionsWanted {
@@ -167,9 +167,9 @@ pub enum PeerMessage {
     },
     /// Interrupts a session of the receiver.
     Interrupt(InterruptOrder),
-    /// The sender is the quiet leader of these shards in these terms. This needs [`ClusterVersion::MERGES`].
+    /// The sender is the quiet leader of these shards in these terms.
     Quiet(Vec<(ShardId, u64)>),
-    /// Requests the API address of the receiver. This and its answer need [`ClusterVersion::API`].
+    /// Requests the API address of the receiver.
     AddressWanted {
         /// Number of the request, unique for the sender.
         id: u64,

@@ -9,7 +9,6 @@ use super::host::ShardHost;
 use super::shared::Shared;
 use super::{gc, moves, topology};
 use shardforge_base::error::SqlError;
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::HashRange;
 use shardforge_kv::knob;
@@ -136,9 +135,6 @@ fn divisible_hashes(
     let reports = moves::reports(shared);
     let why = match record.holders().into_iter().find(|node| reports.full.contains(node)) {
         _ if shard == SYSTEM_SHARD => "it is the system shard".to_owned(),
-        _ if topology.version < ClusterVersion::SPLITS => {
-            super::topology::needs_version(ClusterVersion::SPLITS)
-        }
         _ if DATA_SHARDS_MAX as usize
             <= topology.data_shards().count() + topology.running_splits().count() =>
         {

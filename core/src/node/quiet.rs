@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::message::PeerMessage;
 use super::shared::Shared;
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_kv::raft::next_heartbeat;
 
@@ -16,7 +15,7 @@ pub(super) async fn run(shared: Rc<Shared>) {
     loop {
         shared.step.sleep_until(next_heartbeat(shared.step.now().mono, every)).await;
         let topology = shared.topology();
-        let is_on = ClusterVersion::MERGES <= topology.version && !shared.draining.get();
+        let is_on = !shared.draining.get();
         let mut lists = BTreeMap::<NodeId, Vec<(ShardId, u64)>>::new();
         for host in shared.hosts.borrow().values().filter(|host| host.shard != SYSTEM_SHARD) {
             let is_settled =

@@ -19,7 +19,6 @@ use super::message::{PeerMessage, ReplicaOrder};
 use super::shared::Shared;
 use super::wiring::store::OutboxStore;
 use shardforge_base::bug;
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{NodeId, ShardId};
 use shardforge_kv::raft::message::{LogEnd, RaftMessage, RaftReply, RaftRequest};
 use shardforge_kv::raft::{Ballot, RecoveredLog, ReplicaRecord};
@@ -139,8 +138,7 @@ pub(super) fn create(shared: &Rc<Shared>, leader: NodeId, order: ReplicaOrder) {
         // The removed replica may have begun an election that the leader has not noticed. Its reply then ends the leader's term.
         let kept = last.map(|(vote, _)| vote).filter(|vote| term < vote.term);
         let ballot = kept.unwrap_or(Ballot { term, node: leader, committed: true });
-        let since_term =
-            if topology.version < ClusterVersion::MERGES { 0 } else { membership.term };
+        let since_term = membership.term;
         let record =
             ReplicaRecord { since: membership.index, since_term, ..ReplicaRecord::default() };
         let suspect = LogRecord::Suspect { damaged: false, vote_lost: false, lost_to: None };

@@ -122,8 +122,7 @@ pub(super) async fn read(shared: &Rc<Shared>) -> Result<Rc<Topology>, SqlError> 
 ///
 /// # Errors
 ///
-/// Those of `change`; 55000 if the cluster's version has no topology. If the system shard does not answer, the change
-/// may have happened.
+/// Those of `change`. If the system shard does not answer, the change may have happened.
 pub(super) async fn edit<T>(
     shared: &Rc<Shared>,
     change: impl Fn(&mut Topology) -> Result<T, SqlError>,
@@ -136,23 +135,10 @@ pub(super) async fn edit<T>(
         if next == *present {
             return Ok(result);
         }
-        if next.version < ClusterVersion::ELASTIC {
-            let version = next.version;
-            return Err(refused(format!(
-                "a cluster of version {version} cannot change: run `shardforge cluster finalize`"
-            )));
-        }
         next.revision += 1;
         proposal = Some(next);
     }
     Err(SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, "the topology changes too often"))
-}
-
-/// Returns the reason for refusing an operation of a later cluster version.
-pub(super) fn needs_version(version: ClusterVersion) -> String {
-    format!(
-        "it needs cluster version {version}: upgrade all nodes, then run `shardforge cluster finalize`"
-    )
 }
 
 /// Writes this node's addresses and zone to a topology. A node that starts without a zone keeps its former one.
@@ -198,10 +184,7 @@ pub(super) async fn maintain(shared: Rc<Shared>) {
         {
             shared.send(*node, &PeerMessage::Topology(Box::new(Topology::clone(&topology))));
         }
-        if ClusterVersion::ELASTIC <= topology.version
-            && shared.serving.get()
-            && change.as_ref().is_none_or(|task| task.is_finished())
-        {
+        if shared.serving.get() && change.as_ref().is_none_or(|task| task.is_finished()) {
             change = Some(shared.step.spawn(update(Rc::clone(&shared))));
         }
     }

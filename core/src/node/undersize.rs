@@ -10,7 +10,6 @@ use super::merge::HAS_SPILLS;
 use super::shared::Shared;
 use super::{moves, topology};
 use shardforge_base::error::SqlError;
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::HashRange;
 use shardforge_base::time::Mono;
@@ -161,10 +160,6 @@ fn mergeable(
     let mut parents = [describe(shards[0])?, describe(shards[1])?];
     parents.sort_by_key(|(_, hashes)| hashes.first);
     Err(match (topology.running_merge().map(|merge| merge.ids()), size(reports, shards)) {
-        _ if topology.version < ClusterVersion::MERGES => {
-            super::topology::needs_version(ClusterVersion::MERGES)
-        }
-
         _ if MERGES_MAX <= topology.merges.decided.len() => {
             format!("a cluster merges at most {MERGES_MAX} times")
         }

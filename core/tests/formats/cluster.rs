@@ -20,7 +20,7 @@ use shardforge_core::sql::protocol::ScramVerifier;
 use shardforge_core::storage::log::LogPosition;
 
 use crate::Case;
-use crate::values::{membership, versioned};
+use crate::values::{case, membership, versioned};
 
 fn members() -> BTreeMap<NodeId, Member> {
     let member = |machine: u32| Member {
@@ -44,7 +44,7 @@ fn cluster() -> ClusterRecord {
             stored_key: Bytes::from_static(&[1; 32]),
             server_key: Bytes::from_static(&[2; 32]),
         }),
-        version: ClusterVersion::ELASTIC,
+        version: ClusterVersion::FIRST,
         factor: 5,
         secret: ClusterSecret::new(&[3; 32], ClusterId(4)),
     }
@@ -59,7 +59,7 @@ pub fn topology() -> Topology {
     let settled = Replicas { voters, learners };
     let mut topology = Topology {
         revision: 9,
-        version: ClusterVersion::ELASTIC,
+        version: ClusterVersion::FIRST,
         factor: 3,
         nodes: nodes.collect(),
         shards: [(ShardId(1), ShardRecord { settled: settled.clone(), moving: None })].into(),
@@ -71,21 +71,15 @@ pub fn topology() -> Topology {
     topology
 }
 
-/// Version 2 has the splits, and version 3 the merges.
-fn topology_of(version: u8) -> Topology {
+fn resized_topology() -> Topology {
     let mut topology = topology();
-    if 2 <= version {
-        (topology.version, topology.splits) = (ClusterVersion::SPLITS, vec![split()]);
-    }
-    if 3 <= version {
-        topology.version = ClusterVersion::MERGES;
-        topology.merges = Merges {
-            last_child: ShardId(4),
-            proposed: Some(merge()),
-            decided: vec![merge()],
-            obstacle: "late".to_owned(),
-        };
-    }
+    topology.splits = vec![split()];
+    topology.merges = Merges {
+        last_child: ShardId(4),
+        proposed: Some(merge()),
+        decided: vec![merge()],
+        obstacle: "late".to_owned(),
+    };
     topology
 }
 
@@ -98,13 +92,12 @@ pub fn split() -> Split {
     Split { parent: ShardId(1), children: [(ShardId(2), low), (ShardId(3), high)] }
 }
 
-/// Version 2 has the term of the membership.
-fn replica(version: u8) -> (Ballot, ReplicaRecord) {
+fn replica() -> (Ballot, ReplicaRecord) {
     let position = Some(LogPosition { term: 3, index: 1_000 });
     let members = Some(StoredMembership { position, membership: membership() });
-    let since_term = if version < 2 { 0 } else { 2 };
+    let since_term = 2;
     let vote = Ballot { term: 3, node: NodeId::machine(2), committed: true };
-    let term_starts = Vec::from_iter(position.filter(|_| 2 <= version));
+    let term_starts = Vec::from_iter(position);
     (vote, ReplicaRecord { since: 900, is_removed: true, members, since_term, term_starts })
 }
 
@@ -113,16 +106,14 @@ pub fn cases() -> [Case; 10] {
         versioned(format::NODE_ID, NodeId::machine(2)),
         versioned(format::INCARNATION, Incarnation(300)),
         versioned(format::CLUSTER, cluster()),
-        versioned(format::CLUSTER_VERSION, ClusterVersion::ELASTIC),
+        versioned(format::CLUSTER_VERSION, ClusterVersion::FIRST),
         versioned(format::PEERS, members()),
-        Case {
-            format: format::TOPOLOGY,
-            encode: Box::new(|| topology_of(3).encode().to_vec()),
-            check: Box::new(|version, bytes| match Topology::decode(bytes) {
-                Ok(found) if found == topology_of(version) && found.encode() == bytes => Ok(()),
-                other => Err(format!("{other:?}")),
-            }),
-        },
+        case(
+            format::TOPOLOGY,
+            resized_topology(),
+            |topology| topology.encode().to_vec(),
+            Topology::decode,
+        ),
         versioned(
             format::RETIREMENT,
             Retirement {
@@ -140,15 +131,11 @@ pub fn cases() -> [Case; 10] {
             },
         ),
         versioned(format::HASHES, (split().children[1].1, true)),
-        Case {
-            format: format::REPLICA,
-            encode: Box::new(|| replica(2).1.with_vote(replica(2).0).to_vec()),
-            check: Box::new(|version, bytes| match ReplicaRecord::from_vote(bytes) {
-                Ok(found) if found == replica(version) && found.1.with_vote(found.0) == bytes => {
-                    Ok(())
-                }
-                other => Err(format!("{other:?}")),
-            }),
-        },
+        case(
+            format::REPLICA,
+            replica(),
+            |pair| pair.1.with_vote(pair.0).to_vec(),
+            ReplicaRecord::from_vote,
+        ),
     ]
 }

@@ -1,14 +1,14 @@
 //! Checks every stored or exchanged record against samples: bytes that a program with this version has written.
 //!
 //! `formats/<format>/<version>.bin` is the sample of a version. Each version that `base::format` lists as supported
-//! must have one, and it must still be decoded to the expected value. The present encoding must equal the newest
-//! sample. `UPDATE=1` writes a missing sample of the present version. Never replace the sample of a released version:
-//! raise the version instead.
+//! must have one, and it must be decoded to the expected value. The present encoding must equal the newest sample.
+//! `UPDATE=1` writes a missing sample. Until the first release, remove the sample of a changed record and raise the marker.
 
 #![allow(unreachable_pub, reason = "the module is this binary's own")]
 
 mod changes;
 mod cluster;
+mod damage;
 mod fragments;
 mod objects;
 mod spills;
@@ -25,11 +25,11 @@ pub struct Case {
     format: Format,
     /// Encodes the expected value.
     encode: Box<dyn Fn() -> Vec<u8>>,
-    /// Decodes bytes of a version. Returns the value if it is not the expected one.
+    /// Decodes a sample. Returns the value if it is not the expected one.
     check: Box<Check>,
 }
 
-type Check = dyn Fn(u8, &[u8]) -> Result<(), String>;
+type Check = dyn Fn(&[u8]) -> Result<(), String>;
 
 fn sample(format: Format, version: u8) -> PathBuf {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("formats").join(format.name);
@@ -47,12 +47,10 @@ fn check(case: &Case) -> Result<(), String> {
     for version in oldest..=newest {
         let bytes = fs::read(sample(case.format, version))
             .map_err(|e| format!("{name} {version} has no sample: {e}"))?;
-        (case.check)(version, &bytes)
-            .map_err(|found| format!("{name} {version} is decoded as {found}"))?;
+        (case.check)(&bytes).map_err(|found| format!("{name} {version} is decoded as {found}"))?;
         if version == newest && encoded != bytes {
             return Err(format!(
-                "the encoding of {name} has changed: raise its version in base::format, and read \
-                 version {version} too\nnow    {encoded:02x?}\nsample {bytes:02x?}"
+                "the encoding of {name} has changed: follow the steps in docs/FORMATS.md\nnow    {encoded:02x?}\nsample {bytes:02x?}"
             ));
         }
     }

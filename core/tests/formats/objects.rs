@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use super::Case;
 use super::values::described;
 
-use shardforge_core::auth::principal::{Principal, RoleGrant, RoleOptions};
+use shardforge_core::auth::principal::{Principal, RoleGrant};
 use shardforge_core::auth::privilege::AclItem;
 use shardforge_core::base::time::Wall;
 use shardforge_core::parser::ast::{ParameterMode, PartitionBound, RoutineOptions, TriggerKind};
@@ -38,29 +38,14 @@ use shardforge_core::value::types::precision::TimePrecision;
 const RULES: TypeRules =
     TypeRules { precision: Some(TimePrecision(3)), domain: Some(16_440), collation: None };
 
-/// Returns the case of a descriptor whose texts have resolutions from version `first_resolved` on.
+/// Returns the case of a descriptor, and gives each of its texts resolutions.
 pub(crate) fn with_texts<D: Described + HasStoredSql + Debug + PartialEq + 'static>(
-    first_resolved: u8,
-    of_version: impl Fn(u8) -> D + 'static,
+    mut descriptor: D,
 ) -> Case {
-    let expected = move |version| {
-        let mut descriptor = of_version(version);
-        for (text, number) in descriptor.stored_mut().into_iter().zip(1..) {
-            let is_view = text.text.starts_with("select");
-            let path = ["app".into(), "public".into()].into_iter().filter(|_| is_view).collect();
-            *text.resolved = match version < first_resolved {
-                true => Resolutions { pending: Some(path), ..Resolutions::default() },
-                false => resolutions(number),
-            };
-        }
-        descriptor
-    };
-    let mut case = described(expected(D::FORMAT.version));
-    case.check = Box::new(move |version, bytes| match D::decode(bytes) {
-        Ok(found) if found == expected(version) => Ok(()),
-        other => Err(format!("{other:?}")),
-    });
-    case
+    for (text, number) in descriptor.stored_mut().into_iter().zip(1..) {
+        *text.resolved = resolutions(number);
+    }
+    described(descriptor)
 }
 
 fn resolutions(position: u32) -> Resolutions {
@@ -72,14 +57,11 @@ fn resolutions(position: u32) -> Resolutions {
         routines: [((position, "f".into()), 16_442)].into(),
         types: [(vec!["app".into(), "mood".into()], (16_410, false))].into(),
         literals: [(("01/02/2025".into(), 1082, -1), literal)].into(),
-        pending: None,
-        has_forms: false,
-        nests_arrays: false,
     }
 }
 
-/// Adds what version 3 of a table has added.
-pub(crate) fn table(mut table: TableDescriptor, version: u8) -> TableDescriptor {
+/// Adds a domain, options of an index, a trigger, a job and partitions to a table.
+pub(crate) fn table(mut table: TableDescriptor) -> TableDescriptor {
     table.columns[0].rules = RULES;
     table.indexes[0].options = IndexOptions {
         expressions: vec![("-id".into(), DataType::Int8)],
@@ -91,10 +73,10 @@ pub(crate) fn table(mut table: TableDescriptor, version: u8) -> TableDescriptor 
         classes: vec![None],
         operators: vec!["=".into()],
         deferred: Some(false),
-        is_inverted: 4 < version,
-        is_covering: 6 < version,
-        is_adopted_key: 6 < version,
-        build: (4 < version).then_some(IndexBuild {
+        is_inverted: true,
+        is_covering: true,
+        is_adopted_key: true,
+        build: Some(IndexBuild {
             phase: BuildPhase::Dropping,
             since: 3,
             replaces: Some(16_440),
@@ -115,15 +97,15 @@ pub(crate) fn table(mut table: TableDescriptor, version: u8) -> TableDescriptor 
         enabled: true,
         clauses: Default::default(),
     });
-    table.jobs.extend((6 < version).then_some(TableJob {
+    table.jobs.push(TableJob {
         object: 16_446,
         session: (8, Wall(10)),
         attempts: Default::default(),
-    }));
-    partitioned(table, version)
+    });
+    partitioned(table)
 }
 
-fn partitioned(table: TableDescriptor, version: u8) -> TableDescriptor {
+fn partitioned(table: TableDescriptor) -> TableDescriptor {
     let column = table.columns.partition_point(|own| own.id < 1) as u16;
     let key = shardforge_core::planner::catalog::descriptor::IndexColumn {
         column,
@@ -135,14 +117,9 @@ fn partitioned(table: TableDescriptor, version: u8) -> TableDescriptor {
         16_443,
         PartitionBound::Range(vec![RangeEnd::Min], vec![RangeEnd::Value(Datum::Int8(5))]),
     );
-    own.inline = (version < 6).then(|| [(16_443, ("app".into(), "t1".into()))].into());
-    own.key.options.expressions.extend((5 < version).then(|| ("1".into(), DataType::Int4)));
-    let parent = (5 < version).then(|| ParentTable {
-        oid: 16_444,
-        copies: [(16_445, 16_441)].into(),
-        is_inline: false,
-        is_reordered: false,
-    });
+    own.key.options.expressions.push(("1".into(), DataType::Int4));
+    let parent =
+        Some(ParentTable { oid: 16_444, copies: [(16_445, 16_441)].into(), is_reordered: false });
     TableDescriptor { partitioning: Some(Box::new(own)), parent, ..table }
 }
 
@@ -183,7 +160,6 @@ pub(crate) fn routine() -> RoutineDescriptor {
         name: "f".into(),
         owner: 10,
         parameters: vec![parameter],
-        has_declared_key: false,
         returns: DataType::Int4,
         domain: None,
         options,
@@ -217,7 +193,6 @@ pub(crate) fn protection(view: ViewDescriptor) -> Protection {
 }
 
 pub(crate) fn role(mut role: Principal) -> Case {
-    let first = Principal { options: RoleOptions::default(), ..role.clone() };
     (role.options.connection_limit, role.options.valid_until) = (Some(5), Some(1 << 50));
     role.options.member_of.push(RoleGrant {
         role: 16_401,
@@ -226,12 +201,7 @@ pub(crate) fn role(mut role: Principal) -> Case {
         inherit: Some(false),
         set: true,
     });
-    let mut case = described(role.clone());
-    case.check = Box::new(move |version, bytes| match Principal::decode(bytes) {
-        Ok(found) if found == *if version == 1 { &first } else { &role } => Ok(()),
-        other => Err(format!("{other:?}")),
-    });
-    case
+    described(role)
 }
 
 pub(crate) fn statistics() -> TableStatistics {
@@ -275,18 +245,6 @@ pub(crate) fn terms() -> Case {
     crate::values::case(shardforge_core::base::format::TERM, all, Vec::clone, |bytes| {
         Ok(bytes.to_vec())
     })
-}
-
-/// The record follows the first byte of the row.
-pub(crate) fn properties() -> Case {
-    let mut table = TableDescriptor::new(16_400, 5, ("public", "t"), 10);
-    table.inheritance.parents.push(16_384);
-    crate::values::case(
-        shardforge_core::base::format::PROPERTIES,
-        table,
-        |table| table.encode()[1..].to_vec(),
-        |bytes| TableDescriptor::decode(&[&[0xff], bytes].concat()),
-    )
 }
 
 pub(crate) fn large_object() -> LargeObject {

@@ -10,7 +10,7 @@ use shardforge_core::mvcc::load::LoadPacker;
 use shardforge_core::replica::command::VersionWrite;
 use shardforge_core::replica::request::LockMode;
 use shardforge_core::replica::spill::{SpillChange, SpillPhase, SpillRecord};
-use shardforge_core::sql::store::two_phase::{PreparedOwner, PreparedTransaction};
+use shardforge_core::sql::store::two_phase::PreparedTransaction;
 use shardforge_core::txn::detached::DetachedTxn;
 use shardforge_core::txn::export::{BlockWriter, block_rows};
 
@@ -50,7 +50,7 @@ pub fn cases() -> [Case; 5] {
     let prepared = PreparedTransaction {
         changes: None,
         gid: "order 7".to_owned(),
-        owner: PreparedOwner::Named("app".to_owned()),
+        owner: 16_401,
         database: "shop".to_owned(),
         prepared_us: 1_700_000_000_000_000,
         txn: DetachedTxn { id: txn(), shards: [ShardId(1), ShardId(3)].into() },

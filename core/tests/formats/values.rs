@@ -40,7 +40,6 @@ use shardforge_core::replica::request::{
     ClientSequence, CommitBody, Expect, LockToken, LockedKey, Participant, RequestBody,
     ShardRequest, ShardWrite, TxnRef, Wait,
 };
-use shardforge_core::sql::store::upgrade::present_key;
 use shardforge_core::storage::chunk::{ChunkReader, chunks_of};
 use shardforge_core::storage::log::{
     EntryKind, LogConfig, LogEntry, LogFile, LogPosition, LogRecord, LogWriter, NODE, recover,
@@ -62,7 +61,7 @@ use crate::{cluster, objects};
 
 type Decoded<T> = Result<T, CodecError>;
 
-/// A format whose versions all contain `value`.
+/// A format whose sample contains `value`.
 pub fn case<T: Debug + PartialEq + 'static>(
     format: Format,
     value: T,
@@ -71,7 +70,7 @@ pub fn case<T: Debug + PartialEq + 'static>(
 ) -> Case {
     let value = std::rc::Rc::new(value);
     let expected = std::rc::Rc::clone(&value);
-    let check = move |_, bytes: &[u8]| match decode(bytes) {
+    let check = move |bytes: &[u8]| match decode(bytes) {
         Ok(found) if found == *expected => Ok(()),
         other => Err(format!("{other:?}")),
     };
@@ -98,7 +97,7 @@ pub fn cases() -> Vec<Case> {
     cases.extend(rows());
     cases.extend(catalog());
     cases.extend(crate::changes::cases());
-    cases.extend([snapshot_chunk(), peer_message(), objects::terms(), objects::properties()]);
+    cases.extend([snapshot_chunk(), peer_message(), objects::terms()]);
     cases
 }
 
@@ -202,51 +201,31 @@ fn command() -> Command {
     }
 }
 
-/// Version 3 has more parts.
+/// Adds the parts of two-phase commits, of spills and of changes of the topology.
 fn command_case() -> Case {
-    let value = |version: u8| {
-        let mut command = command();
-        if 2 < version {
-            let at = Timestamp::from_unix_ms(1_700_000_000_001);
-            let writes = vec![VersionWrite {
-                index: false,
-                key: Key(Bytes::from_static(b"first")),
-                value: Bytes::from_static(b"row"),
-            }];
-            let participants = vec![participant()];
-            command.parts.push(Part::Prepare { txn: txn(), at, piece: 1, writes, participants });
-            let (table, index) = (TableId(104), IndexId(2));
-            command.parts.extend([
-                Part::Settle { at, committed: true },
-                Part::RemoveCommitted { transactions: vec![at] },
-                Part::RaiseThreshold { up_to: at, all: true },
-                Part::RemovePlace { table, index },
-            ]);
-            let spill = |change| Part::Spill { txn: txn(), at, change };
-            command.parts.extend(crate::spills::changes().map(spill));
-            command.parts.extend((5 <= version).then(crate::spills::appended).map(spill));
-            command
-                .parts
-                .extend((6 <= version).then(|| Part::Topology(cluster::topology().encode())));
-            command.parts.extend((7 <= version).then(|| Part::Retire(cluster::split())));
-            command.parts.extend(
-                [Part::Freeze, Part::Thaw]
-                    .iter()
-                    .filter(|_| 8 <= version)
-                    .map(|part| part(cluster::merge())),
-            );
-            command.parts.extend((9 <= version).then(|| Part::RemoveFences(vec![table])));
-        }
-        command
-    };
-    Case {
-        format: format::COMMAND,
-        encode: Box::new(move || value(format::COMMAND.version).encode().to_vec()),
-        check: Box::new(move |version, bytes| match Command::decode(bytes) {
-            Ok(found) if found == value(version) => Ok(()),
-            other => Err(format!("{other:?}")),
-        }),
-    }
+    let mut command = command();
+    let at = Timestamp::from_unix_ms(1_700_000_000_001);
+    let writes = vec![VersionWrite {
+        index: false,
+        key: Key(Bytes::from_static(b"first")),
+        value: Bytes::from_static(b"row"),
+    }];
+    let table = TableId(104);
+    command.parts.extend([
+        Part::Prepare { txn: txn(), at, piece: 1, writes, participants: vec![participant()] },
+        Part::Settle { at, committed: true },
+        Part::RemoveCommitted { transactions: vec![at] },
+        Part::RaiseThreshold { up_to: at, all: true },
+        Part::RemovePlace { table, index: IndexId(2) },
+        Part::Topology(cluster::topology().encode()),
+        Part::Retire(cluster::split()),
+        Part::Freeze(cluster::merge()),
+        Part::Thaw(cluster::merge()),
+        Part::RemoveFences(vec![table]),
+    ]);
+    let changes = crate::spills::changes().into_iter().chain([crate::spills::appended()]);
+    command.parts.extend(changes.map(|change| Part::Spill { txn: txn(), at, change }));
+    case(format::COMMAND, command, |command| command.encode().to_vec(), Command::decode)
 }
 
 fn group_records() -> [Case; 11] {
@@ -327,27 +306,22 @@ fn rows() -> [Case; 3] {
     ]
 }
 
-/// The sample of version 2 has two further columns with padding. That of version 3 refers to a large value.
+/// The row also has two columns with padding, and refers to a large value.
 fn stored_row() -> Case {
-    let of_version = |version: u8| -> (Vec<DataType>, Vec<Datum>) {
-        let padded = [Some(4), None].map(|width| (DataType::Char(width), Datum::bpchar("é   ")));
-        columns()
-            .into_iter()
-            .chain(padded.into_iter().filter(|_| 1 < version))
-            .chain((2 < version).then_some((DataType::Text, Datum::Uuid(7 << 32 | 9_000))))
-            .unzip()
-    };
-    let (types, row) = of_version(format::ROW.version);
-    let encode =
-        move || RowEncoder::new(types.clone()).encode(RowStamp(300 << 16 | 0xabcd), &row).unwrap();
-    let check = move |version, bytes: &[u8]| {
-        let ((types, expected), mut row) = (of_version(version), Vec::new());
-        match RowDecoder::new(types, Vec::new()).decode_lazily(bytes, &mut row) {
+    let padded = [Some(4), None].map(|width| (DataType::Char(width), Datum::bpchar("é   ")));
+    let large = (DataType::Text, Datum::Uuid(7 << 32 | 9_000));
+    let (types, expected): (Vec<_>, Vec<_>) =
+        columns().into_iter().chain(padded).chain([large]).unzip();
+    let encoded =
+        RowEncoder::new(types.clone()).encode(RowStamp(300 << 16 | 0xabcd), &expected).unwrap();
+    let check = move |bytes: &[u8]| {
+        let mut row = Vec::new();
+        match RowDecoder::new(types.clone(), Vec::new()).decode_lazily(bytes, &mut row) {
             Ok(()) if are_identical(&row, &expected) => Ok(()),
             result => Err(format!("{result:?} {row:?}")),
         }
     };
-    Case { format: format::ROW, encode: Box::new(encode), check: Box::new(check) }
+    Case { format: format::ROW, encode: Box::new(move || encoded.clone()), check: Box::new(check) }
 }
 
 /// Every second column is descending.
@@ -366,14 +340,12 @@ fn decode_key(types: &[DataType], bytes: &[u8]) -> Decoded<Vec<Datum>> {
     columns.map(|(at, ty)| decode_key_column(&mut reader, ty, at % 2 == 1)).collect()
 }
 
-/// Version 1 has no constraints, generated or dropped columns.
-fn table(version: u8) -> TableDescriptor {
-    let is_first = version == 1;
+pub fn table() -> TableDescriptor {
     let id = ColumnDescriptor {
         nullable: false,
         default: Some("nextval('t_id_seq'::regclass)".into()),
-        generated: (!is_first).then_some(Generated::ByDefault),
-        missing: (!is_first).then(|| vec![5, 0, 0, 0, 0, 0, 0, 0]),
+        generated: Some(Generated::ByDefault),
+        missing: Some(vec![5, 0, 0, 0, 0, 0, 0, 0]),
         ..ColumnDescriptor::new(1, "id", DataType::Int8)
     };
     let check = CheckDescriptor {
@@ -401,9 +373,9 @@ fn table(version: u8) -> TableDescriptor {
         indexes: vec![index],
         hidden_rowid: false,
         shard_key: vec![0],
-        checks: if is_first { Vec::new() } else { vec![check] },
-        dropped: if is_first { Vec::new() } else { vec![dropped] },
-        foreign_keys: if is_first { Vec::new() } else { vec![foreign_key()] },
+        checks: vec![check],
+        dropped: vec![dropped],
+        foreign_keys: vec![foreign_key()],
         ..TableDescriptor::new(16_384, 5, ("public", "t"), 10)
     }
 }
@@ -426,7 +398,7 @@ fn foreign_key() -> ForeignKeyDescriptor {
     }
 }
 
-fn sequence(sets: u32) -> SequenceDescriptor {
+fn sequence() -> SequenceDescriptor {
     SequenceDescriptor {
         oid: 16_400,
         database: 5,
@@ -442,7 +414,7 @@ fn sequence(sets: u32) -> SequenceDescriptor {
         cycle: true,
         owned_by: Some((16_384, 0)),
         is_unlogged: false,
-        sets,
+        sets: 7,
     }
 }
 
@@ -467,7 +439,7 @@ fn objects() -> (SchemaDescriptor, TypeDescriptor, ViewDescriptor) {
         name: "v".to_owned(),
         owner,
         columns: vec![field("a", mood.clone()), field("b", DataType::array_of(mood))],
-        query: "select 'sad'::mood, null::mood[] from \"\x000\"".into(),
+        query: "select 'sad'::mood, null::mood[] from t".into(),
         tables: vec![table],
         settings: Default::default(),
         uses: vec![
@@ -511,43 +483,22 @@ fn catalog() -> [Case; 16] {
         stored_key: Bytes::from_static(&[1; 32]),
         server_key: Bytes::from_static(&[2; 32]),
     };
-    // A version 1 key is upgraded, not read.
-    let upgraded = |bytes: &[u8]| {
-        let key = Key(Bytes::copy_from_slice(bytes));
-        Ok(present_key(&key).map_or(key, |(_, key)| key))
-    };
-    let mut sequences = described(sequence(7));
-    sequences.check = Box::new(|version, bytes| {
-        // Version 1 did not contain `sets`.
-        let expected = sequence(if version == 1 { 0 } else { 7 });
-        match SequenceDescriptor::decode(bytes) {
-            Ok(found) if found == expected => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
-    });
-    let tables = objects::with_texts(4, |version| match version {
-        1 | 2 => table(version),
-        _ => objects::table(table(version), version),
-    });
-    let types = objects::with_texts(3, move |version| match version {
-        1 => ty.clone(),
-        _ => objects::domain(&ty),
-    });
+    let read_key = |bytes: &[u8]| Ok(Key(Bytes::copy_from_slice(bytes)));
     let protection = objects::protection(view.clone());
     [
-        case(format::CATALOG, relation_key(5, "public", "t"), |key| key.0.to_vec(), upgraded),
+        case(format::CATALOG, relation_key(5, "public", "t"), |key| key.0.to_vec(), read_key),
         described(database),
-        tables,
-        sequences,
+        objects::with_texts(objects::table(table())),
+        described(sequence()),
         described(schema),
-        types,
-        objects::with_texts(2, |_| objects::routine()),
+        objects::with_texts(objects::domain(&ty)),
+        objects::with_texts(objects::routine()),
         described(objects::setting()),
         described(objects::statistics()),
         described(objects::lineage()),
         versioned(format::LARGE_OBJECT, objects::large_object()),
-        objects::with_texts(2, move |_| protection.clone()),
-        objects::with_texts(2, move |_| view.clone()),
+        objects::with_texts(protection),
+        objects::with_texts(view),
         described(comment()),
         described(extension()),
         objects::role(Principal::superuser(Some(verifier))),

@@ -1,6 +1,5 @@
 //! Inverted indexes: random conditions find the same rows as a scan, and the entries match the table after all changes.
 
-use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::rng::Rng;
 use shardforge_core::node::CoreConfig;
 
@@ -154,16 +153,6 @@ fn a_value_with_too_many_terms_is_found() {
 }
 
 #[test]
-fn an_index_has_no_entries_before_the_cluster_version_allows_it() {
-    let (mut world, client) =
-        start(CoreConfig { version_max: ClusterVersion::PADDING, ..CoreConfig::default() });
-    assert!(world.query(&client, INDEXES).contains("queries do not use this index"));
-    assert!(
-        world.query(&client, "explain select id from t where a @> '{1}'").starts_with("Seq Scan")
-    );
-}
-
-#[test]
 fn an_exclusion_constraint_refuses_exactly_the_overlapping_ranges() {
     let (mut world, mut rng) =
         (World::with(CoreConfig { initial_shard_count: 4, ..CoreConfig::default() }), Rng::new(5));
@@ -201,37 +190,22 @@ fn an_exclusion_constraint_refuses_exactly_the_overlapping_ranges() {
 }
 
 #[test]
-fn an_outdated_index_keeps_its_tokens_and_is_not_read() {
-    for (version_max, is_read) in [(ClusterVersion::JOBS, false), (ClusterVersion::NEWEST, true)] {
-        for key in ["to_tsvector('simple', s)", "words(s)"] {
-            let mut world = World::with(CoreConfig { version_max, ..CoreConfig::default() });
-            let client = world.client();
-            let mut ask = |sql: &str| world.query(&client, sql);
-            ask(
-                "create function words(s text) returns tsvector immutable language plpgsql as $$ begin return to_tsvector('simple', s); end $$",
-            );
-            ask(&format!(
-                "create table d (s text); create index on d using gin ({key}); create unique index on d ({key})"
-            ));
-            ask("insert into d values ('1e5x')");
-            let search = format!("select s from d where {key} @@ 'x'");
-            assert_eq!(ask(&search), "1e5x\nSELECT 1\n");
-            assert_eq!(ask(&format!("explain {search}")).contains("_idx"), is_read);
-            // Both texts have the same tokens only in the present revision.
-            assert_eq!(ask("insert into d values ('1e5 x')").contains("23505"), is_read);
-        }
+fn an_index_has_the_tokens_of_its_function() {
+    for key in ["to_tsvector('simple', s)", "words(s)"] {
+        let mut world = World::new();
+        let client = world.client();
+        let mut ask = |sql: &str| world.query(&client, sql);
+        ask(
+            "create function words(s text) returns tsvector immutable language plpgsql as $$ begin return to_tsvector('simple', s); end $$",
+        );
+        ask(&format!(
+            "create table d (s text); create index on d using gin ({key}); create unique index on d ({key})"
+        ));
+        ask("insert into d values ('1e5x')");
+        let search = format!("select s from d where {key} @@ 'x'");
+        assert_eq!(ask(&search), "1e5x\nSELECT 1\n");
+        assert!(ask(&format!("explain {search}")).contains("_idx"));
+        // Both texts have the same tokens.
+        assert!(ask("insert into d values ('1e5 x')").contains("23505"));
     }
-}
-
-#[test]
-fn an_earlier_index_changes_the_case_of_all_letters() {
-    let version_max = ClusterVersion::COLLATIONS;
-    let mut world = World::with(CoreConfig { version_max, ..CoreConfig::default() });
-    let client = world.client();
-    let mut ask = |sql: &str| world.query(&client, sql);
-    ask(
-        "create table d (s text collate \"C\"); create unique index on d (lower(s)); insert into d values ('Ä')",
-    );
-    assert_eq!(ask("select s from d where lower(s) = 'Ä'"), "Ä\nSELECT 1\n");
-    assert!(ask("insert into d values ('ä')").contains("23505"));
 }

@@ -32,7 +32,6 @@ mod padding;
 #[cfg(feature = "planted")]
 mod panics;
 mod plan_choice;
-mod properties;
 mod protocol;
 mod quotas;
 mod referenced_changes;
@@ -45,5 +44,6 @@ mod scripts;
 mod sessions;
 mod strengths;
 mod twins;
+mod upgrade;
 mod upsert;
 mod vacuum;

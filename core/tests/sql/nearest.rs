@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::node::CoreConfig;
 
 use crate::harness::{Client, World};
@@ -104,16 +103,4 @@ fn policies_and_narrow_conditions_avoid_the_index() {
     ask(&mut world, &client, "set role r");
     assert!(!ask(&mut world, &client, &format!("explain {FIRST}")).contains("t_v_idx"));
     assert_eq!(ask(&mut world, &client, FIRST), "400");
-}
-
-#[test]
-fn an_earlier_cluster_refuses_the_index_and_the_new_types() {
-    let mut world = World::with(CoreConfig {
-        version_max: ClusterVersion::PROPERTIES,
-        ..CoreConfig::default()
-    });
-    let client = world.client();
-    for sql in [SCHEMA, "create extension vector; create table u (h halfvec[])"] {
-        assert!(world.query(&client, sql).contains("0A000"), "{sql}");
-    }
 }

@@ -137,7 +137,6 @@ fn a_new_cluster_has_read_committed_until_a_default_replaces_it() {
     }
 }
 
-/// Such a cluster has the same catalog as one of an earlier program.
 #[test]
 fn a_cluster_that_began_serializable_remains_so_without_the_key() {
     let (mut world, _) = start();

@@ -1,6 +1,5 @@
-//! Tests the padding of `char(n)` where a script cannot: in binary COPY, in temporary files and during an upgrade.
+//! Tests the padding of `char(n)` where a script cannot: in COPY and in temporary files.
 
-use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::node::CoreConfig;
 use shardforge_core::sql::protocol::{ClientReply, ClientRequest};
 
@@ -44,24 +43,19 @@ fn a_sort_with_little_memory_keeps_the_padding() {
 }
 
 #[test]
-fn rows_contain_no_padding_before_the_cluster_version_allows_it() {
-    for (version_max, row) in
-        [(ClusterVersion::API, "a  |b|{c}|d"), (ClusterVersion::PADDING, "a  |b |{\"c \"}|d ")]
-    {
-        let mut world = World::with(CoreConfig { version_max, ..CoreConfig::default() });
-        let client = world.client();
-        world.query(&client, "create table t (c char(3), f bpchar, l bpchar[])");
-        world.query(&client, "insert into t values ('a', 'b ', '{\"c \"}')");
-        world.query(&client, "alter table t add g bpchar default 'd '");
-        world
-            .query(&client, "insert into t values ('a', 'b ', '{\"c \"}'), ('a', 'x', '{\"c \"}')");
-        world.query(&client, "update t set f = 'b ' where f = 'x'");
-        copy_in(&mut world, &client, "copy t from stdin", b"a\tb \t{\"c \"}\td \n".to_vec());
-        assert_eq!(
-            world.query(&client, "select * from t"),
-            format!("{row}\n").repeat(4) + "SELECT 4\n"
-        );
-    }
+fn rows_keep_the_padding_of_a_type_without_a_length() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(&client, "create table t (c char(3), f bpchar, l bpchar[])");
+    world.query(&client, "insert into t values ('a', 'b ', '{\"c \"}')");
+    world.query(&client, "alter table t add g bpchar default 'd '");
+    world.query(&client, "insert into t values ('a', 'b ', '{\"c \"}'), ('a', 'x', '{\"c \"}')");
+    world.query(&client, "update t set f = 'b ' where f = 'x'");
+    copy_in(&mut world, &client, "copy t from stdin", b"a\tb \t{\"c \"}\td \n".to_vec());
+    assert_eq!(
+        world.query(&client, "select * from t"),
+        "a  |b |{\"c \"}|d \n".repeat(4) + "SELECT 4\n"
+    );
 }
 
 #[test]

@@ -1,12 +1,10 @@
 //! Random statements have the same results on two nodes that store a table in different ways.
 //!
-//! The reference has an earlier cluster version: no partitions, no large values apart, and no deltas of column blocks.
+//! The reference has no partitions, and has the default settings of column blocks.
 
 use std::time::Duration;
 
-use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::rng::Rng;
-use shardforge_core::node::CoreConfig;
 
 use crate::harness::World;
 
@@ -141,22 +139,13 @@ fn partitions_large_values_and_deltas_change_no_result() {
         } else {
             World::new()
         };
-        let mut both = [
-            (tested, layout),
-            (
-                World::with(CoreConfig {
-                    version_max: ClusterVersion::INVERTED,
-                    ..CoreConfig::default()
-                }),
-                String::new(),
-            ),
-        ]
-        .map(|(mut world, layout)| {
-            let client = world.client();
-            let answer = world.query(&client, &format!("{TABLE} {layout}; {INDEXES}"));
-            assert!(!answer.contains("ERROR"), "{answer}");
-            (world, client)
-        });
+        let mut both =
+            [(tested, layout), (World::new(), String::new())].map(|(mut world, layout)| {
+                let client = world.client();
+                let answer = world.query(&client, &format!("{TABLE} {layout}; {INDEXES}"));
+                assert!(!answer.contains("ERROR"), "{answer}");
+                (world, client)
+            });
         let mut ask = |sql: &str| {
             let [own, wanted] = both.each_mut().map(|(world, client)| {
                 let answer = world.query(client, sql);

@@ -37,7 +37,6 @@ pub mod expr;
 pub mod functions;
 pub mod nearest;
 mod pgp;
-pub mod revision;
 pub mod search;
 pub mod terms;
 pub mod types;

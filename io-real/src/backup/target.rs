@@ -60,7 +60,7 @@ pub struct Manifest {
     pub blocks: Vec<String>,
 }
 
-/// The bit in the `format` of a backup of changes. Earlier programs refuse it.
+/// The bit in the `format` of a backup of changes.
 pub(super) const HAS_CHANGES: u8 = 0x80;
 
 impl Manifest {
@@ -220,7 +220,7 @@ impl Target {
         };
         let manifest: Manifest = serde_json::from_str(json)?;
         if manifest.folder != folder || !DATA_DIRECTORY.supports(manifest.format & !HAS_CHANGES) {
-            return Err(format!("{folder} was renamed, or written in another format: only the program that wrote it can read it, and new backups need another target").into());
+            return Err(format!("{folder} was renamed, or written in another format: restore it with the program that wrote it, and move the data with pg_dump or `shardforge migrate`; new backups need another target").into());
         }
         Ok(manifest)
     }

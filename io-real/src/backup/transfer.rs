@@ -172,11 +172,10 @@ pub async fn restore(
         {
             block.push([&key, &[]], &value);
         }
-        rows += client.query_one(&import, &[&block.0]).await?.try_get::<_, i64>(0)?.cast_unsigned();
-        // The server upgrades the catalog when it gets the empty block.
         if block.is_empty() {
             break;
         }
+        rows += client.query_one(&import, &[&block.0]).await?.try_get::<_, i64>(0)?.cast_unsigned();
     }
     if counted.is_some_and(|newest| newest.rows != rows) {
         return Err("the backup does not have the rows that its manifest counts".into());

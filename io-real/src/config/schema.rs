@@ -76,7 +76,7 @@ pub const KEYS: &[Key] = &[
     key("cluster.cluster_members", Kind::List, "", Change::AtRestart),
     key("cluster.zone", ANY, "", Change::AtRestart),
     key("cluster.dead_after_sec", Kind::Integer(2, 31_536_000), "300", Change::AtOnce),
-    key("cluster.max_version", Kind::Integer(1, ClusterVersion::NEWEST.0 as i64), "", Change::AtRestart),
+    key("cluster.max_version", Kind::Integer(1, ClusterVersion::TEST.0 as i64), "", Change::AtRestart),
     key("network.peer_address", ANY, "", Change::AtRestart),
     key("network.peer_transport", Kind::Text(&["tcp", "grpc", "quic"]), "tcp", Change::AtRestart),
     key("network.api_address", ANY, "", Change::AtRestart),

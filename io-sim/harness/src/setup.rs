@@ -105,14 +105,7 @@ fn add_extras(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut Fault
         plan.calm(run.seed);
     }
     if changes_topology(run) {
-        // An old version lacks the objects of these workloads.
-        let is_new = [Extra::Routines, Extra::Partitions, Extra::Vectors, Extra::Blobs]
-            .iter()
-            .chain(&[Extra::Stamps, Extra::Templates, Extra::Definitions, Extra::Changes])
-            .any(|own| extras.contains(own))
-            || extras.contains(&Extra::Dependents)
-                && crate::workload::dependents::has_new_kind(run.seed);
-        topology::plan(run.seed, cluster, plan, SAFETY_PHASE, !is_new);
+        topology::plan(run.seed, cluster, plan, SAFETY_PHASE);
     }
     if extras.contains(&Extra::Shards) {
         let count = Rng::stream(run.seed, "shard count").below(10);

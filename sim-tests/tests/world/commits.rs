@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::mark::Mark;
 use shardforge_io_sim::aimed::{AimedFault, Blow, FaultTarget};
@@ -20,12 +19,10 @@ use crate::remote::Remote;
 const FIRST: NodeId = NodeId::machine(1);
 const PARENTS: u32 = 12_000;
 
-/// Returns a cluster whose first node has the only replicas, and a client of its last node.
+/// Returns a cluster whose first node has the only replicas of the data shards, and a client of its last node.
 fn one_replica(nodes: u32, shards: u32) -> (World, Remote) {
     let mut cluster = Cluster::of(nodes);
     cluster.config.replication_factor = 1;
-    // In later versions each node gets a replica of the system shard.
-    cluster.config.version_max = ClusterVersion::FIXED;
     cluster.config.initial_shard_count = shards;
     cluster.config.row_cache_bytes = 0;
     let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());

@@ -25,6 +25,7 @@ use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{ClientScript, Cluster, Fault, FaultPlan, Next, Outcome, World};
 
 use crate::filler::{execute, inject};
+use crate::puppet::Puppet;
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const HOUR: Duration = Duration::from_hours(1);
@@ -341,7 +342,8 @@ fn a_node_whose_removal_is_cancelled_gets_its_replicas_back() {
 /// cockroachdb/cockroach#24670
 #[test]
 fn a_version_is_finalized_only_if_all_nodes_support_it() {
-    let (old, new) = (ClusterVersion::FIXED, ClusterVersion::NEWEST);
+    let old = ClusterVersion::FIRST;
+    let new = ClusterVersion::TEST;
     let mut world = start(3, |cluster| cluster.config.version_max = old);
     let books = count(&mut world, 3);
     let install = |world: &mut World, machine, version| {
@@ -349,7 +351,6 @@ fn a_version_is_finalized_only_if_all_nodes_support_it() {
         world.run_for(3 * SECOND);
     };
     [1, 2, 3].into_iter().for_each(|machine| install(&mut world, machine, new));
-    assert!(call(&mut world, 1, SetFactor(1)).unwrap_err().contains("cluster finalize"));
     install(&mut world, 3, old);
     assert!(
         call(&mut world, 1, Finalize::default())
@@ -361,7 +362,13 @@ fn a_version_is_finalized_only_if_all_nodes_support_it() {
     assert!(call(&mut world, 1, Finalize::default()).unwrap_err().contains("n3 does not answer"));
     world.run_for(2 * SECOND);
     install(&mut world, 3, new);
+    let session = Puppet::at(&mut world, 1);
+    session.run(&mut world, "CREATE TABLE upgraded (id int)");
+    let set_field = "ALTER TABLE upgraded SET (upgrade_test)";
+    let refusal = session.ask(&mut world, set_field);
+    assert!(refusal.contains("0A000"), "{refusal}");
     assert_eq!(call(&mut world, 1, Finalize::default()), Ok(new));
+    session.run(&mut world, set_field);
     close(&mut world, &books);
     install(&mut world, 3, old);
     assert!(world.hosts()[&n(3)].was_outdated && !world.hosts()[&n(3)].serving);
@@ -369,9 +376,9 @@ fn a_version_is_finalized_only_if_all_nodes_support_it() {
 
 #[test]
 fn a_cluster_of_the_old_version_can_replace_a_lost_node() {
-    let mut world = start(3, |cluster| cluster.config.version_max = ClusterVersion::FIXED);
+    let mut world = start(3, |cluster| cluster.config.version_max = ClusterVersion::FIRST);
     for machine in [1, 2, 3] {
-        world.change(Change::Install(n(machine), ClusterVersion::NEWEST));
+        world.change(Change::Install(n(machine), ClusterVersion::TEST));
         world.run_for(2 * SECOND);
     }
     world.change(Change::Destroy(n(3), SECOND));
@@ -382,7 +389,7 @@ fn a_cluster_of_the_old_version_can_replace_a_lost_node() {
         until(&mut world, "the node stays down", |world| world.hosts()[&n(3)].is_up());
     }
     let finalized = call(&mut world, 1, Finalize { without: vec![2, 3] });
-    assert_eq!(finalized, Ok(ClusterVersion::NEWEST));
+    assert_eq!(finalized, Ok(ClusterVersion::TEST));
     until(&mut world, "the node stays", |world| {
         world.topology().state(n(3)) == Some(NodeState::Removed)
     });

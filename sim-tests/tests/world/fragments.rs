@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::id::ShardId;
 use shardforge_core::knob::Knobs;
 use shardforge_core::node::admin::MergeShards;
@@ -163,14 +162,6 @@ fn a_commit_checks_the_reads_of_fragments_and_is_not_pushed_by_them() {
     assert_eq!(session.ask(world, &format!("INSERT INTO t VALUES (-4); {SUMS}")), "2002|2000995");
     session.run(world, "COMMIT");
     assert_eq!(hits(world, "FragmentServed"), 3);
-}
-
-#[test]
-fn an_earlier_cluster_version_sends_no_fragment() {
-    let (mut world, _, session) =
-        filled(1, |cluster| cluster.config.version_max = ClusterVersion::FENCE_REMOVAL);
-    assert_eq!(session.ask(&mut world, SUMS), "2000|2001000");
-    assert_eq!(hits(&world, "FragmentSent"), 0);
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::id::ShardId;
 use shardforge_core::node::admin::MergeShards;
 use shardforge_harness::checker::converged;
@@ -241,9 +240,6 @@ fn an_impossible_merge_is_refused_with_the_reason() {
         let refusal = merge(world, shards).unwrap_err();
         assert!(refusal.contains(reason), "{refusal}");
     }
-    let old = &mut one_shard(1, |cluster| cluster.config.version_max = ClusterVersion::SPLITS);
-    split_all(old, 1);
-    assert!(merge(old, [2, 3]).unwrap_err().contains("cluster finalize"));
 }
 
 /// Seed 10000700. The election needs a reply of the voter that has no replica, before the merge is complete.

@@ -74,9 +74,9 @@ fn rows_that_are_deleted_and_collected_during_a_transfer_stay_deleted() {
 /// tigerbeetle/tigerbeetle#2745
 #[test]
 fn an_old_program_starts_with_the_snapshot_of_a_new_one() {
-    let world = &mut start(3, |cluster| cluster.config.version_max = ClusterVersion::ELASTIC);
+    let world = &mut start(3, |cluster| cluster.config.version_max = ClusterVersion::FIRST);
     for machine in [1, 2] {
-        world.change(Change::Install(n(machine), ClusterVersion::NEWEST));
+        world.change(Change::Install(n(machine), ClusterVersion::TEST));
         world.run_for(2 * SECOND);
     }
     inject(world, Fault::Crash(n(3), HOUR));
@@ -87,7 +87,7 @@ fn an_old_program_starts_with_the_snapshot_of_a_new_one() {
     assert!(0 < installs_on(world, "n3 Info"));
     inject(world, Fault::Crash(n(3), SECOND));
     until(world, "the node does not start", |world| world.hosts()[&n(3)].serving);
-    assert_eq!(world.topology().version, ClusterVersion::ELASTIC);
+    assert_eq!(world.topology().version, ClusterVersion::FIRST);
 }
 
 /// Returns the state of a node's replica of the only data shard.

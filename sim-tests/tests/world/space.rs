@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::id::ShardId;
 use shardforge_core::storage::memory::MemoryStore;
 use shardforge_core::storage::port::Family;
@@ -63,9 +62,9 @@ fn an_idle_log_shrinks_when_disk_space_is_low() {
     assert!(old.len() <= 2, "the segments {old:?} remain");
 }
 
-fn with_ttl(versions_ttl: Duration, version_max: ClusterVersion) -> World {
+fn with_ttl(versions_ttl: Duration) -> World {
     let mut cluster = Cluster::of(3);
-    (cluster.config.versions_ttl, cluster.config.version_max) = (versions_ttl, version_max);
+    cluster.config.versions_ttl = versions_ttl;
     let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
     world.init();
     world
@@ -73,24 +72,19 @@ fn with_ttl(versions_ttl: Duration, version_max: ClusterVersion) -> World {
 
 #[test]
 fn only_the_fences_of_present_tables_stay() {
-    for (version, count) in [(ClusterVersion::ROW_TYPES, 3), (ClusterVersion::FENCE_REMOVAL, 1)] {
-        let mut world = with_ttl(Duration::from_secs(1), version);
-        fill(&mut world, 3, 1);
-        execute(&mut world, &["TRUNCATE t0", "DROP TABLE t1", "CREATE INDEX ON t2 (v)"]);
-        world.run_for(Duration::from_secs(15));
-        for node in world.hosts().values().flat_map(|host| &host.node) {
-            assert_eq!(
-                node.replica(ShardId(1)).unwrap().machine().fences(|_, _| true).len(),
-                count
-            );
-        }
+    let mut world = with_ttl(Duration::from_secs(1));
+    fill(&mut world, 3, 1);
+    execute(&mut world, &["TRUNCATE t0", "DROP TABLE t1", "CREATE INDEX ON t2 (v)"]);
+    world.run_for(Duration::from_secs(15));
+    for node in world.hosts().values().flat_map(|host| &host.node) {
+        assert_eq!(node.replica(ShardId(1)).unwrap().machine().fences(|_, _| true).len(), 1);
     }
 }
 
 /// Each comparison with the catalog misses the table: first it is not committed, and then it is truncated.
 #[test]
 fn a_reader_keeps_the_rows_of_a_table_with_a_short_life() {
-    let mut world = with_ttl(Duration::from_secs(10), ClusterVersion::NEWEST);
+    let mut world = with_ttl(Duration::from_secs(10));
     let (writer, reader) = (Remote::of(&mut world), Remote::of(&mut world));
     writer.rows(
         &mut world,
@@ -111,7 +105,7 @@ fn a_reader_keeps_the_rows_of_a_table_with_a_short_life() {
 
 #[test]
 fn temporary_objects_stay_as_long_as_their_session() {
-    let mut world = with_ttl(Duration::from_secs(1), ClusterVersion::NEWEST);
+    let mut world = with_ttl(Duration::from_secs(1));
     let sessions = [(); 2].map(|()| Remote::of(&mut world));
     for session in &sessions {
         session.rows(&mut world, "CREATE TEMP TABLE own AS SELECT 1");
@@ -125,7 +119,7 @@ fn temporary_objects_stay_as_long_as_their_session() {
 
 #[test]
 fn the_removal_of_abandoned_objects_calls_no_function_of_a_user() {
-    let mut world = with_ttl(Duration::from_secs(1), ClusterVersion::NEWEST);
+    let mut world = with_ttl(Duration::from_secs(1));
     let [lost, other] = [(); 2].map(|()| Remote::of(&mut world));
     for sql in [
         "CREATE FUNCTION f(a int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN a; END'",
@@ -149,7 +143,7 @@ fn the_removal_of_abandoned_objects_calls_no_function_of_a_user() {
 /// Seed 10001529.
 #[test]
 fn a_failed_removal_of_abandoned_objects_is_repeated_soon() {
-    let mut world = with_ttl(Duration::from_secs(60), ClusterVersion::NEWEST);
+    let mut world = with_ttl(Duration::from_secs(60));
     let [lost, other] = [(); 2].map(|()| Remote::of(&mut world));
     lost.rows(&mut world, "CREATE DOMAIN pg_temp.own AS int");
     lost.rows(&mut world, "CREATE TABLE t (a int, k pg_temp.own)");

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_core::node::admin::{GetStatus, SplitShard};
 use shardforge_harness::checker::converged;
@@ -231,9 +230,6 @@ fn an_impossible_split_is_refused_with_the_reason() {
     assert_eq!(split(ShardId(1), Some(1)), Ok([2, 3].map(ShardId)));
     assert!(split(ShardId(1), None).unwrap_err().contains("was split into s2 and s3 already"));
     assert!(split(ShardId(2), None).unwrap_err().contains("it has the hashes 0 to 0"));
-    let old = &mut one_shard(1, |cluster| cluster.config.version_max = ClusterVersion::ELASTIC);
-    let refusal = call(old, 1, SplitShard { shard: ShardId(1), border: None }).unwrap_err();
-    assert!(refusal.contains("cluster finalize"), "{refusal}");
 }
 
 #[test]

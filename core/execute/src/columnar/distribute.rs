@@ -20,7 +20,6 @@ use crate::project::selection;
 use crate::run::{Pending, PlanState};
 use shardforge_base::bug;
 use shardforge_base::error::SqlError;
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::IndexId;
 use shardforge_base::key::HashRange;
 use shardforge_kv::replica::request::FragmentBody;
@@ -143,7 +142,6 @@ async fn distribute(
     let Some(shape) = scan.shape() else { return Ok(None) };
     if rows < 2 * block_rows
         || run.context.facts.disabled.fragments
-        || services.config.node_services.cluster_version() < ClusterVersion::FRAGMENTS
         || !is_visible(scan, run)
         || !all.iter().any(|hashes| is_remote(scan, *hashes, stages, run))
     {

@@ -9,9 +9,8 @@ use std::sync::Arc;
 
 use super::pipeline::BatchSource;
 use crate::run::{Pending, PlanState};
-use shardforge_base::codec::to_versioned;
+use shardforge_base::codec::to_named;
 use shardforge_base::error::SqlError;
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::IndexId;
 use shardforge_base::key::HashRange;
 use shardforge_base::key::Key;
@@ -102,7 +101,7 @@ fn has_user_types(table: &TableDescriptor) -> bool {
 pub(super) fn shape_of(table: &TableDescriptor, catalog_version: u64) -> u128 {
     // Decoded values of user-defined types contain labels and names, which any change of the catalog may replace.
     let definition = (&table.columns, has_user_types(table).then_some(catalog_version));
-    xxhash_rust::xxh3::xxh3_128(&to_versioned(format::TABLE, &definition))
+    xxhash_rust::xxh3::xxh3_128(&to_named(format::TABLE, &definition))
 }
 
 impl BlockScan {
@@ -290,7 +289,6 @@ impl BlockScan {
             && !self.is_current(&block.span, block.at, reader)
             && !txn.may_have_written(&block.span)
             && !txn.is_stale()
-            && ClusterVersion::PARTITIONS <= reader.services.config.node_services.cluster_version()
     }
 
     /// Starts to apply the changed rows to an outdated block. Returns `None` if it must be read again.

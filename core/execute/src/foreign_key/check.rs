@@ -5,7 +5,6 @@ use std::rc::Rc;
 use super::link::ForeignLink;
 use super::link::ReferencedKeys;
 use shardforge_base::error::SqlError;
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::TableId;
 use shardforge_base::routing::IndexRef;
 use shardforge_kv::replica::request::{LockMode, TableUse};
@@ -48,7 +47,7 @@ pub(super) async fn exist(
     let (txn, wait, mut all) = (&context.open.txn, context.facts.wait, vec![false; rows.len()]);
     for ReferencedKeys { index_ref, keys, rows } in link.parent_keys(rows, &*context.catalog()?)? {
         let exist = match lock && locks_parent(index_ref.table, context)? {
-            true => txn.lock_referenced(unfenced(index_ref, context), &keys, wait).await?,
+            true => txn.lock_referenced(unfenced(index_ref), &keys, wait).await?,
             false => txn
                 .get_routed(index_ref, &keys, LockMode::None, wait)
                 .await?
@@ -82,10 +81,9 @@ pub(super) async fn check_added(
 }
 
 /// Lets the lock of a referenced key pass the fences of its table. Those of a new index or foreign key are only for writers.
-/// A change that moves the keys fences the referring tables instead. The program of an earlier cluster version does not.
-fn unfenced(own: IndexRef, context: &ExecContext) -> IndexRef {
-    let version = context.services.config.node_services.cluster_version();
-    if version < ClusterVersion::ROW_TYPES { own } else { IndexRef { version: u32::MAX, ..own } }
+/// A change that moves the keys fences the referring tables instead.
+fn unfenced(index_ref: IndexRef) -> IndexRef {
+    IndexRef { version: u32::MAX, ..index_ref }
 }
 
 /// Whether referenced keys must be locked. No other transaction can change a table that this one has created.

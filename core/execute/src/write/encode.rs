@@ -10,7 +10,6 @@ use bytes::Bytes;
 use super::TableWriter;
 use crate::bulk::BulkEntry;
 use shardforge_base::error::SqlError;
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::IndexId;
 use shardforge_base::key::Key;
 use shardforge_base::work;
@@ -115,31 +114,10 @@ impl BatchEncoder {
 }
 
 impl TableWriter<'_> {
-    /// Encodes a row in a format that all nodes of the cluster can read.
+    /// Encodes a row, and records its stamp.
     pub(super) fn encode(&mut self, stamp: RowStamp, row: &[Datum]) -> Result<Bytes, SqlError> {
         self.last_stamp = stamp;
-        if self.refuses_bounds() && row.iter().any(Datum::has_bounds) {
-            return Err(SqlError::unsupported(
-                "storing an array that does not begin at 1 before cluster version 10",
-            ));
-        }
-        if self.drops_padding() {
-            let row: Vec<Datum> = row.iter().map(Datum::without_padding).collect();
-            return self.access.encode(stamp, &row);
-        }
         self.access.encode(stamp, row)
-    }
-
-    fn refuses_bounds(&self) -> bool {
-        self.access.stores_arrays
-            && self.context.services.config.node_services.cluster_version()
-                < ClusterVersion::PROPERTIES
-    }
-
-    fn drops_padding(&self) -> bool {
-        self.access.stores_padding
-            && self.context.services.config.node_services.cluster_version()
-                < ClusterVersion::PADDING
     }
 
     /// Whether NOT NULL and unique keys are all that an inserted row must be checked for.
@@ -148,8 +126,6 @@ impl TableWriter<'_> {
         (self.is_bulk || self.refusals.is_some())
             && !self.refers
             && !crate::capture::may_record(table, self.context)
-            && !self.drops_padding()
-            && !self.refuses_bounds()
             && BatchEncoder::supports(table)
             && table.triggers.is_empty()
             && table.checks.is_empty()

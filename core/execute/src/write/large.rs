@@ -4,7 +4,6 @@ use super::TableWriter;
 use crate::row_id::OldRow;
 use bytes::Bytes;
 use shardforge_base::error::SqlError;
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::key::Key;
 use shardforge_kv::txn::types::CommandNumber;
 use shardforge_kv::txn::types::Found;
@@ -22,10 +21,7 @@ impl TableWriter<'_> {
         hash: u16,
         row: Bytes,
     ) -> Result<Bytes, SqlError> {
-        if row.len() <= LARGE_BYTES
-            || self.context.services.config.node_services.cluster_version()
-                < ClusterVersion::PARTITIONS
-        {
+        if row.len() <= LARGE_BYTES {
             return Ok(row);
         }
         let mut values = Vec::new();

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use super::message::{Ballot, StoredMembership};
 use crate::storage::log::LogPosition;
-use shardforge_base::codec::{CodecError, from_postcard, split_version, to_versioned};
-use shardforge_base::format::{self, Format};
+use shardforge_base::codec::{CodecError, from_versioned, split_version, to_versioned};
+use shardforge_base::format;
 
 /// The history of a node's replica. The default is that of a replica that `init` has created.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub struct ReplicaRecord {
     pub is_removed: bool,
     /// The members at the last flush or snapshot, for a start without the store. `None` for those of `init`.
     pub members: Option<StoredMembership>,
-    /// The term of the entry at `since`. 0 if it is not known: version 1 of the record lacks it.
+    /// The term of the entry at `since`.
     pub since_term: u64,
     /// The first committed entries of the newest terms whose beginning is purged, in order.
     pub term_starts: Vec<LogPosition>,
@@ -37,15 +37,7 @@ impl ReplicaRecord {
         if *self == Self::default() {
             return ballot.to_bytes();
         }
-        let Self { since, is_removed, members, since_term, term_starts } = self;
-        let record = match since_term {
-            0 if term_starts.is_empty() => to_versioned(
-                Format { version: 1, ..format::REPLICA },
-                &(since, is_removed, members),
-            ),
-            _ => to_versioned(format::REPLICA, self),
-        };
-        [ballot.to_bytes(), record].concat().into()
+        [ballot.to_bytes(), to_versioned(format::REPLICA, self)].concat().into()
     }
 
     /// Decodes the output of [`Self::with_vote`].
@@ -59,13 +51,6 @@ impl ReplicaRecord {
         if rest.is_empty() {
             return Ok((ballot, Self::default()));
         }
-        let record = match split_version(format::REPLICA, rest)? {
-            (1, fields) => {
-                let (since, is_removed, members) = from_postcard(fields)?;
-                Self { since, is_removed, members, ..Self::default() }
-            }
-            (_, fields) => from_postcard(fields)?,
-        };
-        Ok((ballot, record))
+        Ok((ballot, from_versioned(format::REPLICA, rest)?))
     }
 }

@@ -145,6 +145,8 @@ pub enum Part {
     RemoveFences(Vec<TableId>),
     /// Begins a period of the oracle, and raises its limit. For the system shard.
     OraclePeriod(ClockPeriod, Timestamp),
+    /// The command that `ClusterVersion::TEST` adds. It follows each topology of that version, and has no effect.
+    UpgradeTest,
 }
 
 /// One version to write.
@@ -184,6 +186,7 @@ impl Part {
             | Self::Retire(_)
             | Self::Freeze(_)
             | Self::Thaw(_)
+            | Self::UpgradeTest
             | Self::RaiseThreshold { .. }
             | Self::RemovePlace { .. } => 64,
         }
@@ -191,18 +194,9 @@ impl Part {
 }
 
 impl Command {
-    /// Encodes the command, in the oldest format that a supported cluster version uses for its parts.
+    /// Encodes the command.
     pub fn encode(&self) -> Bytes {
-        // Only a cluster that has finalized its version proposes the newer parts.
-        let needed = |part: &Part| match part {
-            Part::RemoveFences(_) => 9,
-            Part::Freeze(_) | Part::Thaw(_) => 8,
-            Part::Retire(_) => 7,
-            Part::Topology(_) => 6,
-            _ => 5, // every cluster version has it
-        };
-        let version = self.parts.iter().map(needed).fold(5, u8::max);
-        to_versioned(format::Format { version, ..format::COMMAND }, self)
+        to_versioned(format::COMMAND, self)
     }
 
     /// Decodes a command. Never panics, whatever the bytes are.

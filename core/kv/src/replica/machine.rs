@@ -323,6 +323,7 @@ impl Machine {
             Part::Retire(split) => self.retire(split, batch),
             Part::Freeze(merge) => self.freeze(merge, batch),
             Part::Thaw(merge) => self.thaw(merge, batch),
+            Part::UpgradeTest => {}
         }
     }
 

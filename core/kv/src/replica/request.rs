@@ -213,13 +213,13 @@ pub enum RequestBody {
     Topology(Option<Box<Topology>>),
     /// A read without locks at a closed timestamp. Every replica serves it.
     Stale(StaleRead),
-    /// As `WriteTimes`, for single keys. Needs cluster version 8. Response: `WrittenKeys`.
+    /// As `WriteTimes`, for single keys. Response: `WrittenKeys`.
     WrittenKeys(ScanBody),
-    /// The same without the writes before a timestamp. Needs cluster version 11.
+    /// The same without the writes before a timestamp.
     WrittenSince(Box<(ScanBody, Timestamp)>),
-    /// Runs a part of a query. The node serves this request, not a shard. Needs cluster version 14.
+    /// Runs a part of a query. The node serves this request, not a shard.
     Fragment(Box<FragmentBody>),
-    /// Reads the versions that were committed between two timestamps. Needs cluster version 15. Response: `Rows`, with stored keys.
+    /// Reads the versions that were committed between two timestamps. Response: `Rows`, with stored keys.
     History(Box<HistoryBody>),
     /// Returns the periods of the oracle. For the system shard.
     ClockHistory,

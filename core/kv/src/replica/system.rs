@@ -13,6 +13,7 @@ use crate::knob;
 use crate::shard::topology::Topology;
 use crate::step::event::Event;
 use shardforge_base::bug;
+use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD};
 use shardforge_base::timestamp::Timestamp;
 
@@ -123,7 +124,11 @@ impl Replica {
         match next.filter(|next| next.revision == revision + 1) {
             Some(next) => {
                 crate::mark!(TopologyProposed, SYSTEM_SHARD);
-                self.propose(term, Part::Topology(next.encode()), Tail::default()).await?
+                self.propose(term, Part::Topology(next.encode()), Tail::default()).await?;
+                let stored = self.ports.machine.topology();
+                if stored.is_some_and(|stored| ClusterVersion::TEST <= stored.version) {
+                    self.propose(term, Part::UpgradeTest, Tail::default()).await?;
+                }
             }
             None => self.confirm(term).await?,
         }

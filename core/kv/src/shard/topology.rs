@@ -13,8 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use bytes::Bytes;
-use serde::de::{SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use super::map::Succession;
 use super::merge::Merges;
@@ -141,7 +140,7 @@ impl ShardRecord {
 }
 
 /// The nodes and shards of a cluster.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Topology {
     /// Counts the changes. Revision 0 is the cluster of `init`, and is not stored.
     pub revision: u64,
@@ -164,10 +163,7 @@ pub struct Topology {
 impl Topology {
     /// Encodes the topology.
     pub fn encode(&self) -> Bytes {
-        let lacking = [ClusterVersion::SPLITS, ClusterVersion::MERGES]
-            .map(|since| u8::from(self.version < since));
-        let version = format::TOPOLOGY.version - lacking.iter().sum::<u8>();
-        to_versioned(format::Format { version, ..format::TOPOLOGY }, self)
+        to_versioned(format::TOPOLOGY, self)
     }
 
     /// Decodes the output of [`Self::encode`].
@@ -280,53 +276,5 @@ impl Topology {
         if let Some(record) = self.shards.remove(&split.parent) {
             self.shards.extend(split.ids().map(|child| (child, record.clone())));
         }
-    }
-}
-
-/// The number of fields of a topology. Older cluster versions lack the last ones.
-const FIELDS: usize = 8;
-
-impl Serialize for Topology {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { revision, version, factor, nodes, shards, reserved, splits, merges } = self;
-        if *version < ClusterVersion::SPLITS {
-            (revision, version, factor, nodes, shards, reserved).serialize(serializer)
-        } else if *version < ClusterVersion::MERGES {
-            (revision, version, factor, nodes, shards, reserved, splits).serialize(serializer)
-        } else {
-            (revision, version, factor, nodes, shards, reserved, splits, merges)
-                .serialize(serializer)
-        }
-    }
-}
-
-impl<'de> Deserialize<'de> for Topology {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(FIELDS, Fields)
-    }
-}
-
-struct Fields;
-
-impl<'de> Visitor<'de> for Fields {
-    type Value = Topology;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a topology")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut fields: A) -> Result<Topology, A::Error> {
-        fn next<'de, T: Deserialize<'de>, A: SeqAccess<'de>>(
-            fields: &mut A,
-        ) -> Result<T, A::Error> {
-            fields.next_element()?.ok_or_else(|| serde::de::Error::custom("too few fields"))
-        }
-        let (revision, version) = (next(&mut fields)?, next(&mut fields)?);
-        let (factor, nodes) = (next(&mut fields)?, next(&mut fields)?);
-        let (shards, reserved) = (next(&mut fields)?, next(&mut fields)?);
-        let splits = if version < ClusterVersion::SPLITS { Vec::new() } else { next(&mut fields)? };
-        let merges =
-            if version < ClusterVersion::MERGES { Merges::default() } else { next(&mut fields)? };
-        Ok(Topology { revision, version, factor, nodes, shards, reserved, splits, merges })
     }
 }

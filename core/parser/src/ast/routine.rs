@@ -3,6 +3,7 @@
 use super::{
     ColumnDefinition, CreateView, Name, ObjectChange, ObjectName, Setting, SourceExpr, TypeName,
 };
+use shardforge_base::codec::is_default;
 use std::collections::BTreeMap;
 
 /// One of these statements.
@@ -223,12 +224,16 @@ pub struct ParameterDefinition {
 
 /// The properties of a routine that contain no types. The catalog stores them as they are.
 #[derive(Clone, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct RoutineOptions {
     /// A procedure, not a function.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_procedure: bool,
     /// The language is PL/pgSQL, not SQL.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_plpgsql: bool,
     /// `RETURNS SETOF` or `RETURNS TABLE`
+    #[serde(default, skip_serializing_if = "is_default")]
     pub returns_set: bool,
     /// The code.
     pub body: String,
@@ -237,13 +242,16 @@ pub struct RoutineOptions {
     /// `s`, `r` or `u`, as in `pg_proc`.
     pub parallel: char,
     /// The result is null if an argument is null.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub strict: bool,
     /// `SECURITY DEFINER`
+    #[serde(default, skip_serializing_if = "is_default")]
     pub security_definer: bool,
     /// The value of `SET search_path`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub search_path: Option<String>,
-    /// The clauses that are stored as properties.
-    #[serde(skip)]
+    /// Its further clauses.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub clauses: RoutineClauses,
 }
 
@@ -256,14 +264,19 @@ impl RoutineOptions {
 
 /// Further properties of a routine. The optimizer does not read them.
 #[derive(Clone, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct RoutineClauses {
     /// The names and values of the SET clauses, without `search_path`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub settings: Vec<(String, String)>,
     /// `COST`, unless it is 100.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub cost: Option<String>,
     /// `ROWS`, unless it is 1000.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub rows: Option<String>,
     /// `LEAKPROOF`
+    #[serde(default, skip_serializing_if = "is_default")]
     pub leakproof: bool,
 }
 
@@ -461,19 +474,24 @@ pub struct CreateTrigger {
     pub referenced: Option<ObjectName>,
 }
 
-/// The clauses of a trigger that are stored as a property.
+/// Further clauses of a trigger.
 #[derive(Clone, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct TriggerClauses {
     /// The names of OLD TABLE and NEW TABLE.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub tables: [Option<String>; 2],
     /// It is a constraint trigger.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_constraint: bool,
     /// Whether it is INITIALLY DEFERRED. `None` if it is not deferrable.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub deferred: Option<bool>,
     /// `R` after ENABLE REPLICA, and `A` after ENABLE ALWAYS.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub mode: Option<char>,
     /// The OID of the table in `FROM`. The parser does not set it.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub referenced: Option<u32>,
 }
 

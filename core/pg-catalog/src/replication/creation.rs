@@ -8,7 +8,6 @@ use std::rc::Rc;
 use super::slots::{self, ReplicationSlot, ReplicationSlots, SlotHold, SlotPhase};
 use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::limit;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::knob;
@@ -106,15 +105,6 @@ pub(super) async fn create_for_backup(
         .await
 }
 
-/// Fails with 0A000 while a node may lack replication.
-pub fn check_version(context: &ExecContext, what: &str) -> Result<(), SqlError> {
-    if context.services.config.node_services.cluster_version() < ClusterVersion::PUBLICATIONS {
-        return Err(SqlError::unsupported(format!("{what} before cluster version 15"))
-            .hint("Run `shardforge cluster finalize`."));
-    }
-    Ok(())
-}
-
 /// Fails with 42602 unless a slot can have this name.
 pub fn check_name(name: &str) -> Result<(), SqlError> {
     if (1..64).contains(&name.len())
@@ -141,7 +131,6 @@ pub fn two_phase() -> SqlError {
 
 fn check(context: &ExecContext, name: &str, plugin: &str) -> Result<(), SqlError> {
     let open = &context.open;
-    check_version(context, "a replication slot")?;
     check_name(name)?;
     if plugin != "pgoutput" {
         Err(SqlError::unsupported(format!("the output plugin \"{plugin}\"")).hint("Use pgoutput."))

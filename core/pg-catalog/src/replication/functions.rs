@@ -126,7 +126,6 @@ async fn clock_history(context: &ExecContext) -> Result<Datum, SqlError> {
 
 async fn export(after: Timestamp, last: &[u8], context: &ExecContext) -> Result<Datum, SqlError> {
     context.authorize_built_in("shardforge_export_changes")?;
-    creation::check_version(context, "a backup of changes")?;
     let services = &context.services;
     let block = history::export(
         (&services.source, &services.config.faults),

@@ -11,6 +11,7 @@ use std::rc::Rc;
 use serde::{Deserialize, Serialize};
 
 use shardforge_base::auth::audit::AuditRecord;
+use shardforge_base::codec::is_default;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::Format;
 use shardforge_base::key::Key;
@@ -41,6 +42,7 @@ pub enum SlotPhase {
 
 /// A replication slot.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ReplicationSlot {
     /// The OID of its database. It is 0 for the slot of a backup, which keeps the old row versions of all databases.
     pub database: u32,
@@ -49,8 +51,10 @@ pub struct ReplicationSlot {
     /// Its phase.
     pub phase: SlotPhase,
     /// Whether it ends with its session.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_temporary: bool,
     /// The process number and the start of the session that uses it. That session may be gone.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub holder: Option<(u32, Wall)>,
     /// A random number that identifies this use.
     pub turn: u64,
@@ -74,6 +78,8 @@ pub struct ReplicationSlots(pub BTreeMap<String, ReplicationSlot>);
 impl Described for ReplicationSlots {
     const TABLE: SystemTable = SystemTable::Slots;
     const FORMAT: Format = shardforge_base::format::SLOTS;
+    shardforge_planner::named_codec!();
+
     fn key(&self) -> Key {
         Self::TABLE.key_of_name("")
     }

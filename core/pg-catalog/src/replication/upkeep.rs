@@ -9,7 +9,6 @@ use super::creation::set_recording;
 use super::slots::{self, ReplicationSlots, SlotPhase};
 use super::subscriber::progress;
 use shardforge_base::error::SqlError;
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::knob;
@@ -38,11 +37,7 @@ impl SlotUpkeep {
             return;
         }
         let version = services.catalog.newest().map(|own| own.version());
-        let is_possible =
-            ClusterVersion::PUBLICATIONS <= services.config.node_services.cluster_version();
-        let Some(mut state) =
-            shared.borrow_mut().take_if(|own| is_possible && own.idle_at != version)
-        else {
+        let Some(mut state) = shared.borrow_mut().take_if(|own| own.idle_at != version) else {
             return;
         };
         let (shared, own) = (Rc::clone(shared), Rc::clone(services));

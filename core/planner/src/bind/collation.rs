@@ -137,7 +137,7 @@ pub fn key_collation(
 ) -> Result<Option<u32>, SqlError> {
     let (mut binder, expr) =
         (Binder::new(names, &[]), shardforge_parser::parse_expression(&stored.text)?);
-    binder.resolver = NameResolver::of(stored)?;
+    binder.resolver = NameResolver::of(stored);
     let value = binder.over(&expr, Some(table), Clause::Where, |binder| binder.value(&expr))?;
     binder.locale(&value.collation, "index expression").map(|_| oid_of(&outside(&value.collation)))
 }
@@ -158,9 +158,8 @@ impl<'a> Binder<'a> {
     /// Returns the collation that a stored text names. Returns `None` for another text.
     pub(super) fn stored_collation(&self, name: &ObjectName) -> Option<u32> {
         let NameResolver::Stored(resolved) = &self.resolver else { return None };
-        // Earlier programs recorded no OID, and gave an unknown language the root order.
         let recorded = resolved.routines.get(&collation_key(name)).copied();
-        recorded.or_else(|| built_in_collation(&name.name().text)).or(Some(FIRST_LOCALE))
+        recorded.or_else(|| built_in_collation(&name.name().text))
     }
 
     /// Resolves the name of a collation for a type. A new definition records the result.
@@ -263,18 +262,14 @@ impl<'a> Binder<'a> {
             return Ok(one.as_ref().or(other.as_ref()).cloned());
         };
         budget::step();
-        // Earlier programs stored definitions that mix orders of bytes, or explicit collations. One of ICU wins in them.
-        let is_lenient = self.resolver.is_stored();
         Ok(match (&**first, &**second) {
             (Fields(a), Fields(b)) => {
                 let all = a.iter().zip(b).map(|(a, b)| self.merged(a, b, position));
                 Some(Arc::new(Fields(all.collect::<Result<_, _>>()?)))
             }
-            (Explicit(a, _), Explicit(b, at)) if a != b && !is_lenient => {
+            (Explicit(a, _), Explicit(b, at)) if a != b => {
                 return Err(self.mismatch("explicit", [*a, *b]).at(*at));
             }
-            (Explicit(..FIRST_LOCALE, _), Explicit(..)) => other.clone(),
-            (Implicit(..FIRST_LOCALE), Implicit(..FIRST_LOCALE)) if is_lenient => one.clone(),
             (Implicit(a), Implicit(b)) if a != b => Some(Arc::new(Conflict([*a, *b], position))),
             (Explicit(..), _) | (_, Fields(_)) | (Conflict(..), Implicit(_)) => one.clone(),
             _ => other.clone(),

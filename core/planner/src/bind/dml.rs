@@ -137,7 +137,6 @@ impl Binder<'_> {
                 format!("cannot change materialized view \"{}\"", table.name),
             )),
             Relation::Table(table) => {
-                table.check_stored()?;
                 self.bind_indexes(&table)?;
                 self.target = TargetPart { oid: table.oid, ..TargetPart::default() };
                 Ok(table)

@@ -8,7 +8,6 @@
 
 use super::binder::{Binder, Typed};
 use super::polymorphic::ActualDomains;
-use super::resolution::NameResolver;
 use crate::catalog::objects::{TypeRules, TypeShape};
 use shardforge_base::budget;
 use shardforge_value::functions::{BindHook, FunctionDef};
@@ -61,19 +60,11 @@ impl Binder<'_> {
     }
 
     /// Returns the type and the rules of ARRAY for values with a type and rules. The values of a domain stay elements.
-    pub(super) fn array_type(&mut self, ty: &DataType, rules: TypeRules) -> (DataType, TypeRules) {
+    pub(super) fn array_type(&self, ty: &DataType, rules: TypeRules) -> (DataType, TypeRules) {
         let own = rules.domain.and_then(|oid| self.names.scope()?.catalog.type_by_oid(oid));
         let nests = own.is_some_and(|own| Some(own.descriptor.definition.oid) == rules.domain)
             && matches!(ty, DataType::Array(_))
-            && !ty.is_nested()
-            && match &mut self.resolver {
-                NameResolver::Session => true,
-                NameResolver::Stored(resolved) => resolved.nests_arrays,
-                NameResolver::New { resolved, definer, .. } => {
-                    resolved.nests_arrays |= definer.nests_arrays;
-                    resolved.nests_arrays
-                }
-            };
+            && !ty.is_nested();
         if nests {
             (DataType::array_of(ty.clone()), self.array_rules(ty.innermost(), rules))
         } else {

@@ -8,7 +8,6 @@ use shardforge_value::types::{CastContext, DataType};
 
 use super::binder::{Binder, Typed};
 use super::coerce::{cannot_cast, cast_to};
-use super::resolution::NameResolver;
 use super::types::{restricted, restricted_row};
 
 /// Returns the form for a call without clauses of SQL/JSON, if no routine has its name.
@@ -71,10 +70,6 @@ impl Binder<'_> {
                 position,
             ));
         }
-        // Earlier programs read `json(value)` as a cast.
-        if kind != Json || clauses.is_unique {
-            self.record_form();
-        }
         let value = match kind {
             JsonInput => self.json_input(&args[0], clauses.format)?,
             IsJson(wanted) => self.is_json(&args[0], wanted, clauses.is_unique)?,
@@ -93,13 +88,6 @@ impl Binder<'_> {
             }
         };
         Ok(self.with_rules(Typed::new(value.expr, value.ty, position), clauses.returning.as_ref()))
-    }
-
-    /// Records that a new definition needs a program that has the forms.
-    pub(super) fn record_form(&mut self) {
-        if let NameResolver::New { resolved, .. } = &mut self.resolver {
-            resolved.has_forms = true;
-        }
     }
 
     /// Returns the type of a result, or `default` if none is named.

@@ -33,7 +33,6 @@ impl Binder<'_> {
                 format!("functions in FROM can return at most {} columns", limit::COLUMNS_MAX);
             return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message));
         }
-        self.record_form();
         self.level().scope = left.clone();
         let rows = |binder: &mut Self| {
             binder.without_sets("table functions", |own| own.document_rows(table))

@@ -32,7 +32,7 @@ impl MemberUses {
     /// Returns those of an expression.
     pub fn of_expression(stored: &StoredSql, kind: StoredKind<'_>, names: &dyn Names) -> Self {
         Self::of(Binder::new(names, &[]), |binder| {
-            binder.resolver = NameResolver::of(stored)?;
+            binder.resolver = NameResolver::of(stored);
             binder.of_kind(&parse_expression(&stored.text)?, kind).map(drop)
         })
     }
@@ -40,7 +40,7 @@ impl MemberUses {
     /// Returns those of a view or a policy.
     pub fn of_view(view: &ViewDescriptor, names: &dyn Names) -> Self {
         Self::of(Binder::new(names, &[]), |binder| {
-            binder.resolver = NameResolver::of(&view.query)?;
+            binder.resolver = NameResolver::of(&view.query);
             binder.views.within = Some(Rc::new(view.clone()));
             let query = parse_query(&view.query.text)?;
             binder.nested(|binder| binder.query(&query, None)).map(drop)

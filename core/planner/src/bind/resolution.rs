@@ -40,13 +40,11 @@ pub struct Definer<'a> {
     pub literals: &'a dyn LiteralReader,
     /// If set, only these user-defined routines are visible.
     pub routines: Option<&'a [u32]>,
-    /// False for an existing text that lacks [`Resolutions::nests_arrays`].
-    pub nests_arrays: bool,
 }
 
 impl<'a> Definer<'a> {
     pub fn new(names: &'a dyn Names, literals: &'a dyn LiteralReader) -> Self {
-        Self { names, literals, routines: None, nests_arrays: true }
+        Self { names, literals, routines: None }
     }
 }
 
@@ -67,16 +65,8 @@ pub(super) enum NameResolver<'a> {
 
 impl NameResolver<'_> {
     /// Returns the resolver for a stored text.
-    ///
-    /// # Errors
-    ///
-    /// 55000 if the upgrade has not resolved the text, which is so in catalogs of the time before it.
-    pub(super) fn of(stored: &StoredSql) -> Result<Self, SqlError> {
-        if stored.resolved.pending.is_some() {
-            let message = "the definition is older than the upgrade of the catalog";
-            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
-        }
-        Ok(Self::Stored(stored.resolved.clone()))
+    pub(super) fn of(stored: &StoredSql) -> Self {
+        Self::Stored(stored.resolved.clone())
     }
 
     pub(super) fn of_statement(names: &dyn Names) -> Self {
@@ -163,7 +153,6 @@ impl<'a> Binder<'a> {
                 (None, DataType::Array(element)) => Some((element.oid(), !name.array)),
                 (None, ty) => Some((ty.oid(), false)),
             };
-            resolved.nests_arrays |= ty.is_nested();
             resolved.types.extend(found.map(|found| (type_key(&name.name), found)));
         }
         Ok(ty)
@@ -185,7 +174,7 @@ impl<'a> Binder<'a> {
         TypeRules::of_domain(is_domain.then_some(oid))
     }
 
-    /// Whether the text can use a built-in function. Earlier programs have stored calls without their extension.
+    /// Whether the text can use a built-in function. A stored text was checked at its definition.
     pub(super) fn sees(&self, oid: u32, schema: Option<&str>) -> bool {
         extension_of(oid).is_none()
             || self.resolver.is_stored()

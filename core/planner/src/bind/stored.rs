@@ -15,7 +15,6 @@ use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::{ast, parse_expression};
 use shardforge_value::expr::Expr;
-use shardforge_value::revision;
 use shardforge_value::types::record::TypeRules;
 use shardforge_value::types::{CastContext, DataType};
 
@@ -108,7 +107,7 @@ pub fn bind_stored(
     // A statement can use one text many times, and a long literal is a single token.
     budget::build(stored.size_bytes());
     let mut binder = Binder::new(names, &[]);
-    binder.resolver = NameResolver::of(stored)?;
+    binder.resolver = NameResolver::of(stored);
     let bound = parse_expression(&stored.text).and_then(|expr| binder.of_kind(&expr, kind));
     bound.map_err(SqlError::without_position)
 }
@@ -305,12 +304,9 @@ pub fn bind_index<'a>(
     if let Some(bound) = options.bound.0.get() {
         return Ok(bound);
     }
-    let revision = names.scope().map_or(revision::FunctionRevision::Present, |scope| {
-        scope.catalog.revision_of(table, index)
-    });
     let bind = |stored, is_predicate| {
         let kind = StoredKind::of_index(table, is_predicate);
-        revision::with(revision, || bind_stored(stored, kind, names)).map(|(own, _)| own)
+        bind_stored(stored, kind, names).map(|(expr, _)| expr)
     };
     let expressions: Vec<_> =
         options.expressions.iter().map(|(text, _)| bind(text, false)).collect::<Result<_, _>>()?;
@@ -319,7 +315,7 @@ pub fn bind_index<'a>(
         expressions.iter().map(Expr::normalized).collect(),
         predicate.as_ref().map(Expr::normalized),
     );
-    Ok(options.bound.0.get_or_init(|| BoundIndex { expressions, predicate, revision, normalized }))
+    Ok(options.bound.0.get_or_init(|| BoundIndex { expressions, predicate, normalized }))
 }
 
 impl Binder<'_> {

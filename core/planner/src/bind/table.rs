@@ -9,7 +9,7 @@ use super::names::Relation;
 use super::resolution::NameResolver;
 use super::scope::{ColumnOrigin, Presence};
 use super::scope::{Scope, ScopeColumn};
-use super::target::{both, filtered};
+use super::target::filtered;
 use crate::catalog::standard_domains::standard_collation;
 use crate::plan::{LockedTable, LogicalPlan, RowLock, ScanSource};
 use shardforge_base::budget;
@@ -94,7 +94,7 @@ impl Binder<'_> {
                 own.origin = ColumnOrigin::Row;
             }
         }
-        let mut filter = self.protect_scan(&relation, lock.is_some())?;
+        let filter = self.protect_scan(&relation, lock.is_some())?;
         let alias = match &relation {
             Relation::Table(table) => scope.alias_of(&table.name),
             _ => None, // EXPLAIN shows no name of it
@@ -115,11 +115,6 @@ impl Binder<'_> {
                         .hint("Use the REFRESH MATERIALIZED VIEW command."));
                 }
                 self.bind_indexes(&table)?;
-                if table.is_inline() {
-                    let parent =
-                        self.names.scope().and_then(|scope| scope.catalog.parent_of(&table));
-                    filter = both(filter, parent.and_then(|own| own.bound_condition(table.oid)));
-                }
                 if let Some(lock) = lock {
                     if table.materialized.is_some() {
                         return Err(SqlError::new(

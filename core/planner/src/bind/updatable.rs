@@ -68,7 +68,6 @@ impl Binder<'_> {
                 _ => return Err(refused(&view, event, NOT_SINGLE)), // a system view or a sequence
             }
         };
-        table.check_stored()?;
         self.bind_indexes(&table)?;
         for (view, relation, mut values, mut filter, is_checked) in levels.into_iter().rev() {
             let below = values

@@ -199,7 +199,7 @@ fn mentions_of(view: &ViewDescriptor, names: &dyn Names) -> Result<Mentions, Sql
         (shardforge_parser::parse_query(&view.query.text)?, Binder::new(names, &[]));
     binder.views.within = Some(Rc::new(view.clone()));
     binder.views.mentions = Some(Mentions::default());
-    binder.resolver = NameResolver::of(&view.query)?;
+    binder.resolver = NameResolver::of(&view.query);
     binder.nested(|binder| binder.query(&query, None))?;
     Ok(take(&mut binder.views.mentions).unwrap_or_default())
 }
@@ -217,7 +217,7 @@ impl Binder<'_> {
             return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message));
         }
         let (resolver, query) =
-            (NameResolver::of(&view.query)?, shardforge_parser::parse_query(&view.query.text)?);
+            (NameResolver::of(&view.query), shardforge_parser::parse_query(&view.query.text)?);
 
         // The query cannot read names of the statement around it.
         let (levels, ctes) = (take(&mut self.levels), take(&mut self.visible_ctes));

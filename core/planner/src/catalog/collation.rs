@@ -10,6 +10,7 @@ use super::lookup::CatalogScope;
 use super::objects::TypeShape;
 use super::routine_form::RoutineForm;
 use super::snapshot::{Catalog, PG_CATALOG};
+use shardforge_base::codec::is_default;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::{ObjectName, RoutineKind};
@@ -37,7 +38,7 @@ pub enum Derivation {
 pub const DEFAULT_COLLATION: u32 = 100;
 /// The OID of the collation `"C"`.
 pub const C_COLLATION: u32 = 950;
-/// The OID of `und-x-icu`. Collations below it sort by bytes, and exist before cluster version 11.
+/// The OID of `und-x-icu`. Collations below it sort by bytes.
 pub const FIRST_LOCALE: u32 = 12_343;
 
 /// The locales with built-in collations. Their order determines stored OIDs, so a further one must be last.
@@ -49,14 +50,18 @@ const LOCALES: &str = "und af am ar as az be bg bn bo br bs bs-Cyrl ca ceb chr c
 
 /// What a collation does.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct CollationDefinition {
     /// Whether its provider is `icu` and not `libc`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_icu: bool,
     /// `LC_COLLATE` and `LC_CTYPE` as they were given. For ICU both are the locale.
     pub locales: [String; 2],
     /// The tag of its order. With `None`, strings sort by their bytes.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub tag: Option<String>,
     /// Whether only strings with the same bytes are equal.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_deterministic: bool,
 }
 
@@ -123,10 +128,13 @@ pub fn built_in_collation(name: &str) -> Option<u32> {
 
 /// How the entries of an index depend on collations.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct IndexCollation {
     /// The rules of the keys with a nondeterministic collation, by position. Entries contain their sort keys.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub rules: BTreeMap<usize, String>,
     /// The version of the library, if it has computed keys, expressions or the predicate.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub version: Option<String>,
 }
 

@@ -1,6 +1,6 @@
 //! Descriptors of databases, tables, indexes and sequences.
 //!
-//! Each descriptor is one MVCC row of a system table (`store.rs`): a version byte and the postcard form. A
+//! Each descriptor is one MVCC row of a system table (`system_table.rs`). A
 //! table has two numbers. Its `oid` identifies it in the catalog and never changes. Its `id` is the prefix of
 //! its rows' keys; TRUNCATE and ADD PRIMARY KEY give the table a new one.
 //!
@@ -25,6 +25,7 @@ use super::routine::TriggerDescriptor;
 use super::stored::StoredSql;
 use super::subscription::Subscription;
 use super::tuning::{ColumnTuning, TableTuning};
+use shardforge_base::codec::is_default;
 use shardforge_base::error::{SqlError, SqlState};
 use shardforge_base::id::{IndexId, TableId};
 use shardforge_base::time::Wall;
@@ -37,6 +38,7 @@ pub const FIRST_USER_OID: u32 = 16_384;
 
 /// A database.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct DatabaseDescriptor {
     /// Its number.
     pub oid: u32,
@@ -45,33 +47,34 @@ pub struct DatabaseDescriptor {
     /// The role that owns it.
     pub owner: u32,
     /// `LC_COLLATE` and `LC_CTYPE` as they were given, unless they are the default.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub locales: [Option<String>; 2],
     /// Its default collation, unless that is the order of bytes.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub collation: Option<super::collation::CollationDefinition>,
     /// Most sessions on one node.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub connection_limit: Option<u32>,
     /// `ALLOW_CONNECTIONS false`
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_closed: bool,
     /// `IS_TEMPLATE`, which prevents its DROP.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_template: bool,
     /// Its publications.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub publications: Vec<Publication>,
     /// Whether transactions record the changes of its published tables. It is set while a replication slot needs them.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub records_changes: bool,
     /// Its subscriptions.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub subscriptions: Vec<Subscription>,
 }
 
 /// A column of a table.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ColumnDescriptor {
     /// Identifies the column in stored rows; never used twice in a table.
     pub id: u16,
@@ -80,22 +83,26 @@ pub struct ColumnDescriptor {
     /// Its type.
     pub ty: DataType,
     /// Whether the column may contain NULL.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub nullable: bool,
     /// The default. For a column with [`Generated::Stored`], the expression that computes it.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub default: Option<StoredSql>,
     /// `GENERATED …`, or `None` for an ordinary column.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub generated: Option<Generated>,
     /// The value in rows that were written before the column was added, in the encoding of `value::codec`. `None` stands
     /// for NULL.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub missing: Option<Vec<u8>>,
     /// What the name of its type specifies beyond `ty`.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub rules: TypeRules,
     /// Its settings.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub tuning: ColumnTuning,
     /// Set if its own default equals that of its domain. Without it, an equal default is a copy that follows the domain.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub repeats_default: bool,
 }
 
@@ -151,6 +158,7 @@ pub enum Generated {
 
 /// A column that was dropped. Rows that were written before contain its values.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct DroppedColumn {
     /// Its id.
     pub id: u16,
@@ -160,6 +168,7 @@ pub struct DroppedColumn {
 
 /// A CHECK constraint.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct CheckDescriptor {
     /// Its number in `pg_constraint`.
     pub oid: u32,
@@ -168,26 +177,33 @@ pub struct CheckDescriptor {
     /// The condition.
     pub expr: StoredSql,
     /// Ids of the columns in the condition, in the order of their first use.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub columns: Vec<u16>,
     /// Whether all rows satisfy it. `NOT VALID` constraints are checked for new rows only.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub valid: bool,
     /// `NO INHERIT`. A partitioned table cannot have such a constraint.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub no_inherit: bool,
 }
 
 /// A key column of an index.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct IndexColumn {
     /// Ordinal of the table's column.
     pub column: u16,
     /// Whether the largest value comes first.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub descending: bool,
     /// Whether NULLs come first.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub nulls_first: bool,
 }
 
 /// An index of a table. The primary key is an index, too.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct IndexDescriptor {
     /// Identifies the index in keys: 0 for the primary key, a counter for an index that was created with its
     /// table, the oid for an index that was added later.
@@ -197,20 +213,25 @@ pub struct IndexDescriptor {
     /// Its name.
     pub name: String,
     /// Whether keys are unique (NULLs are distinct).
+    #[serde(default, skip_serializing_if = "is_default")]
     pub unique: bool,
     /// Whether it is the primary key, and the rows are stored under it.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub primary: bool,
     /// Whether the index belongs to a constraint (PRIMARY KEY, UNIQUE).
+    #[serde(default, skip_serializing_if = "is_default")]
     pub constraint: bool,
     /// Its key columns.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub columns: Vec<IndexColumn>,
     /// Its expressions, predicate and other options.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub options: IndexOptions,
 }
 
 /// A table.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct TableDescriptor {
     /// Prefix of the keys of its rows.
     pub id: TableId,
@@ -227,69 +248,80 @@ pub struct TableDescriptor {
     /// The role that owns it.
     pub owner: u32,
     /// Its columns.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub columns: Vec<ColumnDescriptor>,
     /// Its indexes, the primary key first.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub indexes: Vec<IndexDescriptor>,
     /// Whether the table has no primary key. Its rows are then keyed by a hidden (node, counter).
+    #[serde(default, skip_serializing_if = "is_default")]
     pub hidden_rowid: bool,
     /// Ordinals of the columns whose hash selects the shard of a row. Empty if `hidden_rowid` is set, because
     /// then the hidden key is hashed.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub shard_key: Vec<u16>,
     /// Id for the next index that is created with the table.
     pub next_index: u32,
     /// Its CHECK constraints.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub checks: Vec<CheckDescriptor>,
     /// Its dropped columns, in the order of their ids.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub dropped: Vec<DroppedColumn>,
     /// Its references to other tables.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub foreign_keys: Vec<ForeignKeyDescriptor>,
     /// Its triggers, in the order of their names.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub triggers: Vec<TriggerDescriptor>,
     /// After DISABLE TRIGGER ALL: changes of its rows cause no checks and no actions of foreign keys.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub skips_references: bool,
     /// The definition, if the table holds the rows of a materialized view.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub materialized: Option<MaterializedView>,
     /// Set for a partitioned table.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub partitioning: Option<Box<Partitioning>>,
     /// Set for a partition.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub parent: Option<ParentTable>,
     /// Its parents by INHERITS.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub inheritance: Inheritance,
     /// For a family, the OIDs of the tables that store its rows. The catalog contains no such descriptor.
     #[serde(skip)]
     pub members: Vec<u32>,
     /// Its settings.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub tuning: TableTuning,
     /// For a typed table, the OID of the composite type that defines its columns.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub of_type: Option<u32>,
     /// The columns that were dropped while other objects had the type of its rows.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub gaps: FieldGaps,
     /// The statements that the cluster completes if their session is lost.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub jobs: Vec<TableJob>,
     /// Its entries in publications.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub published: Vec<PublicationEntry>,
+    /// The field that `ClusterVersion::TEST` adds. `ALTER TABLE … SET (upgrade_test)` sets it, and it has no effect.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub upgrade_test: bool,
 }
 
 /// A running VALIDATE CONSTRAINT or REFRESH MATERIALIZED VIEW CONCURRENTLY.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct TableJob {
     /// The OID of the constraint or of the view.
     pub object: u32,
     /// The process number and the start of the session that does the work.
     pub session: (u32, Wall),
-    /// It is a property.
-    #[serde(skip)]
+    /// How often the cluster has run it.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub attempts: super::index::JobAttempts,
 }
 
@@ -331,6 +363,7 @@ impl TableDescriptor {
             gaps: FieldGaps::default(),
             jobs: Vec::new(),
             published: Vec::new(),
+            upgrade_test: false,
         }
     }
 
@@ -415,6 +448,7 @@ impl TableDescriptor {
 
 /// A sequence.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct SequenceDescriptor {
     /// Its number.
     pub oid: u32,
@@ -439,14 +473,14 @@ pub struct SequenceDescriptor {
     /// Number of values that a session may take at once.
     pub cache: i64,
     /// Whether the sequence starts again after its last value.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub cycle: bool,
     /// (table oid, column id) of the column that owns the sequence. The sequence is dropped with it.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub owned_by: Option<(u32, u16)>,
     /// Incremented by `setval` and RESTART IDENTITY, which invalidates the values that nodes have reserved.
-    /// Rows store it after the other fields. Those of format version 1 lack it.
-    #[serde(skip)]
     pub sets: u32,
     /// `UNLOGGED`, which has no effect.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_unlogged: bool,
 }

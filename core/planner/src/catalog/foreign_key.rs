@@ -1,6 +1,7 @@
 //! Descriptors of foreign keys.
 
 use serde::{Deserialize, Serialize};
+use shardforge_base::codec::is_default;
 use shardforge_value::types::{CastContext, DataType, can_cast};
 
 /// How the values of a referring column are compared with the referenced ones.
@@ -52,32 +53,40 @@ impl KeyComparison {
 
 /// A foreign key. It belongs to the descriptor of the referring table.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ForeignKeyDescriptor {
     /// Its number in `pg_constraint`.
     pub oid: u32,
     /// Its name, unique among the constraints of the table.
     pub name: String,
     /// Ids of the referring columns.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub columns: Vec<u16>,
     /// Number of the referenced table.
     pub table: u32,
     /// Ids of the referenced columns, in the order of `columns`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub referenced: Vec<u16>,
     /// Number of the unique index on the referenced columns.
     pub index: u32,
     /// Whether either all columns or none are NULL (`MATCH FULL`). Otherwise a row with a NULL refers to nothing.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub match_full: bool,
     /// What happens to referring rows when the referenced one is deleted.
     pub on_delete: ReferentialAction,
     /// What happens to referring rows when the referenced columns change.
     pub on_update: ReferentialAction,
     /// Ids of the columns that `ON DELETE SET …` changes. Empty means all.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub set_columns: Vec<u16>,
     /// Whether the check can wait for the end of the transaction.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub deferrable: bool,
     /// Whether it waits unless SET CONSTRAINTS changes this.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub deferred: bool,
     /// Whether all rows satisfy it. `NOT VALID` constraints are checked for new rows only.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub valid: bool,
 }
 

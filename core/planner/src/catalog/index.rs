@@ -4,11 +4,11 @@ use std::sync::OnceLock;
 
 use super::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use super::stored::StoredSql;
+use shardforge_base::codec::is_default;
 use shardforge_base::id::IndexId;
 use shardforge_base::time::Wall;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::{FunctionId, candidates};
-use shardforge_value::revision::FunctionRevision;
 use shardforge_value::terms::TermKind;
 use shardforge_value::types::DataType;
 use shardforge_value::types::compound::range::member_oid;
@@ -19,51 +19,58 @@ pub const FIRST_EXPRESSION: u16 = 0x8000;
 
 /// The options of an index.
 #[derive(Clone, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct IndexOptions {
     /// Expression and type of the keys that are no columns.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub expressions: Vec<(StoredSql, DataType)>,
     /// The condition of a partial index.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub predicate: Option<StoredSql>,
     /// Ids of the columns of `INCLUDE`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub include: Vec<u16>,
     /// Ids of the columns of the expressions, the predicate and `INCLUDE`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub uses: Vec<u16>,
     /// `NULLS NOT DISTINCT`
+    #[serde(default, skip_serializing_if = "is_default")]
     pub nulls_equal: bool,
     /// The access method, unless it is `btree`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub method: Option<String>,
     /// The operator class of each key, if it was given.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub classes: Vec<Option<String>>,
     /// The operator of each key of an exclusion constraint.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub operators: Vec<String>,
     /// For a DEFERRABLE constraint, whether it is INITIALLY DEFERRED.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub deferred: Option<bool>,
-    /// Whether a row has an entry for each term of its keys. An index from before cluster version 7 has none.
-    #[serde(skip)]
+    /// Whether a row has an entry for each term of its keys.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_inverted: bool,
     /// Whether the key of each entry ends with the values of [`IndexDescriptor::included`].
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_covering: bool,
-    /// Whether its expressions were first computed at cluster version 10 or later, at 11 or later, and at 12 or later.
-    #[serde(skip)]
-    pub is_revised: [bool; 3],
     /// Whether its keys contain each `tsquery` without weights and `:*`.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub omits_weights: bool,
     /// How its entries depend on collations.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub collation: super::collation::IndexCollation,
     /// Whether this secondary index is the primary key, because of USING INDEX or DEFERRABLE.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_adopted_key: bool,
     /// The parameters of the operator classes, by the position of the key. They are only shown.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub class_parameters: std::collections::BTreeMap<usize, super::tuning::StorageParameters>,
     /// Its settings.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub tuning: super::tuning::IndexTuning,
     /// Set while the index is invalid. Queries and constraints do not rely on it then.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub build: Option<IndexBuild>,
     /// Set by the binder.
     #[serde(skip)]
@@ -72,26 +79,30 @@ pub struct IndexOptions {
 
 /// The stored state of an index that is built or replaced while its table is written.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct IndexBuild {
     /// What writers do with the index, and what comes next.
     pub phase: BuildPhase,
     /// The first version of the table's descriptor with this phase.
     pub since: u32,
     /// The OID of the index that gets the new entries, for REINDEX.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub replaces: Option<u32>,
     /// The process number and the start of the session that does the work.
     pub session: (u32, Wall),
-    /// It is a property.
-    #[serde(skip)]
+    /// How often the cluster has run the build.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub attempts: JobAttempts,
 }
 
 /// How often the cluster has run a job without its client.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct JobAttempts {
     /// The attempts that have begun, without those that a failure of the cluster has ended.
     pub count: u8,
     /// Whether the cluster has ended the job. Only a client starts it again.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_abandoned: bool,
 }
 
@@ -115,17 +126,8 @@ pub enum BuildPhase {
 pub struct BoundIndex {
     pub expressions: Vec<Expr>,
     pub predicate: Option<Expr>,
-    /// The result of `Catalog::revision_of`.
-    pub revision: FunctionRevision,
     /// The expressions and the predicate in the form of [`Expr::normalized`].
     pub(crate) normalized: (Vec<Expr>, Option<Expr>),
-}
-
-impl BoundIndex {
-    /// Whether it contains results of an earlier revision. Queries do not read such an index.
-    pub fn is_outdated(&self) -> bool {
-        self.revision != FunctionRevision::Present
-    }
 }
 
 /// A cache for the bound form of an index. A copy is empty, because its table may get other columns.

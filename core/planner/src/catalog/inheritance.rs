@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
+use shardforge_base::codec::is_default;
 use shardforge_base::work;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
@@ -21,12 +22,16 @@ use super::snapshot::Catalog;
 
 /// What a table has from INHERITS.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Inheritance {
     /// The OIDs of its parents.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub parents: Vec<u32>,
     /// Ids of the columns that only parents define. Such a column is dropped with the last definition.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub columns: BTreeSet<u16>,
     /// The same for the OIDs of CHECK constraints.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub checks: BTreeSet<u32>,
 }
 

@@ -5,9 +5,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
-use super::first_view::ViewRow;
 use super::stored::StoredSql;
 use super::view_settings::ViewSettings;
+use shardforge_base::codec::is_default;
 use shardforge_value::codec::FieldGaps;
 use shardforge_value::types::DataType;
 use shardforge_value::types::enums::EnumType;
@@ -17,6 +17,7 @@ pub use shardforge_value::types::record::TypeRules;
 ///
 /// Every database has the schema `public`. It needs a row only after it was changed.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct SchemaDescriptor {
     /// Its number.
     pub oid: u32,
@@ -27,11 +28,13 @@ pub struct SchemaDescriptor {
     /// The role that owns it.
     pub owner: u32,
     /// Whether it exists. Only the row of a dropped `public` contains false.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub exists: bool,
 }
 
 /// A user-defined type.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct TypeDescriptor {
     /// Number of its database.
     pub database: u32,
@@ -40,14 +43,32 @@ pub struct TypeDescriptor {
     /// Its names, numbers and labels.
     pub definition: EnumType,
     /// The kind of type. For domains and composite types, `definition` contains only numbers and names.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub shape: TypeShape,
     /// The rules of the fields of a composite type, as in a row type, and their collations.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default", with = "collated_rules")]
     pub field_rules: Vec<TypeRules>,
     /// The fields of a composite type that were dropped while other objects had that type.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub gaps: FieldGaps,
+}
+
+/// Stores rules together with their collations, which the serialized form of [`TypeRules`] lacks.
+mod collated_rules {
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    use super::TypeRules;
+
+    pub(super) fn serialize<S: Serializer>(all: &[TypeRules], out: S) -> Result<S::Ok, S::Error> {
+        out.collect_seq(all.iter().map(|rules| (rules, rules.collation)))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        input: D,
+    ) -> Result<Vec<TypeRules>, D::Error> {
+        let pairs = Vec::<(TypeRules, Option<u32>)>::deserialize(input)?;
+        Ok(pairs.into_iter().map(|(rules, collation)| TypeRules { collation, ..rules }).collect())
+    }
 }
 
 /// Compares all fields, also the labels.
@@ -65,6 +86,7 @@ impl PartialEq for TypeDescriptor {
 
 /// A comment on an object.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct CommentDescriptor {
     /// The system table of the object, such as `pg_class`, by its number.
     pub class: u32,
@@ -80,6 +102,7 @@ pub struct CommentDescriptor {
 
 /// An extension that was created in a database.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ExtensionDescriptor {
     /// Its number.
     pub oid: u32,
@@ -90,15 +113,16 @@ pub struct ExtensionDescriptor {
     /// Its schema.
     pub schema: String,
     /// The OIDs of the objects with DEPENDS ON EXTENSION. They may have been dropped.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub dependents: Vec<u32>,
     /// The OIDs of the objects that ALTER EXTENSION has added, in ascending order.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub members: Vec<u32>,
 }
 
 /// A column of a view.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ViewField {
     /// Its name.
     pub name: String,
@@ -108,30 +132,35 @@ pub struct ViewField {
 
 /// A table or view in the FROM clause of a view's query, as it was when the view was created.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ViewTable {
     /// The number of the table or view.
     pub oid: u32,
     /// The name that expressions use for it: its alias or its own name.
     pub name: String,
     /// Its schema, if it has no alias. Expressions may then contain `schema.table.column`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub schema: Option<String>,
     /// The columns that expressions can name: [`super::descriptor::ColumnDescriptor::id`], or the position in a view,
     /// and the name.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub columns: Vec<(u16, String)>,
 }
 
 /// A column or a whole object that a view uses.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ViewUse {
     /// The number of the table, view, sequence or type.
     pub oid: u32,
     /// [`super::descriptor::ColumnDescriptor::id`] of a table's column.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub column: Option<u16>,
 }
 
 /// A view.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
-#[serde(from = "ViewRow", into = "ViewRow")]
+#[serde(deny_unknown_fields)]
 pub struct ViewDescriptor {
     /// Its number.
     pub oid: u32,
@@ -144,14 +173,18 @@ pub struct ViewDescriptor {
     /// The role that owns it.
     pub owner: u32,
     /// Its columns.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub columns: Vec<ViewField>,
     /// Its query.
     pub query: StoredSql,
     /// The tables of the query.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub tables: Vec<ViewTable>,
     /// What the query uses, in ascending order.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub uses: Vec<ViewUse>,
     /// Its options, defaults and triggers.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub settings: ViewSettings,
 }
 
@@ -196,13 +229,15 @@ pub enum TypeShape {
 
 /// A range type or a multirange type. They are created and dropped as a pair.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct RangeDefinition {
     /// The type of the bounds.
     pub bound: DataType,
-    /// The OID of their domain. It is a property.
-    #[serde(skip)]
+    /// The OID of their domain.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub domain: Option<u32>,
     /// Whether it is the multirange type.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_multirange: bool,
     /// The OID of the other type of the pair.
     pub partner: u32,
@@ -214,19 +249,24 @@ pub struct RangeDefinition {
 
 /// A domain.
 #[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct DomainDefinition {
     /// The base type.
     pub base: DataType,
     /// The precision of the base type, or the domain that this one restricts.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub rules: TypeRules,
     /// `NOT NULL`
+    #[serde(default, skip_serializing_if = "is_default")]
     pub not_null: bool,
     /// The OID of its collation, unless it is the default.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub collation: Option<u32>,
     /// Its default.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub default: Option<StoredSql>,
     /// Conditions on the column `value`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub checks: Vec<CheckDescriptor>,
 }
 
@@ -241,10 +281,12 @@ impl DomainDefinition {
 
 /// The definition of a materialized view.
 #[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct MaterializedView {
     /// Its query.
     pub view: ViewDescriptor,
     /// False after `WITH NO DATA`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_populated: bool,
 }
 
@@ -255,6 +297,7 @@ impl CommentDescriptor {
 
 /// The value that a setting has when a session begins.
 #[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct DefaultSetting {
     /// OID of the role, 0 for all, [`Self::SYSTEM`] or [`Self::CLUSTER`].
     pub role: u32,
@@ -267,7 +310,7 @@ pub struct DefaultSetting {
 }
 
 impl DefaultSetting {
-    /// Stands for the role in a value of ALTER SYSTEM. No role has this OID, so earlier programs ignore the row.
+    /// Stands for the role in a value of ALTER SYSTEM. No role has this OID.
     pub const SYSTEM: u32 = 1;
     /// Stands for the role in a default that the cluster has got at its creation. No statement changes it.
     pub const CLUSTER: u32 = 2;
@@ -286,9 +329,11 @@ impl DefaultSetting {
 
 /// The sources of a table of CREATE TABLE AS or SELECT INTO. They may have been dropped since.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct TableLineage {
     /// The OID of the table.
     pub table: u32,
     /// The OID of each relation that its query names, with 0 and with the `attnum` of each named column.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub sources: Vec<(u32, i16)>,
 }

@@ -14,6 +14,7 @@ use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
 use shardforge_base::codec::Reader;
+use shardforge_base::codec::is_default;
 use shardforge_base::work;
 use shardforge_parser::ast::{PartitionBound, PartitionStrategy, RangeEnd};
 use shardforge_value::codec::{decode_field, encode_field, partition_hash};
@@ -27,20 +28,20 @@ use shardforge_value::types::DataType;
 
 /// The partition key of a table, and its partitions.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Partitioning {
     /// The kind of its bounds.
     pub strategy: PartitionStrategy,
     /// The columns and expressions of the key, in the form of an index. It has no entries.
     pub key: IndexDescriptor,
     /// Its partitions.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub parts: Vec<TablePartition>,
-    /// Set if the table stores the rows itself ([`super::inline_partition`]): the schema and the name of each partition.
-    #[serde(skip)]
-    pub inline: Option<BTreeMap<u32, (String, String)>>,
 }
 
 /// One partition in the descriptor of its table.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct TablePartition {
     /// The OID of the partition.
     pub oid: u32,
@@ -80,16 +81,15 @@ fn store_bound<S: serde::Serializer>(
 
 /// The partitioned table in the descriptor of a partition.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ParentTable {
     /// The OID of the table.
     pub oid: u32,
     /// By the OID of an index, constraint or trigger of the table: that of the partition's copy.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub copies: BTreeMap<u32, u32>,
-    /// Whether the table stores the rows. The descriptor of the partition is derived then.
-    #[serde(skip)]
-    pub is_inline: bool,
     /// Whether the columns had another order than those of the table when the partition was attached.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_reordered: bool,
 }
 
@@ -115,7 +115,6 @@ impl Partitioning {
             strategy,
             key: IndexDescriptor { id, oid, name, unique, primary, constraint, columns, options },
             parts: Vec::new(),
-            inline: None,
         }
     }
 
@@ -167,9 +166,9 @@ impl Partitioning {
 }
 
 impl TableDescriptor {
-    /// Takes the compound values of stored bounds out of their arrays. Returns whether a key has a compound type.
-    pub(super) fn restore_bounds(&mut self) -> bool {
-        let Some(own) = &self.partitioning else { return false };
+    /// Takes the compound values of stored bounds out of their arrays.
+    pub(super) fn restore_bounds(&mut self) {
+        let Some(own) = &self.partitioning else { return };
         let types = self.key_types(own);
         let are_compound =
             Vec::from_iter(types.map(|ty| matches!(ty, Some(DataType::Compound(_)))));
@@ -179,7 +178,6 @@ impl TableDescriptor {
                 *value = stored.items.first().cloned().unwrap_or_default();
             }
         }
-        are_compound.contains(&true)
     }
 
     /// Returns [`Self::routing`] in its stored form or back from it, if they differ. A value of a user-defined type with
@@ -216,10 +214,10 @@ impl TableDescriptor {
         })
     }
 
-    /// Returns the key and the partitions, if these store the rows of the table.
+    /// Returns the key and the partitions, if the table is partitioned.
     #[inline]
     pub fn routing(&self) -> Option<&Partitioning> {
-        self.partitioning.as_deref().filter(|own| own.inline.is_none())
+        self.partitioning.as_deref()
     }
 
     /// The partitions of a table.
@@ -282,7 +280,7 @@ impl TableDescriptor {
 }
 
 impl Catalog {
-    /// Returns a table and its partitions at all levels, each before its own ones. Inline partitions are left out.
+    /// Returns a table and its partitions at all levels, each before its own ones.
     /// For a family, returns its members.
     pub fn partition_tree<'a>(
         &'a self,

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::descriptor::{IndexDescriptor, TableDescriptor};
 use super::snapshot::Catalog;
 use super::stored::{Resolutions, StoredSql};
+use shardforge_base::codec::is_default;
 
 /// A kind of change. Its number is its position in [`PUBLISHED_ACTIONS`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -26,6 +27,7 @@ pub const PUBLISHED_ACTIONS: [&str; 4] = ["insert", "update", "delete", "truncat
 
 /// A publication.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Publication {
     /// Its number.
     pub oid: u32,
@@ -34,25 +36,32 @@ pub struct Publication {
     /// The role that owns it.
     pub owner: u32,
     /// `FOR ALL TABLES`
+    #[serde(default, skip_serializing_if = "is_default")]
     pub has_all_tables: bool,
     /// Which of [`PUBLISHED_ACTIONS`] it has.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub actions: [bool; 4],
     /// `publish_via_partition_root`
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_via_root: bool,
     /// The OID of each listed schema, and that of its entry. The schema may have been dropped.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub schemas: Vec<(u32, u32)>,
 }
 
 /// The entry of a table in a publication.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct PublicationEntry {
     /// Its number.
     pub oid: u32,
     /// The number of the publication.
     pub publication: u32,
     /// The ids of the listed columns in ascending order. It is empty for all columns.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub columns: Vec<u16>,
     /// The parts of [`Self::filter`].
+    #[serde(default, skip_serializing_if = "is_default")]
     pub condition: Option<(String, Box<Resolutions>)>,
 }
 

@@ -42,7 +42,7 @@ impl Relation {
                 keys.extend(table.checks.iter().map(|own| RelationKey::Part(own.oid)));
                 keys.extend(table.foreign_keys.iter().map(|own| RelationKey::Part(own.oid)));
                 keys.extend(table.triggers.iter().map(|own| RelationKey::Part(own.oid)));
-                keys.extend((!table.is_inline()).then_some(RelationKey::Rows(table.id)));
+                keys.push(RelationKey::Rows(table.id));
             }
             Self::View(view) => {
                 keys.extend(view.settings.triggers.iter().map(|own| RelationKey::Part(own.oid)))

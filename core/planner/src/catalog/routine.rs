@@ -1,13 +1,11 @@
 //! Descriptors of functions, procedures and triggers.
 
 use super::objects::TypeRules;
-use super::property::PropertyVisitor;
 use super::routine_form::RoutineForm;
 use super::snapshot::Catalog;
-use super::stored::{Resolutions, StoredSql, decode_resolved, resolutions};
+use super::stored::{Resolutions, StoredSql};
 use super::system_table::{Described, SystemTable};
-use bytes::Bytes;
-use shardforge_base::codec::{CodecError, split_version, to_versioned};
+use shardforge_base::codec::is_default;
 use shardforge_base::format;
 use shardforge_base::format::Format;
 use shardforge_base::key::Key;
@@ -21,6 +19,7 @@ use std::sync::Arc;
 
 /// A parameter of a routine.
 #[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct RoutineParameter {
     /// Its direction.
     pub mode: ParameterMode,
@@ -29,8 +28,10 @@ pub struct RoutineParameter {
     /// Its type.
     pub ty: DataType,
     /// Its default.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub default: Option<StoredSql>,
     /// The OID of the domain, if `ty` is its base type.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub domain: Option<u32>,
 }
 
@@ -53,6 +54,7 @@ impl RoutineParameter {
 
 /// A function or procedure.
 #[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct RoutineDescriptor {
     /// Its number.
     pub oid: u32,
@@ -65,23 +67,21 @@ pub struct RoutineDescriptor {
     /// OID of its owner.
     pub owner: u32,
     /// All parameters.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub parameters: Vec<RoutineParameter>,
     /// The type of the result, or of its rows. `record` if it consists of output parameters.
     pub returns: DataType,
     /// The OID of the domain, if `returns` is its base type.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub domain: Option<u32>,
     /// Its code and other properties.
     pub options: RoutineOptions,
     /// The meaning of the names in a body that is no string.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub resolved: Option<Box<Resolutions>>,
     /// What it is.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub form: RoutineForm,
-    /// Whether the key of its row contains the declared types. Otherwise it contains their base types.
-    #[serde(skip)]
-    pub has_declared_key: bool,
 }
 
 impl RoutineDescriptor {
@@ -165,71 +165,27 @@ impl RoutineDescriptor {
 impl Described for RoutineDescriptor {
     const TABLE: SystemTable = SystemTable::Routines;
     const FORMAT: Format = format::ROUTINE;
-
-    fn has_type(&self, test: fn(&DataType) -> bool) -> bool {
-        test(&self.returns) || self.parameters.iter().any(|own| test(&own.ty))
-    }
+    crate::named_codec!();
 
     fn key(&self) -> Key {
         if self.form.linguistic_kind().is_some() {
             return Self::TABLE.key_in(self.database, &[&self.schema, &self.name, self.kind()]);
         }
-        // The keys are older than the OIDs for the arrays of a relation's rows.
-        let number = |ty: &DataType| match ty {
-            DataType::Array(_) if ty.is_of_relation() => DataType::array_of(DataType::Record).oid(),
-            _ => ty.oid(),
-        };
-        let types = Vec::from_iter(self.inputs().map(|own| match self.has_declared_key {
-            true => format!("d{}", own.domain.unwrap_or_else(|| number(&own.ty))),
-            false => number(&own.ty).to_string(),
-        }));
+        // A stored type of a user has only the OID of its elements, so the key cannot contain that of its arrays.
+        let declared =
+            |input: &RoutineParameter| match (input.domain, &input.ty, input.ty.user_oid()) {
+                (None, ty, Some(element)) if ty.is_nested() => format!("{element}[][]"),
+                (None, DataType::Array(_), Some(element)) => format!("{element}[]"),
+                _ => input.declared_oid().to_string(), // is no array of a user's type
+            };
+        let types = Vec::from_iter(self.inputs().map(declared));
         Self::TABLE.key_in(self.database, &[&self.schema, &self.name, &types.join(",")])
-    }
-
-    fn properties(&mut self, all: &mut PropertyVisitor) {
-        super::stored::HasStoredSql::text_properties(self, all);
-        all.field("clauses", 0, &mut self.options.clauses);
-        all.field("form", 0, &mut self.form);
-        all.feature("linguistic", self.form.linguistic_kind().is_some());
-        all.field("declared key", 0, &mut self.has_declared_key);
-        all.field("resolved", 0, &mut self.resolved);
-        if let Some(own) = &mut self.resolved {
-            all.field("nested arrays in the body", 0, &mut own.nests_arrays);
-        }
-        all.feature("implied operator", self.resolved.iter().any(|own| own.implies_operator()));
-        all.feature(
-            "operator ==",
-            matches!(self.form, RoutineForm::Operator(..)) && self.name == "==",
-        );
-        if let RoutineForm::Aggregate(plain, moving) = &mut self.form {
-            for (at, own) in [plain].into_iter().chain(moving).enumerate() {
-                all.field("aggregate clauses", at, &mut own.clauses);
-            }
-        }
-        let is_new = |own: &RoutineParameter| match own.ty {
-            DataType::AnyElement | DataType::AnyArray => {
-                own.mode != ParameterMode::In || own.default.is_some()
-            }
-            _ => matches!(own.ty, DataType::AnyEnum | DataType::AnyNonArray),
-        };
-        all.feature("polymorphic", self.parameters.iter().any(is_new));
-    }
-
-    fn encode_fields(&self) -> Bytes {
-        to_versioned(Self::FORMAT, &((self, self.domain), resolutions(self)))
-    }
-
-    fn decode_fields(row: &[u8]) -> Result<Self, CodecError> {
-        let (version, parts) = split_version(Self::FORMAT, row)?;
-        match version {
-            1 => decode_resolved(parts, false, |own: Self| own),
-            _ => decode_resolved(parts, true, |(own, domain)| Self { domain, ..own }),
-        }
     }
 }
 
 /// A trigger. It is part of its table's descriptor.
 #[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct TriggerDescriptor {
     /// Its number.
     pub oid: u32,
@@ -238,19 +194,24 @@ pub struct TriggerDescriptor {
     /// Timing, level and events.
     pub kind: TriggerKind,
     /// Ids of the columns of `UPDATE OF`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub columns: Vec<u16>,
     /// The condition in `WHEN`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub condition: Option<StoredSql>,
     /// Ids of the columns that the trigger names.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub uses: Vec<u16>,
     /// OID of the function.
     pub function: u32,
     /// The values of `TG_ARGV`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub arguments: Vec<String>,
     /// Whether it fires.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub enabled: bool,
     /// Its further clauses.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub clauses: TriggerClauses,
 }
 
@@ -258,12 +219,6 @@ impl TriggerDescriptor {
     /// Returns its letter in `pg_trigger.tgenabled`.
     pub fn mode(&self) -> char {
         if self.enabled { self.clauses.mode.unwrap_or('O') } else { 'D' }
-    }
-
-    pub(super) fn properties(&mut self, at: usize, all: &mut PropertyVisitor) {
-        all.field("trigger clauses", at, &mut self.clauses);
-        all.field("referenced table", at, &mut self.clauses.referenced);
-        all.field("built-in trigger", at, &mut (self.function < super::descriptor::FIRST_USER_OID));
     }
 }
 

@@ -4,6 +4,7 @@
 
 use super::collation::CollationDefinition;
 use serde::{Deserialize, Serialize};
+use shardforge_base::codec::is_default;
 use shardforge_parser::ast::RoutineKind;
 use shardforge_value::types::CastContext;
 
@@ -31,49 +32,63 @@ pub enum RoutineForm {
 
 /// How an aggregate is computed.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct AggregateSteps {
     /// OID of SFUNC.
     pub transition: u32,
     /// OID of STYPE.
     pub state: u32,
     /// OID of the user-defined type in STYPE.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub state_uses: Option<u32>,
     /// INITCOND
+    #[serde(default, skip_serializing_if = "is_default")]
     pub initial: Option<String>,
     /// OID of FINALFUNC.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub finish: Option<u32>,
     /// FINALFUNC_EXTRA
+    #[serde(default, skip_serializing_if = "is_default")]
     pub has_extra: bool,
     /// OID of COMBINEFUNC, or of MINVFUNC for moving frames. It is only shown.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub shortcut: Option<u32>,
     /// The letter for FINALFUNC_MODIFY, and SSPACE. They are only shown.
     pub hints: (char, i32),
-    /// The clauses that are stored as a property.
-    #[serde(skip)]
+    /// Its further clauses.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub clauses: AggregateClauses,
 }
 
 /// Further clauses of an aggregate.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct AggregateClauses {
     /// For an ordered-set aggregate, the number of its parameters before ORDER BY.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub direct: Option<usize>,
     /// HYPOTHETICAL
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_hypothetical: bool,
     /// The OID of STYPE, if that is a domain.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub state_domain: Option<u32>,
     /// OID of SORTOP. It is only shown.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub sort_operator: Option<u32>,
 }
 
 /// The attributes of an operator for PostgreSQL's optimizer. They are only shown.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct OperatorHints {
     /// The symbols of COMMUTATOR and NEGATOR.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub related: [Option<String>; 2],
     /// The OIDs of RESTRICT and JOIN, or 0.
     pub estimators: [u32; 2],
     /// HASHES and MERGES
+    #[serde(default, skip_serializing_if = "is_default")]
     pub joins: [bool; 2],
 }
 

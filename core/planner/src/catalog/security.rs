@@ -3,18 +3,15 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use bytes::Bytes;
-
 use super::descriptor::FIRST_USER_OID;
 use super::lookup::CatalogScope;
 use super::objects::ViewDescriptor;
 use super::snapshot::{Catalog, DATABASE_OWNER, Relation, UserType};
-use super::stored::{decode_resolved, resolutions};
 use super::system_table::{Described, SystemTable};
 use shardforge_base::auth::principal::{Principal, RoleGrant, SUPERUSER_OID};
 use shardforge_base::auth::privilege;
 use shardforge_base::auth::privilege::{AclItem, Rights, SecuredKind};
-use shardforge_base::codec::{CodecError, split_version, to_versioned};
+use shardforge_base::codec::is_default;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format;
 use shardforge_base::format::Format;
@@ -62,21 +59,27 @@ pub type ProtectionKey = (u32, u32, Option<(u32, SecuredKind)>);
 
 /// The privileges and policies of one object. Objects without changes have none.
 #[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Protection {
     /// What it protects.
     pub of: ProtectionKey,
     /// The lists by `attnum`. Zero is the whole object.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub lists: BTreeMap<i16, Vec<AclItem>>,
     /// Policies apply.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub row_security: bool,
     /// They apply to the owner too.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_forced: bool,
     /// The policies of a table.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub policies: Vec<RowPolicy>,
 }
 
 /// A row-level security policy.
 #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct RowPolicy {
     /// Its number.
     pub oid: u32,
@@ -85,22 +88,28 @@ pub struct RowPolicy {
     /// The commands, as the privileges that they need.
     pub commands: Rights,
     /// AS RESTRICTIVE.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_restrictive: bool,
     /// The roles to which it applies.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub roles: Vec<u32>,
     /// For existing rows.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub using: Option<PolicyCondition>,
     /// For new rows.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub check: Option<PolicyCondition>,
 }
 
 /// A condition, stored as the view `SELECT true FROM table WHERE condition` without a schema. So it keeps its
 /// meaning after a renaming and with any search path.
 #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct PolicyCondition {
     /// The query.
     pub view: ViewDescriptor,
     /// It runs as a query for each row.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub has_subquery: bool,
 }
 
@@ -113,29 +122,12 @@ impl RowPolicy {
 impl Described for Protection {
     const TABLE: SystemTable = SystemTable::Protections;
     const FORMAT: Format = format::PROTECTION;
+    crate::named_codec!();
 
     fn key(&self) -> Key {
         let (database, object, defaults) = self.of;
         let (schema, kind) = defaults.map_or((0, 0), |(schema, kind)| (schema, kind as u32 + 1));
         Self::TABLE.key(&[database, object, schema, kind].map(u32::to_be_bytes).concat())
-    }
-
-    fn encode_fields(&self) -> Bytes {
-        to_versioned(Self::FORMAT, &(self, resolutions(self)))
-    }
-
-    fn decode_fields(row: &[u8]) -> Result<Self, CodecError> {
-        let (version, parts) = split_version(Self::FORMAT, row)?;
-        decode_resolved(parts, 1 < version, |own: Self| own)
-    }
-
-    fn properties(&mut self, all: &mut super::property::PropertyVisitor) {
-        super::stored::HasStoredSql::text_properties(self, all);
-        let (_, object, defaults) = self.of;
-        all.feature(
-            "built-in function",
-            defaults.is_none() && functions::by_id(FunctionId(object)).is_some(),
-        );
     }
 }
 
@@ -251,15 +243,11 @@ impl Catalog {
         }
     }
 
-    /// The objects of a database and the database itself, without indexes and partitions.
+    /// The objects of a database and the database itself, without indexes.
     pub fn all_secured(&self, database: u32) -> impl Iterator<Item = Secured> {
-        let is_part = |relation: &Relation| {
-            relation.index().is_some()
-                || matches!(relation, Relation::Table(table) if table.is_inline())
-        };
         let oids = self
             .relations(database)
-            .filter(move |relation| !is_part(relation))
+            .filter(|relation| relation.index().is_none())
             .map(Relation::oid)
             .chain(self.routines(database).map(|own| own.oid))
             .chain(self.types(database).map(|own| own.descriptor.definition.oid))

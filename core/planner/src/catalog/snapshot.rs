@@ -131,7 +131,7 @@ pub struct Catalog {
     pub(super) default_collations: SharedMap<u32, Rc<super::collation::CollationDefinition>>,
     pub(super) schemas: SharedMap<(u32, String), Rc<SchemaDescriptor>>,
     pub(super) relations: SharedMap<u32, Relation>,
-    /// Relations by database, schema, name and OID. The index of an inline partition may have the name of another relation.
+    /// Relations by database, schema, name and OID.
     pub(super) names: SharedMap<(u32, Rc<str>, Rc<str>, u32), Relation>,
     /// The other keys of each relation, with its OID.
     pub(super) keys: SharedMap<(RelationKey, u32), ()>,

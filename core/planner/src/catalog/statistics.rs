@@ -11,6 +11,7 @@ use super::descriptor::ColumnDescriptor;
 use super::snapshot::Catalog;
 use super::stored::StoredSql;
 use super::system_table::{Described, SystemTable};
+use shardforge_base::codec::is_default;
 use shardforge_base::format;
 use shardforge_base::format::Format;
 use shardforge_base::key::Key;
@@ -30,6 +31,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The distribution of a column's values, as in `pg_stats`. Shares are fractions of all rows.
 #[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ColumnStatistics {
     /// The id of the column, and the OID of the type that it had; or the result of [`expression_id`].
     pub column: (u16, u32),
@@ -40,8 +42,10 @@ pub struct ColumnStatistics {
     /// The number of distinct values without NULL.
     pub distinct: f64,
     /// The most common values with their shares.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub common: Vec<(Datum, f64)>,
     /// Ascending values that divide the others into groups of equal size.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub bounds: Vec<Datum>,
     /// The correlation between the order of the values and that of the rows, from -1 to 1.
     pub correlation: f64,
@@ -49,6 +53,7 @@ pub struct ColumnStatistics {
 
 /// What ANALYZE has found in a table.
 #[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct TableStatistics {
     /// The OID of the table.
     pub table: u32,
@@ -57,6 +62,7 @@ pub struct TableStatistics {
     /// The size of the rows without compression, in bytes.
     pub bytes: f64,
     /// The columns, followed by the expressions of indexes. Empty if the table has no rows.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub columns: Vec<ColumnStatistics>,
 }
 
@@ -89,6 +95,7 @@ impl TableStatistics {
 impl Described for TableStatistics {
     const TABLE: SystemTable = SystemTable::Statistics;
     const FORMAT: Format = format::STATISTICS;
+    crate::named_codec!();
 
     fn key(&self) -> Key {
         Self::TABLE.key(&self.table.to_be_bytes())

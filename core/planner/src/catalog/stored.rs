@@ -10,16 +10,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use super::descriptor::{FIRST_USER_OID, TableDescriptor};
 use super::objects::{TypeDescriptor, TypeShape, ViewDescriptor};
-use super::property::PropertyVisitor;
 use super::routine::RoutineDescriptor;
 use super::security::Protection;
 use shardforge_base::codec::Reader;
-use shardforge_base::codec::{CodecError, from_postcard};
+use shardforge_base::codec::is_default;
 use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::ObjectName;
 use shardforge_parser::{TextPart, respelled};
@@ -29,60 +27,56 @@ use shardforge_value::types::compound::Compound;
 use shardforge_value::types::type_table::oid;
 
 /// An expression or query in a descriptor.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct StoredSql {
     /// Its text.
     pub text: String,
     /// The meaning of its names and literals.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub resolved: Box<Resolutions>,
 }
 
 /// What the binder has resolved in a text.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Resolutions {
     /// By the position of a table in FROM: its place in [`ViewDescriptor::tables`], and the byte at which it ends with
     /// its alias.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub tables: BTreeMap<u32, (usize, usize)>,
     /// By the position of a column of the table to which the expression belongs: its id, or `None` for the whole row.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub columns: BTreeMap<u32, Option<u16>>,
     /// By the OID of a table and the name of a field of its rows: the id of the column. An entry with an empty name and
     /// the id `u16::MAX` means that the other entries of the table are all columns that it had.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub fields: BTreeMap<(u32, String), u16>,
     /// By the position and the name of a call: the OID of the user-defined routine. In the body of a routine, a relation has an
     /// entry with an empty name. So has a parameter, with the OID 0. A collation has an entry with the name `COLLATE`,
     /// and the constraint of ON CONFLICT one with the name `ON CONSTRAINT`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub routines: BTreeMap<(u32, String), u32>,
     /// By the parts of a name: the OID of the user-defined type, and whether the name is that of its arrays.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub types: BTreeMap<Vec<String>, (u32, bool)>,
     /// By a string and the OID and modifier of the type that it gets: its value.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub literals: BTreeMap<(String, u32, i32), StoredLiteral>,
-    /// Set if an earlier program has stored the text and the upgrade has not resolved it yet. For a view it contains the
-    /// search path of that time.
-    pub pending: Option<Vec<String>>,
-    /// Whether the text has a form of SQL/JSON or SQL/XML, which earlier programs cannot read. It is a property.
-    #[serde(skip)]
-    pub has_forms: bool,
-    /// Whether it builds arrays of a domain over an array. For earlier programs, ARRAY adds a dimension. It is a property.
-    #[serde(skip)]
-    pub nests_arrays: bool,
 }
 
 /// Begins the name under which [`Resolutions::routines`] has an operator that IN, BETWEEN or CASE implies.
 pub(crate) const IMPLIED: char = '\0';
 
-impl Resolutions {
-    /// Whether the text uses a user-defined operator without its symbol. Earlier programs would not see that.
-    pub(super) fn implies_operator(&self) -> bool {
-        self.routines.keys().any(|(_, name)| name.starts_with(IMPLIED))
-    }
-}
-
 /// The value of a string whose conversion depends on the session, the time or the catalog.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct StoredLiteral {
     /// The value in the encoding of `value::codec`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub value: Vec<u8>,
     /// The positions at which the string has this value.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub positions: BTreeSet<u32>,
 }
 
@@ -90,19 +84,6 @@ pub struct StoredLiteral {
 impl From<&str> for StoredSql {
     fn from(text: &str) -> Self {
         Self { text: text.to_owned(), resolved: Box::default() }
-    }
-}
-
-/// Writes only the text. The resolutions of all texts follow their descriptor.
-impl Serialize for StoredSql {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&self.text)
-    }
-}
-
-impl<'de> Deserialize<'de> for StoredSql {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer).map(Self::pending)
     }
 }
 
@@ -136,12 +117,6 @@ impl StoredSql {
     /// Whether the text has a COLLATE clause. Its bound form does not show that.
     pub fn names_collation(&self) -> bool {
         self.resolved.routines.keys().any(|(_, name)| name == "COLLATE")
-    }
-
-    /// Returns a text of an earlier program.
-    pub(super) fn pending(text: String) -> Self {
-        let resolved = Resolutions { pending: Some(Vec::new()), ..Resolutions::default() };
-        Self { text, resolved: Box::new(resolved) }
     }
 
     /// Returns the default with which a column takes the next value of a sequence.
@@ -204,42 +179,8 @@ impl StoredSql {
 
 /// A descriptor that contains expressions or queries.
 pub trait HasStoredSql: Clone {
-    /// Returns them in the order in which their resolutions are stored.
+    /// Returns all of them.
     fn stored_mut(&mut self) -> Vec<&mut StoredSql>;
-
-    /// Lists the properties of its texts.
-    fn text_properties(&mut self, all: &mut PropertyVisitor) {
-        for (at, text) in self.stored_mut().into_iter().enumerate() {
-            all.field("SQL/JSON or SQL/XML", at, &mut text.resolved.has_forms);
-            all.field("nested arrays", at, &mut text.resolved.nests_arrays);
-            all.feature("implied operator", text.resolved.implies_operator());
-        }
-    }
-}
-
-/// Returns the resolutions that follow a descriptor in its row.
-pub(super) fn resolutions(descriptor: &impl HasStoredSql) -> Vec<Resolutions> {
-    let mut copy = descriptor.clone();
-    copy.stored_mut().into_iter().map(|own| std::mem::take(&mut *own.resolved)).collect()
-}
-
-/// Decodes the parts of a descriptor and joins them. Resolutions follow the parts if `is_resolved` is set.
-pub(super) fn decode_resolved<P: DeserializeOwned, D: HasStoredSql>(
-    bytes: &[u8],
-    is_resolved: bool,
-    join: impl FnOnce(P) -> D,
-) -> Result<D, CodecError> {
-    if !is_resolved {
-        return from_postcard(bytes).map(join);
-    }
-    let (parts, all): (P, Vec<Resolutions>) = from_postcard(bytes)?;
-    let mut descriptor = join(parts);
-    let texts = descriptor.stored_mut();
-    if texts.len() != all.len() {
-        return Err(CodecError::Malformed("not one list of resolutions for each text"));
-    }
-    texts.into_iter().zip(all).for_each(|(text, resolved)| *text.resolved = resolved);
-    Ok(descriptor)
 }
 
 impl HasStoredSql for TableDescriptor {

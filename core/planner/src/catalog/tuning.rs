@@ -7,25 +7,31 @@ use std::rc::Rc;
 use serde::{Deserialize, Serialize};
 
 use super::descriptor::TableDescriptor;
-use super::property::PropertyVisitor;
 use super::snapshot::Catalog;
 use super::stored::StoredSql;
+use shardforge_base::codec::is_default;
 
 /// Names and values, in the order in which they were set.
 pub type StorageParameters = Vec<(String, String)>;
 
 /// The settings of a table.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct TableTuning {
     /// `WITH (…)`
+    #[serde(default, skip_serializing_if = "is_default")]
     pub parameters: StorageParameters,
     /// `UNLOGGED`
+    #[serde(default, skip_serializing_if = "is_default")]
     pub is_unlogged: bool,
     /// The OID of the index of CLUSTER ON. It may have been dropped.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub clustered: Option<u32>,
     /// `pg_class.relreplident` unless it is the default, with the OID of its index or 0.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub replica: Option<(char, u32)>,
     /// `CREATE STATISTICS`
+    #[serde(default, skip_serializing_if = "is_default")]
     pub statistics: Vec<StatisticsObject>,
 }
 
@@ -35,25 +41,29 @@ pub const STATISTICS_KINDS: [(&str, &str); 3] =
 
 /// Extended statistics.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct StatisticsObject {
     /// Its number.
     pub oid: u32,
     /// Its name.
     pub name: String,
     /// Ids of its columns, in ascending order.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub columns: Vec<u16>,
     /// Which of [`STATISTICS_KINDS`] it has.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub kinds: [bool; 3],
     /// `SET STATISTICS`
+    #[serde(default, skip_serializing_if = "is_default")]
     pub target: Option<i32>,
     /// Its expressions.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub expressions: Vec<StoredSql>,
     /// The OID of its schema, unless that follows its table.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub schema: Option<u32>,
     /// Its owner, unless that follows its table.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub owner: Option<u32>,
 }
 
@@ -91,30 +101,26 @@ impl StatisticsObject {
             self.schema.and_then(|oid| catalog.schemas(table.database).find(|own| own.oid == oid));
         own.as_ref().map_or(&table.schema, |own| &own.name).clone()
     }
-
-    pub(super) fn properties(&mut self, at: usize, all: &mut PropertyVisitor) {
-        all.field("statistics schema", at, &mut self.schema);
-        all.field("statistics owner", at, &mut self.owner);
-        let mut stored =
-            Vec::from_iter(self.expressions.drain(..).map(|own| (own.text, own.resolved)));
-        all.field("statistics expressions", at, &mut stored);
-        self.expressions
-            .extend(stored.into_iter().map(|(text, resolved)| StoredSql { text, resolved }));
-    }
 }
 
 /// The settings of a column. `None` stands for the default.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ColumnTuning {
     /// `SET (…)`
+    #[serde(default, skip_serializing_if = "is_default")]
     pub parameters: StorageParameters,
     /// `SET STATISTICS`
+    #[serde(default, skip_serializing_if = "is_default")]
     pub statistics: Option<i32>,
     /// `pg_attribute.attstorage`
+    #[serde(default, skip_serializing_if = "is_default")]
     pub storage: Option<char>,
     /// `pg_attribute.attcompression`
+    #[serde(default, skip_serializing_if = "is_default")]
     pub compression: Option<char>,
     /// The OID of its collation.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub collation: Option<u32>,
 }
 
@@ -127,11 +133,15 @@ impl ColumnTuning {
 
 /// The settings of an index.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct IndexTuning {
     /// `WITH (…)`
+    #[serde(default, skip_serializing_if = "is_default")]
     pub parameters: StorageParameters,
     /// `SET STATISTICS`, by the position of the key.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub statistics: BTreeMap<usize, i32>,
     /// The OIDs of the collations that differ from those of the columns, by the position of the key.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub collations: BTreeMap<usize, u32>,
 }

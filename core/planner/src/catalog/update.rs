@@ -353,9 +353,6 @@ impl Catalog {
         for parent in &table.inheritance.parents {
             self.heirs.set((*parent, table.oid), is_added.then_some(()));
         }
-        for part in table.inline_partitions() {
-            self.set_table(&Rc::new(part), is_added, links);
-        }
         for at in 0..table.indexes.len() {
             self.set_relation(Relation::Index(Rc::clone(table), at), is_added);
         }

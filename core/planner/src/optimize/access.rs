@@ -92,12 +92,7 @@ pub(super) fn over_keys<'a>(index: &IndexDescriptor, expr: &'a Expr) -> Cow<'a, 
 }
 
 fn over_expressions<'a>(index: &IndexDescriptor, expr: &'a Expr) -> Cow<'a, Expr> {
-    let Some(bound) = index
-        .options
-        .bound
-        .0
-        .get()
-        .filter(|bound| !bound.expressions.is_empty() && !bound.is_outdated())
+    let Some(bound) = index.options.bound.0.get().filter(|bound| !bound.expressions.is_empty())
     else {
         return Cow::Borrowed(expr);
     };
@@ -139,11 +134,7 @@ impl<'a> IndexConditions<'a> {
             .bound
             .0
             .get()
-            .filter(|own| {
-                index.options.build.is_none()
-                    && !own.is_outdated()
-                    && !index.options.collation.is_stale()
-            })?
+            .filter(|_| index.options.build.is_none() && !index.options.collation.is_stale())?
             .normalized;
         if let Some(predicate) = predicate {
             let all: Vec<Expr> = conjuncts.iter().map(Expr::normalized).collect();

@@ -10,7 +10,6 @@ use std::ops::Range;
 use super::execution::ExecContext;
 use crate::store::table_access::{PREFIX_BYTES, TableAccess, VERSION_BYTES};
 use shardforge_base::error::SqlError;
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::IndexId;
 use shardforge_base::key::Key;
 use shardforge_base::{budget, work};
@@ -60,11 +59,8 @@ pub fn of_row(
     }
 }
 
-/// Returns `xmin` for the id of a row. Fails with 0A000 while a node may update rows without counting.
-pub fn stamp(context: &ExecContext, id: &[u8]) -> Result<Datum, SqlError> {
-    if context.services.config.node_services.cluster_version() < ClusterVersion::ROW_TYPES {
-        return Err(SqlError::unsupported("system column \"xmin\" before cluster version 12"));
-    }
+/// Returns `xmin` for the id of a row.
+pub fn stamp(_: &ExecContext, id: &[u8]) -> Result<Datum, SqlError> {
     Ok(id.first_chunk().map_or(Datum::Null, |stamp| Datum::Oid(u32::from_be_bytes(*stamp))))
 }
 

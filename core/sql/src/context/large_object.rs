@@ -9,7 +9,6 @@ use crate::store::large_object::{
 use crate::store::rows;
 use shardforge_base::auth::privilege::{self, AclItem, Rights};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
 use shardforge_base::timestamp::Timestamp;
@@ -34,11 +33,6 @@ impl ExecContext {
     /// Returns the id of an object in the current database.
     pub fn large_object(&self, oid: u32) -> LargeObjectId {
         LargeObjectId { database: self.facts.database.oid, oid }
-    }
-
-    /// Whether the cluster version permits large objects.
-    pub fn has_large_objects(&self) -> bool {
-        ClusterVersion::COLLATIONS <= self.services.config.node_services.cluster_version()
     }
 
     /// Whether `lo_compat_privileges` disables the checks of the functions.
@@ -143,13 +137,6 @@ async fn lock(id: LargeObjectId, context: &ExecContext) -> Result<Option<Found>,
 
 /// Creates an empty object for the current role. The OID 0 requests an unused one. Fails with 23505 if another one is used.
 pub(super) async fn create(oid: u32, context: &ExecContext) -> Result<LargeObjectId, SqlError> {
-    if !context.has_large_objects() {
-        return Err(SqlError::new(
-            sqlstate::FEATURE_NOT_SUPPORTED,
-            "large objects need a newer cluster version",
-        )
-        .hint("Run `shardforge cluster finalize`."));
-    }
     let (txn, services, owner) = (&context.open.txn, &context.services, context.facts.user.oid);
     if FIRST_USER_OID <= owner {
         txn.lock_object(owner, LockMode::KeyShared, context.facts.wait).await?;

@@ -23,6 +23,7 @@ use shardforge_base::auth::secret::ClusterSecret;
 use shardforge_base::border::{self, PanicSite};
 use shardforge_base::buggify::Faults;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::format::ClusterVersion;
 use shardforge_base::heap::{HeapAccount, HeapMeter};
 use shardforge_base::id::{ClusterId, Incarnation, NodeId};
 use shardforge_base::rng::SecretRng;
@@ -60,6 +61,8 @@ pub struct InstanceConfig {
     pub row_cache_bytes: usize,
     /// The first settings.
     pub server: ServerSettings,
+    /// The newest cluster version that the node supports.
+    pub version_max: ClusterVersion,
     /// The node.
     pub node_services: Rc<dyn NodeServices>,
     /// The cluster.

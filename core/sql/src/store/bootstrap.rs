@@ -1,14 +1,14 @@
-//! Bootstrap of the catalog: writes the first databases and the superuser, or upgrades an older catalog.
+//! Bootstrap of the catalog: writes the first databases and the superuser.
 
 use super::rows;
-use super::upgrade;
 use crate::protocol::ScramVerifier;
 use shardforge_base::auth::principal::{Principal, SUPERUSER_OID};
 use shardforge_base::auth::scram::Verifier;
-use shardforge_base::format;
+use shardforge_base::routing::Route;
+use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::source::TxnSource;
-use shardforge_kv::txn::types::TxnOptions;
+use shardforge_kv::txn::types::{GetRequest, LockWait, TxnOptions};
 use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, FIRST_USER_OID};
 use shardforge_planner::catalog::objects::DefaultSetting;
 use shardforge_planner::catalog::system_table::SystemTable;
@@ -19,8 +19,8 @@ const DATABASES: [(u32, &str); 2] = [(5, "postgres"), (16, "shardforge")];
 /// Name of the counter from which objects get their numbers.
 pub(super) const OBJECT_COUNTER: &[u8] = b"oid";
 
-/// Writes the databases `postgres` and `shardforge` and the superuser. If there is a catalog already, upgrades its
-/// keys. `isolation` is the configured default level.
+/// Writes the databases `postgres` and `shardforge` and the superuser, unless there is a catalog already. `isolation` is the
+/// configured default level.
 ///
 /// # Errors
 ///
@@ -32,12 +32,18 @@ pub async fn bootstrap(
 ) -> Result<(), TxnError> {
     let txn = source.begin(TxnOptions::default());
     txn.begin_statement().await?;
-    if let Some(version) = upgrade::version(&txn).await? {
-        txn.rollback().await?;
-        return upgrade::upgrade(source, version).await;
+    let table = SystemTable::Counters;
+    let counter = GetRequest {
+        index_ref: table.index_ref(),
+        route: Route::All,
+        keys: vec![table.key(OBJECT_COUNTER)],
+        lock: LockMode::None,
+        wait: LockWait::No,
+    };
+    if txn.get(counter).await?.iter().any(Option::is_some) {
+        return txn.rollback().await;
     }
     txn.changes_catalog();
-    upgrade::insert_version(&txn, format::CATALOG.version).await?;
     for (oid, name) in DATABASES {
         let database = DatabaseDescriptor {
             oid,
@@ -58,7 +64,6 @@ pub async fn bootstrap(
         rows::insert_described(&txn, &DefaultSetting::read_committed()).await?;
     }
     let first = u64::from(FIRST_USER_OID).to_be_bytes();
-    let table = SystemTable::Counters;
     rows::insert(&txn, table, table.key(OBJECT_COUNTER), first.to_vec().into()).await?;
     txn.commit().await.map(|_| ())
 }

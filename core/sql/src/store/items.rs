@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::auth::privilege::{self, SecuredKind};
-use shardforge_base::codec::{CodecError, to_versioned};
+use shardforge_base::codec::{CodecError, to_named};
 use shardforge_base::format;
 use shardforge_base::id::TableId;
 use shardforge_base::identifier::quote_ident;
@@ -19,6 +19,7 @@ use shardforge_base::key::Key;
 use shardforge_planner::catalog::descriptor::{
     DatabaseDescriptor, SequenceDescriptor, TableDescriptor,
 };
+use shardforge_planner::catalog::index::IndexOptions;
 use shardforge_planner::catalog::objects::{
     CommentDescriptor, DefaultSetting, ExtensionDescriptor, SchemaDescriptor, TypeDescriptor,
     ViewDescriptor,
@@ -84,7 +85,7 @@ impl Item {
     }
 
     fn value(mut self, name: &'static str, value: &impl Serialize) -> Self {
-        self.facts.push((name, Some(to_versioned(format::TABLE, value))));
+        self.facts.push((name, Some(to_named(format::TABLE, value))));
         self
     }
 
@@ -184,7 +185,8 @@ impl Definition {
             Self::Sequence(own) => {
                 let name = [&*own.schema, &own.name];
                 let (schema, unnamed) = Default::default();
-                let rest = SequenceDescriptor { schema, name: unnamed, owner: 0, ..own.clone() };
+                let rest =
+                    SequenceDescriptor { schema, name: unnamed, owner: 0, sets: 0, ..own.clone() };
                 let item = names.item("sequence", own.database, &name, Some(own.owner));
                 Some(item.value("definition", &rest).value("restart", &own.sets))
             }
@@ -291,7 +293,9 @@ fn table_items(table: &TableDescriptor, names: &ItemNames<'_>, with_parts: bool)
         items.insert(("column", own.id.into(), 0), item);
     }
     for own in &table.indexes {
-        let item = Item::part("index", &own.name, &of).value("definition", &own.options);
+        // The phases of a build are no changes of the definition.
+        let options = IndexOptions { build: None, ..own.options.clone() };
+        let item = Item::part("index", &own.name, &of).value("definition", &options);
         items.insert(("index", own.oid, 0), item.flag(own.is_key(), "UNIQUE", "NOT UNIQUE"));
     }
     let checks = table.checks.iter().map(|own| (own.oid, &own.name, own.valid));

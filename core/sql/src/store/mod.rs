@@ -20,4 +20,3 @@ pub mod statistics;
 pub mod table_access;
 mod term_keys;
 pub mod two_phase;
-pub mod upgrade;

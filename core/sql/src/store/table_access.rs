@@ -57,10 +57,6 @@ pub struct TableAccess {
     pub descriptor: Rc<TableDescriptor>,
     encoder: RowEncoder,
     pub decoder: RowDecoder,
-    /// Whether the stored values of a column can contain padding.
-    pub stores_padding: bool,
-    /// Whether a column can contain an array.
-    pub stores_arrays: bool,
     /// The bound expressions of its descriptor. The executor sets them on the first use.
     pub rules: OnceCell<RowRules>,
     /// Buffer for encoding a row. The result is copied, so that it uses only the memory it needs.
@@ -94,9 +90,6 @@ impl TableAccess {
     pub fn new(descriptor: Rc<TableDescriptor>) -> Self {
         let types: Vec<_> = descriptor.columns.iter().map(|column| column.ty.clone()).collect();
         let defaults = defaults(&descriptor);
-        let stores_arrays =
-            types.iter().any(|ty| matches!(ty, DataType::Array(_) | DataType::Row(_)));
-        let stores_padding = types.iter().any(DataType::stores_padding);
         let (encoder, decoder) = if descriptor.dropped.is_empty() {
             let encoder = RowEncoder::new(types.clone());
             (encoder, RowDecoder::new(types, defaults))
@@ -107,7 +100,7 @@ impl TableAccess {
             (encoder, RowDecoder::with_dropped(stored_types(&descriptor), defaults))
         };
         let (rules, scratch, scans) = Default::default();
-        Self { descriptor, encoder, decoder, stores_padding, stores_arrays, rules, scratch, scans }
+        Self { descriptor, encoder, decoder, rules, scratch, scans }
     }
 
     /// Returns the counters of the index at a position, or those of full scans. Only the first call looks them up.

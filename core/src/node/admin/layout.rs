@@ -7,7 +7,6 @@ use super::super::message::PeerMessage;
 use super::super::moves;
 use super::super::shared::Shared;
 use super::call::Reply;
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{ClusterId, Incarnation, NodeId};
 use shardforge_kv::knob;
 use shardforge_kv::shard::map::ShardDescriptor;
@@ -57,11 +56,7 @@ impl GetLayout {
         reply.answer_later(shared, async |shared, _| {
             let (topology, mut silence) =
                 (Topology::clone(&shared.topology()), moves::reports(shared).silence);
-            silence.retain(|node, time| {
-                *node != shared.me()
-                    && *time < knob::live_silence_max()
-                    && ClusterVersion::API <= topology.version
-            });
+            silence.retain(|node, time| *node != shared.me() && *time < knob::live_silence_max());
             let peers = Vec::from_iter(silence.into_keys());
             let others = shared
                 .address_requests

@@ -82,7 +82,7 @@ pub struct NodeStatus {
 pub struct ShardStatus {
     /// The shard's id.
     pub id: ShardId,
-    /// Its split or merge, if one has begun. Programs of cluster version 2 send an epoch of 1 in this place.
+    /// Its split or merge, if one has begun.
     pub resizing: Resizing,
     /// Its leader. `None` if there is none, or if it or a majority of the replicas is not live.
     pub leader: Option<NodeId>,

@@ -121,6 +121,7 @@ pub(in crate::node) fn start_sql(
         heap: core.heap,
         row_cache_bytes: core.row_cache_bytes,
         server,
+        version_max: core.version_max,
         node_services,
         common,
     };

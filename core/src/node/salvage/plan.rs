@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::inventory::{Inventory, Remains};
-use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{ClusterId, NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_base::key::HashRange;
 use shardforge_base::timestamp::Timestamp;
@@ -90,7 +89,7 @@ impl SalvagePlan {
         lost.iter().for_each(|node| topology.set_state(*node, NodeState::Removed));
         for (node, inventory) in &survivors.all {
             topology.nodes.entry(*node).or_default().state = NodeState::Active;
-            topology.version = topology.version.max(inventory.version).max(ClusterVersion::ELASTIC);
+            topology.version = topology.version.max(inventory.version);
         }
         let record = |shard: &ShardSalvage| {
             let settled = Replicas { voters: [shard.node].into(), ..Replicas::default() };

@@ -342,7 +342,7 @@ impl NodeServices for NodeCalls {
     }
 
     fn cluster_version(&self) -> ClusterVersion {
-        self.0.upgrade().map_or(ClusterVersion::FIXED, |shared| shared.topology().version)
+        self.0.upgrade().map_or(ClusterVersion::FIRST, |shared| shared.topology().version)
     }
 
     fn alarms(&self) -> Vec<DatabaseError> {
@@ -371,9 +371,7 @@ impl NodeServices for NodeCalls {
     fn other_sessions(&self) -> LocalBoxFuture<'static, Vec<SessionView>> {
         let (shared, mut peers) = (self.0.upgrade(), self.nodes());
         Box::pin(Critical::new(async move {
-            let Some(shared) =
-                shared.filter(|shared| ClusterVersion::SPLITS <= shared.topology().version)
-            else {
+            let Some(shared) = shared else {
                 return Vec::new();
             };
             peers.retain(|node| *node != shared.me());
@@ -386,9 +384,7 @@ impl NodeServices for NodeCalls {
     }
 
     fn interrupt_elsewhere(&self, interruption: InterruptOrder) {
-        let Some(shared) =
-            self.0.upgrade().filter(|shared| ClusterVersion::SPLITS <= shared.topology().version)
-        else {
+        let Some(shared) = self.0.upgrade() else {
             return;
         };
         let has_process =

@@ -40,7 +40,6 @@ impl RowStamp {
         put_varint(out, u64::from(self.0 >> 16));
     }
 
-    /// Earlier programs have stored a hash and the version of the table in these bytes. The version can have more than 16 bits.
     #[inline]
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         let writer = u32::from(reader.u16()?);

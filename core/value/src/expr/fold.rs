@@ -7,7 +7,6 @@ use super::evaluation::eval;
 use super::tree::Expr;
 use crate::datum::Datum;
 use crate::functions::{self, Volatility};
-use crate::revision;
 use crate::types::DataType;
 use crate::types::datetime::Zone;
 use crate::types::dimensions::stacked_type;
@@ -45,7 +44,7 @@ fn fold(expr: &mut Expr, context: &EvalContext<'_>) {
     // The work and the result of converting a literal are proportional to its text.
     let is_literal =
         matches!(&*expr, Expr::Cast { from: DataType::Unknown, to, .. } if to.typmod() == -1);
-    if !is_literal && (!budget::may_fold() || has_outdated_result(expr)) {
+    if !is_literal && !budget::may_fold() {
         return;
     }
     let size = |operand: &Expr| match operand {
@@ -67,13 +66,6 @@ fn fold(expr: &mut Expr, context: &EvalContext<'_>) {
         budget::build(grown);
         *expr = Expr::Const(value, ty);
     }
-}
-
-/// Whether a call would give a result of the first revision. A plan must not keep it.
-fn has_outdated_result(expr: &Expr) -> bool {
-    let Expr::Call { function, .. } = expr else { return false };
-    revision::is_first()
-        && functions::by_id(*function).is_some_and(|def| revision::has_changed(def.name, true))
 }
 
 fn is_machine_number(expr: &Expr) -> bool {

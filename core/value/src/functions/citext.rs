@@ -5,7 +5,6 @@ use shardforge_base::error::SqlError;
 use super::registry::{FunctionDef, Outcome, SetOutcome, call, call_id, call_set, candidates};
 use crate::datum::Datum;
 use crate::expr::EvalContext;
-use crate::revision;
 use crate::types::compound::Compound;
 use crate::types::type_table::oid;
 
@@ -51,7 +50,6 @@ functions!(
             .flat_map(|c| c.is_ascii_punctuation().then_some('\\').into_iter().chain([c]));
         let pattern = Datum::text(&String::from_iter(escaped));
         match function.name {
-            _ if revision::is_first() => plain(&args),
             "strpos" => plain(&[Datum::text(&string.get::<&str>()?.to_lowercase()), lower]),
             "replace" => call_id(
                 REGEXP_REPLACE,
@@ -122,8 +120,6 @@ fn for_text(function: &FunctionDef, args: &[Datum]) -> &'static FunctionDef {
 fn with_flags(function: &FunctionDef, given: &[Datum]) -> Result<Vec<Datum>, SqlError> {
     let (mut args, at) = (as_texts(given), if function.name == "regexp_replace" { 3 } else { 2 });
     args.resize(at + 1, Datum::text(""));
-    if !revision::is_first() {
-        args[at] = Datum::text(&format!("i{}", args[at].get::<&str>()?));
-    }
+    args[at] = Datum::text(&format!("i{}", args[at].get::<&str>()?));
     Ok(args)
 }

@@ -5,7 +5,6 @@ use super::registry::{FunctionDef, Outcome, call_id, text};
 use crate::collation::{row_of, sort_key};
 use crate::datum::Datum;
 use crate::expr::EvalContext;
-use crate::revision::{self, FunctionRevision};
 use crate::types::bounds::Allowance;
 use shardforge_base::error::SqlError;
 
@@ -38,10 +37,8 @@ functions!(
 
     /// Only the letters of ASCII are letters in the locale C.
     #[sql(9349 ascii_case(TEXT, OID) -> TEXT, Immutable, internal)]
-    fn ascii_case(value: &str, function: u32, context: &EvalContext<'_>) -> Outcome {
-        if !revision::is_after(FunctionRevision::Third) {
-            return call_id(function, &[Datum::text(value)], context);
-        } else if function == UPPER {
+    fn ascii_case(value: &str, function: u32) -> Outcome {
+        if function == UPPER {
             return text(value.to_ascii_uppercase());
         }
         let mut out = value.to_ascii_lowercase();

@@ -67,7 +67,7 @@ functions!(
         Ok(lexemes(&TextDictionary::of(name, context)?, word).unwrap_or_default())
     }
 
-    /// Definitions of earlier programs can have the name of the dictionary as `text`.
+    /// The name of the dictionary can also be a value of `text`.
     #[sql(14501 unaccent(TEXT, TEXT) -> TEXT, Immutable)]
     #[sql(14502 unaccent(REGDICTIONARY, TEXT) -> TEXT, Immutable)]
     fn unaccent_with(dictionary: &Datum, word: &str, context: &EvalContext<'_>) -> Outcome {

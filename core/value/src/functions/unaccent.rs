@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use super::registry::{Outcome, text};
-use crate::revision;
 use crate::types::bounds::Allowance;
 
 /// Each word of the file is a character and its replacement.
@@ -29,27 +28,9 @@ pub(crate) fn without_accents(value: &str) -> String {
     let mut out = String::new();
     for c in value.chars() {
         match RULES.get(&c) {
-            _ if revision::is_first() => push_first(c, &mut out),
             Some(plain) => out.push_str(plain),
             None => out.push(c),
         }
     }
     out
-}
-
-/// Appends a character as the first [`revision`] has replaced it.
-fn push_first(c: char, out: &mut String) {
-    const OTHERS: &str = "ßss ÆAE æae ŒOE œoe ØO øo ŁL łl ĐD đd ÐD ðd ÞTH þth ıi";
-    if let Some(plain) = OTHERS.split(' ').find_map(|rule| rule.strip_prefix(c)) {
-        out.push_str(plain);
-    } else if matches!(c, '\u{c0}'..='\u{3ff}' | '\u{1e00}'..='\u{1fff}') {
-        let decomposer = icu_normalizer::DecomposingNormalizer::new_nfd();
-        out.extend(
-            decomposer
-                .normalize_iter([c].into_iter())
-                .filter(|part| !('\u{300}'..='\u{36f}').contains(part)),
-        );
-    } else {
-        out.push(c);
-    }
 }

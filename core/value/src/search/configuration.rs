@@ -9,12 +9,10 @@ use super::dictionary::{Lexized, TextDictionary};
 use super::tokens::{TokenClass, tokens};
 use crate::datum::Datum;
 use crate::expr::EvalContext;
-use crate::revision;
 use crate::types::DataType;
 use crate::types::compound::Compound;
 use crate::types::type_table::oid::{REGCONFIG, REGDICTIONARY};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::work;
 
 /// The OID of the only parser.
 pub const DEFAULT_PARSER: u32 = 3722;
@@ -143,28 +141,8 @@ impl TextConfiguration {
     /// Returns the lexeme at each position of a text, or `None` for a stop word.
     pub(crate) fn lexemes(&self, text: &str) -> Result<Vec<Option<String>>, SqlError> {
         check_length(text.len())?;
-        if let (Self::BuiltIn(own), true) = (self, revision::is_first()) {
-            return Ok(own.first_lexemes(text));
-        }
         let all = tokens(text)?.into_iter().filter(|(_, word)| word.len() <= WORD_BYTES_MAX);
         Ok(all.filter_map(|(class, word)| self.lexeme(class, word)).collect())
-    }
-}
-
-impl TextDictionary {
-    /// Returns the lexemes of the first [`revision`].
-    fn first_lexemes(self, text: &str) -> Vec<Option<String>> {
-        let lexeme = |word: &str| {
-            work::charge(work::ROW);
-            let has_stem = word.chars().all(|c| c.is_alphabetic() || c == '-');
-            let is_kept = self.language != "english" || !self.is_stop_word(word);
-            is_kept.then(|| if has_stem { self.stem(word.to_owned()) } else { word.to_owned() })
-        };
-        first_tokens(&text.to_lowercase())
-            .into_iter()
-            .filter(|word| word.len() <= WORD_BYTES_MAX)
-            .map(lexeme)
-            .collect()
     }
 }
 
@@ -174,24 +152,6 @@ pub(crate) fn lower_case(word: &str) -> String {
         true => word.to_ascii_lowercase(),
         false => word.chars().filter_map(|c| c.to_lowercase().next()).collect(),
     }
-}
-
-/// Returns the tokens of the first [`revision`].
-fn first_tokens(text: &str) -> Vec<&str> {
-    let mut tokens = Vec::new();
-    for (at, piece) in text.split('<').enumerate() {
-        let is_tag = 0 < at && piece.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/');
-        let piece = piece.split_once('>').filter(|_| is_tag).map_or(piece, |(_, rest)| rest);
-        let words = piece.split(|c: char| !c.is_alphanumeric() && !".@/-".contains(c));
-        for word in words.flat_map(|word| word.split("..")).flat_map(|word| word.split("--")) {
-            let word = word.trim_matches(|c: char| !c.is_alphanumeric());
-            tokens.extend((!word.is_empty()).then_some(word));
-            if word.contains('-') && !word.contains(['.', '@', '/']) {
-                tokens.extend(word.split('-'));
-            }
-        }
-    }
-    tokens
 }
 
 /// Fails with 54000 if a document has too many bytes.

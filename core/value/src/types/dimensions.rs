@@ -357,17 +357,6 @@ impl Datum {
         if let Self::Array(array) = self { array.lower_bounds() } else { &[] }
     }
 
-    /// Whether it is or contains an array that does not begin at 1.
-    pub fn has_bounds(&self) -> bool {
-        match self {
-            Self::Array(array) => {
-                !array.lows.is_empty() || array.items.iter().any(Self::has_bounds)
-            }
-            Self::Record(record) => record.values.iter().any(Self::has_bounds),
-            _ => false, // contains no array of the user
-        }
-    }
-
     /// The shape of an array. Other values have no dimension.
     pub(crate) fn shape(&self) -> Vec<usize> {
         match self {

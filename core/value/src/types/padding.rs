@@ -65,7 +65,6 @@ impl Datum {
 
 impl DataType {
     /// Whether stored values can contain padding, because the type or a part of it is `bpchar` without a length.
-    /// Programs before [`ClusterVersion::PADDING`](shardforge_base::format::ClusterVersion::PADDING) would compare it.
     pub fn stores_padding(&self) -> bool {
         match self {
             Self::Array(element) => element.stores_padding(),

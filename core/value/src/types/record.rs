@@ -50,11 +50,6 @@ impl TypeRules {
         Self { domain, ..Self::default() }
     }
 
-    /// Whether they name the fields of an interval.
-    pub fn has_fields(&self) -> bool {
-        self.precision.and_then(TimePrecision::fields).is_some()
-    }
-
     /// Returns the rules that all values have. There are none if two differ.
     pub fn common(all: impl IntoIterator<Item = Self>) -> Self {
         let mut all = all.into_iter();

@@ -12,9 +12,10 @@ use crate::support::{
     Text, items, logged, prepared, refuses_to_start, scale, sleep_ms, wait_serving,
 };
 
-const VERSION: u32 = 15;
-/// The last version without merges.
-const OLD_VERSION: u32 = 3;
+/// The version that only tests choose.
+const VERSION: u32 = 2;
+/// The version of a node without `cluster.max_version`.
+const OLD_VERSION: u32 = 1;
 const SETTINGS: &str = "cluster.dead_after_sec = 5";
 
 /// The nodes begin with the program `SHARDFORGE_OLD_BIN` if that is set.
@@ -23,7 +24,6 @@ fn a_cluster_grows_loses_nodes_and_shrinks() {
     let mut cluster = prepared(5, Security::SharedCertificates, SETTINGS);
     let program = cluster.nodes[0].program.clone();
     for node in &mut cluster.nodes {
-        limit_version(node, Some(VERSION - 1));
         if let Some(old) = env::var_os("SHARDFORGE_OLD_BIN") {
             node.program = fs::canonicalize(old).unwrap();
         }
@@ -47,7 +47,7 @@ fn a_cluster_grows_loses_nodes_and_shrinks() {
     for (at, loaded) in [(1, 0), (2, 0), (4, 0), (0, 1)] {
         let phase = load.phase(&cluster.nodes[loaded], &format!("n{} is upgraded", at + 1));
         cluster.nodes[at].program.clone_from(&program);
-        wait_serving(restart(&mut cluster.nodes[at], None));
+        wait_serving(restart(&mut cluster.nodes[at], VERSION));
         settle(&cluster.nodes[0], 5, Some(4));
         phase.end_without_errors();
     }
@@ -130,13 +130,12 @@ fn shards_split_and_merge_by_command() {
 fn an_upgrade_can_be_undone_until_it_is_finalized() {
     let settings = format!("{SETTINGS}\nsharding.initial_shard_count = 8");
     let mut cluster = prepared(4, Security::SharedCertificates, &settings);
-    cluster.nodes[..3].iter().for_each(|node| limit_version(node, Some(OLD_VERSION)));
     cluster.set_founders(3);
     cluster.found();
     let load = Load::start(&cluster.nodes[..3], scale(1));
     let phase = load.phase(&cluster.nodes[0], "two nodes are upgraded, and one goes back");
     for (at, version) in [(1, VERSION), (2, VERSION), (1, OLD_VERSION), (1, VERSION)] {
-        wait_serving(restart(&mut cluster.nodes[at], Some(version)));
+        wait_serving(restart(&mut cluster.nodes[at], version));
         settle(&cluster.nodes[0], 3, None);
     }
     phase.end_without_errors();
@@ -144,16 +143,20 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
     let [one, two, three, four] = cluster.split();
     let refusal = two.operate("cluster finalize").exits(1);
     refusal.assert_has(&format!("n1 supports only version {OLD_VERSION}"));
-    two.operate("shard merge 1 2").exits(1).assert_has("cluster finalize");
-    restart(one, Some(VERSION));
+    two.psql("create table upgraded (id int)");
+    let set_field = "alter table upgraded set (upgrade_test)";
+    two.psql_with("", set_field).exits(1).assert_has("cluster finalize");
+    restart(one, VERSION);
     until(|| two.operate("status").text().contains("run `shardforge cluster finalize`"));
     wait_serving(one);
     two.operate("cluster finalize").exits(0).assert_has(&format!("version={VERSION}"));
+    two.psql(set_field);
+    limit_version(four, VERSION);
     four.set_flags(&format!("--join {},{},{}", one.peer, two.peer, three.peer)).start();
     settle(one, 4, None);
     load.check(one);
     three.stop();
-    limit_version(three, Some(OLD_VERSION));
+    limit_version(three, OLD_VERSION);
     refuses_to_start(three, 73, &format!("supports only up to {OLD_VERSION}"));
 }
 
@@ -207,16 +210,16 @@ pub(crate) fn three_zones(settings: &str) -> Cluster {
     cluster
 }
 
-/// Sets or removes `cluster.max_version`.
-fn limit_version(node: &Node, version: Option<u32>) {
+/// Sets `cluster.max_version`.
+fn limit_version(node: &Node, version: u32) {
     node.edit_config(|text| {
-        let limit = version.map(|version| format!("cluster.max_version = {version}\n"));
+        let limit = format!("cluster.max_version = {version}\n");
         let kept = text.split_inclusive('\n').filter(|line| !line.contains("max_version"));
-        kept.chain(limit.as_deref()).collect()
+        kept.chain([limit.as_str()]).collect()
     });
 }
 
-fn restart(node: &mut Node, version: Option<u32>) -> &Node {
+fn restart(node: &mut Node, version: u32) -> &Node {
     node.stop();
     limit_version(node, version);
     node.start()

@@ -18,10 +18,7 @@ pub(crate) fn scale(default: usize) -> usize {
 pub(crate) fn prepared(count: usize, security: Security, settings: &str) -> Cluster {
     let program = env::var_os("SHARDFORGE_BIN").expect("SHARDFORGE_BIN names the program");
     let mut cluster = Cluster::temporary(program, count);
-    // An earlier program lacks the key, and has this level.
-    if env::var_os("SHARDFORGE_OLD_BIN").is_none() {
-        cluster.set_variable("SHARDFORGE_SQL_DEFAULT_ISOLATION", "serializable");
-    }
+    cluster.set_variable("SHARDFORGE_SQL_DEFAULT_ISOLATION", "serializable");
     for node in &mut cluster.nodes {
         node.security = security;
         node.configure(settings);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::id::{ShardId, TxnId};
 use shardforge_core::base::key::{Key, Span};
 use shardforge_core::base::timestamp::Timestamp;
@@ -185,6 +186,14 @@ impl Model {
                 self.oracle_limit = limit.max(self.oracle_limit)
             }
             Part::Topology(record) => self.replace_topology(&record)?,
+            Part::UpgradeTest => {
+                let version = self.topology.version;
+                ensure!(
+                    ClusterVersion::TEST <= version,
+                    Topology,
+                    "version {version} lacks a command"
+                );
+            }
             Part::Retire(split) => self.split(split)?,
             Part::Freeze(merge) => shard.frozen = Some((merge, shard.applied)),
             Part::Thaw(merge) => {

@@ -48,8 +48,8 @@ fn subset<T: Copy>(rng: &mut Rng, weighted: &[(usize, T)]) -> Vec<T> {
 }
 
 impl RealmDesign {
-    /// Draws a design. A cluster with an old version cannot have partitions.
-    pub(super) fn draw(rng: &mut Rng, name: &str, is_archive: bool, is_old: bool) -> Self {
+    /// Draws a design.
+    pub(super) fn draw(rng: &mut Rng, name: &str, is_archive: bool) -> Self {
         let (width, is_weak) = (one_of(rng, &[4, 10, 10, 40]), !is_archive && rng.chance(0.2));
         let count = rng.between(1, 3);
         let table = |number| {
@@ -59,7 +59,7 @@ impl RealmDesign {
             TableDesign {
                 name: format!("{name}{number}"),
                 key: one_of::<&[usize]>(rng, &[&[K], &[K], &[K], &[K], &[K, J], &[J, K], &[]]),
-                partitions: (rng.chance(0.15) && !is_old).then_some(partitions),
+                partitions: rng.chance(0.15).then_some(partitions),
             }
         };
         let tables = (0..count).map(table).collect();

@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::{ClientScript, World};
 
@@ -49,10 +48,10 @@ pub(crate) struct Realm {
 }
 
 impl Realm {
-    fn new(seed: u64, extra: Extra, is_old: bool) -> Self {
+    fn new(seed: u64, extra: Extra) -> Self {
         let name = format!("{extra:?}").to_lowercase();
         let mut rng = Rng::stream(seed, &format!("realm {name}"));
-        let design = RealmDesign::draw(&mut rng, &name, extra == Extra::Archive, is_old);
+        let design = RealmDesign::draw(&mut rng, &name, extra == Extra::Archive);
         let (schema, first) = design.create(&mut rng);
         Self {
             extra,
@@ -121,7 +120,7 @@ pub(crate) fn create(
     extras: &BTreeSet<Extra>,
 ) -> Result<Realms, Violation> {
     let create = |extra| {
-        let realm = Realm::new(seed, extra, world.topology().version < ClusterVersion::NEWEST);
+        let realm = Realm::new(seed, extra);
         retry(world, &once(&realm.design.tables[0].name, &realm.schema))?;
         Ok(Rc::new(RefCell::new(realm)))
     };

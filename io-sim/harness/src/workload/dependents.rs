@@ -25,7 +25,7 @@ struct Kind {
     find: &'static str,
 }
 
-const KINDS: [Kind; 5] = [
+const KINDS: [Kind; 18] = [
     Kind {
         create: "CREATE ROLE needed",
         remove: "DROP ROLE needed",
@@ -61,10 +61,6 @@ const KINDS: [Kind; 5] = [
         release: "DROP VIEW dependent",
         find: "pg_class WHERE relname = 'needed'",
     },
-];
-
-/// The kinds that an old cluster version cannot create.
-const NEW_KINDS: [Kind; 13] = [
     Kind {
         create: "CREATE TYPE needed AS RANGE (subtype = int)",
         remove: "DROP TYPE needed",
@@ -158,11 +154,6 @@ const NEW_KINDS: [Kind; 13] = [
     },
 ];
 
-/// Whether the clients of a seed need a new cluster version.
-pub fn has_new_kind(seed: u64) -> bool {
-    Rng::stream(seed, "new dependents").chance(0.5)
-}
-
 /// A client that creates and drops either the object or its dependent.
 #[derive(Debug)]
 pub struct DependentsClient {
@@ -175,8 +166,7 @@ pub struct DependentsClient {
 impl DependentsClient {
     /// Returns the two clients of a seed.
     pub fn pair(seed: u64) -> [Self; 2] {
-        let kinds: &[Kind] = if has_new_kind(seed) { &NEW_KINDS } else { &KINDS };
-        let kind = &kinds[Rng::stream(seed, "dependents").below(kinds.len() as u64) as usize];
+        let kind = &KINDS[Rng::stream(seed, "dependents").below(KINDS.len() as u64) as usize];
         [false, true].map(|refers| Self { kind, refers, hold_ms: 0, wrong: None })
     }
 }

@@ -24,15 +24,9 @@ const WAITS_MAX: usize = 2;
 /// Bytes per second. The clients of some runs write ten times as much as the first one, so that moves have no bound with it.
 pub(crate) const SNAPSHOT_RATES: [u64; 2] = [200 << 10, 32 << 20];
 
-/// Draws the settings of placement, and adds the operator's changes to a plan. With `may_upgrade` the cluster may
-/// begin with an old version.
-pub fn plan(
-    seed: u64,
-    cluster: &mut Cluster,
-    plan: &mut FaultPlan,
-    length: Duration,
-    may_upgrade: bool,
-) {
+/// Draws the settings of placement, and adds the operator's changes to a plan. The cluster either begins with
+/// [`ClusterVersion::TEST`], or is upgraded to it.
+pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Duration) {
     let mut rng = Rng::stream(seed, "changes of the topology");
     cluster.config.tuning.placement = Policy {
         dead_after: Duration::from_millis([2_000, 2_000, 5_000, 300_000][rng.below(4) as usize]),
@@ -47,8 +41,9 @@ pub fn plan(
         plan.events.push((at, fault));
         at < length
     };
-    if rng.chance(0.6) && may_upgrade {
-        cluster.config.version_max = ClusterVersion::FIXED;
+    cluster.config.version_max = ClusterVersion::TEST;
+    if rng.chance(0.6) {
+        cluster.config.version_max = ClusterVersion::FIRST;
         let finalize = || Fault::Topology(Change::Finalize);
         for machine in (1..=cluster.nodes).map(NodeId::machine) {
             // The last old program is silent while the operator tries to finalize.
@@ -56,7 +51,7 @@ pub fn plan(
                 add(&mut rng, 1, Fault::Pause(machine, Duration::from_secs(2)));
                 (0..8).for_each(|_| _ = add(&mut rng, 800, finalize()));
             }
-            add(&mut rng, 1_000, Fault::Topology(Change::Install(machine, ClusterVersion::NEWEST)));
+            add(&mut rng, 1_000, Fault::Topology(Change::Install(machine, ClusterVersion::TEST)));
             add(&mut rng, 1_000, finalize());
         }
         add(&mut rng, 1_000, finalize());
@@ -104,14 +99,14 @@ fn fill_disk_of_joiner(seed: u64, plan: &mut FaultPlan) {
 ///
 /// If the moves do not end.
 pub fn finish(seed: u64, world: &mut World, stop: Option<&RefCell<bool>>) -> Result<(), Violation> {
-    if world.topology().version < ClusterVersion::NEWEST {
+    if world.topology().version < ClusterVersion::TEST {
         for id in world.ids() {
-            world.change(Change::Install(id, ClusterVersion::NEWEST));
+            world.change(Change::Install(id, ClusterVersion::TEST));
             world.run_for(Duration::from_secs(1));
         }
     }
     for _ in 0..40 {
-        if world.topology().version < ClusterVersion::NEWEST {
+        if world.topology().version < ClusterVersion::TEST {
             world.change(Change::Finalize);
             world.run_for(Duration::from_millis(500));
         }

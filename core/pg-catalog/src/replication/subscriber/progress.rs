@@ -12,6 +12,7 @@ use std::rc::Rc;
 use serde::{Deserialize, Serialize};
 
 use crate::replication::slots;
+use shardforge_base::codec::is_default;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::Format;
 use shardforge_base::identifier::quote_ident;
@@ -33,6 +34,7 @@ pub(super) const ATTEMPTS_MAX: u8 = 5;
 
 /// What a subscription has applied. Positions are LSNs of the publisher, and times are those of `timestamptz`.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct SubscriptionProgress {
     /// The OID of the subscription.
     pub oid: u32,
@@ -43,10 +45,13 @@ pub struct SubscriptionProgress {
     /// All commits before this position are applied.
     pub position: u64,
     /// The publisher's time at that position, and this cluster's time when it was stored.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub times: Option<[i64; 2]>,
     /// The tables that wait for their first copy.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub uncopied: BTreeSet<u32>,
     /// The tables whose copies are ahead of the stream, with the positions of their snapshots.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub copied: BTreeMap<u32, u64>,
     /// The rows that the last copies have received.
     pub copied_rows: u64,
@@ -55,6 +60,7 @@ pub struct SubscriptionProgress {
     /// The numbers of errors in the stream and in copies.
     pub error_counts: [u64; 2],
     /// Why the subscription does not advance.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub error: Option<String>,
     /// The commit position of the transaction at which the stream has last failed. Those up to it are applied one by one.
     pub failed_at: u64,
@@ -67,6 +73,8 @@ pub struct SubscriptionProgress {
 impl Described for SubscriptionProgress {
     const TABLE: SystemTable = SystemTable::Subscriptions;
     const FORMAT: Format = shardforge_base::format::SUBSCRIPTION;
+    shardforge_planner::named_codec!();
+
     fn key(&self) -> Key {
         Self::TABLE.key(&self.oid.to_be_bytes())
     }

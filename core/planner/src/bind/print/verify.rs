@@ -40,7 +40,7 @@ pub fn printed_expression(
     let printed = budget::bounded(|| {
         let (node, mut binder) =
             (parse_expression(&stored.text)?, Binder::for_printing(definer.names));
-        binder.resolver = NameResolver::of(stored)?;
+        binder.resolver = NameResolver::of(stored);
         let (old, ty) = binder.of_kind(&node, kind)?;
         let mut printer = QueryPrinter::new(binder, spelling, pretty);
         printer.enter_scope(kind.scope());
@@ -118,15 +118,15 @@ fn verified(
         binder
     };
     let shared = Rc::new(view.clone());
-    let stored = || NameResolver::of(&view.query).map(|own| binder(own, Some(Rc::clone(&shared))));
+    let stored = || binder(NameResolver::of(&view.query), Some(Rc::clone(&shared)));
     let printed = budget::bounded(|| {
         let query = parse_query(&view.query.text)?;
-        let text = in_lines(&print(stored()?, &query)?);
+        let text = in_lines(&print(stored(), &query)?);
         let resolver = NameResolver::New { resolved: Box::default(), definer, has_table: false };
         let (plans, fields) =
             bound(binder(resolver, None), &Statement::Query(parse_query(&text)?.into()))?;
         let columns = view.columns.iter().map(|own| (&own.name, &own.ty));
-        let (own_plans, own_fields) = bound(stored()?, &Statement::Query(query.into()))?;
+        let (own_plans, own_fields) = bound(stored(), &Statement::Query(query.into()))?;
         let is_same = fields.iter().map(|own| (&own.name, &own.ty)).eq(columns)
             && are_equivalent(plans, own_plans)
             && fields.iter().zip(&own_fields).all(|(one, other)| one.rules == other.rules);

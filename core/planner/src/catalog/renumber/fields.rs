@@ -64,7 +64,7 @@ fields! {
     TableDescriptor: define(oid) storage(id) database(database) role(owner) columns(columns)
         follow(indexes, checks, dropped, foreign_keys, triggers, materialized, partitioning, parent)
         follow(inheritance, members, tuning, of_type, jobs),
-        keep(version, schema, name, hidden_rowid, shard_key, next_index, skips_references, gaps, published);
+        keep(version, schema, name, hidden_rowid, shard_key, next_index, skips_references, gaps, published, upgrade_test);
     ColumnDescriptor: follow(ty, default, rules, tuning),
         keep(id, name, nullable, generated, missing, repeats_default);
     ColumnTuning: follow(collation), keep(parameters, statistics, storage, compression);
@@ -76,9 +76,9 @@ fields! {
     TriggerDescriptor: define(oid) follow(condition, function, clauses),
         keep(name, kind, columns, uses, arguments, enabled);
     TriggerClauses: follow(referenced), keep(tables, is_constraint, deferred, mode);
-    Partitioning: follow(key, parts), keep(strategy, inline);
+    Partitioning: follow(key, parts), keep(strategy);
     TablePartition: follow(oid), keep(bound);
-    ParentTable: follow(oid, copies), keep(is_inline, is_reordered);
+    ParentTable: follow(oid, copies), keep(is_reordered);
     Inheritance: follow(parents, checks), keep(columns);
     TableTuning: follow(clustered, replica, statistics), keep(parameters, is_unlogged);
     StatisticsObject: define(oid) follow(expressions, schema) each_role(owner),
@@ -90,7 +90,7 @@ fields! {
     IndexColumn: , keep(column, descending, nulls_first);
     IndexOptions: follow(expressions, predicate, collation, tuning, build),
         keep(include, uses, nulls_equal, method, classes, operators, deferred, is_inverted,
-            is_covering, is_revised, omits_weights, is_adopted_key, class_parameters, bound);
+            is_covering, omits_weights, is_adopted_key, class_parameters, bound);
     IndexCollation: , keep(rules, version);
     IndexTuning: follow(collations), keep(parameters, statistics);
     IndexBuild: follow(replaces), keep(phase, since, session, attempts);
@@ -104,7 +104,7 @@ fields! {
     MaterializedView: follow(view), keep(is_populated);
     StoredSql: follow(resolved), keep(text);
     Resolutions: follow(fields, types) calls(routines) literals(literals),
-        keep(tables, columns, pending, has_forms, nests_arrays);
+        keep(tables, columns);
 
     TypeDescriptor: database(database) role(owner) follow(definition, shape, field_rules), keep(gaps);
     EnumType: define(oid, array_oid) follow(labels), keep(schema, name);
@@ -115,7 +115,7 @@ fields! {
 
     RoutineDescriptor: define(oid) database(database) role(owner)
         follow(parameters, returns, domain, options, resolved, form),
-        keep(schema, name, has_declared_key);
+        keep(schema, name);
     RoutineParameter: follow(ty, default, domain), keep(mode, name);
     RoutineOptions: follow(clauses),
         keep(is_procedure, is_plpgsql, returns_set, body, volatility, parallel, strict,

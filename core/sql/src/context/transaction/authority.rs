@@ -14,10 +14,8 @@ use super::OpenTransaction;
 use crate::context::services::Services;
 use crate::store::load::load_catalog;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::format::ClusterVersion;
 use shardforge_kv::txn::types::Isolation;
 use shardforge_planner::catalog::authorize::{Authority, Operation};
-use shardforge_planner::catalog::property::unsupported_property;
 use shardforge_planner::catalog::snapshot::Catalog;
 
 /// What a transaction keeps about privileges.
@@ -165,17 +163,14 @@ impl OpenTransaction {
     /// Fails with 0A000 if the transaction has written a descriptor that some nodes may be unable to read.
     async fn check_cluster_version(&self, services: &Services) -> Result<(), SqlError> {
         let version = services.config.node_services.cluster_version();
-        if ClusterVersion::NEWEST <= version {
+        if services.config.version_max <= version {
             return Ok(());
         }
         self.catalog_changed();
-        let catalog = self.catalog().await?;
-        let source = catalog.source();
-        let mut rows = source.uncommitted.iter().filter_map(|id| source.rows.get(id));
-        if let Some(name) = rows.find_map(|row| unsupported_property(row, version)) {
+        if let Some(name) = self.catalog().await?.unsupported_field(version) {
             let message = "a definition of this transaction needs a newer cluster version";
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
-                .detail(format!("It has the property \"{name}\"."))
+                .detail(format!("It has the field \"{name}\"."))
                 .hint("Run `shardforge cluster finalize`."));
         }
         Ok(())

@@ -9,7 +9,6 @@ use super::tsquery::{self, TextQuery};
 use super::tsvector::{self, POSITION};
 use super::{Compound, CompoundType};
 use crate::datum::Datum;
-use crate::revision;
 use crate::types::DataType;
 use crate::types::record::Record;
 use crate::types::type_table::oid;
@@ -43,8 +42,7 @@ impl Compound {
                 work::charge_bytes(
                     self.parts.iter().chain(&other.parts).map(Datum::size_bytes).sum(),
                 );
-                let ignores_rest = self.oid == oid::TSQUERY
-                    && revision::is_after(revision::FunctionRevision::Second);
+                let ignores_rest = self.oid == oid::TSQUERY;
                 order(self, other).then(if ignores_rest { Ordering::Equal } else { by_parts })
             }
             _ => by_parts,

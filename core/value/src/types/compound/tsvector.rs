@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use super::Compound;
 use crate::datum::Datum;
-use crate::revision;
 use crate::search::configuration::{TextConfiguration, check_length};
 use crate::types::DataType;
 use crate::types::bounds::Allowance;
@@ -34,7 +33,7 @@ pub(crate) fn of_texts<'a>(
             position = POSITION.min(position + 1);
             let Some(word) = word else { continue };
             let positions = all.entry(word).or_default();
-            if positions.len() + 1 < POSITIONS_MAX || revision::is_first() {
+            if positions.len() + 1 < POSITIONS_MAX {
                 positions.push(position);
             }
             has_words = true;

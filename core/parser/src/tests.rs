@@ -383,19 +383,12 @@ fn operators_have_postgresqls_precedences() {
 }
 
 #[test]
-fn forms_that_earlier_versions_have_stored_are_valid_only_in_the_catalog() {
-    for (stored, valid) in [
-        ("a < b = c", "(a < b) = c"),
-        ("a = b == c = d", "((a = b) == c) = d"),
-        ("f(a)[1]", "(f(a))[1]"),
-        ("left + 1", "\"left\" + 1"),
-        ("a between b at time zone z and c", "a between (b at time zone z) and c"),
-    ] {
-        assert_eq!(parse_expression(stored).unwrap(), parse_expression(valid).unwrap());
-        assert_eq!(error(&format!("select {stored}")).state.as_str(), "42601", "{stored}");
-    }
-    for (stored, valid) in [("a!=-1", "a != -1"), ("2^-a", "2 ^ -a")] {
-        assert_eq!(parse_expression(stored).unwrap(), parse_expression(valid).unwrap());
+fn forms_that_postgresql_refuses_are_invalid_in_stored_texts_too() {
+    for text in
+        ["a < b = c", "a = b == c = d", "f(a)[1]", "left + 1", "a between b at time zone z and c"]
+    {
+        assert_eq!(parse_expression(text).unwrap_err().state.as_str(), "42601", "{text}");
+        assert_eq!(error(&format!("select {text}")).state.as_str(), "42601", "{text}");
     }
 }
 

@@ -220,7 +220,10 @@ impl Target {
         };
         let manifest: Manifest = serde_json::from_str(json)?;
         if manifest.folder != folder || !DATA_DIRECTORY.supports(manifest.format & !HAS_CHANGES) {
-            return Err(format!("{folder} was renamed, or written in another format: restore it with the program that wrote it, and move the data with pg_dump or `shardforge migrate`; new backups need another target").into());
+            let advice = "restore it with the program that wrote it, and move the data with pg_dump or `shardforge migrate`; new backups need another target";
+            return Err(
+                format!("{folder} was renamed, or written in another format: {advice}").into()
+            );
         }
         Ok(manifest)
     }

@@ -114,4 +114,4 @@ pub use types::{
     with_precision,
 };
 pub use updatable::{check_updatable, updatable_columns, view_as_table};
-pub use view::{ViewQuery, keyed_tables, named_columns, renames_columns, resolve_view, view_query};
+pub use view::{ViewQuery, keyed_tables, named_columns, renames_columns, view_query};

@@ -144,25 +144,6 @@ pub fn view_query(
     Ok(ViewQuery { query, tables, fields, uses: uses.into_iter().collect() })
 }
 
-/// Completes the resolutions of a view whose tables are resolved already.
-///
-/// # Errors
-///
-/// Those of the query. The view then has the resolutions up to the error.
-pub fn resolve_view(view: &mut ViewDescriptor, definer: Definer<'_>) -> Result<(), SqlError> {
-    let query = shardforge_parser::parse_query(&view.query.text)?;
-    let mut binder = Binder::new(definer.names, &[]);
-    binder.views.within = Some(Rc::new(view.clone()));
-    let (resolved, has_table) = (view.query.resolved.clone(), view.schema.is_empty());
-    binder.resolver = NameResolver::New { resolved, definer, has_table };
-    let outcome = binder.nested(|binder| binder.query(&query, None));
-    binder.resolver.finish(&mut view.query);
-    view.uses.extend(view.query.uses().map(|oid| ViewUse { oid, column: None }));
-    view.uses.sort_unstable();
-    view.uses.dedup();
-    outcome.map(drop)
-}
-
 /// Whether a column of a view has another name than in its query. Returns false if the query cannot be bound.
 pub fn renames_columns(view: &ViewDescriptor, names: &dyn Names) -> bool {
     let bound = Binder::new(names, &[])

@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use divan::{Bencher, black_box};
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::{ShardId, Token};
 use shardforge_core::base::key::{Key, Span};
 use shardforge_core::base::time::Mono;
@@ -54,7 +53,7 @@ fn raft_commit(bencher: Bencher<'_, '_>, in_flight: usize) {
 /// Budget 2 µs: plan the writes of a batch with one entry of 200 bytes.
 #[divan::bench]
 fn log_append(bencher: Bencher<'_, '_>) {
-    let empty = recover(&BTreeMap::new(), &[], 7, &Faults::default());
+    let empty = recover(&BTreeMap::new(), &[], 7);
     let mut log = LogWriter::resume(empty.resume, LogConfig::default());
     let payload = Bytes::from(vec![7; 200]);
     let mut index = 0;
@@ -68,7 +67,7 @@ fn log_append(bencher: Bencher<'_, '_>) {
 }
 
 fn filled_store() -> MemoryStores {
-    let mut stores = MemoryStores::new(Faults::default());
+    let mut stores = MemoryStores::default();
     let shard = ShardId(1);
     stores.perform(StorageEffect::Open(Token(1), shard));
     let mut batch = WriteBatch::default();

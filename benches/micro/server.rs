@@ -5,7 +5,6 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use bytes::Bytes;
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::{ClusterId, NodeId, SessionId, ShardId, Token};
 use shardforge_core::base::time::{Mono, Now};
 use shardforge_core::node::admin::Init;
@@ -66,7 +65,7 @@ impl Server {
             config.tuning.sql.default_isolation = Some("serializable".to_owned());
             let seed = Seed(u64::from(number));
             let node = Node::new(NodeId::machine(number), config, seed, Now::default());
-            Member { node, stores: MemoryStores::new(Faults::default()), is_serving: false }
+            Member { node, stores: MemoryStores::default(), is_serving: false }
         };
         let mut server = Self {
             members: (1..=nodes).map(member).collect(),

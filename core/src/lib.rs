@@ -48,7 +48,6 @@
 //! ```
 //! use std::collections::VecDeque;
 //!
-//! use shardforge_core::base::buggify::Faults;
 //! use shardforge_core::base::id::{NodeId, SessionId};
 //! use shardforge_core::base::time::Now;
 //! use shardforge_core::node::effect::Effect;
@@ -60,7 +59,7 @@
 //! let mut now = Now::default();
 //! let config = CoreConfig { single_node: true, ..CoreConfig::default() };
 //! let mut node = Node::new(NodeId::machine(1), config, Seed(7), now);
-//! let mut stores = MemoryStores::new(Faults::default());
+//! let mut stores = MemoryStores::default();
 //!
 //! let session = SessionId(1);
 //! let (user, database) = ("postgres".to_owned(), "postgres".to_owned());
@@ -117,7 +116,6 @@ pub mod node;
 pub use shardforge_base as base;
 pub use shardforge_base::auth;
 pub use shardforge_execute as execute;
-#[cfg(feature = "planted")]
 pub use shardforge_kv::probe;
 pub use shardforge_kv::{knob, mark, mvcc, raft, recovery, replica, shard, step, storage, txn};
 pub use shardforge_parser as parser;

@@ -5,7 +5,6 @@
 mod replay;
 
 use bytes::Bytes;
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::ShardId;
 use shardforge_core::base::time::Mono;
 use shardforge_core::fuzz::sql_text;
@@ -28,7 +27,7 @@ fn log_segment_corpus() {
 
 /// Writes a log with this number of batches and this segment size, as a node does.
 fn written(batches: u64, segment_bytes: u64) -> Vec<u8> {
-    let fresh = recover(&std::collections::BTreeMap::new(), &[], 77, &Faults::default());
+    let fresh = recover(&std::collections::BTreeMap::new(), &[], 77);
     let config = LogConfig { segment_bytes, batch_bytes_max: 24 << 10, segments_max: 2 };
     let mut writer = LogWriter::resume(fresh.resume, config);
     let mut segments: Vec<Vec<u8>> = Vec::new();

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::error::{SqlError, sqlstate};
 use shardforge_core::base::id::{NodeId, SessionId};
 use shardforge_core::base::time::{Mono, Now, Wall};
@@ -98,12 +97,13 @@ pub(crate) struct MeasuredNode {
 impl MeasuredNode {
     /// Starts a node. It searches all replies for `canaries`.
     pub(crate) fn start(canaries: &'static [&'static [u8]]) -> Checked<Self> {
+        shardforge_core::probe::enable_invariants();
         let mut config = CoreConfig { single_node: true, ..CoreConfig::default() };
         config.tuning.sql.default_isolation = Some("serializable".to_owned());
         let now = Now { mono: Mono::ZERO, wall: Wall(WALL) };
         let mut node = Self {
             node: Node::new(NodeId::machine(1), config, Seed(7), now),
-            stores: MemoryStores::new(Faults::default()),
+            stores: MemoryStores::default(),
             now: Mono::ZERO,
             inputs: VecDeque::from([Input::Booted(Default::default())]),
             connections: BTreeMap::new(),

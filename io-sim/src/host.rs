@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::{NodeId, SessionId, ShardId, Token};
 use shardforge_core::base::time::Mono;
 use shardforge_core::node::admin::OperatorEvent;
@@ -105,7 +104,8 @@ pub struct Host {
 }
 
 impl Host {
-    pub(crate) fn new(id: NodeId, config: CoreConfig, clock: SkewedClock, faults: Faults) -> Self {
+    pub(crate) fn new(id: NodeId, config: CoreConfig, clock: SkewedClock) -> Self {
+        shardforge_core::probe::enable_invariants();
         Self {
             id,
             member: id,
@@ -117,7 +117,7 @@ impl Host {
             life: 0,
             old_disk_life: None,
             disk: Disk::default(),
-            stores: MemoryStores::new(faults),
+            stores: MemoryStores::default(),
             clock,
             serving: false,
             halted: None,
@@ -208,7 +208,7 @@ mod tests {
     fn a_granted_vote_is_noted_however_large_its_numbers() {
         let id = NodeId::machine(3);
         let clock = SkewedClock { offset_ns: 0, drift_ppm: 0, wall_offset_us: 0 };
-        let mut host = Host::new(id, CoreConfig::default(), clock, Faults::default());
+        let mut host = Host::new(id, CoreConfig::default(), clock);
         let large = u64::MAX >> 1;
         let ballot = Ballot { term: large, node: id, committed: true };
         let message = |granted| {

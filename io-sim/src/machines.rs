@@ -43,7 +43,6 @@ impl Machines {
                 sql_addr: format!("n{machine}:5432"),
                 api_addr: format!("n{machine}:8432"),
                 join: (1..=cluster.nodes).map(|other| format!("n{other}:7432")).collect(),
-                faults: cluster.faults.clone(),
                 ..cluster.config.clone()
             };
             let clock = SkewedClock {
@@ -52,7 +51,7 @@ impl Machines {
                 wall_offset_us: clocks.below(2_000_000) as i64 - 1_000_000,
             };
             let id = NodeId::machine(machine);
-            (id, Host::new(id, config, clock, cluster.faults.clone()))
+            (id, Host::new(id, config, clock))
         };
         Self {
             seed,

@@ -160,8 +160,7 @@ impl World {
             (format!("n{machine}:7432"), format!("n{machine}:5432"));
         (config.zone, config.single_node, config.version_max) = (zone, false, ClusterVersion::TEST);
         config.join = self.hosts.values().map(|host| host.config.peer_addr.clone()).collect();
-        let faults = config.faults.clone();
-        let mut host = Host::new(id, config, model.clock.clone(), faults);
+        let mut host = Host::new(id, config, model.clock.clone());
         (host.slowness, host.install_time) = (model.slowness, model.install_time);
         self.hosts.insert(id, host);
         self.clients.iter_mut().for_each(|client| client.targets.push_front(id));
@@ -174,7 +173,7 @@ impl World {
         let Some(host) = self.hosts.get_mut(&id) else { return };
         let disk = std::mem::take(&mut host.disk);
         host.destroyed.push((host.member, disk.shadow().clone()));
-        host.stores = MemoryStores::new(host.config.faults.clone());
+        host.stores = MemoryStores::default();
         (host.degradations, host.exclusions) = (Degradations::default(), 0);
         (host.config.join, host.config.single_node) = (join, false);
         host.down_until = self.now + down;

@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::{CellId, ClusterId, NodeId, SessionId, ShardId, Token};
 use shardforge_core::base::map::stable_hash;
 use shardforge_core::base::rng::Rng;
@@ -48,8 +47,6 @@ pub struct Cluster {
     pub nodes: u32,
     /// Configuration of every node. The world fills in the addresses.
     pub config: CoreConfig,
-    /// Planted bugs that are switched on.
-    pub faults: Faults,
     /// Use realistic timing: computing takes simulated time, a flush covers only what was written before it
     /// began, and a crashed node stays down for as long as its fault specifies. Without it, computing takes no
     /// time, a flush covers everything written before it ended, and every node restarts after at most a second.
@@ -63,7 +60,7 @@ impl Cluster {
     pub fn of(nodes: u32) -> Self {
         let mut config = CoreConfig { segment_bytes: 1 << 20, ..CoreConfig::default() };
         config.tuning.sql.default_isolation = Some("serializable".to_owned());
-        Self { nodes, config, faults: Faults::default(), real_times: false, limits: Vec::new() }
+        Self { nodes, config, real_times: false, limits: Vec::new() }
     }
 }
 
@@ -195,7 +192,6 @@ impl World {
             config.sql_addr = format!("n{machine}:5432");
             config.single_node = cluster.nodes == 1;
             config.join = if cluster.nodes == 1 { Vec::new() } else { join.clone() };
-            config.faults = cluster.faults.clone();
             let drift = clock_rng.below(2 * plan.drift_ppm + 1) as i64 - plan.drift_ppm as i64;
             let clock = SkewedClock {
                 offset_ns: clock_rng.below(1 << 40),
@@ -203,7 +199,7 @@ impl World {
                 wall_offset_us: clock_rng.below(2_000_000) as i64 - 1_000_000,
             };
             let id = NodeId::machine(machine);
-            let mut host = Host::new(id, config, clock, cluster.faults.clone());
+            let mut host = Host::new(id, config, clock);
             if cluster.real_times {
                 host.slowness = draw_slowness(&mut speed_rng);
             }

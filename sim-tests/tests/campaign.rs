@@ -1,4 +1,4 @@
-//! Runs the program `campaign` with a planted bug.
+//! Runs the program `campaign`. The tests of its failures need a planted bug.
 
 use std::process::Command;
 
@@ -13,8 +13,9 @@ fn campaign(arguments: &str) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8(output.stdout).unwrap())
 }
 
+#[cfg(planted)]
 #[test]
-fn a_search_finds_a_planted_bug_and_reports_one_that_no_seed_reaches() {
+fn planted_bugs_are_found_or_reported_as_missed() {
     let (code, text) = campaign("bugs B02 B130 --extras light --seeds 1 --ranges 1 --folder bugs");
     assert!(
         code == Some(1) && text.contains("DurableVote") && text.contains("1 of 2 searches"),
@@ -24,8 +25,9 @@ fn a_search_finds_a_planted_bug_and_reports_one_that_no_seed_reaches() {
         .unwrap();
 }
 
+#[cfg(planted)]
 #[test]
-fn failures_are_grouped_shrunk_replayed_and_not_run_twice() {
+fn planted_failures_are_grouped_shrunk_replayed_and_not_run_twice() {
     let folder = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("grouped");
     let _ = std::fs::remove_dir_all(&folder);
     let run = "run --bug B02 --extras light,heap,limits --folder grouped --seeds";
@@ -48,8 +50,9 @@ fn failures_are_grouped_shrunk_replayed_and_not_run_twice() {
     std::fs::remove_dir_all(folder).unwrap();
 }
 
+#[cfg(planted)]
 #[test]
-fn a_damaged_journal_or_copy_of_the_program_does_not_change_the_result() {
+fn planted_failures_survive_a_damaged_journal_or_copy_of_the_program() {
     let folder = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("damaged");
     let _ = std::fs::remove_dir_all(&folder);
     let run = || {
@@ -65,6 +68,14 @@ fn a_damaged_journal_or_copy_of_the_program_does_not_change_the_result() {
     std::fs::write(program, "").unwrap();
     run();
     std::fs::remove_dir_all(folder).unwrap();
+}
+
+#[cfg(not(planted))]
+#[test]
+fn a_build_without_the_bugs_refuses_to_search_for_them() {
+    for command in ["bugs", "replay 1 --bug B02"] {
+        assert_eq!(campaign(command), (Some(2), String::new()), "{command}");
+    }
 }
 
 #[test]

@@ -10,6 +10,7 @@ use std::cell::Cell;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 thread_local! {
@@ -127,26 +128,34 @@ pub enum PanicSite {
     Raft,
 }
 
-#[cfg(feature = "planted")]
+/// Whether a test of this process has planted a panic. A server reads only this flag.
+static IS_ANY_PLANTED: AtomicBool = AtomicBool::new(false);
+
 thread_local! {
     static PLANTED: Cell<Option<PanicSite>> = const { Cell::new(None) };
 }
 
 impl PanicSite {
     /// Makes this thread panic when it next passes the site.
-    #[cfg(feature = "planted")]
     pub fn plant(self) {
+        IS_ANY_PLANTED.store(true, Ordering::Relaxed);
         PLANTED.set(Some(self));
     }
 
-    /// Marks the site. Does nothing without the feature `planted`.
+    /// Marks the site.
     ///
     /// # Panics
     ///
     /// If a test has planted a panic here.
     #[inline(always)]
     pub fn pass(self) {
-        #[cfg(feature = "planted")]
+        if IS_ANY_PLANTED.load(Ordering::Relaxed) {
+            self.panic_if_planted();
+        }
+    }
+
+    #[cold]
+    fn panic_if_planted(self) {
         if PLANTED.get() == Some(self) {
             PLANTED.set(None);
             panic!("planted in {self:?}");

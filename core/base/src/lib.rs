@@ -10,7 +10,7 @@
 //! | maps whose order does not depend on the process | [`map`], [`shared_map`] |
 //! | values that the cells of a node share | [`sync`] |
 //! | roles, passwords and privileges | [`auth`], [`privilege`] |
-//! | planted bugs for the simulator | [`buggify`] |
+//! | switches for tests | [`probe`] |
 //!
 //! # Example
 //!
@@ -37,7 +37,6 @@
 pub mod auth;
 pub mod border;
 pub mod budget;
-pub mod buggify;
 pub mod codec;
 pub mod conninfo;
 pub mod error;
@@ -51,7 +50,6 @@ pub mod keyword;
 pub mod limit;
 pub mod map;
 pub mod privilege;
-#[cfg(feature = "planted")]
 pub mod probe;
 pub mod rng;
 pub mod routing;

@@ -4,7 +4,6 @@ use crate::fill::{self, Filling};
 use crate::index_job;
 use crate::inherit::{self, Recursion};
 use crate::{lock, names};
-use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::IndexId;
 use shardforge_kv::replica::request::TableUse;
@@ -55,7 +54,7 @@ pub(crate) async fn create_index(
     let oid = context.new_number().await?;
     let mut new = (**table).clone();
     new.version += 1;
-    let id = added_id(context, &mut new, oid);
+    let id = added_id(&new, oid);
     let (unique, primary, constraint) = (create.unique, false, false);
     new.indexes.push(IndexDescriptor {
         id,
@@ -121,11 +120,10 @@ fn is_taken(catalog: &Catalog, table: &TableDescriptor, name: Option<&Name>) -> 
 
 /// Returns the id for an index on a table that is visible to other transactions. This is its oid, which is never used
 /// again. A failed index build leaves entries in the store, and a later index must not find them.
-pub(crate) fn added_id(context: &ExecContext, table: &mut TableDescriptor, oid: u32) -> IndexId {
+pub(crate) fn added_id(table: &TableDescriptor, oid: u32) -> IndexId {
     let fresh = IndexId(oid);
     assert!(table.indexes.iter().all(|index| index.id != fresh), "an oid was used twice");
-    // B61: the id comes from the descriptor's counter, which a rollback resets.
-    bug!(context.services.config.faults, 61, super::create_table::next_index(table), fresh)
+    fresh
 }
 
 /// Replaces the descriptor of a locked table. Its partitions follow.

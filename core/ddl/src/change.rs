@@ -183,7 +183,7 @@ impl<'a> TableChange<'a> {
         let catalog = context.open.catalog().await?;
         let oid = context.new_number().await?;
         let stores_rows = primary && options.deferred.is_none();
-        let id = if stores_rows { IndexId(0) } else { alter::added_id(context, table, oid) };
+        let id = if stores_rows { IndexId(0) } else { alter::added_id(table, oid) };
         let ids =
             columns.iter().filter_map(|key| Some(table.columns.get(usize::from(key.column))?.id));
         let ids: Vec<u16> = ids.collect();
@@ -211,7 +211,7 @@ impl<'a> TableChange<'a> {
         if !self.references_to(None, Some(self.new.indexes[at].oid)).await?.is_empty() {
             return Err(SqlError::unsupported("DEFERRABLE for an index that a foreign key uses"));
         }
-        let id = alter::added_id(self.context, &mut self.new, self.context.new_number().await?);
+        let id = alter::added_id(&self.new, self.context.new_number().await?);
         let index = &mut self.new.indexes[at];
         (index.id, index.unique, index.options.deferred) = (id, false, Some(is_deferred));
         self.indexes.insert(index.oid);
@@ -240,7 +240,7 @@ impl<'a> TableChange<'a> {
         names::claim(context, &table.schema, &name, oid).await?;
         self.taken.push(name.clone());
         self.indexes.insert(oid);
-        let id = alter::added_id(context, table, oid);
+        let id = alter::added_id(table, oid);
         table.indexes.push(IndexDescriptor { id, oid, name, options, ..index.clone() });
         Ok(oid)
     }

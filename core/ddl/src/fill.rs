@@ -99,16 +99,6 @@ async fn fill_rows(
             let written = match (rewrites, &filling.values) {
                 (true, None) => writer.insert_again(&row, &found.row).await,
                 (true, Some(_)) => writer.insert_unchecked(&row).await,
-                (false, _)
-                    if shardforge_base::bug!(
-                        context.services.config.faults,
-                        26,
-                        Some(context.open.txn.start()) < found.version,
-                        false
-                    ) =>
-                {
-                    Ok(())
-                }
                 (false, _) => fill_entries(&mut writer, filling, &row, &found).await,
             };
             written.map_err(|error| could_not_create(error, new))?;

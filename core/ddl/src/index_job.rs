@@ -16,7 +16,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::{alter, fill, foreign_key, lock, maintenance, names};
-use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::IndexId;
 use shardforge_base::id::TableId;
@@ -368,13 +367,7 @@ async fn fill_batch(
         .await?;
     let (count, keys) = (batch.rows.len(), batch.rows.iter().map(|row| row.key.clone()).collect());
     let newest = access.lock(txn, keys, (LockMode::Shared, wait), CommandNumber::NEWEST).await?;
-    // B118: the entries are those of the rows before they were locked.
-    let rows = bug!(
-        context.services.config.faults,
-        118,
-        batch.rows,
-        newest.into_iter().flatten().collect()
-    );
+    let rows = newest.into_iter().flatten().collect();
     TableWriter::new(context, Rc::clone(access)).backfill(at, rows).await?;
     Ok((count, batch.resume))
 }

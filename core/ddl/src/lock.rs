@@ -17,7 +17,6 @@ use std::rc::Rc;
 use crate::{names, permit};
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::auth::privilege::{self, Rights};
-use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::replica::request::TableUse;
@@ -107,25 +106,14 @@ pub(crate) async fn bind_all<D: Lockable>(
             context.tick(if locked.is_empty() { 0 } else { LOOKUP_ROWS }).await;
             locked.extend(rows::lock::<D>(&open.txn, own.key(), wait).await?);
         }
-        // B62: changes by another transaction before the lock was granted are overwritten.
-        let now = bug!(context.services.config.faults, 62, found, {
-            open.renew_catalog(&context.services).await?;
-            find(&*open.catalog().await?)?
-        });
+        open.renew_catalog(&context.services).await?;
+        let now = find(&*open.catalog().await?)?;
         // Equal tables need no encoding. Others may differ only in the types that the catalog has completed.
         let is_same = |(own, now): (&Locked<D>, &Rc<D>)| {
             now.table().is_some() && own.value.table() == now.table()
                 || own.value.encode() == now.encode()
         };
-        if now.is_empty()
-            || locked.len() == now.len()
-                && bug!(
-                    context.services.config.faults,
-                    62,
-                    true,
-                    locked.iter().zip(&now).all(is_same)
-                )
-        {
+        if now.is_empty() || locked.len() == now.len() && locked.iter().zip(&now).all(is_same) {
             return Ok(locked
                 .into_iter()
                 .zip(now)

@@ -11,7 +11,6 @@ use crate::change::TableChange;
 use crate::check::CheckDraft;
 use crate::fill::Rows;
 use crate::{alter, foreign_key, inherit, lock, names, partition_bound, partition_rules};
-use shardforge_base::bug;
 use shardforge_base::error::SqlError;
 use shardforge_base::error::sqlstate;
 use shardforge_execute::constraints;
@@ -121,17 +120,16 @@ pub(crate) async fn attach(
 ) -> Result<(), SqlError> {
     let (parent, table) =
         (lock_again(parent, context).await?.value, lock_again(table, context).await?.value);
-    let Some(own) = parent.routing() else {
+    let Some(routing) = parent.routing() else {
         return Err(SqlError::new(
             sqlstate::INVALID_OBJECT_DEFINITION,
             format!("\"{}\" is not partitioned", parent.name),
         ));
     };
-    partition_bound::check_strategy(bound, own.strategy)?;
+    partition_bound::check_strategy(bound, routing.strategy)?;
     partition_rules::check_attachable(&table, &parent, &PlanFacts::of(context).await?)?;
-    let bound = partition_bound::bound((&parent, own), &table.name, bound, context).await?;
-    // B119: the default partition keeps rows that belong to the new one.
-    let default = bug!(context.services.config.faults, 119, None, own.default_part());
+    let bound = partition_bound::bound((&parent, routing), &table.name, bound, context).await?;
+    let default = routing.default_part();
     for oid in parent.foreign_keys.iter().map(|key| key.table).chain(default).chain([table.oid]) {
         foreign_key::raise_versions(oid, 0, context).await?;
     }

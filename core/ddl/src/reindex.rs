@@ -99,7 +99,7 @@ async fn rebuild(
             continue;
         }
         let (oid, is_invalid) = (context.new_number().await?, own.options.build.take().is_some());
-        own.id = alter::added_id(context, &mut new, oid);
+        own.id = alter::added_id(&new, oid);
         if !is_online {
             new.indexes[at] = own;
             filling.indexes.push(at);

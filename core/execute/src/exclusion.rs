@@ -10,7 +10,6 @@
 
 use crate::run::row_bytes;
 use bytes::Bytes;
-use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
@@ -108,8 +107,7 @@ async fn lock_groups(
     groups: &[Row],
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    // B80: the group is not locked.
-    if bug!(context.services.config.faults, 80, false, !context.open.is_new(access.descriptor.id)) {
+    if !context.open.is_new(access.descriptor.id) {
         let locks: Vec<_> = groups
             .iter()
             .map(|group| {

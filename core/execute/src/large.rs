@@ -6,7 +6,6 @@
 //! * A value is used only if it matches the reference in the row.
 
 use bytes::Bytes;
-use shardforge_base::bug;
 use shardforge_base::error::SqlError;
 use shardforge_base::limit;
 use shardforge_kv::replica::request::LockMode;
@@ -91,15 +90,7 @@ async fn read(
     let (found, mut values) =
         (txn.read_routed(index_ref, &keys, (LockMode::None, wait), command).await?, Vec::new());
     for ((key, found), reference) in keys.chunks(1).zip(found).zip(references) {
-        // B120: a locked row gets the value that it had in the snapshot.
-        let fits = |own: &Found| {
-            bug!(
-                context.services.config.faults,
-                120,
-                true,
-                LargeReference::of(&own.row) == reference
-            )
-        };
+        let fits = |value: &Found| LargeReference::of(&value.row) == reference;
         let mut found = found.filter(fits);
         // A locked row can be newer than the snapshot.
         if found.is_none() {

@@ -4,7 +4,6 @@ use std::rc::Rc;
 
 use crate::constraints::updated_columns;
 use crate::run::{Pending, row_bytes};
-use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
@@ -180,10 +179,6 @@ pub async fn fire_queued(context: &ExecContext) -> Result<(), SqlError> {
         (context.nesting.transitions.take(), std::collections::BTreeMap::new());
     context.nesting.begun_events.take();
     for mut due in context.nesting.events.take() {
-        // B78: the triggers of deleted rows do not fire.
-        if bug!(context.services.config.faults, 78, due.new.is_none(), false) {
-            continue;
-        }
         if is_deferred(&due, &context.open.constraint_modes().borrow()) {
             let mut memory = KeptMemory::new(&context.facts.objects);
             memory.add(

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use shardforge_base::error::SqlError;
 use shardforge_base::id::IndexId;
 use shardforge_base::key::{Key, Span};
+use shardforge_base::limit;
 use shardforge_base::routing::Route;
-use shardforge_base::{bug, limit};
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::types::{CommandNumber, Found, ScanRequest};
 use shardforge_planner::catalog::descriptor::IndexDescriptor;
@@ -84,8 +84,7 @@ impl<'a> VectorSearch<'a> {
             let Some(later) = later.filter(|_| unread.span.is_none()) else {
                 return Ok(Vec::new());
             };
-            // B130: an old reader uses the points of newer rows.
-            apart.extend(bug!(services.config.faults, 130, Vec::new(), later));
+            apart.extend(later);
             apart.extend(unread.keys.iter().cloned());
         } else if !Box::pin(self.update(&mut unread)).await? {
             return Ok(Vec::new());

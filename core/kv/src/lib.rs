@@ -57,14 +57,14 @@ pub mod step;
 pub mod storage;
 pub mod txn;
 
-#[cfg(feature = "planted")]
 pub use shardforge_base::probe;
 
-/// Asserts an invariant of a component's private state, in builds for tests. A released server does not evaluate the condition.
+/// Asserts an invariant of a component's private state, in unit tests and after [`probe::enable_invariants`]. A server does not
+/// evaluate the condition.
 #[macro_export]
 macro_rules! invariant {
     ($holds:expr, $what:literal) => {
-        if cfg!(feature = "planted") {
+        if cfg!(test) || $crate::probe::checks_invariants() {
             assert!($holds, $what);
         }
     };

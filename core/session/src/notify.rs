@@ -11,7 +11,6 @@ use std::task::Poll;
 use crate::inbox::Signal;
 use crate::session::{End, Session};
 use crate::transaction::Block;
-use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::knob;
 use shardforge_kv::replica::sequencer::ListenStart;
@@ -87,7 +86,7 @@ impl Session {
         let (notifications, changes) = pending.into_parts();
         let listens = changes.iter().any(|change| matches!(change, ListenChange::Listen(_)));
         let prepared = self.prepare_notifications(listens, !notifications.is_empty()).await;
-        let Preparation { start, mut reservation } = match prepared {
+        let Preparation { start, reservation } = match prepared {
             Ok(prepared) => prepared,
             Err(error) => {
                 self.transactions.abort(&services, Block::Idle).await;
@@ -96,12 +95,6 @@ impl Session {
             }
         };
         let origin = (self.database.oid, self.process);
-        // B72: notifications are sent although the commit may fail.
-        if bug!(services.config.faults, 72, true, false)
-            && let Some(reservation) = reservation.take()
-        {
-            services.notifier.publish(reservation, origin, notifications.clone()).await;
-        }
         let result = self.transactions.commit(&services).await;
         if result.is_ok() {
             self.change_channels(changes, &start);

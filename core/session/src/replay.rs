@@ -14,7 +14,6 @@ use crate::replies::{Mark, Replies};
 use crate::run::{Completion, Request};
 use crate::session::Session;
 use crate::transaction::Block;
-use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_execute::run::row_bytes;
@@ -77,16 +76,7 @@ impl Session {
         let result = loop {
             let state = self.block_state();
             match (self.commit_once().await, state) {
-                // B29: a transaction that may be committed is repeated.
-                (Err(error), Some(state))
-                    if is_conflict(&error)
-                        || bug!(
-                            self.services.config.faults,
-                            29,
-                            error.state == sqlstate::STATEMENT_COMPLETION_UNKNOWN,
-                            false
-                        ) =>
-                {
+                (Err(error), Some(state)) if is_conflict(&error) => {
                     if let Err(error) = Box::pin(self.replay(state, error)).await {
                         self.transactions.abort(&self.services, Block::Idle).await;
                         break Err(error);
@@ -205,8 +195,7 @@ impl Session {
             let mark = self.replies.mark();
             let completion = self.run_retried(request).await?;
             let is_same = digest(&mut self.replies, mark, &completion) == Some(*expected);
-            // B76: the results of a repeated transaction are not compared.
-            if !bug!(self.services.config.faults, 76, true, is_same) {
+            if !is_same {
                 return Ok(false);
             }
         }

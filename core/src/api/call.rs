@@ -13,7 +13,6 @@ use super::statements::ResultPart;
 use shardforge_base::auth::audit::AuditRecord;
 use shardforge_base::auth::privilege;
 use shardforge_base::auth::token::Credential;
-use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::Token;
 use shardforge_base::time::Mono;
@@ -231,9 +230,6 @@ impl<'a> RunningCall<'a> {
                 error.state,
                 sqlstate::SERIALIZATION_FAILURE | sqlstate::DEADLOCK_DETECTED
             );
-            // B111: a transaction with an unknown outcome is repeated.
-            let is_conflict =
-                bug!(services.config.faults, 111, error.state.0.starts_with(b"40"), is_conflict);
             attempts += 1;
             if !is_conflict || error.is_raised || self.has_sent_rows || attempts == ATTEMPTS_MAX {
                 return Err(error);
@@ -253,8 +249,7 @@ impl<'a> RunningCall<'a> {
     ) -> Result<Vec<ApiResult>, SqlError> {
         let (services, dialogue) = (&self.instance.services, self.open().await?);
         let is_single = matches!(statements, [one] if one.parameter_sets.len() == 1);
-        // B114: each statement of a batch commits by itself.
-        if version.is_none() && bug!(services.config.faults, 114, true, is_single) {
+        if version.is_none() && is_single {
             return self.run_all(&dialogue, statements).await;
         }
         if let Some(expected) = version
@@ -310,10 +305,7 @@ impl<'a> RunningCall<'a> {
         };
         let tag = self.command(&session.dialogue, &sql).await;
         self.release(&session, false);
-        // B112: the commit of a failed transaction is reported as a success.
-        if tag? == "ROLLBACK"
-            && bug!(self.instance.services.config.faults, 112, false, *ending != Ending::Rollback)
-        {
+        if tag? == "ROLLBACK" && *ending != Ending::Rollback {
             let message =
                 "the transaction was rolled back, because one of its statements has failed";
             return Err(SqlError::new(sqlstate::IN_FAILED_SQL_TRANSACTION, message));

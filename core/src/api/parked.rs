@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::message::UNKNOWN_ID;
-use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_base::time::Mono;
@@ -97,13 +96,7 @@ impl ParkedSessions {
     async fn sweep(self: Rc<Self>, services: Rc<Services>) {
         while !self.sessions.borrow().is_empty() {
             services.clock.sleep(SWEEP_EVERY).await;
-            // B113: the transaction of a caller that is gone stays open.
-            let limit = bug!(
-                services.config.faults,
-                113,
-                Duration::MAX,
-                services.server.borrow().api_idle_timeout
-            );
+            let limit = services.server.borrow().api_idle_timeout;
             let now = services.clock.now().mono;
             self.sessions
                 .borrow_mut()

@@ -11,7 +11,6 @@ use super::call::RunningCall;
 use super::message::{ApiEvent, ApiResult, ApiStatement};
 use super::server::cancelled;
 use super::transfer::joined;
-use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::time::Mono;
 use shardforge_session::dialogue::Dialogue;
@@ -242,13 +241,7 @@ impl RunningCall<'_> {
                 (false, _) => Mono::MAX,
             };
             if is_stopped {
-                // B115: a load that is stopped commits the rows that it has.
-                bug!(
-                    services.config.faults,
-                    115,
-                    self.end_load_early(dialogue),
-                    services.clock.urgently(|| dialogue.handle.cancel())
-                );
+                services.clock.urgently(|| dialogue.handle.cancel());
             } else if due <= now {
                 match was_blocked {
                     true => control.interrupt(cancelled("a caller that does not read")),

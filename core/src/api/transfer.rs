@@ -163,15 +163,6 @@ impl RunningCall<'_> {
             self.emit(ApiEvent::Wanted(pieces, columns.unwrap_or_default()));
         }
     }
-
-    /// Ends a load with the rows that it has. Only a planted bug does so without its end.
-    #[cfg(feature = "planted")]
-    pub(super) fn end_load_early(&self, dialogue: &Dialogue) {
-        match self.control.intake.take() {
-            Some(intake) => intake.session.request(ClientRequest::CopyDone),
-            None => dialogue.handle.cancel(),
-        }
-    }
 }
 
 /// Returns lines of COPY as rows.

@@ -98,7 +98,7 @@ pub(super) fn boot(
 ) -> Result<LogWriter, HaltReason> {
     let fresh_log_id = Rng::stream(seed.0, "log").next_u64();
     let Recovered { groups, node_meta, verdict, resume } =
-        recover(&image.segments, &image.vote_files, fresh_log_id, &shared.config.faults);
+        recover(&image.segments, &image.vote_files, fresh_log_id);
     let stores = image.stores.clone();
     drop(image);
     log_verdict(shared, &verdict);

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shardforge_base::auth::origin::TlsRule;
-use shardforge_base::buggify::Faults;
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::heap::HeapMeter;
 use shardforge_base::limit;
@@ -75,8 +74,6 @@ pub struct CoreConfig {
     pub liveness_timeout: Duration,
     /// Size of a log segment.
     pub segment_bytes: u64,
-    /// Bugs that simulations plant. Empty in production.
-    pub faults: Faults,
     /// Whether a panic in a statement ends only its session. The server sets this. Without it the panic leaves
     /// `Node::handle`, so that tests, simulations and fuzz targets fail.
     pub contains_panics: bool,
@@ -121,7 +118,6 @@ impl Default for CoreConfig {
             spill_bytes: limit::SPILL_BYTES,
             liveness_timeout: Duration::from_secs(1),
             segment_bytes: limit::SEGMENT_BYTES,
-            faults: Faults::default(),
             contains_panics: false,
             heap: None,
             tuning: Tuning::default(),

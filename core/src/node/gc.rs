@@ -9,7 +9,6 @@ use std::rc::Rc;
 use super::dropped_tables::MissingPlaces;
 use super::host::ShardHost;
 use super::shared::Shared;
-use shardforge_base::bug;
 use shardforge_base::key::{HashRange, Key, Span};
 use shardforge_kv::knob;
 use shardforge_kv::replica::ports::StoreHandle;
@@ -126,9 +125,7 @@ pub(super) async fn clean_all(
     let (threshold, mut sizes) = (host.machine.machine.threshold(), BTreeMap::new());
     for family in [Family::Data, Family::Index] {
         let span = Span { start: Key::MIN, end: Key::from(vec![0xff; 8]) };
-        // B226: a trimmed child keeps the index entries of its sibling.
-        let trims = bug!(shared.config.faults, 226, family == Family::Data, true);
-        let task = Collection { family, span, threshold, hashes: trims.then_some(hashes) };
+        let task = Collection { family, span, threshold, hashes: Some(hashes) };
         let collected = remove(shared, host, task).await?;
         add(&mut sizes, collected.bytes);
     }
@@ -150,9 +147,7 @@ async fn remove(shared: &Shared, host: &ShardHost, mut task: Collection) -> Opti
         {
             return None;
         }
-        let mut step = task.clone();
-        // B146: versions up to a second above the threshold are removed.
-        step.threshold.0 += bug!(shared.config.faults, 146, 1 << 28, 0);
+        let step = task.clone();
         let asked = shared.outbox.ask(|token| StorageEffect::Collect { token, store, task: step });
         let Ok(StorageEvent::Collected(_, Ok(collected))) = asked.await else { return None };
         shardforge_kv::mark!(VersionsCollected, store);

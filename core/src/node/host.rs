@@ -90,9 +90,7 @@ pub(super) async fn open(
             return Err(HaltReason::Fenced(format!("cannot open the store of {shard}: {error}")));
         }
     };
-    let faults = shared.config.faults.clone();
-    let machine =
-        Machine::load(shard, &pairs, faults.clone()).map_err(|error| damaged(error.to_string()))?;
+    let machine = Machine::load(shard, &pairs).map_err(|error| damaged(error.to_string()))?;
     machine.dead_versions().clean_after(shared.config.versions_min);
     let flushed = Rc::new(RefCell::new(if store.condition.is_detached.get() {
         start_of_log(shared, &recovered)
@@ -102,7 +100,7 @@ pub(super) async fn open(
     let (scrubber, replacing) = (Scrubber::new(shared), Rc::new(Mutex::new(())));
     let pace = Rc::clone(&shared.snapshot_pace);
     let machine =
-        Rc::new(ShardMachine { shard, machine, store, scrubber, pace, replacing, flushed, faults });
+        Rc::new(ShardMachine { shard, machine, store, scrubber, pace, replacing, flushed });
     let group = open_group(shared, &machine, recovered, newborn).map_err(damaged)?;
     if shared.disk_watch.borrow().is_recovering() && (newborn.is_some() || !group.is_trusted()) {
         group.distrust(shared.incarnation.get());
@@ -166,7 +164,6 @@ fn replica_config(shared: &Shared) -> ReplicaConfig {
         nodes,
         versions_ttl: shared.config.versions_ttl,
         clocks: Rc::clone(&shared.recovery.clocks.peers),
-        faults: shared.config.faults.clone(),
     }
 }
 
@@ -240,7 +237,6 @@ fn open_group(
         },
         lease_reads: shared.config.lease_reads,
         newborn,
-        faults: shared.config.faults.clone(),
         ..GroupConfig::new(machine.shard, shared.me(), shared.incarnation.get())
     };
     let ports = Ports {

@@ -16,7 +16,6 @@ use super::message::PeerMessage;
 use super::shared::Shared;
 use super::wiring::store::OutboxStore;
 use super::{leaders, moves, new_shards, replicas, topology};
-use shardforge_base::bug;
 use shardforge_base::key::{HashRange, Key, Span};
 use shardforge_base::time::Mono;
 use shardforge_kv::knob;
@@ -205,13 +204,7 @@ fn freeze(shared: &Shared, parents: &Parents, merge: Merge) -> Readiness {
         // The next round tries again.
         shared.step.spawn_detached(async move { drop(replica.freeze(merge, me).await) });
     }
-    // B153: a merge is decided as soon as its freezes are proposed.
-    bug!(
-        shared.config.faults,
-        153,
-        Readiness::Ready,
-        Readiness::Waits("they have not stopped in time")
-    )
+    Readiness::Waits("they have not stopped in time")
 }
 
 /// Decides or cancels a merge. The other nodes get the topology at once, because clients wait.
@@ -286,8 +279,6 @@ async fn fill_store(
         OutboxStore { outbox: shared.outbox.clone(), shard: merge.child, condition: Rc::default() };
     store.recreate().await?;
     for (parent, (_, hashes)) in parents.iter().zip(merge.parents) {
-        // B104: the rows that a parent has inherited for its sibling are copied too.
-        let hashes = bug!(shared.config.faults, 104, HashRange::ALL, hashes);
         for family in [Family::Data, Family::Index] {
             copy_versions(&parent.store, &store, family, hashes).await?;
         }

@@ -14,7 +14,6 @@ use super::message::PeerMessage;
 use super::repair::Repairs;
 use super::shared::Shared;
 use super::{old_disk, repair, scrub};
-use shardforge_base::bug;
 use shardforge_base::id::NodeId;
 use shardforge_base::id::SYSTEM_SHARD;
 use shardforge_base::time::Mono;
@@ -321,13 +320,7 @@ fn examine_replica(shared: &Shared, host: &ShardHost, voters: usize, problems: &
         };
         let context = format!("the store of {shard} is damaged: {what}{hint}");
         // The log of a detached store cannot be purged. If a repair is possible, only its growth in this process counts.
-        // B166: a node with a long log halts after each start, before its repair can end.
-        let may_repair = shardforge_base::bug!(
-            shared.config.faults,
-            166,
-            false,
-            condition.has_intact_peer.get()
-        );
+        let may_repair = condition.has_intact_peer.get();
         let before = host.log_at_detach.get().filter(|_| may_repair).unwrap_or(0);
         if condition.is_detached.get()
             && (voters == 1
@@ -444,10 +437,10 @@ pub(super) fn storage_failed(shared: &Shared, event: &StorageEvent, error: &Stor
         (_, StorageError::Damaged { store, what }) => {
             let Some(host) = shared.host(*store) else { return };
             match event {
-                StorageEvent::WriteFailed(..) => bug!(shared.config.faults, 32, (), {
+                StorageEvent::WriteFailed(..) => {
                     host.store.condition.detach(what);
                     host.replica.leadership_changed();
-                }),
+                }
                 _ => host.store.condition.damaged(what),
             }
         }

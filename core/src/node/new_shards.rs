@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use super::host::{self, ShardHost};
 use super::shared::Shared;
-use shardforge_base::bug;
 use shardforge_base::id::{NodeId, ShardId};
 use shardforge_kv::knob;
 use shardforge_kv::raft::{Ballot, Membership, RecoveredLog, ReplicaRecord, StoredMembership};
@@ -30,9 +29,7 @@ pub(super) async fn open(
     members.membership.members.values_mut().for_each(|member| member.address.clear());
     let record = ReplicaRecord { members: Some(members), ..ReplicaRecord::default() };
     // Without the purge, a damaged store would be rebuilt from the empty log. The vote file may be durable before the log.
-    // B107: the log of a child seems complete.
-    let purge = bug!(shared.config.faults, 107, None, Some(LogRecord::Purge { up_to: at }));
-    shared.persist(child, [LogRecord::GroupRemoved].into_iter().chain(purge).collect()).await;
+    shared.persist(child, vec![LogRecord::GroupRemoved, LogRecord::Purge { up_to: at }]).await;
     shardforge_kv::mark!(ChildLogBegun, child);
     shared.persist(child, vec![LogRecord::Vote(record.with_vote(vote))]).await;
     shardforge_kv::mark!(ChildOpened, child);

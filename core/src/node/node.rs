@@ -306,9 +306,6 @@ impl Node {
             }
             Input::StorageCompleted(event) => self.storage_completed(event),
             Input::LogPersisted { ticket } => self.log_persisted(now, ticket),
-            // Planted bug B04: a failed sync is ignored, and the next one counts for its writes, too.
-            Input::LogFailed { .. }
-                if shardforge_base::bug!(shared.config.faults, 4, true, false) => {}
             Input::LogFailed { reason, disk_full } => {
                 let what = if disk_full { "the log's disk is full" } else { "log write failed" };
                 shared.halt(HaltReason::Fenced(format!("{what}: {reason}")));
@@ -359,15 +356,7 @@ impl Node {
             let mut segments_max = None;
             if !batch.records.is_empty() {
                 let plan = log.append(batch.records);
-                let waiters = batch.waiters;
-                // Planted bug B01: a write counts as durable before its sync.
-                let early = shardforge_base::bug!(self.shared.config.faults, 1, true, false);
-                if early {
-                    self.stepper.enter(|| waiters.into_iter().for_each(|waiter| waiter()));
-                    self.more = true;
-                } else {
-                    self.waiters.push((plan.ticket, waiters));
-                }
+                self.waiters.push((plan.ticket, batch.waiters));
                 Self::append(&self.shared, plan);
                 segments_max = Some(log.segments_max());
             } else if let Some(plan) = log.seal(now.mono) {

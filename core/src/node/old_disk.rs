@@ -22,7 +22,6 @@ use super::host::ShardHost;
 use super::identity::{Identity, KEY_INCARNATION, KEY_MARKS, KEY_STARTS};
 use super::message::{DiskMark, PeerMessage};
 use super::shared::Shared;
-use shardforge_base::bug;
 use shardforge_base::id::{ClusterId, Incarnation, NodeId};
 use shardforge_base::time::Mono;
 use shardforge_kv::storage::log::{LogRecord, NODE, Verdict};
@@ -236,8 +235,7 @@ async fn recover(shared: Rc<Shared>, used: Incarnation) {
     let next = Incarnation(used.0.saturating_add(1));
     shared.disk_watch.borrow_mut().history.is_recovering = true;
     for host in shared.all_hosts() {
-        // B280: a replica from an old disk votes.
-        bug!(shared.config.faults, 280, (), host.group.distrust(next));
+        host.group.distrust(next);
         boot::log_end_of_recovery(&shared, &host);
     }
     // The vote file may be durable before the records of the replicas. So the mark is covered only in a second step.

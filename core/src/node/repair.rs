@@ -21,7 +21,6 @@ use super::message::PeerMessage;
 use super::shared::Shared;
 use super::wiring::machine::ShardMachine;
 use super::wiring::snapshot::Sink;
-use shardforge_base::bug;
 use shardforge_base::id::{Incarnation, NodeId, ShardId};
 use shardforge_base::time::Mono;
 use shardforge_kv::knob;
@@ -163,8 +162,7 @@ async fn repair(shared: &Shared, host: &ShardHost, source: NodeId) -> Result<(),
     let (meta, mut chunk) = fetch(shared, host, source, at).await?;
     let (last, machine) = (meta.last, &host.machine);
     // Only the growth of the log counts, because a damaged store may have been unable to flush before.
-    // B157: a store with a long log is never repaired.
-    let before = bug!(shared.config.faults, 157, 0, host.unflushed_bytes());
+    let before = host.unflushed_bytes();
     let check = || {
         require(
             host.store.condition.is_damaged() && !host.group.is_installing(),
@@ -173,8 +171,7 @@ async fn repair(shared: &Shared, host: &ShardHost, source: NodeId) -> Result<(),
         // The end of the repair lets the store flush, which shortens the log. A detached store cannot flush.
         let is_detached = host.store.condition.is_detached.get();
         require(
-            bug!(shared.config.faults, 157, false, is_detached)
-                || host.unflushed_bytes() < before + shared.config.log_transfer_bytes,
+            is_detached || host.unflushed_bytes() < before + shared.config.log_transfer_bytes,
             "the log grows too fast",
         )?;
         require(machine.flushed.borrow().position <= last, "it is too old")
@@ -195,9 +192,7 @@ async fn repair(shared: &Shared, host: &ShardHost, source: NodeId) -> Result<(),
     check()?;
     shardforge_kv::mark!(RepairStaged, host.shard, source);
     sink.replace(&Cell::default()).await?;
-    while machine.machine.applied().position < host.group.applied()
-        && bug!(shared.config.faults, 28, false, true)
-    {
+    while machine.machine.applied().position < host.group.applied() {
         shared.step.pause().await;
         if let Some(end) = machine.busy() {
             let _ = end.await;

@@ -18,7 +18,6 @@ use super::identity::Identity;
 use super::message::{PeerMessage, ReplicaOrder};
 use super::shared::Shared;
 use super::wiring::store::OutboxStore;
-use shardforge_base::bug;
 use shardforge_base::id::{NodeId, ShardId};
 use shardforge_kv::raft::message::{LogEnd, RaftMessage, RaftReply, RaftRequest};
 use shardforge_kv::raft::{Ballot, RecoveredLog, ReplicaRecord};
@@ -84,8 +83,7 @@ pub(super) fn without_removed(
         if !group.entries.is_empty() || group.purged.is_some() {
             shared.outbox.append(*shard, tombstone(ballot, record.since), None);
         }
-        // B181: a crash after the tombstone leaves the store.
-        if stores.contains(shard) && bug!(shared.config.faults, 181, false, true) {
+        if stores.contains(shard) {
             shardforge_kv::mark!(StoreLeftOver, *shard);
             let (outbox, shard) = (shared.outbox.clone(), *shard);
             let remove = move || drop(outbox.ask(|token| StorageEffect::Drop(token, shard)));
@@ -120,8 +118,6 @@ pub(super) fn drop_unfinished(
 pub(super) fn create(shared: &Rc<Shared>, leader: NodeId, order: ReplicaOrder) {
     let ReplicaOrder { shard, term, membership } = order;
     let last = shared.replicas.tombstones.borrow().get(&shard).copied();
-    // B88: a tombstone does not keep the vote.
-    let last = bug!(shared.config.faults, 88, None::<(Ballot, u64)>, last);
     let is_late = last.is_some_and(|(_, since)| membership.index <= since);
     let topology = shared.topology();
     // The replica of the parent is about to create this one, without a transfer of its rows.

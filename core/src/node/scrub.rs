@@ -19,7 +19,6 @@ use super::host::ShardHost;
 use super::shared::Shared;
 use super::topology;
 use super::wiring::store::OutboxStore;
-use shardforge_base::bug;
 use shardforge_base::error::SqlError;
 use shardforge_base::id::{NodeId, ShardId, Token};
 use shardforge_base::key::HashRange;
@@ -147,10 +146,9 @@ pub(super) fn schedule(shared: &Shared, host: &ShardHost) {
     let (scrubber, now, every) =
         (&host.machine.scrubber, shared.step.now().mono, shared.tuning.borrow().scrub_every);
     // An order ends the scrubs that are running, so the period begins after the slowest one.
-    // B162: a slow replica never completes a scrub.
     let is_awaited =
         shared.recovery.health.borrow().replicas(host.shard).any(|own| own.1.is_scrubbing);
-    if scrubber.is_running() || bug!(shared.config.faults, 162, false, is_awaited) {
+    if scrubber.is_running() || is_awaited {
         scrubber.last.set(Some(now));
     }
     let due = scrubber

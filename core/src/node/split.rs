@@ -20,7 +20,6 @@ use super::host::ShardHost;
 use super::shared::Shared;
 use super::wiring::store::OutboxStore;
 use super::{new_shards, replicas, topology};
-use shardforge_base::bug;
 use shardforge_base::id::ShardId;
 use shardforge_base::key::HashRange;
 use shardforge_kv::knob;
@@ -66,13 +65,7 @@ async fn advance(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
             host.flush().await;
             let (resigned, limit) =
                 (host.replica.resign_for_split(shared.me()), knob::split_retire_timeout());
-            // B158: the timeout also ends the resignation.
-            bug!(
-                shared.config.faults,
-                158,
-                shared.step.timeout(limit, resigned).await.unwrap_or_default(),
-                resigned.await
-            );
+            resigned.await;
             let _ = shared.step.timeout(limit, host.replica.retire(split)).await;
         } else {
             host.flush_wanted.set(true);
@@ -91,17 +84,8 @@ async fn advance(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
 }
 
 async fn create_children(shared: &Rc<Shared>, parent: &ShardHost, retirement: &Retirement) {
-    let is_missing = |child: ShardId| {
-        let own = shared.host(child);
-        // B106: after a restart, the split overwrites a child.
-        let own = bug!(
-            shared.config.faults,
-            106,
-            own.filter(|host| host.group.config().newborn.is_some()),
-            own
-        );
-        own.is_none() && !shared.replicas.is_removed(child)
-    };
+    let is_missing =
+        |child: ShardId| shared.host(child).is_none() && !shared.replicas.is_removed(child);
     let has_work = retirement.split.ids().into_iter().any(is_missing)
         && retirement.members.members.contains_key(&shared.me());
     if has_work && parent.store.condition.generation().is_some() {

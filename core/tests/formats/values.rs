@@ -12,7 +12,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use shardforge_core::auth::principal::Principal;
 use shardforge_core::auth::scram::Verifier;
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::codec::{CodecError, from_versioned, to_versioned};
 use shardforge_core::base::format::{self, Format};
 use shardforge_core::base::id::{Epoch, Incarnation, IndexId, NodeId, ShardId, TableId, TxnId};
@@ -105,7 +104,7 @@ const SHARD: ShardId = ShardId(3);
 
 /// Files of a log with an entry, a vote and a node record, without the zeros at their ends.
 fn log_files(vote: &Bytes) -> BTreeMap<LogFile, Vec<u8>> {
-    let new = recover(&BTreeMap::new(), &[], 7, &Faults::default());
+    let new = recover(&BTreeMap::new(), &[], 7);
     let mut writer = LogWriter::resume(new.resume, LogConfig::default());
     let entry = LogRecord::Entry(LogEntry {
         position: LogPosition { term: 1, index: 0 },
@@ -133,7 +132,7 @@ fn log_batch() -> Case {
     let decode = |bytes: &[u8]| {
         let mut segment = bytes.to_vec();
         segment.resize(segment.len().next_multiple_of(4_096), 0);
-        let recovered = recover(&BTreeMap::from([(1, segment.into())]), &[], 7, &Faults::default());
+        let recovered = recover(&BTreeMap::from([(1, segment.into())]), &[], 7);
         let group = recovered.groups.get(&SHARD).ok_or(CodecError::Malformed("no group"))?;
         assert_eq!(&group.entries[0].payload[..], b"entry");
         assert_eq!(&recovered.node_meta[&1][..], b"node");
@@ -150,7 +149,7 @@ fn vote_file() -> Case {
     };
     let decode = |bytes: &[u8]| {
         let copy = Bytes::copy_from_slice(bytes);
-        let recovered = recover(&BTreeMap::new(), &[copy], 7, &Faults::default());
+        let recovered = recover(&BTreeMap::new(), &[copy], 7);
         let group = recovered.groups.get(&SHARD).ok_or(CodecError::Malformed("no group"))?;
         group.vote.clone().ok_or(CodecError::Malformed("no vote"))
     };

@@ -67,7 +67,7 @@ fn quiet_group_keeps_its_leader() {
 }
 
 /// A checker finds every planted bug of the Raft module within a bounded number of seeds.
-#[cfg(feature = "planted")]
+#[cfg(planted)]
 #[test]
 fn planted_bugs_are_found() {
     let seeds = number("RAFT_SEEDS", 300);
@@ -81,7 +81,8 @@ fn planted_bugs_are_found() {
             continue;
         }
         let found = (base..base + seeds).find_map(|seed| {
-            let ran = catch_unwind(AssertUnwindSafe(|| run(Plan::planted(seed, bug))));
+            let faulty = || shardforge_core::probe::with_bug(bug, || run(Plan::faulty(seed)));
+            let ran = catch_unwind(AssertUnwindSafe(faulty));
             let violation = ran.err()?;
             let violation = violation
                 .downcast_ref::<String>()

@@ -2,31 +2,23 @@
 
 use std::time::Duration;
 
-use shardforge_core::base::buggify::Faults;
-
 /// The configuration of a run.
 #[derive(Clone)]
 pub(crate) struct Plan {
     pub seed: u64,
     pub nodes: u32,
     pub faults: bool,
-    pub planted: Faults,
     pub faulty_for: Duration,
 }
 
 impl Plan {
     pub(crate) fn faulty(seed: u64) -> Self {
         let faulty_for = Duration::from_secs(8);
-        Self { seed, nodes: 3, faults: true, planted: Faults::default(), faulty_for }
+        Self { seed, nodes: 3, faults: true, faulty_for }
     }
     pub(crate) fn quiet(seed: u64, nodes: u32) -> Self {
         let faulty_for = Duration::from_secs(4);
-        Self { seed, nodes, faults: false, planted: Faults::default(), faulty_for }
-    }
-    #[cfg(feature = "planted")]
-    pub(crate) fn planted(seed: u64, bug: u16) -> Self {
-        let planted = Faults { bug: Some(bug) };
-        Self { planted, ..Self::faulty(seed) }
+        Self { seed, nodes, faults: false, faulty_for }
     }
 }
 

@@ -159,7 +159,6 @@ impl World {
         stepper.advance(now_at(now));
         let mut config = GroupConfig::new(GROUP, node.id, Incarnation(node.life));
         config.log_keep_entries = 10;
-        config.faults = self.plan.planted.clone();
         let ports = Ports {
             log: node.disk.clone(),
             transport: node.outbox.clone(),

@@ -6,7 +6,6 @@
 //! ```
 
 use bytes::Bytes;
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::key::{Key, Span};
 use shardforge_core::base::timestamp::Timestamp;
 use shardforge_core::mvcc::{read, version, write};
@@ -53,7 +52,7 @@ impl Store {
         let value = version::encode(header, row.as_bytes());
         let mut batch = WriteBatch::default();
         write::put_version(&mut batch, Family::Data, &key(name).0, stamp(at), value);
-        self.0.write(&batch, &Faults::default());
+        self.0.write(&batch);
         String::new()
     }
 

@@ -8,7 +8,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use shardforge_core::auth::audit::AuditRecord;
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::error::SqlError;
 use shardforge_core::base::id::{CellId, NodeId, SessionId, ShardId};
 use shardforge_core::base::key::{Key, Span};
@@ -79,6 +78,7 @@ impl World {
     }
 
     pub fn as_configured(config: CoreConfig) -> Self {
+        shardforge_core::probe::enable_invariants();
         let cells =
             std::env::var("SHARDFORGE_TEST_CELLS").map_or(config.cells, |own| own.parse().unwrap());
         let config = CoreConfig { single_node: true, cells, ..config };
@@ -88,7 +88,7 @@ impl World {
             node,
             cells: (1..cells).map(cell).collect(),
             mail: VecDeque::new(),
-            stores: MemoryStores::new(Faults::default()),
+            stores: MemoryStores::default(),
             audit: Vec::new(),
             now: Mono::ZERO,
             inputs: Inputs::default(),

@@ -29,7 +29,6 @@ mod online;
 mod overrides;
 mod packets;
 mod padding;
-#[cfg(feature = "planted")]
 mod panics;
 mod plan_choice;
 mod protocol;

@@ -203,7 +203,6 @@ mod tests {
     use std::sync::mpsc;
 
     use bytes::Bytes;
-    use shardforge_core::base::buggify::Faults;
     use shardforge_core::base::id::ShardId;
     use shardforge_core::base::time::Mono;
     use shardforge_core::storage::log::{
@@ -237,7 +236,7 @@ mod tests {
         let counters = LogMetrics::default();
         for run in 0u64..3 {
             let (files, image) = LogFiles::open(dir.path()).unwrap();
-            let found = recover(&image.segments, &image.vote_files, 5, &Faults::default());
+            let found = recover(&image.segments, &image.vote_files, 5);
             assert_eq!(found.verdict, Verdict::Clean);
             let entries = found.groups.get(&ShardId(1)).map_or(0, |g| {
                 assert_eq!(g.trust, Trust::Whole);
@@ -278,7 +277,7 @@ mod tests {
             let _ = held.recv();
         };
         let log = LogSync::start(files, counters.clone(), report).unwrap();
-        let found = recover(&BTreeMap::new(), &[], 5, &Faults::default());
+        let found = recover(&BTreeMap::new(), &[], 5);
         let mut writer = LogWriter::resume(found.resume, LogConfig::default());
         for index in 0..11 {
             let plan = writer.append(entry(index));

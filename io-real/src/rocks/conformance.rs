@@ -11,7 +11,6 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::{ShardId, Token, TxnId};
 use shardforge_core::base::key::{Key, Span};
 use shardforge_core::base::limit;
@@ -234,7 +233,7 @@ fn run(seed: u64) {
             0..5 => {
                 let batch = any_batch(&mut rng, number);
                 real.write(&batch);
-                model.write(&batch, &Faults::default());
+                model.write(&batch);
                 allowed.push(everything(&model));
             }
             5 => {
@@ -278,7 +277,7 @@ fn a_read_waits_for_each_batch_that_changes_its_result() {
         for number in 0..40 {
             let (batch, question) = (any_batch(&mut rng, number), any_question(&mut rng));
             let before = answer(&model, &question).unwrap();
-            model.write(&batch, &Faults::default());
+            model.write(&batch);
             let waits = touches(&batch, &question);
             if answer(&model, &question).unwrap() != before {
                 assert!(waits, "{question:?} does not wait for {batch:?}");
@@ -407,7 +406,7 @@ fn rocksdb_removes_the_same_versions_as_the_reference_store() {
         for number in 0..400 {
             let batch = any_batch(&mut rng, number);
             real.write(&batch);
-            model.write(&batch, &Faults::default());
+            model.write(&batch);
             if rng.chance(0.05) {
                 real.flush();
             }
@@ -417,8 +416,8 @@ fn rocksdb_removes_the_same_versions_as_the_reference_store() {
                     collect_all(&mut real, family, threshold);
                     let span = Span { start: Key::MIN, end: Key::from(vec![0xff; 8]) };
                     let task = Collection { family, span, threshold, hashes: None };
-                    let (batch, _) = collect(&model, &task, &Faults::default()).unwrap();
-                    model.write(&batch, &Faults::default());
+                    let (batch, _) = collect(&model, &task).unwrap();
+                    model.write(&batch);
                 }
                 assert_eq!(real.everything(), everything(&model), "seed {seed}, batch {number}");
             }

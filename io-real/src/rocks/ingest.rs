@@ -134,8 +134,8 @@ mod tests {
             earlier.put(Family::Meta, "applied", "before");
             store.write(&earlier).unwrap();
             let mut batches = [2, 3].map(|step| (store.clone(), Arc::new(batch(step))));
-            batches.iter().for_each(|(_, batch)| model.write(batch, &Default::default()));
-            model.write(&earlier, &Default::default());
+            batches.iter().for_each(|(_, batch)| model.write(batch));
+            model.write(&earlier);
             ingest(&mut batches).unwrap();
             assert!(batches.iter().all(|(_, batch)| batch.ops.len() == 1));
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 use std::{fs, io, thread};
 
 use bytes::Bytes;
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::Token;
 use shardforge_core::storage::garbage;
 use shardforge_core::storage::port::{Collected, Collection, StorageError, StorageEvent};
@@ -85,7 +84,7 @@ fn install(
 
 /// Removes old versions. All writes that came before are applied, and later ones only add newer versions.
 fn collect(store: &RocksStore, task: &Collection) -> Result<Collected, StorageError> {
-    let (batch, collected) = garbage::collect(store, task, &Faults::default())?;
+    let (batch, collected) = garbage::collect(store, task)?;
     if !batch.is_empty() {
         store.write(&batch)?;
     }

@@ -9,13 +9,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::time::Mono;
 use shardforge_io_sim::degradation::Degradation;
 use shardforge_io_sim::host::Host;
 use shardforge_io_sim::machines::Machines;
-use shardforge_io_sim::{ClientScript, Cluster, Fault, Next, Outcome};
+use shardforge_io_sim::{ClientScript, Fault, Next, Outcome};
 
 use crate::checker::watch::Watch;
 use crate::checker::{converged, unlocked};
@@ -58,9 +57,9 @@ pub trait Scheduler {
 
 /// Returns three machines with the configuration of named scenarios. The checkers of [`Watch`] run after each input, and panic at a
 /// violation.
-pub fn machines(seed: u64, faults: Faults) -> Rc<Machines> {
+pub fn machines(seed: u64) -> Rc<Machines> {
     let named = Run { named: Some(Named::default()), ..Run::plain(seed, Depth::Everything) };
-    let cluster = Cluster { faults, ..crate::setup::make(&named).0 };
+    let cluster = crate::setup::make(&named).0;
     let mut watch = Watch::new(Judge::default(), 0);
     let observer = move |hosts: &BTreeMap<NodeId, Host>, id| {
         // Both schedulers report a panic only by its text.

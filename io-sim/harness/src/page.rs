@@ -86,7 +86,7 @@ impl Shown {
         let failure = match checker {
             Checker::Answers if run.application.is_some() => what.clone(),
             Checker::Contract => format!("the scenario's contract is broken: {what}"),
-            _ if let Some(bug) = run.bug => {
+            _ if let Some(bug) = shardforge_core::probe::planted_bug() => {
                 format!("the checker {checker} has failed with the planted bug B{bug:02}: {what}")
             }
             _ => format!("the checker {checker} has found a defect of ShardForge: {what}"),

@@ -56,8 +56,6 @@ pub struct Run {
     pub seed: u64,
     /// Another number than 0 keeps the configuration and the faults of the seed, and draws other delays.
     pub variant: u32,
-    /// The number of the planted bug that is switched on.
-    pub bug: Option<u16>,
     /// Whether the trace keeps its lines.
     pub record: bool,
     /// The checkers that run.
@@ -86,13 +84,12 @@ impl Run {
         make(&Self { skipped: BTreeSet::new(), ..self.clone() }).1.events.len()
     }
 
-    /// Returns a run without a planted bug.
+    /// Returns a run whose workloads and faults are drawn from the seed.
     pub fn of(seed: u64, depth: Depth) -> Self {
         let (muted, extras) = (BTreeSet::new(), Extras::Drawn);
         Self {
             seed,
             variant: 0,
-            bug: None,
             record: false,
             depth,
             muted,

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::aimed::{Blow, FaultTarget};
@@ -17,8 +16,7 @@ use crate::workload::{analytics, api, splits, topology};
 pub(crate) fn make(run: &Run) -> (Cluster, FaultPlan) {
     let mut rng = Rng::stream(run.seed, "scenario");
     let nodes = run.nodes.unwrap_or(3 + 2 * u32::from(rng.chance(0.15)));
-    let faults = Faults::with_bug(run.bug);
-    let mut cluster = Cluster { faults, ..Cluster::of(nodes) };
+    let mut cluster = Cluster::of(nodes);
     cluster.config.lease_reads = rng.chance(0.8);
     // The row cache hides the bugs that need a read which waits for the store.
     if Rng::stream(run.seed, "row cache").chance(0.5) {
@@ -150,11 +148,7 @@ fn add_extras(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut Fault
 fn adapt(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut FaultPlan) {
     if let Some(named) = &run.named {
         (*cluster, *plan) = (
-            Cluster {
-                faults: cluster.faults.clone(),
-                real_times: true,
-                ..Cluster::of(run.nodes.unwrap_or(3))
-            },
+            Cluster { real_times: true, ..Cluster::of(run.nodes.unwrap_or(3)) },
             named.plan(run.nodes.unwrap_or(3) as usize),
         );
         cluster.config.initial_shard_count = 2;

@@ -11,7 +11,7 @@ use shardforge_io_sim::machines::Machines;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim_madsim::Simulation;
 
-use crate::backend::planted;
+use crate::backend::plant_bug;
 use crate::client::drive;
 use crate::recovery::new_trace;
 
@@ -21,7 +21,8 @@ pub(crate) struct Cluster(pub(crate) Simulation);
 impl Cluster {
     /// Starts the nodes. Call it on a new thread.
     pub(crate) fn new(seed: u64) -> Self {
-        Self(Simulation::new(seed, external::machines(seed, planted()), new_trace()))
+        plant_bug();
+        Self(Simulation::new(seed, external::machines(seed), new_trace()))
     }
 
     /// Ends the trace and returns it.

@@ -1,14 +1,16 @@
 //! Client side of PostgreSQL's simple query protocol, and the planted bug from the environment. Shared by the
 //! targets `madsim` and `turmoil`.
 
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::error::{SqlError, SqlState};
+use shardforge_core::probe;
 use shardforge_io_sim::{Outcome, Rows};
 
-/// Returns the planted bug of `SIM_BUG`, which is switched on in every node. Use it to see a test fail.
-pub(crate) fn planted() -> Faults {
-    let bug = std::env::var("SIM_BUG").ok().and_then(|bug| bug.parse().ok());
-    Faults { bug }
+/// Switches the planted bug of `SIM_BUG` on, in the whole process. Use it to see a test fail.
+pub(crate) fn plant_bug() {
+    let Ok(number) = std::env::var("SIM_BUG") else { return };
+    let has_bugs = option_env!("SHARDFORGE_BUGS").is_some();
+    assert!(has_bugs, "this build has no planted bugs; use scripts/campaign.sh bug-tests");
+    probe::mutate(probe::of_bug(number.parse().expect("SIM_BUG is a number")));
 }
 
 /// Encodes the startup message.

@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use turmoil::{Builder, Sim};
 
-use crate::backend::planted;
+use crate::backend::plant_bug;
 use crate::libc_shim::Guard;
 use crate::machine;
 use crate::network::{self, Simulated, Traced};
@@ -45,7 +45,8 @@ impl Simulation {
 /// Creates a simulation of three nodes that are not initialized yet. Call it on a new thread.
 pub(crate) fn simulation(seed: u64) -> Simulation {
     let guard = Guard::enter(seed);
-    let machines = external::machines(seed, planted());
+    plant_bug();
+    let machines = external::machines(seed);
     let mut sim = Builder::new()
         .rng_seed(seed)
         .simulation_duration(Duration::from_secs(120))

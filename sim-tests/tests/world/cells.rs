@@ -1,8 +1,7 @@
-//! Tests of nodes with several cells. A test with a planted bug also shows that it fails with that bug.
+//! Tests of nodes with several cells.
 
 use std::time::Duration;
 
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::{CellId, SYSTEM_SHARD};
 use shardforge_core::node::admin::Drain;
 use shardforge_harness::optional_workloads::Extras;
@@ -12,9 +11,8 @@ use shardforge_io_sim::World;
 use crate::elastic::{SECOND, n, start};
 use crate::puppet::Puppet;
 
-fn three_cells(nodes: u32, bug: Option<u16>) -> World {
+fn three_cells(nodes: u32) -> World {
     start(nodes, |cluster| {
-        cluster.faults = Faults::with_bug(bug);
         (cluster.config.cells, cluster.config.versions_ttl) = (3, Duration::ZERO);
         cluster.config.tuning.sql.sessions_max = 4;
     })
@@ -37,79 +35,115 @@ fn sessions(world: &mut World, machine: u32) -> [Puppet; 3] {
     all
 }
 
-/// Returns the results of a scenario on one node, without a bug and with it.
-fn without_and_with<T>(bug: u16, scenario: impl Fn(&mut World, [Puppet; 3]) -> T) -> [T; 2] {
-    [None, Some(bug)].map(|bug| {
-        let world = &mut three_cells(1, bug);
-        let all = sessions(world, 1);
-        scenario(world, all)
-    })
+fn read_after_revocation() -> String {
+    let world = &mut three_cells(1);
+    let [_, one, two] = sessions(world, 1);
+    one.run(world, "CREATE ROLE ann; GRANT SELECT ON t TO ann");
+    one.run(world, "BEGIN; REVOKE SELECT ON t FROM ann");
+    assert_eq!(two.ask(world, "SET ROLE ann; BEGIN; SELECT v FROM t WHERE id = 1"), "0");
+    one.run(world, "COMMIT");
+    two.ask(world, "SELECT v FROM t WHERE id = 1")
 }
 
 #[test]
 fn a_revocation_applies_to_the_next_statement_of_each_cell() {
-    let answers = without_and_with(240, |world, [_, one, two]| {
-        one.run(world, "CREATE ROLE ann; GRANT SELECT ON t TO ann");
-        one.run(world, "BEGIN; REVOKE SELECT ON t FROM ann");
-        assert_eq!(two.ask(world, "SET ROLE ann; BEGIN; SELECT v FROM t WHERE id = 1"), "0");
-        one.run(world, "COMMIT");
-        two.ask(world, "SELECT v FROM t WHERE id = 1")
-    });
-    assert_eq!(answers, ["42501", "0"]);
+    assert_eq!(read_after_revocation(), "42501");
+}
+
+#[cfg(planted)]
+#[test]
+fn planted_b240_keeps_a_revoked_privilege() {
+    assert_eq!(shardforge_core::probe::with_bug(240, read_after_revocation), "0");
+}
+
+fn answer_after_cancel() -> String {
+    let world = &mut three_cells(1);
+    let [_, _, two] = sessions(world, 1);
+    two.send(world, "SELECT 1 FROM pg_sleep(3)");
+    place_next(world, 1, 1);
+    two.cancel_at(world, 1, 1);
+    assert!(two.waits(world), "the secret is wrong");
+    place_next(world, 1, 1);
+    two.cancel_at(world, 1, 0);
+    two.answer(world)
 }
 
 #[test]
 fn a_cancel_request_reaches_another_cell() {
-    let answers = without_and_with(241, |world, [_, _, two]| {
-        two.send(world, "SELECT 1 FROM pg_sleep(3)");
-        place_next(world, 1, 1);
-        two.cancel_at(world, 1, 1);
-        assert!(two.waits(world), "the secret is wrong");
-        place_next(world, 1, 1);
-        two.cancel_at(world, 1, 0);
-        two.answer(world)
-    });
-    assert_eq!(answers, ["57014", "1"]);
+    assert_eq!(answer_after_cancel(), "57014");
+}
+
+#[cfg(planted)]
+#[test]
+fn planted_b241_loses_a_cancel_request() {
+    assert_eq!(shardforge_core::probe::with_bug(241, answer_after_cancel), "1");
+}
+
+fn read_after_vacuum() -> String {
+    let world = &mut three_cells(1);
+    let [_, one, two] = sessions(world, 1);
+    assert_eq!(two.ask(world, "BEGIN READ ONLY; SELECT v FROM t WHERE id = 1"), "0");
+    one.run(world, "UPDATE t SET v = 7");
+    one.run(world, "VACUUM");
+    two.ask(world, "SELECT v FROM t WHERE id = 2")
 }
 
 #[test]
 fn old_versions_remain_for_a_reader_of_another_cell() {
-    let answers = without_and_with(242, |world, [_, one, two]| {
-        assert_eq!(two.ask(world, "BEGIN READ ONLY; SELECT v FROM t WHERE id = 1"), "0");
-        one.run(world, "UPDATE t SET v = 7");
-        one.run(world, "VACUUM");
-        two.ask(world, "SELECT v FROM t WHERE id = 2")
-    });
-    assert_eq!(answers, ["0", "72000"]);
+    assert_eq!(read_after_vacuum(), "0");
+}
+
+#[cfg(planted)]
+#[test]
+fn planted_b242_removes_versions_that_a_reader_needs() {
+    assert_eq!(shardforge_core::probe::with_bug(242, read_after_vacuum), "72000");
+}
+
+fn truncate_waits() -> bool {
+    let world = &mut three_cells(1);
+    let [_, one, two] = sessions(world, 1);
+    assert_eq!(two.ask(world, "BEGIN; SELECT count(*) FROM t"), "2");
+    one.send(world, "TRUNCATE t");
+    let waits = one.waits(world);
+    two.run(world, "ROLLBACK");
+    assert_eq!(one.answer(world), "");
+    waits
 }
 
 #[test]
 fn a_schema_change_waits_for_a_reader_of_another_cell() {
-    let waits = without_and_with(243, |world, [_, one, two]| {
-        assert_eq!(two.ask(world, "BEGIN; SELECT count(*) FROM t"), "2");
-        one.send(world, "TRUNCATE t");
-        let waits = one.waits(world);
-        two.run(world, "ROLLBACK");
-        assert_eq!(one.answer(world), "");
-        waits
-    });
-    assert_eq!(waits, [true, false]);
+    assert!(truncate_waits());
+}
+
+#[cfg(planted)]
+#[test]
+fn planted_b243_lets_a_schema_change_pass_a_reader() {
+    assert!(!shardforge_core::probe::with_bug(243, truncate_waits));
+}
+
+fn second_lock_waits() -> bool {
+    let world = &mut three_cells(1);
+    let [zero, one, _] = sessions(world, 1);
+    one.run(world, "SELECT pg_advisory_lock(1)");
+    zero.send(world, "SELECT pg_advisory_lock(1)");
+    world.run_for(13 * SECOND);
+    zero.waits(world)
 }
 
 #[test]
 fn an_advisory_lock_of_a_session_cell_does_not_expire() {
-    let waits = without_and_with(244, |world, [zero, one, _]| {
-        one.run(world, "SELECT pg_advisory_lock(1)");
-        zero.send(world, "SELECT pg_advisory_lock(1)");
-        world.run_for(13 * SECOND);
-        zero.waits(world)
-    });
-    assert_eq!(waits, [true, false]);
+    assert!(second_lock_waits());
+}
+
+#[cfg(planted)]
+#[test]
+fn planted_b244_lets_an_advisory_lock_expire() {
+    assert!(!shardforge_core::probe::with_bug(244, second_lock_waits));
 }
 
 #[test]
 fn the_advisory_locks_of_all_cells_outlast_their_leader() {
-    let world = &mut three_cells(3, None);
+    let world = &mut three_cells(3);
     let leader = world.leader_of(SYSTEM_SHARD).unwrap();
     let [zero, one, two] = sessions(world, leader.machine_number() % 3 + 1);
     one.run(world, "SELECT pg_advisory_lock(1)");
@@ -128,7 +162,7 @@ fn the_advisory_locks_of_all_cells_outlast_their_leader() {
 
 #[test]
 fn numbers_counters_settings_and_limits_are_those_of_the_node() {
-    let world = &mut three_cells(1, None);
+    let world = &mut three_cells(1);
     let all = sessions(world, 1);
     all[0].run(world, "CREATE TABLE heap (id serial, cell int)");
     for cell in [2, 0, 1, 2, 1] {
@@ -155,7 +189,7 @@ fn numbers_counters_settings_and_limits_are_those_of_the_node() {
 
 #[test]
 fn a_stalled_cell_delays_no_other_one_and_a_drain_ends_all() {
-    let world = &mut three_cells(1, None);
+    let world = &mut three_cells(1);
     let [zero, one, two] = sessions(world, 1);
     world.pause_cell(n(1), CellId(2), world.now() + 14 * SECOND);
     one.run(world, "BEGIN; UPDATE t SET v = 1 WHERE id = 1");

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::{NodeId, ShardId, Token};
 use shardforge_core::storage::chunk::chunks_of;
 use shardforge_core::storage::log::{Trust, recover};
@@ -56,7 +55,7 @@ fn a_partly_installed_store_is_fetched_again() {
     let [first, second, third] = [1, 2, 3].map(|node| checksum(&world, node));
     assert!(first == second && second == third, "replicas differ: {first} {second} {third}");
     let image = world.hosts()[&victim].disk.image();
-    let groups = recover(&image.segments, &image.vote_files, 1, &Faults::default()).groups;
+    let groups = recover(&image.segments, &image.vote_files, 1).groups;
     assert_eq!(groups[&SHARD].trust, Trust::Whole, "it would not vote after a restart");
     assert!(
         groups[&SHARD].purged.is_some_and(|purged| purged.index <= 400),
@@ -65,11 +64,10 @@ fn a_partly_installed_store_is_fetched_again() {
 }
 
 /// Creates a cluster in which a follower that lacks a hundred entries needs a snapshot.
-fn short_logs(bug: Option<u16>) -> World {
+fn short_logs() -> World {
     let mut cluster = Cluster::of(3);
     cluster.config.log_keep_entries = 50;
     cluster.config.tuning.log_flush_entries = 50;
-    cluster.faults = Faults { bug };
     let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
     world.init();
     fill(&mut world, 1, 10);
@@ -95,20 +93,26 @@ fn is_converged(world: &World) -> bool {
     first == second && second == third
 }
 
-/// The largest possible row is several times as large as a snapshot chunk.
-#[test]
-fn a_snapshot_with_large_rows_is_installed() {
+/// Returns whether a follower installs a snapshot with the largest possible row, which fills several chunks.
+fn follows_after_large_rows() -> bool {
     let insert = [2_000_000, 8_380_000]
         .map(|length| format!("INSERT INTO t0 VALUES (-{length}, repeat('x', {length}))"));
-    let follows = |bug| {
-        let mut world = short_logs(bug);
-        execute(&mut world, &[&insert[0], &insert[1]]);
-        leave_behind(&mut world, 3);
-        world.run_for(Duration::from_secs(10));
-        is_converged(&world)
-    };
-    assert!(follows(None), "replicas differ");
-    assert!(!follows(Some(64)), "the leader that halts at a large row was not noticed");
+    let mut world = short_logs();
+    execute(&mut world, &[&insert[0], &insert[1]]);
+    leave_behind(&mut world, 3);
+    world.run_for(Duration::from_secs(10));
+    is_converged(&world)
+}
+
+#[test]
+fn a_snapshot_with_large_rows_is_installed() {
+    assert!(follows_after_large_rows(), "replicas differ");
+}
+
+#[cfg(planted)]
+#[test]
+fn planted_b64_halts_the_leader_at_a_large_row() {
+    assert!(!shardforge_core::probe::with_bug(64, follows_after_large_rows));
 }
 
 /// Returns how many entries a follower has applied less than the leader.
@@ -126,7 +130,7 @@ fn lag(world: &World, leader: NodeId, follower: NodeId) -> u64 {
 /// snapshot.
 #[test]
 fn a_slow_installation_ends_under_load() {
-    let mut world = short_logs(None);
+    let mut world = short_logs();
     let behind = leave_behind(&mut world, 2);
     let leader = world.leader_of(SHARD).expect("the shard has a leader");
     world.host_mut(behind).expect("it exists").install_time = Duration::from_secs(12);

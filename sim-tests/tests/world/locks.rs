@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::ShardId;
 use shardforge_io_sim::{Fault, FaultPlan, World};
 
@@ -388,9 +387,9 @@ fn a_view_at_a_silent_node_does_not_lose_its_column() {
 
 /// Returns how often a commit under an advisory lock succeeds although the next holder has not seen it. The node of the
 /// commit is paused at each of its steps.
-fn commits_after_the_next_holder(bug: Option<u16>) -> usize {
+fn commits_after_the_next_holder() -> usize {
     let is_missed = |pause_after_us: &u64| {
-        let mut world = start(3, |cluster| cluster.faults = Faults::with_bug(bug));
+        let mut world = start(3, |_| ());
         let world = &mut world;
         let [holder, other] = [2, 1].map(|machine| Puppet::at(world, machine));
         other.run(world, "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0)");
@@ -413,14 +412,15 @@ fn commits_after_the_next_holder(bug: Option<u16>) -> usize {
 /// Seed 54000219.
 #[test]
 fn a_commit_does_not_outlast_its_advisory_lock() {
-    assert_eq!(commits_after_the_next_holder(None), 0);
+    assert_eq!(commits_after_the_next_holder(), 0);
 }
 
 /// Shows that a pause of the test above makes the commit take a second timestamp.
+#[cfg(planted)]
 #[test]
 #[should_panic = "the advisory locks are not confirmed"]
-fn a_second_timestamp_without_a_confirmation_is_found() {
-    commits_after_the_next_holder(Some(109));
+fn planted_b109_takes_a_second_timestamp_without_a_confirmation() {
+    shardforge_core::probe::with_bug(109, commits_after_the_next_holder);
 }
 
 #[test]

@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::base::rng::Rng;
 use shardforge_core::raft::{RaftStatus, Role};
@@ -34,7 +33,7 @@ fn filled() -> (World, [NodeId; 3]) {
 
 fn is_damaged(host: &Host) -> bool {
     let image = host.disk.image();
-    let groups = recover(&image.segments, &image.vote_files, 1, &Faults::default()).groups;
+    let groups = recover(&image.segments, &image.vote_files, 1).groups;
     matches!(groups[&SHARD].trust, Trust::Damaged { vote_lost: false, .. })
 }
 

@@ -1,9 +1,7 @@
 //! Tests of nodes that start from an old copy of their disk.
 
 use std::ops::Range;
-use std::panic::catch_unwind;
 
-use shardforge_core::base::buggify::Faults;
 use shardforge_harness::checker::drills;
 use shardforge_harness::checker::watch::Watch;
 use shardforge_harness::finding::Judge;
@@ -18,9 +16,9 @@ use crate::salvage::recover;
 const SEEDS: Range<u64> = 1..13;
 
 /// Returns a cluster after the drills with old disks. Panics at a violation.
-fn after_drills(seed: u64, bug: Option<u16>) -> World {
-    println!("seed {seed}, bug {bug:?}");
-    let cluster = Cluster { real_times: true, faults: Faults::with_bug(bug), ..Cluster::of(3) };
+fn after_drills(seed: u64) -> World {
+    println!("seed {seed}");
+    let cluster = Cluster { real_times: true, ..Cluster::of(3) };
     let mut world = World::new(seed, &cluster, &FaultPlan::none(), Trace::default());
     let mut watch = Watch::new(Judge::default(), 0);
     world.observe(Box::new(move |hosts, id| watch.look(hosts, id)));
@@ -34,7 +32,7 @@ fn after_drills(seed: u64, bug: Option<u16>) -> World {
 #[test]
 fn an_old_disk_is_recognised_or_the_last_copy_of_its_rows_is_kept() {
     for seed in SEEDS {
-        let world = &mut after_drills(seed, None);
+        let world = &mut after_drills(seed);
         world.run_for(3 * SECOND);
         let stopped = Vec::from_iter(
             world
@@ -51,12 +49,12 @@ fn an_old_disk_is_recognised_or_the_last_copy_of_its_rows_is_kept() {
     }
 }
 
+#[cfg(planted)]
 #[test]
-fn the_drills_find_each_missing_protection() {
+fn planted_bugs_of_old_disks_are_found_by_the_drills() {
     for bug in 280..=284 {
-        let seed = SEEDS
-            .into_iter()
-            .find(|seed| catch_unwind(|| drop(after_drills(*seed, Some(bug)))).is_err());
+        let fails = |seed: &u64| std::panic::catch_unwind(|| drop(after_drills(*seed))).is_err();
+        let seed = shardforge_core::probe::with_bug(bug, || SEEDS.into_iter().find(fails));
         assert!(seed.is_some(), "B{bug} is not found");
     }
 }

@@ -10,16 +10,24 @@ use shardforge_io_sim::{Cluster, FaultPlan, World};
 
 use crate::remote::Remote;
 
-/// In this seed, a row once changed while its BEFORE trigger ran, because its lock was lost.
-/// B77: a block with a handler is not rolled back.
-#[test]
-fn a_seed_fails_only_with_a_planted_bug() {
+fn run() -> Run {
     let extras = Extras::These(BTreeSet::from([Extra::Routines]));
-    let run = Run { extras, ..Run::of(1, Depth::Everything) };
-    if let Err(finding) = scenario::run(&run) {
+    Run { extras, ..Run::of(1, Depth::Everything) }
+}
+
+/// In this seed, a row once changed while its BEFORE trigger ran, because its lock was lost.
+#[test]
+fn a_seed_with_routines_passes() {
+    if let Err(finding) = scenario::run(&run()) {
         panic!("{}", finding.violation);
     }
-    let found = scenario::run(&Run { bug: Some(77), ..run }).expect_err("no checker reports B77");
+}
+
+#[cfg(planted)]
+#[test]
+fn planted_b77_keeps_the_writes_of_a_failed_block() {
+    let result = shardforge_core::probe::with_bug(77, || scenario::run(&run()));
+    let found = result.expect_err("no checker reports B77");
     assert!(found.violation.checker.counts(), "{}", found.violation);
 }
 

@@ -18,7 +18,6 @@ use super::spill::MemoryShare;
 use crate::operator::BoxOperator;
 use crate::project::selection;
 use crate::run::{Pending, PlanState};
-use shardforge_base::bug;
 use shardforge_base::error::SqlError;
 use shardforge_base::id::IndexId;
 use shardforge_base::key::HashRange;
@@ -89,13 +88,7 @@ struct DistributedScan {
 /// Whether other nodes find the rows and the definitions that the statement finds.
 fn is_visible(scan: &BlockScan, run: &PlanState) -> bool {
     let open = &run.context.open;
-    // B232: a fragment misses the writes of its own transaction.
-    let has_written = bug!(
-        run.context.services.config.faults,
-        232,
-        false,
-        open.txn.may_have_written(&scan.access.span(IndexId(0)))
-    );
+    let has_written = open.txn.may_have_written(&scan.access.span(IndexId(0)));
     !has_written && !open.has_own_catalog() && !open.txn.is_stale()
 }
 
@@ -227,10 +220,7 @@ impl DistributedScan {
             self.scan.counters.add(0, page.scanned);
             let Some(resume) = page.resume else { return Ok(batches) };
             mark!(FragmentResumed);
-            // B233: after a failure, the rows of the last pages are read again.
-            if bug!(services.config.faults, 233, !has_failed, true) {
-                part.rest.from = resume;
-            }
+            part.rest.from = resume;
         }
         if has_failed || !is_current {
             mark!(FragmentTakenOver);

@@ -17,7 +17,7 @@ use shardforge_base::key::Key;
 use shardforge_base::key::Span;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
-use shardforge_base::{bug, format, work};
+use shardforge_base::{format, work};
 use shardforge_kv::replica::request::{FragmentBody, LockMode};
 use shardforge_kv::txn::block::StoredBlock;
 use shardforge_kv::txn::block::WriteTimes;
@@ -229,8 +229,6 @@ impl BlockScan {
 
     /// Whether the committed rows of a span at `at` are those that this transaction reads.
     fn is_current(&self, span: &Span, at: Timestamp, reader: ReadContext<'_>) -> bool {
-        // B82: a cached block is used although it was written after it was read.
-        let at = bug!(reader.services.config.faults, 82, self.times.at, at);
         self.times.is_unchanged(span, self.hashes, at) && !reader.txn.may_have_written(span)
     }
 
@@ -327,13 +325,6 @@ impl BlockScan {
         if rows.iter().any(|found| has_references(&found.row)) {
             return Ok(None);
         }
-        // B121: a deleted row stays in its block.
-        let changed = bug!(
-            services.config.faults,
-            121,
-            rows.iter().map(|found| found.key.clone()).collect(),
-            changed
-        );
         self.rest.start = old.span.end.clone();
         let (block, decoder) =
             (ColumnBlock { at: self.times.at, ..old.clone() }, Arc::clone(&self.decoder));

@@ -7,7 +7,6 @@ use super::check::check_added;
 use super::link::ForeignLink;
 use crate::exclusion::check_new;
 use crate::trigger;
-use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_sql::context::execution::ExecContext;
@@ -55,9 +54,7 @@ pub async fn settle_deferred(
     }
     // ROLLBACK TO can undo the changes or release the locks on which a check relies. So it is repeated at the commit.
     let deferred = context.open.deferred();
-    // B208: a deferred check is not repeated after ROLLBACK TO.
-    let is_final =
-        bug!(context.services.config.faults, 208, true, context.open.txn.savepoint_count() == 0);
+    let is_final = context.open.txn.savepoint_count() == 0;
     let pending = if is_final { deferred.take() } else { deferred.borrow().clone() };
     if pending.is_empty() {
         return Ok(());
@@ -123,10 +120,6 @@ async fn check(
     for (id, values) in removed {
         let Some(link) = ForeignLink::find(&catalog, id)? else { continue };
         if modes.is_deferred(&link.key) {
-            // B229: deferred checks of removed keys replace those of earlier statements.
-            if bug!(context.services.config.faults, 229, true, false) {
-                context.open.deferred().borrow_mut().removed.retain(|other, _| *other != id);
-            }
             context.open.deferred().borrow_mut().removed.entry(id).or_default().extend(values);
         } else {
             check_removed(&link, values, context).await?;

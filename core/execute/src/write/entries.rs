@@ -5,7 +5,6 @@ use crate::constraints;
 use crate::exclusion::note_entry;
 use crate::row_id::OldRow;
 use bytes::Bytes;
-use shardforge_base::bug;
 use shardforge_base::error::SqlError;
 use shardforge_base::key::Key;
 use shardforge_kv::replica::request::LockMode;
@@ -82,8 +81,6 @@ impl TableWriter<'_> {
                 None => WriteKind::Put(entry.row),
                 Some(None) => WriteKind::InsertLocked(entry.row),
                 Some(Some(found)) if found.row == entry.row => continue,
-                // B219: the entry of another row with the same unique key counts as this row's.
-                Some(Some(_)) if bug!(context.services.config.faults, 219, true, false) => continue,
                 Some(Some(_)) => WriteKind::Insert(entry.row),
             };
             self.push(index_ref, entry.hash, entry.key, kind, None, self.tags[at]);
@@ -162,23 +159,14 @@ impl TableWriter<'_> {
                 true => constraints::new_entry(&access, self.context, index, (new, key)).await?,
                 false => None,
             };
-            // B79: a row that leaves a partial index keeps its entry.
-            let gone = bug!(self.context.services.config.faults, 79, come.as_ref().and(gone), gone);
             if let Some(gone) = gone {
-                let faults = &self.context.services.config.faults;
-                if come.as_ref().is_some_and(|come| {
-                    // B207: an entry with the same key keeps its old value.
-                    gone.key == come.key && bug!(faults, 207, true, gone.row == come.row)
-                }) {
+                if come.as_ref().is_some_and(|come| gone.key == come.key && gone.row == come.row) {
                     continue;
                 }
                 self.remove_entry(at, gone.key, gone.hash);
             }
             let Some(come) = come else { continue };
-            // B228: an UPDATE does not queue the check of its new index entry.
-            if bug!(self.context.services.config.faults, 228, false, true) {
-                note_entry(self.context, index, &come.key)?;
-            }
+            note_entry(self.context, index, &come.key)?;
             let (index_ref, tag) = (access.index_ref(index.id), self.tags[at]);
             let kind =
                 if index.unique { WriteKind::Insert(come.row) } else { WriteKind::Put(come.row) };
@@ -243,8 +231,7 @@ impl TableWriter<'_> {
         if let Some((row, _)) = new.filter(|_| index.options.takes_entries()) {
             terms[1] = constraints::terms(&access, context, index, row).await?;
         }
-        // B116: a row with a new key keeps the entries of its unchanged terms.
-        let keeps_common = bug!(context.services.config.faults, 116, true, same.is_some());
+        let keeps_common = same.is_some();
         for (side, (_, row_key)) in
             [old, new].into_iter().enumerate().filter_map(|(side, row)| Some((side, row?)))
         {

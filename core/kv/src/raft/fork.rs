@@ -14,7 +14,6 @@ use futures_util::future::join_all;
 use super::group::{Inner, RaftGroup};
 use super::message::{RaftReply, RaftRequest};
 use crate::storage::log::LogPosition;
-use shardforge_base::bug;
 use shardforge_base::id::NodeId;
 
 impl RaftGroup {
@@ -25,8 +24,7 @@ impl RaftGroup {
 
     /// Records in the log how far it is committed, so that a fork is found after a restart too. Call it periodically.
     pub fn record_commit(&self) {
-        // B283: a restarted replica takes only the entries in its store for committed.
-        if !self.is_sole_voter() && bug!(self.0.config.faults, 283, false, true) {
+        if !self.is_sole_voter() {
             self.0.log.record_commit();
         }
     }
@@ -106,13 +104,11 @@ impl RaftGroup {
         let log = self.0.log.borrow();
         let committed = self.last_commit()?;
         let differs = |at: LogPosition| self.differs(at, committed);
-        let faults = &self.0.config.faults;
         let (ballot, is_contradicted) = match request {
             RaftRequest::Append { ballot, previous, entries, .. } => {
                 let mut positions =
                     previous.iter().copied().chain(entries.iter().map(|entry| entry.position));
-                // B281: a leader's entries replace committed ones.
-                (ballot, bug!(faults, 281, false, positions.any(differs)))
+                (ballot, positions.any(differs))
             }
             RaftRequest::SnapshotBegin { ballot, meta, term_starts } => {
                 let begins_later = |start: LogPosition| {
@@ -120,8 +116,7 @@ impl RaftGroup {
                 };
                 let is_contradicted = meta.last.is_some_and(differs)
                     || term_starts.iter().any(|start| differs(*start) || begins_later(*start));
-                // B282: a leader's snapshot replaces committed entries.
-                (ballot, bug!(faults, 282, false, is_contradicted))
+                (ballot, is_contradicted)
             }
             _ => return None, // the others change no entry
         };
@@ -132,7 +127,6 @@ impl RaftGroup {
                 && vote.node != ballot.node
                 && vote.term == committed.term
         });
-        let is_second_leader = bug!(faults, 281, false, is_second_leader);
         let is_newest = self.0.log.written_term().max(committed.term) <= ballot.term;
         let is_leader = ballot.committed && ballot.node == from;
         (is_leader && is_newest && (is_contradicted || is_second_leader)).then_some(committed)
@@ -143,9 +137,6 @@ impl RaftGroup {
 pub(super) async fn compare_commits(weak: Weak<Inner>) -> Option<()> {
     let group = || weak.upgrade().map(RaftGroup);
     let peers = Rc::clone(&group()?.0.peers);
-    if bug!(peers.faults, 281, true, false) || bug!(peers.faults, 282, true, false) {
-        return None;
-    }
     let mut stood = peers.stood.subscribe();
     let step = peers.step.clone();
     drop(peers);

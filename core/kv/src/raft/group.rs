@@ -31,11 +31,9 @@ use crate::step::channel::watch;
 use crate::step::{Mutex, StepHandle, ambient};
 use crate::storage::log::LogPosition;
 use shardforge_base::border::PanicSite;
-use shardforge_base::bug;
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::{Incarnation, NodeId, ShardId};
 use shardforge_base::limit;
-use shardforge_base::time::{Mono, Now};
+use shardforge_base::time::Mono;
 
 /// Settings of a group on one node.
 #[derive(Clone, Debug)]
@@ -59,8 +57,6 @@ pub struct GroupConfig {
     pub lease_reads: bool,
     /// Set if the group has just been created with a vote for no node. It starts no election by itself for this time.
     pub newborn: Option<Duration>,
-    /// Planted bugs for tests. Empty in production.
-    pub faults: Faults,
 }
 
 impl GroupConfig {
@@ -80,7 +76,6 @@ impl GroupConfig {
             },
             lease_reads: true,
             newborn: None,
-            faults: Faults::default(),
         }
     }
 
@@ -116,11 +111,9 @@ impl GroupConfig {
             quorum_loss_probe_interval: None,
             enable_pre_vote: Some(true),
             // The disk of a follower may have lost entries. Send them again.
-            // B220: a leader does not accept that a follower has lost entries.
-            allow_log_reversion: Some(bug!(self.faults, 220, false, true)),
+            allow_log_reversion: Some(true),
             backoff: Some(format!("{}ms", self.heartbeat_ms * 2)),
-            // B44: a restarted leader resumes its term and reuses positions of entries that its disk lost.
-            enable_leader_restore: Some(bug!(self.faults, 44, true, false)),
+            enable_leader_restore: Some(false),
             ..Config::default()
         };
         config.validate().map_err(|e| RaftError::Settings(e.to_string()))
@@ -154,8 +147,6 @@ pub(super) struct Inner {
     pub(super) budget: Cell<LogBudget>,
     /// The term whose lease is void because this node started a leadership transfer.
     pub(super) void_term: Cell<Option<u64>>,
-    /// When the last reply of a peer arrived. Only planted bugs read it.
-    pub(super) last_reply: Cell<Now>,
     leader: watch::Sender<LeaderState>,
     /// Cached membership for [`RaftGroup::status`].
     pub(super) members: RefCell<Rc<StoredMembership>>,
@@ -209,11 +200,10 @@ impl RaftGroup {
         ports: Ports,
     ) -> Result<Self, RaftError> {
         let raft_config = Arc::new(config.raft_config()?);
-        let faults = config.faults.clone();
         // Without a recovered vote, this node has neither voted nor acknowledged a leader before.
         let may_have_promised = recovered.vote.is_some() && config.newborn.is_none();
-        let suspect = bug!(faults, 36, false, recovered.suspect);
-        let log = LogHandle::new(config.group, faults.clone(), ports.log.clone(), recovered)?;
+        let suspect = recovered.suspect;
+        let log = LogHandle::new(config.group, ports.log.clone(), recovered)?;
         log.follow_store(ports.machine.applied().position);
         let stored = || ports.machine.applied().membership.membership;
         let members = log.borrow().last_membership().unwrap_or_else(stored);
@@ -222,7 +212,7 @@ impl RaftGroup {
         if suspect && !sole_voter {
             gate.distrust();
         }
-        let machine = MachineAdapter::new(ports.machine.clone(), log.clone(), faults.clone());
+        let machine = MachineAdapter::new(ports.machine.clone(), log.clone());
         let peers = Rc::new(Peers {
             group: config.group,
             node: config.node,
@@ -230,7 +220,6 @@ impl RaftGroup {
             transport: ports.transport,
             machine: ports.machine,
             log: log.clone(),
-            faults,
             incarnation: Cell::new(config.incarnation.0),
             reply_timeout: Duration::from_millis(config.election_timeout_ms / 2),
             asked: Cell::new(0),
@@ -265,7 +254,6 @@ impl RaftGroup {
             void_term: Cell::new(None),
             fork: Cell::new(None),
             lacks_vote: Cell::new(false),
-            last_reply: Cell::new(step.now()),
             leader: watch::channel(LeaderState::default()).0,
             members: RefCell::default(),
             turns: Mutex::new(()),
@@ -418,15 +406,14 @@ impl RaftGroup {
         let mut applied = self.0.machine.watch_applied();
         let reached = applied.wait_for(|at| Some(place.index) <= at.map(|at| at.index));
         if !matches!(self.0.step.timeout(wait, reached).await, Ok(Ok(()))) {
-            return bug!(self.0.config.faults, 31, ProposeError::Lost, ProposeError::Unknown);
+            return ProposeError::Unknown;
         }
         // The purge of the log follows the installation of a snapshot. Until then the log may have entries of a lost term.
         let log = self.0.log.borrow();
         let is_applied = |at: LogPosition| log.term_at(at.index) == Some(at.term);
         match log.term_at(place.index).filter(|_| self.applied().is_some_and(is_applied)) {
             Some(term) if term != place.term => ProposeError::Lost,
-            // B31: a command that may have been committed is reported as lost.
-            _ => bug!(self.0.config.faults, 31, ProposeError::Lost, ProposeError::Unknown),
+            _ => ProposeError::Unknown,
         }
     }
 
@@ -449,10 +436,6 @@ impl RaftGroup {
             OpenraftError::APIError(LinearizableReadError::QuorumNotEnough(_))
             | OpenraftError::Fatal(_) => ReadError::NoQuorum,
         })?;
-        // B16: entries committed by an earlier leader may not be applied yet.
-        if bug!(self.0.config.faults, 16, true, false) {
-            return Ok(());
-        }
         let index = read.index();
         let mut applied = self.0.machine.watch_applied();
         let reached = applied.wait_for(|at| Some(index) <= at.map(|at| at.index));
@@ -483,9 +466,7 @@ impl RaftGroup {
     }
 
     fn serves_in(&self, term: u64) -> bool {
-        let applied = self.0.machine.applied().is_some_and(|at| at.term == term);
-        // B16: a new leader serves before it has applied the first entry of its term.
-        bug!(self.0.config.faults, 16, true, applied)
+        self.0.machine.applied().is_some_and(|at| at.term == term)
     }
 
     /// Whether a read at `now` may be served without contacting a quorum. This requires that the node serves as
@@ -504,26 +485,9 @@ impl RaftGroup {
             return true;
         }
         let acked = self.0.data.borrow().last_quorum_acked;
-        let lease = self.0.config.lease();
-        // B172: the leader assumes that all voters have its election timeout.
-        let lease = bug!(self.0.config.faults, 172, lease, lease.min(COMMON_LEASE));
-        // B51: the leader's lease is longer than the time for which voters refuse other candidates.
-        let lease = bug!(self.0.config.faults, 51, 3 * lease, lease);
+        let lease = self.0.config.lease().min(COMMON_LEASE);
         let Some(acked) = acked else { return false };
-        // B14: the lease begins when a reply arrives, not when its request was sent.
-        let sent =
-            bug!(self.0.config.faults, 14, self.0.last_reply.get().mono, acked.into_inner().0);
-        // B17: the time since then is measured with the wall clock.
-        let now = bug!(
-            self.0.config.faults,
-            17,
-            {
-                let then = self.0.last_reply.get();
-                let lead = |time: Now| time.wall.0 - (time.mono.0 / 1_000).cast_signed();
-                Mono(now.0.saturating_add_signed((lead(self.0.step.now()) - lead(then)) * 1_000))
-            },
-            now
-        );
+        let sent = acked.into_inner().0;
         now < lease_end(sent, lease)
     }
 

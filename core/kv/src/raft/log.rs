@@ -24,8 +24,6 @@ use super::record::ReplicaRecord;
 use super::types::{Entry, LogId, Payload, TypeConfig, Vote};
 use crate::knob;
 use crate::storage::log::{LogPosition, LogRecord};
-use shardforge_base::bug;
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::ShardId;
 
 /// So many terms are stored beside the vote, whose size is limited.
@@ -37,7 +35,6 @@ pub(super) struct LogHandle(Rc<LogShared>);
 
 struct LogShared {
     group: ShardId,
-    faults: Faults,
     sink: Rc<dyn LogSink>,
     log: RefCell<Log>,
     /// Entries before this index are no longer sent to followers.
@@ -221,7 +218,6 @@ impl Log {
 impl LogHandle {
     pub(super) fn new(
         group: ShardId,
-        faults: Faults,
         sink: Rc<dyn LogSink>,
         recovered: RecoveredLog,
     ) -> Result<Self, RaftError> {
@@ -249,7 +245,6 @@ impl LogHandle {
         let recorded_commit = Cell::new(recovered.committed.filter(|at| log.holds(*at)));
         Ok(Self(Rc::new(LogShared {
             group,
-            faults,
             sink,
             log: RefCell::new(log),
             given_up: Cell::new(0),
@@ -268,8 +263,7 @@ impl LogHandle {
     pub(super) fn follow_store(&self, applied: Option<LogPosition>) {
         let Some(applied) = applied else { return };
         let mut log = self.change();
-        // B211: an entry of another term counts as the applied one.
-        let is_same = |term: u64| bug!(self.0.faults, 211, true, term == applied.term);
+        let is_same = |term: u64| term == applied.term;
         if applied.index < log.start() || log.term_at(applied.index).is_some_and(is_same) {
             return;
         }
@@ -350,8 +344,7 @@ impl LogHandle {
 
     /// Whether the log has not reached the membership for which the replica was created.
     pub(super) fn is_new(&self) -> bool {
-        // B89: a new replica votes with an empty log.
-        bug!(self.0.faults, 89, false, self.borrow().last().map_or(0, |at| at.index) < self.since())
+        self.borrow().last().map_or(0, |at| at.index) < self.since()
     }
 
     /// Stores committed members beside the vote. Call this before their entry can be purged.
@@ -505,11 +498,7 @@ impl RaftLogStorage<TypeConfig> for LogHandle {
         let (durable, done) = Durable::channel();
         self.write_vote(ballot, durable);
         crate::mark!(VoteWritten, self.0.group);
-        // B02: the vote is sent before it is durable.
-        let waits = bug!(self.0.faults, 2, false, true);
-        if waits {
-            done.await.map_err(io::Error::other)?.map_err(io::Error::other)?;
-        }
+        done.await.map_err(io::Error::other)?.map_err(io::Error::other)?;
         self.change().vote = Some(ballot);
         Ok(())
     }
@@ -534,11 +523,6 @@ impl RaftLogStorage<TypeConfig> for LogHandle {
         {
             let mut log = self.change();
             for entry in entries {
-                // B10: a conflicting entry was not truncated. The entry that should replace it is skipped as a
-                // duplicate.
-                if bug!(self.0.faults, 10, entry.log_id.index < log.end_index(), false) {
-                    continue;
-                }
                 records.push(LogRecord::Entry(convert::log_entry(&entry)));
                 if let Payload::Normal(command) = &entry.payload
                     && let Some(position) = &command.position
@@ -556,20 +540,12 @@ impl RaftLogStorage<TypeConfig> for LogHandle {
         if let Some(position) = self.0.due_commit.take() {
             records.push(LogRecord::Committed(position));
         }
-        // B01: the entry is reported durable before it is.
-        if bug!(self.0.faults, 1, true, false) {
-            callback.io_completed(Ok(()));
-            self.write(records, Durable::nobody());
-            return Ok(());
-        }
         self.write(records, Durable::new(Waiting::Raft(callback, self.clone(), last)));
         Ok(())
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let from = last_log_id.map_or(0, |id| id.index + 1);
-        // B10: one conflicting entry is not truncated.
-        let from = bug!(self.0.faults, 10, from + 1, from);
         self.change().truncate(from);
         crate::mark!(LogTruncated, self.0.group);
         // No task has to wait for this record: records that are appended later become durable after it.
@@ -579,8 +555,6 @@ impl RaftLogStorage<TypeConfig> for LogHandle {
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         let up_to = convert::position(&log_id);
-        // B11: purges an entry that is not applied.
-        let up_to = bug!(self.0.faults, 11, LogPosition { index: up_to.index + 1, ..up_to }, up_to);
         let starts = self.borrow().term_starts(up_to);
         self.keep_term_starts(starts);
         self.change().purge(up_to);

@@ -14,8 +14,6 @@ use super::ports::{AppliedState, ApplyEntry, SnapshotSink, StateMachine};
 use super::types::{CommittedLeader, LogId, RaftSnapshotMeta, RaftStoredMembership, TypeConfig};
 use crate::step::channel::watch;
 use crate::storage::log::LogPosition;
-use shardforge_base::bug;
-use shardforge_base::buggify::Faults;
 
 /// The value that openraft passes around as a snapshot.
 pub(super) enum SnapshotHandle {
@@ -35,7 +33,6 @@ pub(super) struct MachineAdapter(Rc<MachineShared>);
 struct MachineShared {
     machine: Rc<dyn StateMachine>,
     log: LogHandle,
-    faults: Faults,
     applied: watch::Sender<Option<LogPosition>>,
     /// Term of the last applied entry.
     applied_term: watch::Sender<Option<u64>>,
@@ -43,12 +40,11 @@ struct MachineShared {
 }
 
 impl MachineAdapter {
-    pub(super) fn new(machine: Rc<dyn StateMachine>, log: LogHandle, faults: Faults) -> Self {
+    pub(super) fn new(machine: Rc<dyn StateMachine>, log: LogHandle) -> Self {
         let applied = machine.applied().position;
         Self(Rc::new(MachineShared {
             machine,
             log,
-            faults,
             applied: watch::channel(applied).0,
             applied_term: watch::channel(applied.map(|at| at.term)).0,
             snapshot: RefCell::new(None),
@@ -117,18 +113,6 @@ impl MachineAdapter {
         let (last_log_id, last_membership) = self.state(self.0.machine.flushed())?;
         Ok(RaftSnapshotMeta { last_log_id, last_membership })
     }
-
-    /// Returns the log entries after `last`, although they may not be committed. Only for planted bug B12.
-    fn uncommitted(&self, last: Option<LogPosition>) -> Vec<ApplyEntry> {
-        let start = last.map_or(0, |last| last.index + 1);
-        let read = self.0.log.read(start, u64::MAX, usize::MAX);
-        read.into_iter()
-            .map(|entry| ApplyEntry {
-                position: convert::position(&entry.log_id),
-                payload: convert::apply_payload(entry.payload),
-            })
-            .collect()
-    }
 }
 
 impl RaftStateMachine<TypeConfig> for MachineAdapter {
@@ -157,13 +141,6 @@ impl RaftStateMachine<TypeConfig> for MachineAdapter {
                 payload: convert::apply_payload(entry.payload),
             });
             responders.push(responder);
-        }
-        // B12: entries that are not committed yet are applied too.
-        if bug!(self.0.faults, 12, true, false) {
-            let done = self.applied();
-            batch.retain(|entry| done < Some(entry.position));
-            let last = batch.last().map(|entry| entry.position).max(done);
-            batch.extend(self.uncommitted(last));
         }
         let answers = self.0.machine.apply(&batch);
         assert_eq!(answers.len(), batch.len(), "the state machine answers every entry once");

@@ -26,7 +26,6 @@ use super::message::{Ballot, MemberInfo, Membership, StoredMembership};
 use super::types::CommittedLeader;
 use crate::knob;
 use crate::storage::log::LogPosition;
-use shardforge_base::bug;
 use shardforge_base::id::NodeId;
 
 /// One change of the members.
@@ -169,8 +168,7 @@ impl RaftGroup {
         let newest = newest.unwrap_or_else(|| inner.machine.port().applied().membership.membership);
         let is_back = position.index <= inner.log.since()
             || (Some(position) <= log.last() && newest.members.contains_key(&inner.config.node));
-        // B93: a late message removes a replica that has been added again.
-        bug!(inner.config.faults, 93, true, !is_back)
+        !is_back
     }
 
     /// Stops the group for ever. It writes nothing to the log afterwards. Returns its last vote.

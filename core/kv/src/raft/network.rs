@@ -36,8 +36,6 @@ use super::types::{CommittedLeader, TypeConfig, Vote};
 use crate::knob;
 use crate::step::StepHandle;
 use crate::step::channel::{oneshot, watch};
-use shardforge_base::bug;
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::{NodeId, ShardId};
 use shardforge_base::time::Mono;
 
@@ -49,7 +47,6 @@ pub(super) struct Peers {
     pub(super) transport: Rc<dyn Transport>,
     pub(super) machine: Rc<dyn StateMachine>,
     pub(super) log: LogHandle,
-    pub(super) faults: Faults,
     pub(super) incarnation: Cell<u64>,
     /// Timeout of requests for the end of a log, and the minimum for appends and snapshots.
     pub(super) reply_timeout: Duration,
@@ -280,13 +277,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             return Err(RPCError::Unreachable(Unreachable::from_string(reason)));
         }
         self.await_contact().await?;
-        let mut request = convert::append_request(&rpc);
-        // B07: the request claims that all its entries are committed.
-        if bug!(self.peers.faults, 7, true, false)
-            && let RaftRequest::Append { entries, committed, .. } = &mut request
-        {
-            *committed = entries.last().map(|entry| entry.position).max(*committed);
-        }
+        let request = convert::append_request(&rpc);
         let wait = option.hard_ttl().max(self.peers.reply_timeout);
         let bytes: usize = rpc.entries.iter().map(convert::entry_bytes).sum();
         // Without a probe, a peer that does not reply would be sent the same megabytes again and again.

@@ -36,12 +36,7 @@ impl RaftGroup {
     /// [`Self::watch_leader`] shows whether the transfer succeeded. If it fails, an election follows.
     pub fn transfer_leader(&self, to: NodeId) {
         crate::mark!(TransferBegun, self.config().group);
-        self.inner().void_term.set(shardforge_base::bug!(
-            self.config().faults,
-            41,
-            None,
-            self.leads()
-        ));
+        self.inner().void_term.set(self.leads());
         let raft = self.raft().clone();
         self.start(async move {
             // It fails only if the group has stopped.

@@ -82,9 +82,8 @@ impl RaftGroup {
         // Only a heartbeat reports to the followers that the last entry is committed. One is sent between two calls.
         let committed = self.committed().map(|at| at.index);
         let is_announced = self.0.activity.committed.replace(committed) == committed;
-        // B165: a group becomes quiet before its followers have applied its last entry.
         let is_idle = is_allowed
-            && shardforge_base::bug!(self.0.config.faults, 165, true, is_announced)
+            && is_announced
             && knob::quiet_after() <= now.since(self.0.activity.used.get());
         let term = self
             .leads()

@@ -5,7 +5,6 @@ use openraft::raft::TransferLeaderRequest;
 use super::convert;
 use super::group::RaftGroup;
 use super::message::{RaftMessage, RaftReply, RaftRequest, RequestId, VoteAsk};
-use shardforge_base::bug;
 use shardforge_base::id::NodeId;
 
 impl RaftGroup {
@@ -13,7 +12,6 @@ impl RaftGroup {
     pub fn receive(&self, from: NodeId, message: RaftMessage) {
         match message {
             RaftMessage::Reply { id, reply } => {
-                self.inner().last_reply.set(self.inner().step.now());
                 self.inner().peers.answered(from, id, reply);
             }
             RaftMessage::Request { id, request } => {
@@ -126,11 +124,10 @@ impl RaftGroup {
     fn may_vote(&self, from: NodeId, ask: &VoteAsk) -> bool {
         let incarnation = self.inner().peers.incarnation.get();
         let open = self.inner().gate.allows(self.inner().step.now().mono, incarnation, Some(ask));
-        // B42: the vote gate is ignored.
         ask.ballot.node == from
             && !ask.ballot.committed
             && !self.is_installing()
             && !self.inner().log.is_new()
-            && bug!(self.inner().config.faults, 42, true, open)
+            && open
     }
 }

@@ -36,7 +36,6 @@ use super::fork::compare_commits;
 use super::group::RaftGroup;
 use super::message::LogEnd;
 use crate::storage::log::LogPosition;
-use shardforge_base::bug;
 use shardforge_base::id::{Incarnation, NodeId};
 use shardforge_base::time::Mono;
 
@@ -117,13 +116,7 @@ impl RaftGroup {
         let own = self.log_end();
         let leader = answers.values().find(|end| end.leads && own.term <= end.term);
         *goal = goal.or(leader.and_then(|leader| leader.last_log));
-        // B210: the longest log of a majority counts as complete.
-        let is_enough = bug!(
-            self.config().faults,
-            210,
-            voters.len() <= 2 * answers.len(),
-            answers.len() == voters.len()
-        );
+        let is_enough = answers.len() == voters.len();
         let all = !voters.is_empty() && is_enough;
         let longest = all && answers.values().all(|end| !end.leads && end.last_log <= own.last_log);
         *inner.peers.heard.borrow_mut() = if longest {
@@ -152,9 +145,8 @@ impl RaftGroup {
         }
         inner.peers.incarnation.set(incarnation.0);
         // It is too late for that if this process has followed a leader.
-        // B284: a replica from an old disk follows a leader that its lost vote has replaced.
         let lacks_vote = inner.lacks_vote.get() || inner.gate.heard_until() == Mono::ZERO;
-        inner.lacks_vote.set(bug!(self.config().faults, 284, false, lacks_vote));
+        inner.lacks_vote.set(lacks_vote);
         inner.gate.distrust();
         inner.log.distrust();
         self.raft().runtime_config().elect(false);
@@ -202,7 +194,7 @@ impl RaftGroup {
         self.is_whole()
             && self.fork().is_none()
             && self.0.stands_from <= self.0.step.now().mono
-            && bug!(self.0.config.faults, 42, true, has_waited)
+            && has_waited
     }
 
     /// Allows this node to vote again, after it has recovered all entries that it may have acknowledged.

@@ -17,7 +17,6 @@ use super::lock::{Acquired, LOCKS_MAX, LockTable};
 use super::replica::Replica;
 use super::request::{LockMode, ShardResponse, TxnRef, Wait};
 use crate::knob;
-use shardforge_base::bug;
 use shardforge_base::id::{NodeId, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::time::Mono;
@@ -276,8 +275,7 @@ impl Replica {
         let until = self.ports.clock.now().mono + slice;
         loop {
             let now = self.ports.clock.now().mono;
-            // B71: advisory locks are granted before all nodes have reported theirs.
-            if bug!(self.config.faults, 71, true, self.all_have_reported(now)) {
+            if self.all_have_reported(now) {
                 return Ok(true);
             }
             if until <= now {

@@ -8,7 +8,6 @@ use super::request::{ScanBody, ShardResponse};
 use super::reservation::ReadTarget;
 use crate::storage::packed::Packer;
 use crate::storage::port::{ReadReply, ReadRequest};
-use shardforge_base::bug;
 use shardforge_base::limit;
 use shardforge_base::timestamp::Timestamp;
 
@@ -24,16 +23,14 @@ impl Replica {
 
     /// Takes the steps of a read. Returns the timestamp above which this leader has the keys of all writes.
     async fn recorded_from(&self, body: &ScanBody) -> Result<Timestamp, ReplicaError> {
-        // B83: a reader of cached blocks neither waits for earlier commits nor excludes them.
-        let term = bug!(self.config.faults, 83, self.enter().await?, self.protect(body).await?);
+        let term = self.protect(body).await?;
         self.confirm(term).await?;
         self.check_age(body.at)?;
         // The writes of earlier leaders and of spilled transactions are not recorded by key.
         Ok(if self.is_spilled(&body.span.start, body.at) {
             Timestamp::MAX
         } else {
-            // B152: the writes before the start of the node count as recorded.
-            bug!(self.config.faults, 152, Timestamp::ZERO, self.leader.borrow().began)
+            self.leader.borrow().began
         })
     }
 

@@ -9,7 +9,6 @@ use super::error::ReplicaError;
 use super::replica::Replica;
 use super::request::{CommitBody, ShardResponse};
 use crate::knob;
-use shardforge_base::bug;
 use shardforge_base::id::SYSTEM_SHARD;
 use shardforge_base::key::Key;
 use shardforge_base::timestamp::Timestamp;
@@ -54,9 +53,7 @@ impl Replica {
         let leader = self.leader.borrow();
         let CatalogWrites { keys, dropped } = &leader.catalog_writes;
         let [first, end] = [after, up_to].map(|to| keys.partition_point(|(at, _)| *at <= to));
-        // B171: the list counts as complete although keys were dropped.
-        let dropped = bug!(self.config.faults, 171, Timestamp::ZERO, *dropped);
-        let is_known = leader.began.max(dropped) <= after
+        let is_known = leader.began.max(*dropped) <= after
             && (first..=first + knob::catalog_keys_max()).contains(&end);
         let written = || keys.range(first..end).map(|(_, key)| key.clone()).collect();
         Ok(ShardResponse::Keys(is_known.then(written)))

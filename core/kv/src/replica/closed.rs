@@ -26,7 +26,6 @@ use crate::mvcc::read::{
 use crate::mvcc::version::is_tombstone;
 use crate::storage::port::{ReadReply, ReadRequest};
 use crate::storage::provisional::{BatchReader, FilteredRead};
-use shardforge_base::bug;
 use shardforge_base::id::TxnId;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::timestamp::Timestamp;
@@ -60,9 +59,7 @@ impl Replica {
             return None;
         }
         let promised = self.leader.borrow().promised.max(at);
-        // B101: a transaction commits below a closed timestamp.
-        self.leader.borrow_mut().promised =
-            bug!(self.config.faults, 101, Timestamp::ZERO, promised);
+        self.leader.borrow_mut().promised = promised;
         let all = Span { start: Key::MIN, end: Key::from(vec![0xff; 8]) };
         let is_writing = self.latches.decided_in(&all, at).is_some();
         // A look at the lease would keep an idle group awake.
@@ -90,8 +87,6 @@ impl Replica {
     pub fn closed_timestamp(&self) -> Option<Timestamp> {
         let (ClosedTimestamps { reached, next }, applied) =
             (self.closed.get(), self.applied_index());
-        // B209: a follower uses a closed timestamp one entry too early.
-        let applied = bug!(self.config.faults, 209, applied + 1, applied);
         [next, reached].into_iter().find(|(_, index)| *index <= applied).map(|(at, _)| at)
     }
 
@@ -103,9 +98,7 @@ impl Replica {
     /// Returns the timestamps at which this replica serves stale reads. There may be none.
     pub fn readable(&self) -> RangeInclusive<Timestamp> {
         let oldest = self.ports.machine.oldest_prepared();
-        // B102: a follower ignores intents.
-        let decided =
-            bug!(self.config.faults, 102, None, oldest).map_or(Timestamp::MAX, Timestamp::previous);
+        let decided = oldest.map_or(Timestamp::MAX, Timestamp::previous);
         self.ports.machine.threshold().next()
             ..=self.closed_timestamp().unwrap_or_default().min(decided)
     }

@@ -17,7 +17,6 @@ use super::proposer::Tail;
 use super::replica::{Leader, Replica};
 use super::request::{FenceBody, ShardResponse};
 use crate::knob;
-use shardforge_base::bug;
 use shardforge_base::id::{TableId, TxnId};
 use shardforge_base::routing::IndexRef;
 use shardforge_base::time::Mono;
@@ -115,8 +114,6 @@ impl Replica {
     ) -> Result<(), ReplicaError> {
         let proposed = leader.fences.proposed.get(&index_ref.table).copied().unwrap_or(0);
         let fence = proposed.max(self.ports.machine.fence(index_ref.table));
-        // B43: the fence is not checked.
-        let fence = bug!(self.config.faults, 43, 0, fence);
         if index_ref.version < fence { Err(ReplicaError::WrongSchema) } else { Ok(()) }
     }
 
@@ -124,8 +121,7 @@ impl Replica {
     /// ended or its node is dead, and no descriptor of the fence's version is known to be published. Returns none
     /// unless this replica is the serving leader.
     pub fn abandoned_fences(&self) -> Vec<(TableId, u32)> {
-        // B63: no fence counts as abandoned.
-        if !self.is_serving() || bug!(self.config.faults, 63, true, false) {
+        if !self.is_serving() {
             return Vec::new();
         }
         let now = self.ports.clock.now().mono;

@@ -15,7 +15,6 @@ use super::advisory::ADVISORY_PREFIX;
 use super::lock::{GrantedLocks, LockTable};
 use super::replica::Replica;
 use crate::knob;
-use shardforge_base::bug;
 use shardforge_base::id::NodeId;
 
 const POLL_EVERY: Duration = Duration::from_millis(1);
@@ -77,12 +76,11 @@ impl Replica {
 
     /// Returns the lock table with which this replica begins to lead a term. 0 stands for no term.
     pub(super) fn inherited_locks(&self, term: u64) -> LockTable {
-        let mut table = LockTable::new(term).with_faults(&self.config.faults);
+        let mut table = LockTable::new(term);
         let (of, locks) = &mut *self.handover.received.borrow_mut();
         if *of < term {
             let locks = std::mem::take(locks);
-            // B90: the locks are used after a term with another leader.
-            if bug!(self.config.faults, 90, true, *of + 1 == term) {
+            if *of + 1 == term {
                 table.import(locks, self.ports.clock.now().mono);
             }
         }

@@ -11,7 +11,6 @@ use crate::mvcc::read::expect_rows;
 use crate::mvcc::version;
 use crate::storage::port::{Family, ReadRequest};
 use crate::storage::provisional::BatchReader;
-use shardforge_base::bug;
 use shardforge_base::id::TxnId;
 use shardforge_base::key::Key;
 use shardforge_base::timestamp::Timestamp;
@@ -24,12 +23,7 @@ impl Replica {
         let HistoryBody { family, ref span, after, up_to, includes_older } = *body;
         let (term, all) = (self.enter().await?, HistoryBody::all_tables());
         self.admit_read(term, ReadTarget::Span(&all), up_to, TxnId::default()).await?;
-        // B253: later commits can get timestamps that a backup has passed.
-        self.leader.borrow_mut().tscache.raise_span(
-            &all,
-            bug!(self.config.faults, 253, Timestamp::ZERO, up_to),
-            None,
-        );
+        self.leader.borrow_mut().tscache.raise_span(&all, up_to, None);
         self.wait_for_span(term, &all, up_to).await?;
         let request = ReadRequest::History {
             family,

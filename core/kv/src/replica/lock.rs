@@ -26,8 +26,6 @@ use super::request::{LockMode, LockToken, TxnRef};
 use crate::knob;
 use crate::step::channel::oneshot;
 use shardforge_base::border::PanicSite;
-use shardforge_base::bug;
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::{Incarnation, NodeId, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::limit;
@@ -79,7 +77,6 @@ pub enum Acquired {
 /// The locks of one leader.
 #[derive(Debug, Default)]
 pub struct LockTable {
-    faults: Faults,
     term: u64,
     next: u64,
     now: Mono,
@@ -157,11 +154,6 @@ impl LockTable {
         Self { term, ..Self::default() }
     }
 
-    /// Enables planted bugs.
-    pub fn with_faults(self, faults: &Faults) -> Self {
-        Self { faults: faults.clone(), ..self }
-    }
-
     /// Grants a lock, or adds the transaction to the lock's queue. A request may be repeated.
     ///
     /// # Errors
@@ -204,8 +196,7 @@ impl LockTable {
         }
         // A holder that requests a stronger mode goes before the waiters, because they wait for this holder.
         let free = held.is_some() || mode.is_compatible(entry.strongest_waiter());
-        // B148: a holder gets a stronger mode although other holders exclude it.
-        if free && entry.admits(txn.id, mode) || bug!(self.faults, 148, held.is_some(), false) {
+        if free && entry.admits(txn.id, mode) {
             let has_waited = self.leave_queue(txn.id).is_some();
             let token = self.grant(txn.id, key, mode);
             if has_waited {
@@ -380,12 +371,10 @@ impl LockTable {
         self.now = self.now.max(now);
         let is_advisory =
             self.awaited_by(txn).is_some_and(|key| key.0.starts_with(ADVISORY_PREFIX));
-        // B163: an advisory lock expires although its session is open.
-        let needs_report = bug!(self.faults, 163, false, is_advisory);
         for blocker in self.blockers_of(txn) {
             let is_omitted =
                 |all: &Vec<TxnId>| all.binary_search(&blocker).is_err_and(|at| at < all.len());
-            if needs_report && !self.reports.get(&blocker.node).is_some_and(is_omitted) {
+            if is_advisory && !self.reports.get(&blocker.node).is_some_and(is_omitted) {
                 continue;
             }
             let silent = self
@@ -460,8 +449,7 @@ impl LockTable {
     /// last one for the first.
     fn find_cycle(&self, start: TxnId) -> Option<Vec<TxnId>> {
         let mut seen = BTreeSet::from([start]);
-        // B33: no deadlock is found.
-        let mut path = bug!(self.faults, 33, Vec::new(), vec![(start, self.blockers_of(start))]);
+        let mut path = vec![(start, self.blockers_of(start))];
         while let Some((_, blockers)) = path.last_mut() {
             match blockers.pop() {
                 Some(next) if next == start => {

@@ -31,8 +31,6 @@ use crate::raft::{AppliedState, ApplyAnswer, ApplyEntry, ApplyPayload, StoredMem
 use crate::shard::topology::Topology;
 use crate::storage::log::LogPosition;
 use crate::storage::port::{Family, WriteBatch, WriteOp};
-use shardforge_base::bug;
-use shardforge_base::buggify::Faults;
 use shardforge_base::codec::{CodecError, from_versioned, to_versioned};
 use shardforge_base::format;
 use shardforge_base::id::{Incarnation, IndexId, NodeId, ShardId, TableId, TxnId};
@@ -92,7 +90,6 @@ pub type OnVerdict = Rc<dyn Fn(NodeId, Incarnation)>;
 /// The state machine of one replica.
 pub struct Machine {
     shard: ShardId,
-    faults: Faults,
     state: RefCell<Replicated>,
     newest: RefCell<Newest>,
     dead_versions: DeadVersions,
@@ -115,14 +112,9 @@ impl Machine {
     /// # Errors
     ///
     /// [`CodecError`] if a pair cannot be decoded. The replica must then be rebuilt.
-    pub fn load(
-        shard: ShardId,
-        pairs: &[(Bytes, Bytes)],
-        faults: Faults,
-    ) -> Result<Rc<Self>, CodecError> {
+    pub fn load(shard: ShardId, pairs: &[(Bytes, Bytes)]) -> Result<Rc<Self>, CodecError> {
         Ok(Rc::new(Self {
             shard,
-            faults,
             state: RefCell::new(Replicated::load(pairs)?),
             newest: RefCell::default(),
             dead_versions: DeadVersions::default(),
@@ -140,9 +132,6 @@ impl Machine {
     /// [`CodecError`] if a pair cannot be decoded. The state is then unchanged.
     pub fn reload(&self, pairs: &[(Bytes, Bytes)]) -> Result<(), CodecError> {
         let state = Replicated::load(pairs)?;
-        // B30: a snapshot does not restore which transactions are prepared.
-        let state =
-            bug!(self.faults, 30, Replicated { intents: Intents::default(), ..state }, state);
         let mut old = self.state.replace(state);
         old.intents.wake_all();
         self.newest.borrow_mut().stop();
@@ -236,14 +225,8 @@ impl Machine {
             answers.push(self.apply_one(entry, &mut batch));
         }
         let Some(last) = entries.last() else { return (Vec::new(), answers) };
-        let mut position = WriteBatch::default();
-        position.put(Family::Meta, APPLIED, to_versioned(format::APPLIED_POSITION, &last.position));
-        // B13: the applied position is written in a batch of its own, before the data.
-        let batches = bug!(self.faults, 13, vec![position, batch], {
-            batch.ops.append(&mut position.ops);
-            vec![batch]
-        });
-        (batches, answers)
+        batch.put(Family::Meta, APPLIED, to_versioned(format::APPLIED_POSITION, &last.position));
+        (vec![batch], answers)
     }
 
     fn apply_one(&self, entry: &ApplyEntry, batch: &mut WriteBatch) -> ApplyAnswer {
@@ -331,8 +314,7 @@ impl Machine {
         let mut newest = self.newest.borrow_mut();
         match &change {
             SpillChange::Write { writes, .. } => {
-                // B225: a spilled write leaves the old version in the row cache.
-                bug!(self.faults, 225, (), writes.iter().for_each(|it| newest.removed(&it.key)))
+                writes.iter().for_each(|write| newest.removed(&write.key))
             }
             SpillChange::Append(_, rows) => {
                 load::rows(rows).for_each(|(key, _)| newest.removed(&Key(rows.share(key))))
@@ -364,9 +346,8 @@ impl Machine {
         }
         let mut newest = self.newest.borrow_mut();
         for (index, key) in parts.iter().flat_map(|part| &part.keys) {
-            bug!(self.faults, 140, (), newest.removed(key)); // B140: it stays cached
-            // B222: the index entries of an aborted commit remain.
-            let family = bug!(self.faults, 222, Family::Data, family_of(*index));
+            newest.removed(key);
+            let family = family_of(*index);
             batch.delete(family, version::store_key(key.as_ref(), at));
         }
     }
@@ -388,9 +369,7 @@ impl Machine {
         let mut state = self.state.borrow_mut();
         // Undecided writes become versions later, and those must be above the threshold. The versions of a committed
         // transaction show its outcome to its other shards.
-        // B145: only the undecided ones count.
-        let oldest =
-            bug!(self.faults, 145, state.intents.oldest_prepared(), state.intents.oldest());
+        let oldest = state.intents.oldest();
         let prepared = oldest.map_or(Timestamp::MAX, Timestamp::previous);
         let threshold = state.threshold.max(state.spills.allowed_threshold(up_to.min(prepared)));
         state.threshold = threshold;
@@ -402,9 +381,8 @@ impl Machine {
     }
 
     fn remove_place(&self, table: TableId, index: IndexId, batch: &mut WriteBatch) {
-        // B224: the removal of a dropped index empties all indexes of its table.
         let ids = [table.0.to_be_bytes(), index.0.to_be_bytes()];
-        let prefix = bug!(self.faults, 224, ids[0].to_vec(), ids.concat());
+        let prefix = ids.concat();
         let family = family_of(index != IndexId(0));
         self.dead_versions.removed(family, &prefix);
         // Its cached rows are never read, because identifiers are not used again.
@@ -495,7 +473,7 @@ mod tests {
     use crate::mvcc::load::LoadPacker;
 
     fn machine() -> Rc<Machine> {
-        Machine::load(ShardId(1), &[], Faults::default()).unwrap()
+        Machine::load(ShardId(1), &[]).unwrap()
     }
 
     fn apply(machine: &Machine, index: u64, term: u64, parts: Vec<Part>) -> ApplyAnswer {
@@ -539,7 +517,7 @@ mod tests {
         apply(&first, 4, 2, vec![raise(8), raise(6)]);
         assert_eq!((first.fence(table), first.commits()), (5, 1));
         let pairs: Vec<_> = META.take().into_iter().collect();
-        let second = Machine::load(ShardId(1), &pairs, Faults::default()).unwrap();
+        let second = Machine::load(ShardId(1), &pairs).unwrap();
         assert_eq!(second.applied().position, Some(LogPosition { term: 2, index: 4 }));
         assert_eq!(second.threshold(), Timestamp(8));
         assert_eq!((second.fence(table), second.oracle_limit()), (5, Timestamp(9)));
@@ -562,7 +540,7 @@ mod tests {
     fn unknown_meta_pairs_are_refused() {
         let load = |key: &'static str, value: &'static str| {
             let pairs = [(Bytes::from(key), Bytes::from(value))];
-            Machine::load(ShardId(1), &pairs, Faults::default()).is_err()
+            Machine::load(ShardId(1), &pairs).is_err()
         };
         assert!(load("nonsense", ""));
         assert!(load("applied", "nonsense"));

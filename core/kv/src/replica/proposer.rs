@@ -14,8 +14,6 @@ use crate::knob;
 use crate::raft::{ApplyAnswer, ProposeError};
 use crate::shard::map::FIRST_EPOCH;
 use crate::step::channel::oneshot;
-use shardforge_base::bug;
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::TxnId;
 use shardforge_base::limit;
 
@@ -85,7 +83,7 @@ impl Proposer {
 
     /// Removes the parts of the next entry from the queue. Returns `None` if none is due or too many entries are
     /// in flight.
-    fn next_batch(&mut self, faults: &Faults) -> Option<(u64, Vec<Part>, Vec<Tail>)> {
+    fn next_batch(&mut self) -> Option<(u64, Vec<Part>, Vec<Tail>)> {
         if !self.is_due || knob::entries_in_flight_max() <= self.in_flight {
             return None;
         }
@@ -96,8 +94,7 @@ impl Proposer {
             let full = knob::entry_parts_max() <= parts.len()
                 || knob::entry_shared_bytes_max() < bytes + size;
             // A retirement is proposed again after a timeout. Only the start of an entry checks that the shard is open.
-            // B160: a part can follow the last one in its entry.
-            let is_closed = bug!(faults, 160, false, parts.last().is_some_and(is_last));
+            let is_closed = parts.last().is_some_and(is_last);
             if next.term != term || is_closed || (full && !parts.is_empty()) {
                 break;
             }
@@ -155,8 +152,7 @@ impl Replica {
         part: Part,
     ) -> Result<(), ReplicaError> {
         let mut answer = self.enqueue(term, part, Tail::default())?;
-        // B156: the part of a dropped request stays in the queue.
-        let mut waiting = WaitingPart(bug!(self.config.faults, 156, None, Some(self)));
+        let mut waiting = WaitingPart(Some(self));
         let shared = self.ports.clock.timeout(knob::entry_sharing_wait(), &mut answer).await;
         waiting.0 = None;
         let answer = match shared {
@@ -209,7 +205,7 @@ impl Replica {
     /// Proposes entries as long as the limits allow it.
     fn propose_batches(&self) {
         loop {
-            let batch = self.proposer.borrow_mut().next_batch(&self.config.faults);
+            let batch = self.proposer.borrow_mut().next_batch();
             let (Some((term, parts, tails)), Some(me)) = (batch, self.me()) else { return };
             self.ports.clock.spawn_detached(me.run_batch(term, parts, tails));
         }

@@ -28,7 +28,6 @@ use crate::storage::port::{Family, ReadReply, ReadRequest, Version};
 use crate::storage::provisional::BatchReader;
 use bytes::Bytes;
 use shardforge_base::border::PanicSite;
-use shardforge_base::bug;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
@@ -92,13 +91,7 @@ impl Replica {
     ) -> Option<Option<Span>> {
         self.certain_term(read.shard)?;
         self.check_age(read.at).ok()?;
-        // B213: a local scan of cached rows checks the latches, but not the intents.
-        let writer = bug!(
-            self.config.faults,
-            213,
-            self.latches.decided_in(read.span, read.at),
-            self.latched_in(read.span, read.at)
-        );
+        let writer = self.latched_in(read.span, read.at);
         if writer.is_some()
             || self.is_reserved(ReadTarget::Span(read.span), read.at, read.reader.id)
             || self.is_spilled(&read.span.start, read.at)
@@ -253,8 +246,6 @@ impl Replica {
             versions.extend(expect_versions(reply, keys.len()));
         }
         let mut newest = self.ports.machine.newest().borrow_mut();
-        // B204: the stamp of the row cache is taken after the read of the store.
-        let stamp = bug!(self.config.faults, 204, newest.stamp(), stamp);
         for (key, version) in keys.iter().zip(&versions) {
             newest.found(stamp, key, version.as_ref());
         }
@@ -352,16 +343,13 @@ impl Replica {
         keys: impl IntoIterator<Item = &'a Key> + Clone,
         at: Timestamp,
     ) -> Option<Event> {
-        // B37: a reader ignores a proposal in flight.
-        let latch =
-            bug!(self.config.faults, 37, None, self.latches.decided(keys.clone().into_iter(), at));
+        let latch = self.latches.decided(keys.clone().into_iter(), at);
         latch.or_else(|| self.intent(|intents| intents.on(keys.into_iter(), at)))
     }
 
     fn intent(&self, find: impl FnOnce(&Intents) -> Option<(Timestamp, Event)>) -> Option<Event> {
         let found = self.ports.machine.with_intents(|intents| find(intents));
-        // B39: a reader ignores intents and returns versions that may be removed.
-        bug!(self.config.faults, 39, None, found.map(|(_, settled)| settled))
+        found.map(|(_, settled)| settled)
     }
 
     pub(super) async fn wait_for_span(
@@ -379,7 +367,7 @@ impl Replica {
 
     /// Like [`Self::latched`], for all keys of a span.
     fn latched_in(&self, span: &Span, at: Timestamp) -> Option<Event> {
-        let latch = bug!(self.config.faults, 37, None, self.latches.decided_in(span, at));
+        let latch = self.latches.decided_in(span, at);
         latch.or_else(|| self.intent(|intents| intents.within(span, at)))
     }
 
@@ -431,9 +419,7 @@ impl Replica {
         };
         self.check_age(body.at)?;
         if resume.is_some() {
-            // B205: a backward scan that stops early protects the wrong end of its span.
-            let reverse = bug!(self.config.faults, 205, false, body.reverse);
-            let covered = body.span.scanned(resume.as_ref(), reverse);
+            let covered = body.span.scanned(resume.as_ref(), body.reverse);
             self.leader.borrow_mut().tscache.shrink(mark, covered);
         }
         let live = rows.into_iter().filter(|(_, version)| !is_tombstone(&version.value));
@@ -453,9 +439,7 @@ impl Replica {
             return Err(span.clone());
         }
         let newest = self.ports.machine.newest().borrow();
-        // B117: an old reader skips keys that were deleted after its timestamp.
-        let dead_at = bug!(self.config.faults, 117, Timestamp::MAX, at);
-        let span = newest.ranges().dead.trimmed(span.clone(), dead_at, reverse);
+        let span = newest.ranges().dead.trimmed(span.clone(), at, reverse);
         if span.is_empty() {
             return Ok((Vec::new(), None));
         }
@@ -527,13 +511,7 @@ impl Replica {
         if waited.is_none() {
             self.still(term)?;
             let now = self.ports.clock.now().mono;
-            // B18: the locks of a failed coordinator remain.
-            bug!(
-                self.config.faults,
-                18,
-                (),
-                self.leader.borrow_mut().locks.expire_blockers(txn.id, now)
-            );
+            self.leader.borrow_mut().locks.expire_blockers(txn.id, now);
         }
         match waited {
             Some(Ok(result)) => {

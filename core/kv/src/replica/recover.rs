@@ -21,7 +21,6 @@ use super::replica::Replica;
 use super::request::{RequestBody, ResolveBody, SettleBody, ShardResponse};
 use super::spill::Marker;
 use crate::knob;
-use shardforge_base::bug;
 use shardforge_base::id::{ShardId, TxnId};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
@@ -139,8 +138,6 @@ impl Replica {
                 false => self.ports.cluster.ask(shard, RequestBody::OldestPrepared).await,
             };
             if let Ok(ShardResponse::Oldest(at)) = answer {
-                // B144: the record of a commit is removed before all its shards have settled it.
-                let at = bug!(self.config.faults, 144, at.map(Timestamp::next), at);
                 oldest.insert(shard, at.unwrap_or(Timestamp::MAX));
             }
         }
@@ -189,10 +186,7 @@ impl Replica {
         crate::mark!(RecoveryBegun, self.shard(), first.txn.node);
         let mut committed = true;
         for (piece, other) in (0..).zip(&first.participants) {
-            if other.shard == self.shard()
-                // B201: one prepared part counts for all parts in this shard.
-                && bug!(self.config.faults, 201, true, parts.iter().any(|part| part.piece == piece))
-            {
+            if other.shard == self.shard() && parts.iter().any(|part| part.piece == piece) {
                 continue;
             }
             let body = RequestBody::Resolve(ResolveBody {
@@ -204,8 +198,6 @@ impl Replica {
             });
             match self.ports.cluster.ask(other.shard, body).await {
                 Ok(ShardResponse::Resolved(found)) => committed &= found.is_some(),
-                // B180: a shard that does not answer counts as not prepared.
-                Err(()) if bug!(self.config.faults, 180, true, false) => committed = false,
                 // The next check tries again.
                 Ok(_) | Err(()) => return,
             }
@@ -213,8 +205,6 @@ impl Replica {
                 break;
             }
         }
-        // B20: a transaction without a reported outcome is aborted, although it may be committed.
-        let committed = bug!(self.config.faults, 20, false, committed);
         crate::mark!(RecoveryDecided, self.shard(), first.txn.node);
         // If the leadership has ended, the next leader recovers the transaction.
         let _ = self.propose(term, Part::Settle { at, committed }, Tail::default()).await;

@@ -8,7 +8,6 @@ use crate::knob;
 use crate::mvcc::read::{expect_changed, family_of};
 use crate::storage::port::ReadRequest;
 use crate::storage::provisional::BatchReader;
-use shardforge_base::bug;
 use shardforge_base::id::TxnId;
 use shardforge_base::key::Span;
 use shardforge_base::timestamp::Timestamp;
@@ -23,17 +22,13 @@ impl Replica {
             let points = spans.clone().filter(|span| span.is_point()).map(|span| &span.start);
             leader.tscache.raise_keys(points, body.to, body.txn);
             for span in spans.filter(|span| !span.is_point()) {
-                // B141: a refresh does not protect its spans.
-                let to = bug!(self.config.faults, 141, Timestamp::ZERO, body.to);
-                leader.tscache.raise_span(span, to, Some(body.txn));
+                leader.tscache.raise_span(span, body.to, Some(body.txn));
             }
         }
         let mut rest = body.spans.clone();
         for _ in 0..knob::refresh_reads_max() {
             let Some(read) = rest.pop() else { return Ok(ShardResponse::Refreshed(true)) };
-            // B217: a refresh waits only for the commits up to the old timestamp.
-            let awaited = bug!(self.config.faults, 217, read.from, body.to);
-            self.wait_for_span(term, &read.span, awaited).await?;
+            self.wait_for_span(term, &read.span, body.to).await?;
             let (has_changed, resume) = self.search_changes(term, body.txn, &read, body.to).await?;
             self.check_age(read.from)?;
             if has_changed {
@@ -41,13 +36,7 @@ impl Replica {
             }
             rest.extend(resume.map(|span| RefreshSpan { span, ..read }));
         }
-        // B170: the spans beyond the limit count as unchanged.
-        Ok(bug!(
-            self.config.faults,
-            170,
-            ShardResponse::Refreshed(true),
-            ShardResponse::Unsearched(rest)
-        ))
+        Ok(ShardResponse::Unsearched(rest))
     }
 
     /// Searches the first part of a span for a version above the timestamp of its read, up to `up_to`. Returns whether
@@ -59,11 +48,10 @@ impl Replica {
         read: &RefreshSpan,
         up_to: Timestamp,
     ) -> Result<(bool, Option<Span>), ReplicaError> {
-        // B65: the whole span is searched, in one step.
-        if bug!(self.config.faults, 65, false, self.is_unwritten(txn, read)) {
+        if self.is_unwritten(txn, read) {
             return Ok((false, None));
         }
-        let versions_max = bug!(self.config.faults, 65, usize::MAX, knob::versions_read_max());
+        let versions_max = knob::versions_read_max();
         let (family, span, after) = (family_of(read.index_ref.index), read.span.clone(), read.from);
         let request = ReadRequest::ChangedIn { family, span, after, up_to, versions_max };
         let (reply, has_skipped) = match self.is_spilled(&read.span.start, after) {

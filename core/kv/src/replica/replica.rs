@@ -41,8 +41,6 @@ use crate::knob;
 use crate::shard::split::CommitSample;
 use crate::step::StepHandle;
 use crate::step::event::Event;
-use shardforge_base::bug;
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::{Incarnation, NodeId, SYSTEM_SHARD, ShardId, TxnId};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
@@ -75,8 +73,6 @@ pub struct ReplicaConfig {
     pub versions_ttl: Duration,
     /// The wall clocks of the other members.
     pub clocks: Rc<PeerClocks>,
-    /// Planted bugs.
-    pub faults: Faults,
 }
 
 impl Default for ReplicaConfig {
@@ -87,7 +83,6 @@ impl Default for ReplicaConfig {
             nodes: Vec::new(),
             versions_ttl: VERSIONS_TTL,
             clocks: Rc::default(),
-            faults: Faults::default(),
         }
     }
 }
@@ -352,13 +347,7 @@ impl Replica {
         let last_ended = over.entry(node).or_default();
         *last_ended = incarnation.max(*last_ended);
         drop(over);
-        // B18: the locks of a failed coordinator remain.
-        bug!(
-            self.config.faults,
-            18,
-            (),
-            self.leader.borrow_mut().locks.coordinator_dead(node, incarnation)
-        );
+        self.leader.borrow_mut().locks.coordinator_dead(node, incarnation);
     }
 
     /// Records a heartbeat of a node, and releases the locks of its earlier incarnations. If this replica becomes the
@@ -420,9 +409,7 @@ impl Replica {
     /// Returns the current term if this replica is its leader.
     pub(super) fn led_term(&self) -> Option<u64> {
         let consensus = &self.ports.consensus;
-        // B16: a new leader serves before its own term's no-op is applied.
-        let serving =
-            bug!(self.config.faults, 16, consensus.leads(), consensus.is_serving_leader());
+        let serving = consensus.is_serving_leader();
         (serving && self.retired().is_none()).then(|| consensus.term())
     }
 
@@ -498,8 +485,7 @@ impl Replica {
     }
 
     pub(super) fn has_lease(&self) -> bool {
-        // B15: a leader that has had a lease does not check whether it has expired.
-        let now = bug!(self.config.faults, 15, Mono::ZERO, self.ports.clock.now().mono);
+        let now = self.ports.clock.now().mono;
         self.config.lease && self.ports.consensus.lease_valid(now)
     }
 
@@ -546,22 +532,7 @@ impl Replica {
         let low_water = if self.shard() == SYSTEM_SHARD {
             self.open_oracle(term).await
         } else {
-            // B16: the leader serves requests without a new timestamp.
-            let fresh = bug!(
-                self.config.faults,
-                16,
-                Some(Timestamp::ZERO),
-                self.ports.cluster.timestamp().await.ok()
-            );
-            // B24: reads at the former leader do not restrict writes.
-            let fresh = bug!(self.config.faults, 24, Some(Timestamp::ZERO), fresh);
-            // B105: reads at the parent do not restrict the writes of a child.
-            bug!(
-                self.config.faults,
-                105,
-                self.ports.machine.inherited_hashes().map(|_| Timestamp::ZERO).or(fresh),
-                fresh
-            )
+            self.ports.cluster.timestamp().await.ok()
         };
         if low_water.is_none() {
             let until = self.ports.clock.now().mono + knob::leader_retry_pause();

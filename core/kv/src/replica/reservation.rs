@@ -21,7 +21,6 @@ use super::request::CommitBody;
 use super::spill::Marker;
 use crate::knob;
 use crate::step::event::Event;
-use shardforge_base::bug;
 use shardforge_base::id::{TableId, TxnId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::time::Mono;
@@ -127,8 +126,7 @@ impl Reservations {
 impl Replica {
     /// Reserves the keys of a commit for an attempt at or above `floor`.
     pub(super) fn reserve_writes(&self, body: &CommitBody, floor: Timestamp) {
-        // B290: readers push each attempt of a commit.
-        if bug!(self.config.faults, 290, true, body.reserve_ms == 0) {
+        if body.reserve_ms == 0 {
             return;
         }
         // A spilled transaction reserves its marker before each attempt.

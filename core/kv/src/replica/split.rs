@@ -15,20 +15,13 @@ use super::replica::Replica;
 use crate::mvcc::read::hide_others;
 use crate::shard::split::{CommitSample, Split};
 use crate::storage::port::{ReadReply, ReadRequest, StorageError};
-use shardforge_base::bug;
 use shardforge_base::id::NodeId;
 
 impl Replica {
     /// Stops serving, and keeps the locks for the children. `me` is this node. The wait is short. The future must not be
     /// dropped, or else this leader neither serves nor retires in its term.
     pub async fn resign_for_split(&self, me: NodeId) {
-        // B94: the leader goes on serving.
-        let resigned = bug!(
-            self.config.faults,
-            94,
-            self.led_term().map(|term| (term, Vec::new())),
-            self.resign(me).await
-        );
+        let resigned = self.resign(me).await;
         if let Some(locks) = resigned {
             self.handover.bequeathed.replace(locks);
         }
@@ -50,9 +43,7 @@ impl Replica {
 
     /// Returns the split that has retired the shard.
     pub(super) fn retired(&self) -> Option<Split> {
-        let retired = self.ports.machine.retirement().map(|retirement| retirement.split);
-        // B94: it does so also after the retirement.
-        retired.filter(|_| bug!(self.config.faults, 94, !self.ports.consensus.leads(), true))
+        self.ports.machine.retirement().map(|retirement| retirement.split)
     }
 
     /// Passes the volatile state of this retired replica to the new replica of a child, which has `term`. The child
@@ -77,12 +68,7 @@ impl Replica {
         &self,
         request: ReadRequest,
     ) -> impl Future<Output = Result<ReadReply, StorageError>> + use<> {
-        // B97: a child returns the rows of its sibling.
-        let hashes = self
-            .ports
-            .machine
-            .untrimmed_hashes()
-            .filter(|_| bug!(self.config.faults, 97, false, true));
+        let hashes = self.ports.machine.untrimmed_hashes();
         let filter = hashes.map(|hashes| (hashes, keys_of(&request).to_vec()));
         let reply = self.ports.store.read(request);
         async move {

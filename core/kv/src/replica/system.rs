@@ -5,14 +5,12 @@ use std::rc::Rc;
 use super::command::Part;
 use super::error::ReplicaError;
 use super::oracle::{Granting, Oracle};
-use super::periods::ClockPeriod;
 use super::proposer::Tail;
 use super::replica::Replica;
 use super::request::{BeatBody, GetBody, Grant, RequestBody, ShardResponse, TimestampBody};
 use crate::knob;
 use crate::shard::topology::Topology;
 use crate::step::event::Event;
-use shardforge_base::bug;
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD};
 use shardforge_base::timestamp::Timestamp;
@@ -40,13 +38,11 @@ impl Replica {
         }
         let now = self.ports.clock.now();
         let clock_ms = self.config.clocks.majority(now).confirmed_ms();
-        // B275: a new oracle begins at the time of its own clock.
-        let clock_ms = bug!(self.config.faults, 275, Some(now.wall.unix_ms()), clock_ms);
         let (mut oracle, period) =
             Oracle::new(limit, &self.ports.machine.clock_history(), clock_ms, now.mono);
         let first = oracle.first_limit();
         let part =
-            period.map_or(Part::OracleLimit(first), |period| self.period_part(period, first));
+            period.map_or(Part::OracleLimit(first), |period| Part::OraclePeriod(period, first));
         crate::mark!(OracleOpened, SYSTEM_SHARD);
         self.propose(term, part, Tail::default()).await.ok()?;
         oracle.extended(first);
@@ -68,12 +64,6 @@ impl Replica {
         Some(limit.next())
     }
 
-    fn period_part(&self, period: ClockPeriod, limit: Timestamp) -> Part {
-        // B276: a jump counts as time that has passed.
-        let uptime_ms = bug!(self.config.faults, 276, period.physical_ms, period.uptime_ms);
-        Part::OraclePeriod(ClockPeriod { uptime_ms, ..period }, limit)
-    }
-
     /// Lets the oracle follow the clocks of a majority. It continues to grant timestamps while a new period is replicated.
     async fn follow_clocks(&self, term: u64) {
         let now = self.ports.clock.now();
@@ -83,7 +73,7 @@ impl Replica {
         };
         let Some((period, jump_ms)) = self.with_oracle(term, compare).flatten() else { return };
         let limit = Timestamp::from_unix_ms(period.physical_ms + knob::oracle_ahead_ms());
-        if self.propose(term, self.period_part(period, limit), Tail::default()).await.is_ok() {
+        if self.propose(term, Part::OraclePeriod(period, limit), Tail::default()).await.is_ok() {
             self.with_oracle(term, |oracle| {
                 oracle.extended(limit);
                 oracle.jump(jump_ms);
@@ -106,8 +96,7 @@ impl Replica {
 
     /// Returns the nodes that may run transactions.
     pub(super) fn gateways(&self) -> Vec<NodeId> {
-        // B91: old versions are removed although a node that has joined needs them.
-        match bug!(self.config.faults, 91, None::<Rc<Topology>>, self.ports.machine.topology()) {
+        match self.ports.machine.topology() {
             Some(topology) => topology.gateways().collect(),
             None => self.config.nodes.clone(),
         }
@@ -268,8 +257,7 @@ impl Replica {
         }
         // After an error the statement sends the read by itself, and can wait for locks.
         let response = self.get(&GetBody { at: grant.first, ..read.clone() }).await;
-        // B154: a reader whose batches are aborted gets the row without its own writes.
-        let has_lost = bug!(self.config.faults, 154, false, self.has_lost_writes(read.txn));
+        let has_lost = self.has_lost_writes(read.txn);
         Ok(ShardResponse::Begun(grant, response.ok().filter(|_| !has_lost).map(Box::new)))
     }
 
@@ -310,10 +298,6 @@ impl Replica {
     }
 
     async fn run_extension(self: Rc<Self>, term: u64, limit: Timestamp) {
-        // B142: the oracle uses a limit before it is replicated.
-        if bug!(self.config.faults, 142, true, false) {
-            self.leader.borrow_mut().oracle.iter_mut().for_each(|oracle| oracle.extended(limit));
-        }
         crate::mark!(OracleExtended, SYSTEM_SHARD);
         let result = self.propose(term, Part::OracleLimit(limit), Tail::default()).await;
         let event = {

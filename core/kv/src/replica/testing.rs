@@ -20,7 +20,6 @@ use crate::storage::log::LogPosition;
 use crate::storage::memory::MemoryStore;
 use crate::storage::port::{ReadReply, ReadRequest, StorageError, WriteBatch};
 use crate::storage::versioned::answer;
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::NodeId;
 use shardforge_base::rng::Rng;
 use shardforge_base::time::{Mono, Now, Wall};
@@ -170,7 +169,7 @@ impl StoreHandle for SimStore {
     }
 
     fn write(&self, batch: WriteBatch) {
-        self.store.borrow_mut().write(&batch, &Faults::default());
+        self.store.borrow_mut().write(&batch);
     }
 }
 

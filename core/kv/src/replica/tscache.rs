@@ -113,12 +113,6 @@ impl TsCache {
         self.removed.others
     }
 
-    /// Returns the newest timestamp of the removed entries.
-    #[cfg(feature = "planted")]
-    pub(super) fn newest_removed(&self) -> Timestamp {
-        self.removed.newest
-    }
-
     /// Records a read of a key at `at`. To be called before the read. Without a reader, the entry restricts all
     /// transactions.
     pub fn raise(&mut self, key: &Key, at: Timestamp, reader: Option<TxnId>) {

@@ -32,7 +32,6 @@ use crate::mvcc::version::{self, VersionHeader};
 use crate::step::event::Event;
 use crate::storage::port::Family;
 use crate::storage::provisional::{BatchReader, OWN_VERSION};
-use shardforge_base::bug;
 use shardforge_base::id::{IndexId, SYSTEM_SHARD, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::limit;
@@ -358,10 +357,6 @@ impl Replica {
             None if !is_removed() => return Ok(None),
             Some(_) | None => {}
         }
-        // B38: a repeated commit does not search for its earlier attempts.
-        if bug!(self.config.faults, 38, true, false) {
-            return Ok(None);
-        }
         let first = &body.writes[0];
         let found = self.committed_at(term, first.index_ref, &first.key, all).await?;
         if found.is_none() && is_removed() { Err(ReplicaError::Unknown) } else { Ok(found) }
@@ -404,11 +399,7 @@ impl Replica {
                 Expect::NotLive if newest.live => {
                     return Ok(Some(CommitOutcome::Duplicate(number)));
                 }
-                // B22: one of four write-write conflicts is ignored.
-                Expect::Seen(seen)
-                    if !self.is_seen(*newest, seen)
-                        && bug!(self.config.faults, 22, !txn.number.is_multiple_of(4), true) =>
-                {
+                Expect::Seen(seen) if !self.is_seen(*newest, seen) => {
                     return Ok(Some(CommitOutcome::Changed(number)));
                 }
                 Expect::NotLive | Expect::Seen(_) | Expect::Any => {}
@@ -418,17 +409,11 @@ impl Replica {
             let lost = newest.at != Some(OWN_VERSION)
                 && !leader.locks.holds(txn, &locked.key, locked.token);
             let taken = || {
-                // B216: a lost lock is accepted although another transaction holds it now.
-                bug!(
-                    self.config.faults,
-                    216,
-                    false,
-                    leader.locks.is_held_by_other(&locked.key, txn)
-                ) || self.latched([&locked.key], Timestamp::MAX).is_some()
+                leader.locks.is_held_by_other(&locked.key, txn)
+                    || self.latched([&locked.key], Timestamp::MAX).is_some()
                     || self.guard_of(txn, [&locked.key].into_iter(), LockMode::Exclusive).is_some()
             };
-            // B223: a lost lock is accepted although its row has changed.
-            let same = || bug!(self.config.faults, 223, true, self.is_seen(*newest, locked.seen));
+            let same = || self.is_seen(*newest, locked.seen);
             if lost && (taken() || !same()) {
                 crate::mark!(LostLockFound, self.shard(), txn.node);
                 let number = u32::try_from(body.writes.len()).unwrap_or(u32::MAX);
@@ -451,11 +436,7 @@ impl Replica {
         let mut floor = at.max(leader.commit_floor());
         for (write, newest) in body.writes.iter().zip(newest) {
             let read = leader.tscache.newest_read(&write.key, txn);
-            // B173: the removed reads of a transaction restrict its own commit.
-            let read =
-                bug!(self.config.faults, 173, read.max(leader.tscache.newest_removed()), read);
-            // B23: one of four read-write conflicts is ignored.
-            if at <= read && bug!(self.config.faults, 23, !txn.number.is_multiple_of(4), true) {
+            if at <= read {
                 floor = floor.max(read.next());
             }
             if let Some(newest) = newest.at.filter(|newest| at <= *newest) {
@@ -490,9 +471,7 @@ impl Replica {
             return;
         }
         let mut leader = self.leader.borrow_mut();
-        // B151: a change of the catalog with few rows keeps its version.
-        leader.catalog_changes +=
-            bug!(self.config.faults, 151, u64::from(2 < body.writes.len()), 1);
+        leader.catalog_changes += 1;
         crate::mark!(CatalogProposed, self.shard(), body.txn.id.node);
         leader.catalog_writes.add(body);
         if let Some(oracle) = &mut leader.oracle {
@@ -508,13 +487,9 @@ impl Replica {
         self.confirm(term).await?;
         let last = body.tried.iter().max().copied().unwrap_or_default();
         // From now on no transaction, including this one, can write the key at one of these timestamps.
-        // B215: the question counts as the transaction's own read, so a late commit passes.
-        let reader = bug!(self.config.faults, 215, Some(body.txn), None);
-        self.leader.borrow_mut().tscache.raise(&body.key, last.next(), reader);
+        self.leader.borrow_mut().tscache.raise(&body.key, last.next(), None);
         crate::mark!(OutcomeAsked, self.shard(), body.txn.node);
-        // B200: the answer does not wait for a proposal of the last attempt.
-        let awaited = bug!(self.config.faults, 200, last.previous(), last);
-        while let Some(event) = self.latches.decided([&body.key].into_iter(), awaited) {
+        while let Some(event) = self.latches.decided([&body.key].into_iter(), last) {
             crate::mark!(OutcomeAwaited, self.shard(), body.txn.node);
             event.wait().await;
             self.still(term)?;

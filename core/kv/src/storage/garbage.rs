@@ -20,8 +20,6 @@ use super::port::{
 use super::versioned::{Cursor, Readable, current_version, physical_key, split_physical};
 use crate::knob;
 use bytes::Bytes;
-use shardforge_base::bug;
-use shardforge_base::buggify::Faults;
 use shardforge_base::codec::Reader;
 use shardforge_base::key::HashRange;
 use shardforge_base::key::{Key, Span};
@@ -66,7 +64,6 @@ pub fn belongs_to(hashes: HashRange, key: &[u8], value: &[u8]) -> bool {
 pub fn collect(
     store: &impl Readable,
     task: &Collection,
-    faults: &Faults,
 ) -> Result<(WriteBatch, Collected), StorageError> {
     let Collection { family, ref span, threshold, hashes } = *task;
     let (mut batch, mut collected) = (WriteBatch::default(), Collected::default());
@@ -75,8 +72,7 @@ pub fn collect(
     let (mut passed, mut newer, mut removed) = (0, 0, 0);
     let (mut key, mut rule) = (Vec::<u8>::new(), KeyRule::default());
     while let Some((found, at)) = current_version(&cursor)? {
-        // B202: a step ends between a tombstone and the versions that it hides.
-        if found != key || bug!(faults, 202, knob::versions_collected_max() <= passed, false) {
+        if found != key {
             if *span.end.0 <= *found {
                 break;
             }
@@ -92,7 +88,6 @@ pub fn collect(
         let value = cursor.value();
         let is_foreign = hashes.is_some_and(|hashes| !belongs_to(hashes, &key, &value));
         let is_tombstone = value.first().is_some_and(|flags| flags & TOMBSTONE != 0);
-        let hides = is_tombstone && !rule.hidden;
         let mut keep = || {
             collected.kept += 1;
             collected.kept_bytes += (key.len() + value.len()) as u64;
@@ -107,9 +102,6 @@ pub fn collect(
                 cursor.seek(&physical_key(&key, threshold));
                 continue;
             }
-        } else if hides && bug!(faults, 40, true, false) {
-            // B40: a tombstone is removed without the versions that it hides.
-            batch.delete(family, physical_key(&key, at));
         } else if !is_foreign && rule.keeps(is_tombstone) {
             keep();
         } else if removed < knob::collect_deletions_max() {
@@ -119,9 +111,7 @@ pub fn collect(
         } else {
             let mut end = physical_key(&key, Timestamp::ZERO);
             end.push(0);
-            // B212: the deleted range includes the version that must remain.
-            let first = bug!(faults, 212, threshold.max(at), at);
-            let rest = Span { start: physical_key(&key, first).into(), end: end.into() };
+            let rest = Span { start: physical_key(&key, at).into(), end: end.into() };
             cursor.seek(&rest.end.0);
             batch.ops.push(WriteOp::DeleteRange(family, rest));
             continue;
@@ -197,7 +187,7 @@ mod tests {
                 batch.put(Family::Data, physical_key(&[*key], Timestamp(*at)), vec![value]);
             }
         }
-        store.write(&batch, &Faults::default());
+        store.write(&batch);
         store
     }
 
@@ -211,8 +201,8 @@ mod tests {
                 threshold: Timestamp(threshold),
                 hashes: None,
             };
-            let (batch, collected) = collect(store, &task, &Faults::default()).unwrap();
-            store.write(&batch, &Faults::default());
+            let (batch, collected) = collect(store, &task).unwrap();
+            store.write(&batch);
             deletions += batch.ops.len();
             match collected.resume {
                 Some(rest) => span = rest,
@@ -297,20 +287,20 @@ mod tests {
             }
         }
         let mut store = MemoryStore::default();
-        store.write(&batch, &Faults::default());
+        store.write(&batch);
         let task = Collection {
             family: Family::Data,
             span: everything(),
             threshold: Timestamp(6),
             hashes: None,
         };
-        let (_, collected) = collect(&store, &task, &Faults::default()).unwrap();
+        let (_, collected) = collect(&store, &task).unwrap();
         assert!(collected.resume.is_some());
         clean(&mut store, 6);
         assert_eq!(len(&store), knob::versions_collected_max());
     }
 
-    #[cfg(feature = "planted")]
+    #[cfg(planted)]
     #[test]
     fn planted_b40_makes_deleted_rows_visible() {
         let mut store = store(&Model::from([(1, BTreeMap::from([(5, false), (6, true)]))]));
@@ -320,8 +310,8 @@ mod tests {
             threshold: Timestamp(9),
             hashes: None,
         };
-        let (batch, _) = collect(&store, &task, &Faults { bug: Some(40) }).unwrap();
-        store.write(&batch, &Faults::default());
+        let (batch, _) = crate::probe::with_bug(40, || collect(&store, &task)).unwrap();
+        store.write(&batch);
         assert_eq!(visible(&store, 10).len(), 1);
     }
 }

@@ -13,7 +13,6 @@ use super::transaction::{Transaction, unexpected};
 use super::types::Isolation;
 use crate::mvcc::version::is_moved;
 use crate::replica::request::{GetBody, Grant, LockMode, RequestBody, ShardResponse, Wait};
-use shardforge_base::bug;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::Key;
 use shardforge_base::routing::{IndexRef, Route};
@@ -124,9 +123,7 @@ impl Transaction {
         crate::mark!(TimestampKept);
         let at = self.read_timestamp();
         // The commit needs a later timestamp. Otherwise a snapshot from before this statement could contain its writes.
-        // B234: the commit uses the kept timestamp.
-        let floor = bug!(self.source.config.faults, 234, Timestamp::ZERO, at);
-        let locked_floor = self.state.borrow().locked_floor.max(floor);
+        let locked_floor = self.state.borrow().locked_floor.max(at);
         self.state.borrow_mut().locked_floor = locked_floor;
         self.begin_ahead(Grant { first: at, catalog_version }, None);
         true

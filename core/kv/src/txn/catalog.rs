@@ -8,7 +8,6 @@ use super::error::TxnError;
 use super::transaction::{Transaction, unexpected};
 use super::types::{CommandNumber, Isolation, TxnOptions};
 use crate::replica::request::{Grant, RequestBody, ShardResponse, TableUse};
-use shardforge_base::bug;
 use shardforge_base::id::SYSTEM_SHARD;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::timestamp::Timestamp;
@@ -51,8 +50,6 @@ impl Transaction {
             (tables, Grant { first: state.at, catalog_version: state.catalog_version })
         };
         let is_needed = self.options.isolation != Isolation::ReadCommitted && !tables.is_empty();
-        // B190: a read of a dropped index or of a truncated table stays valid.
-        let is_needed = bug!(self.source.config.faults, 190, false, is_needed);
         let Some(definitions) = self.source.definitions.get().filter(|_| is_needed) else {
             return Ok(());
         };

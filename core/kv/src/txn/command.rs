@@ -20,7 +20,6 @@ use smallvec::SmallVec;
 use super::error::TxnError;
 use super::transaction::{State, Transaction};
 use super::types::CommandNumber;
-use shardforge_base::bug;
 use shardforge_base::key::Key;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
@@ -161,9 +160,6 @@ impl Transaction {
     /// Returns what a command reads. Gets a timestamp if there is none yet.
     pub(super) async fn read_point(&self, command: CommandNumber) -> Result<ReadPoint, TxnError> {
         self.timestamp().await?;
-        let point = self.state.borrow().read_point(command);
-        // B85: a command finds the batches that were spilled after it began.
-        let last_batch = bug!(self.source.config.faults, 85, Timestamp::MAX, point.last_batch);
-        Ok(ReadPoint { last_batch, ..point })
+        Ok(self.state.borrow().read_point(command))
     }
 }

@@ -29,7 +29,6 @@ use crate::replica::request::{
 };
 use crate::storage::provisional::OWN_VERSION;
 use shardforge_base::border::{Critical, PanicSite};
-use shardforge_base::bug;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::time::Mono;
@@ -196,18 +195,10 @@ impl Transaction {
             self.stamp_record(&mut attempt.share, attempt.at);
             let outcome = match self.try_commit(&attempt).await {
                 Ok(Tried::Outcome(outcome)) => outcome,
-                // B31: a commit without a response is reported as failed.
-                Ok(Tried::Lost) if bug!(self.source.config.faults, 31, true, false) => {
-                    return Err(pushed_too_often());
-                }
                 Ok(Tried::Lost) => {
                     crate::mark!(CommitUnanswered, attempt.share.shard);
                     attempt.tried.push(attempt.at);
-                    // B38: the retry does not send the timestamps of earlier attempts.
-                    let forget = bug!(self.source.config.faults, 38, true, false);
-                    if forget {
-                        attempt.tried.clear();
-                    } else if let Some(at) = self.resolve_attempts(&attempt).await? {
+                    if let Some(at) = self.resolve_attempts(&attempt).await? {
                         crate::mark!(CommitFound, attempt.share.shard);
                         return Ok(at);
                     }
@@ -262,15 +253,7 @@ impl Transaction {
     pub(super) fn only_locked(&self, share: &Share) -> Vec<LockedKey> {
         let (state, shard) = (self.state.borrow(), share.shard);
         let sends_all = state.sends_locks_to(shard);
-        // B100: a lock of a retired shard is not checked.
-        let is_related = |other| {
-            bug!(
-                self.source.config.faults,
-                100,
-                other == shard,
-                self.source.router.cache().map().are_related(other, shard)
-            )
-        };
+        let is_related = |other| self.source.router.cache().map().are_related(other, shard);
         let check_locks = sends_all && self.options.isolation != Isolation::Serializable;
         let locked = state.locked.iter().filter(|(key, locked)| {
             let is_needed = match locked.purpose {
@@ -373,7 +356,7 @@ impl Transaction {
         error: TxnError,
     ) -> Result<Timestamp, TxnError> {
         let is_certain = attempt.tried.is_empty() && self.source.router.is_single_node();
-        if bug!(self.source.config.faults, 38, true, is_certain) {
+        if is_certain {
             return Err(error);
         }
         attempt.tried.push(attempt.at);
@@ -434,13 +417,7 @@ impl Transaction {
     /// Whether the isolation level and the locks allow a commit at `at`, which must have been granted before the call.
     pub(super) async fn holds_until(&self, at: Timestamp) -> Result<bool, TxnError> {
         self.check_brief_writes()?;
-        // B109: the advisory locks are confirmed only for the first timestamp.
-        let advisory_check = bug!(
-            self.source.config.faults,
-            109,
-            self.state.borrow_mut().advisory_check.take(),
-            self.state.borrow().advisory_check.clone()
-        );
+        let advisory_check = self.state.borrow().advisory_check.clone();
         if let Some(check) = advisory_check {
             check().await?;
             self.state.borrow_mut().advisory_confirmed = Some(at);
@@ -453,15 +430,9 @@ impl Transaction {
             if has_tables && !Box::pin(self.locked_tables_hold(at)).await? {
                 return Ok(false);
             }
-            // B192: rows that were only locked are not checked in the other shards.
-            return bug!(self.source.config.faults, 192, Ok(true), self.locked_rows_hold(at).await);
+            return self.locked_rows_hold(at).await;
         }
-        // B21: spans that were read are not validated.
-        if bug!(self.source.config.faults, 21, true, false) {
-            Ok(true)
-        } else {
-            self.refresh(at).await
-        }
+        self.refresh(at).await
     }
 
     /// Whether no row has changed that the transaction has locked and not written. Asks only the shards that do not
@@ -496,8 +467,7 @@ impl Transaction {
             state.phase == Phase::Active
                 && (state.savepoints.is_empty() || state.locked.len() <= LOCKS_MAX)
         };
-        // B164: an error that a lost lock has caused reaches the client.
-        if bug!(self.source.config.faults, 164, false, is_checked) {
+        if is_checked {
             self.confirm_definitions().await?;
             self.confirm_row_locks().await
         } else {

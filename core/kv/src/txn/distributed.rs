@@ -37,7 +37,6 @@ use crate::replica::request::{
     CommitBody, CommitOutcome, Participant, RequestBody, ResolveBody, SettleBody, ShardResponse,
     ShardWrite, Wait,
 };
-use shardforge_base::bug;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId, TxnId};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
@@ -171,15 +170,6 @@ impl Transaction {
     ) -> Result<Vec<(usize, Refusal)>, TxnError> {
         let answers =
             join_all(pieces.clone().map(|piece| self.prepare_piece(attempt, piece))).await;
-        // B19: the commit is reported when one part is prepared.
-        if bug!(
-            self.source.config.faults,
-            19,
-            answers.iter().any(|answer| matches!(answer, Answer::Prepared)),
-            false
-        ) {
-            return Ok(Vec::new());
-        }
         let is_aborted = answers.iter().any(|answer| matches!(answer, Answer::Refused(_)));
         let (mut refusals, mut unknown) = (Vec::new(), false);
         for (piece, answer) in pieces.zip(answers) {
@@ -253,10 +243,6 @@ impl Transaction {
     /// Whether a part is prepared. If not, it never will be at this timestamp. Returns `None` if its shard does not
     /// answer.
     async fn is_prepared(&self, attempt: &Attempt, piece: usize) -> Option<bool> {
-        // B31: an error of a shard is reported to the client without this question.
-        if bug!(self.source.config.faults, 31, true, false) {
-            return Some(false);
-        }
         let share = &attempt.shares[piece];
         crate::mark!(PartInDoubt, share.shard);
         let first = &share.writes[0];
@@ -271,8 +257,7 @@ impl Transaction {
         let deadline = attempt.deadline.max(self.source.deadline());
         match router.send(share.shard, body, Repeat::Freely, deadline).await {
             Ok(ShardResponse::Resolved(at)) => Some(at.is_some()),
-            // B182: a part without any answer counts as not prepared.
-            Ok(_) | Err(_) => bug!(self.source.config.faults, 182, Some(false), None),
+            Ok(_) | Err(_) => None,
         }
     }
 

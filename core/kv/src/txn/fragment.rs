@@ -9,7 +9,6 @@ use super::types::{CommandNumber, Isolation, TxnOptions};
 use crate::knob;
 use crate::replica::request::{FragmentBody, FragmentPage, RequestBody, ShardResponse};
 use crate::step::TaskHandle;
-use shardforge_base::bug;
 use shardforge_base::id::{NodeId, ShardId};
 use shardforge_base::key::{HashRange, Span};
 use shardforge_base::routing::{IndexRef, Route};
@@ -94,8 +93,7 @@ impl TxnSource {
         let isolation = Isolation::RepeatableRead;
         let options = TxnOptions { isolation, read_only: true, ..TxnOptions::default() };
         let txn = Transaction::new(Rc::clone(self), body.txn, options);
-        // B230: a fragment reads at a new timestamp.
-        txn.state.borrow_mut().at = bug!(self.config.faults, 230, Timestamp::ZERO, body.at);
+        txn.state.borrow_mut().at = body.at;
         txn.state.borrow_mut().start = body.at;
         FragmentReader(txn)
     }
@@ -127,8 +125,7 @@ impl Transaction {
         let at = self.read_point(command).await?.at;
         for (shard, _) in self.shard_hashes(index_ref) {
             self.count_read(shard, true);
-            // B231: the commit does not check the reads of fragments.
-            if bug!(self.source.config.faults, 231, false, !self.options.read_only) {
+            if !self.options.read_only {
                 self.state.borrow_mut().reads.note(shard, index_ref, span.clone(), at);
             }
         }

@@ -11,7 +11,6 @@ use super::transaction::{Transaction, unexpected};
 use crate::knob;
 use crate::replica::periods::ClockHistory;
 use crate::replica::request::{Horizon, HorizonBody, RequestBody, ShardResponse};
-use shardforge_base::bug;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId, TxnId};
 use shardforge_base::timestamp::Timestamp;
 
@@ -66,12 +65,9 @@ impl TxnSource {
         let oldest = move |own: Rc<Self>| async move {
             let times = &own.read_times;
             times.granted.update(|known| known.max(granted));
-            // B143: the report ignores the running transactions.
-            bug!(own.config.faults, 143, granted, times.read_above())
+            times.read_above()
         };
-        let mut cells = self.cells.ask_all(oldest).await;
-        // B242: the report misses the last cell.
-        cells.truncate(bug!(self.config.faults, 242, cells.len().max(2) - 1, usize::MAX));
+        let cells = self.cells.ask_all(oldest).await;
         let body =
             HorizonBody { node: self.node, read_above: cells.into_iter().fold(kept, Ord::min) };
         match self.ask(SYSTEM_SHARD, RequestBody::Horizon(body)).await? {

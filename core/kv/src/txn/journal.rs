@@ -24,7 +24,7 @@ use crate::replica::spill::MARKERS;
 use shardforge_base::codec::to_versioned;
 use shardforge_base::id::SYSTEM_SHARD;
 use shardforge_base::timestamp::Timestamp;
-use shardforge_base::{bug, format, limit};
+use shardforge_base::{format, limit};
 
 /// The recorded changes of a transaction. A savepoint keeps a clone, which copies no bytes.
 #[derive(Clone, Debug, Default)]
@@ -178,8 +178,6 @@ impl Transaction {
         let state = self.state.borrow();
         let last = share.writes.last_mut().filter(|own| own.index_ref == COMMITS);
         let Some((journal, write)) = state.journal.as_ref().zip(last) else { return false };
-        // B251: the record has the position of the transaction's snapshot.
-        let at = bug!(self.source.config.faults, 251, state.at, at);
         write.key = commit_key(journal.summary.database, at, write.hash);
         true
     }

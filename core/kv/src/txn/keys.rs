@@ -10,7 +10,6 @@ use super::successors::rerouted;
 use super::transaction::Transaction;
 use super::types::{CommandNumber, Found, LockWait};
 use crate::replica::request::LockMode;
-use shardforge_base::bug;
 use shardforge_base::id::ShardId;
 use shardforge_base::key::Key;
 use shardforge_base::routing::IndexRef;
@@ -127,9 +126,7 @@ impl Transaction {
     /// Whether another transaction has given the row of a key a new key. The key must have been locked just now, and its
     /// row must have changed since it was read.
     pub fn has_moved(&self, key: &Key) -> bool {
-        let is_moved = self.state.borrow().locked.get(key).is_some_and(|lock| lock.is_moved);
-        // B86: a row with a new key is taken for a deleted one.
-        is_moved && bug!(self.source.config.faults, 86, false, true)
+        self.state.borrow().locked.get(key).is_some_and(|lock| lock.is_moved)
     }
 
     /// Writes the rows that the transaction has written itself to `found`. Returns the other keys by shard.

@@ -17,7 +17,6 @@ use super::scan::{after, longer};
 use super::transaction::{State, Transaction};
 use super::types::{CommandNumber, Found, ScanBatch, ScanRequest};
 use crate::knob;
-use shardforge_base::bug;
 use shardforge_base::id::ShardId;
 use shardforge_base::key::Span;
 use shardforge_base::timestamp::Timestamp;
@@ -128,10 +127,6 @@ impl Transaction {
         });
         try_join_all(requests).await?;
         let batch = cursor.take_batch(rows_max);
-        // B87: the rows beyond the batch are dropped, and not read again.
-        if bug!(self.source.config.faults, 87, true, false) {
-            cursor.shards.iter_mut().for_each(|shard| shard.rows.clear());
-        }
         for shard in &cursor.shards {
             self.note_scan(shard.shard, request, batch.resume.as_ref(), at);
         }

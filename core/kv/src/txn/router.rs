@@ -20,7 +20,6 @@ use crate::shard::cache::ShardCache;
 use crate::shard::map::{FIRST_EPOCH, Succession};
 use crate::shard::split::Split;
 use crate::step::StepHandle;
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::time::Mono;
@@ -57,7 +56,6 @@ pub struct Router {
     calls: Rc<dyn ShardCalls>,
     clock: StepHandle,
     cache: Rc<ShardCache>,
-    pub(super) faults: Faults,
     /// The steps of the session that is being polled, if the node traces.
     steps: RefCell<Option<Rc<StepLog>>>,
 }
@@ -84,12 +82,7 @@ impl Router {
         clock: StepHandle,
         cache: Rc<ShardCache>,
     ) -> Self {
-        Self { node, calls, clock, cache, faults: Faults::default(), steps: RefCell::default() }
-    }
-
-    /// Enables planted bugs.
-    pub fn with_faults(self, faults: Faults) -> Self {
-        Self { faults, ..self }
+        Self { node, calls, clock, cache, steps: RefCell::default() }
     }
 
     /// Returns the cached shard map and leaders.

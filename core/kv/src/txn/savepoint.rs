@@ -11,7 +11,6 @@ use super::transaction::{Locked, State, Transaction};
 use crate::knob;
 use crate::replica::request::{LockToken, RequestBody};
 use crate::shard::map::ShardMap;
-use shardforge_base::bug;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::Key;
 use shardforge_base::timestamp::Timestamp;
@@ -158,17 +157,14 @@ impl Transaction {
         let kept = {
             let State { buffer, savepoints, changes_catalog, spill, journal, .. } =
                 &mut *self.state.borrow_mut();
-            buffer.roll_back_to(savepoint, &self.source.config.faults);
+            buffer.roll_back_to(savepoint);
             savepoints.starts.truncate(savepoint + 1);
             let Some(start) = savepoints.starts.get(savepoint) else { return Ok(()) };
             *changes_catalog = start.changes_catalog;
-            // B250: ROLLBACK TO keeps the recorded changes.
-            bug!(self.source.config.faults, 250, (), journal.clone_from(&start.journal));
+            journal.clone_from(&start.journal);
             spill.incomplete = spill.incomplete.filter(|level| *level <= savepoint);
             Some(start.last_batch).filter(|kept| *kept < spill.last)
         };
-        // B191: ROLLBACK TO empties the read set.
-        bug!(self.source.config.faults, 191, self.state.borrow_mut().reads.clear(), ());
         if let Some(kept) = kept {
             Box::pin(self.undo_batches(kept)).await?;
         }

@@ -23,8 +23,6 @@ use super::window::WriteWindow;
 use crate::knob;
 use crate::replica::request::{CloseBody, RequestBody, SettleBody, ShardResponse};
 use crate::step::cells::CellLinks;
-use shardforge_base::bug;
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::{Incarnation, NodeId, STORAGE_CELL, SYSTEM_SHARD, ShardId, TxnId};
 use shardforge_base::limit;
 use shardforge_base::sync::{SharedCounter, ShortLock};
@@ -40,8 +38,6 @@ pub struct TxnConfig {
     pub commit_patience: Duration,
     /// Size of a write buffer from which on its rows are spilled, in bytes.
     pub spill_bytes: usize,
-    /// Planted bugs, for tests of the tests.
-    pub faults: Faults,
 }
 
 impl Default for TxnConfig {
@@ -50,7 +46,6 @@ impl Default for TxnConfig {
             patience: knob::request_timeout(),
             commit_patience: knob::commit_timeout(),
             spill_bytes: limit::SPILL_BYTES,
-            faults: Faults::default(),
         }
     }
 }
@@ -200,11 +195,6 @@ impl TxnSource {
         ]
     }
 
-    /// Returns the planted bugs.
-    pub fn faults(&self) -> &Faults {
-        &self.config.faults
-    }
-
     /// Returns the number of transactions that have begun in all cells.
     pub fn begun(&self) -> u64 {
         self.common.begun.get()
@@ -238,12 +228,8 @@ impl TxnSource {
         let clock = self.router.clock();
         let until =
             clock.now().mono + Duration::from_millis(u64::from(slice_ms)).min(knob::lock_slice());
-        let close = move |own: Rc<Self>| async move {
-            // B243: a schema change does not wait for the transactions of session cells.
-            match bug!(own.config.faults, 243, own.cells.is_storage(), true) {
-                true => own.uses.close(own.router.clock(), table, from, txn, until).await,
-                false => Vec::new(),
-            }
+        let close = move |source: Rc<Self>| async move {
+            source.uses.close(source.router.clock(), table, from, txn, until).await
         };
         // A stalled cell counts as a user, so that the caller gets an answer and can give up. No transaction has the number 0.
         let spare = (clock.now().mono + knob::attempt_timeout()).since(until) / 2;
@@ -326,16 +312,7 @@ impl TxnSource {
         // The id of the next transaction shows the leader that each earlier holder has ended unless it is listed.
         let next = self.id_with(self.begun() + 1);
         let next = (self.advisory.were_used() || self.cells.has_others()).then_some(next);
-        // B244: the report omits the advisory locks of session cells.
-        let is_listed = |_txn: &TxnId| {
-            bug!(
-                self.config.faults,
-                244,
-                self.cells.is_storage() && self.live.borrow().contains_key(_txn),
-                true
-            )
-        };
-        let mut txns = Vec::from_iter(holders.iter().copied().filter(is_listed).chain(next));
+        let mut txns = Vec::from_iter(holders.iter().copied().chain(next));
         // Another cell may have begun the next incarnation.
         txns.sort_unstable();
         txns
@@ -355,11 +332,8 @@ impl TxnSource {
                 true => self.oracle.try_grant(Timestamp::ZERO)?,
                 false => self.oracle.grant(Timestamp::ZERO, end).await.ok()?,
             };
-            // B240: the other cells keep their leases of the old catalog.
-            if bug!(self.config.faults, 240, false, true) {
-                let note = move |own: Rc<Self>| async move { own.oracle.noted(grant, asked) };
-                self.cells.ask_all(note).await;
-            }
+            let note = move |own: Rc<Self>| async move { own.oracle.noted(grant, asked) };
+            self.cells.ask_all(note).await;
             Some(())
         };
         if !self.router.is_alone() || !matches!(clock.timeout_at(end, announce).await, Ok(Some(())))

@@ -25,7 +25,6 @@ use crate::replica::request::{
 };
 use crate::replica::spill::Marker;
 use crate::shard::map::ShardDescriptor;
-use shardforge_base::bug;
 use shardforge_base::id::{ShardId, TxnId};
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
@@ -240,14 +239,7 @@ impl Transaction {
                 TxnError::Unavailable(format!("{shard} is not in the map of this node"))
             })?;
         }
-        let map = self.source.router.cache().map();
-        let first = |shard: &ShardId| map.successors(*shard)[0];
-        // B99: only one successor gets the marker.
-        let shards: BTreeSet<ShardId> = if bug!(self.source.config.faults, 99, true, false) {
-            shards.iter().map(first).collect()
-        } else {
-            self.successors(&shards)
-        };
+        let shards = self.successors(&shards);
         Ok(shards.into_iter().map(|shard| Share::of_marker(shard, key.clone())).collect())
     }
 

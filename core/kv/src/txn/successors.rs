@@ -15,7 +15,6 @@ use crate::mvcc::read::packed_within;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{CommitOutcome, IngestBody, RequestBody, ShardResponse, SpillBody};
 use crate::shard::map::Intervals;
-use shardforge_base::bug;
 use shardforge_base::id::ShardId;
 use shardforge_base::key::HashRange;
 use shardforge_base::time::Mono;
@@ -99,9 +98,7 @@ impl Router {
                     part_for(body, hashes).ok_or(SendError::Refused(ReplicaError::Replaced))?;
                 self.send(child, part, Repeat::Freely, deadline).await
             });
-            // B98: the answer of one child counts for all.
-            let all = |low: Answer, high: Answer| bug!(self.faults, 98, low, combined(low, high));
-            join_all(sent).await.into_iter().reduce(all).unwrap_or(Err(SendError::Unavailable))
+            join_all(sent).await.into_iter().reduce(combined).unwrap_or(Err(SendError::Unavailable))
         })
     }
 }

@@ -25,7 +25,6 @@ use crate::replica::request::{
     ShardResponse, TableUse, Wait,
 };
 use shardforge_base::border::critical;
-use shardforge_base::bug;
 use shardforge_base::id::{IndexId, SYSTEM_SHARD, TableId, TxnId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::routing::{IndexRef, Route};
@@ -258,8 +257,6 @@ impl Transaction {
     /// Whether the schema changes have kept their locks until a grant, or no other one has run up to it.
     pub(super) async fn definitions_hold(&self, grant: &Grant) -> Result<bool, TxnError> {
         let first = self.state.borrow().locked_tables.definitions.as_deref().copied();
-        // B110: a schema change commits although its locks were lost.
-        let first = bug!(self.source.config.faults, 110, None, first);
         let Some(first) = first else { return Ok(true) };
         if first.required.is_some_and(|required| required != grant.catalog_version) {
             return Ok(false);

@@ -6,7 +6,6 @@
 use std::rc::Rc;
 
 use super::slots::{self, ReplicationSlot, ReplicationSlots, SlotHold, SlotPhase};
-use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_base::timestamp::Timestamp;
@@ -52,13 +51,7 @@ pub async fn create(
         patiently(services, async |txn, wait| set_recording(txn, database, true, wait).await)
             .await?;
         let catalog = services.catalog.refresh(&services.source).await?;
-        // B252: a new slot does not wait for the writers that do not record.
-        if bug!(
-            services.config.faults,
-            252,
-            false,
-            !catalog.publications(&database.name).is_empty()
-        ) {
+        if !catalog.publications(&database.name).is_empty() {
             for table in catalog
                 .tables(database.oid)
                 .filter(|own| !shardforge_sql::context::temporary::is_temporary(&own.schema))

@@ -2,7 +2,6 @@
 
 use super::frame::{CallFrame, TypedValue, VariableSlot};
 use super::step::CodeFlow;
-use shardforge_base::bug;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_parser::plpgsql::condition_state;
 use shardforge_parser::plpgsql::program::{CodeBlock, RaiseStep, SiteId};
@@ -59,8 +58,7 @@ impl CallFrame {
             self.context.restore_settings(settings);
         }
         if let Some(savepoint) = savepoint {
-            // B77: the block is not rolled back.
-            if bug!(self.context.services.config.faults, 77, false, handler.is_some()) {
+            if handler.is_some() {
                 open.roll_back_to(savepoint.0, &self.context.services).await?;
                 open.catalog().await?;
             }

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use super::services::{ClientInfo, Services};
 use super::transaction::OpenTransaction;
 use crate::protocol::TransactionStatus;
-use shardforge_base::bug;
 use shardforge_base::id::{Incarnation, NodeId, SYSTEM_SHARD, ShardId, TableId, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::time::Wall;
@@ -250,10 +249,7 @@ impl Services {
     pub fn interrupt_here(&self, order: InterruptOrder) {
         let cell = self.common.sessions.lock().by_process.get(&order.process).map(|own| own.cell);
         let cells = &self.source.cells;
-        // B241: an interruption does not leave its cell.
-        if let Some(cell) =
-            cell.filter(|cell| *cell != cells.me() && bug!(self.config.faults, 241, false, true))
-        {
+        if let Some(cell) = cell.filter(|cell| *cell != cells.me()) {
             return cells
                 .send(cell, move |own: Rc<Self>| own.clock.urgently(|| own.interrupt_here(order)));
         }

@@ -8,7 +8,6 @@ use super::execution::ExecContext;
 use super::security::SecurityContext;
 use super::temporary::is_temporary;
 use shardforge_base::auth::privilege;
-use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::catalog::authorize::{Authority, Operation, Reach, Requirement};
 use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
@@ -143,13 +142,7 @@ impl ExecContext {
             self.plan_role(),
             !self.open.has_own_catalog() && self.open.txn.catalog_version() == version,
         );
-        let is_known = is_shared
-            && bug!(
-                self.services.config.faults,
-                81,
-                !access.authorized.borrow().is_empty(),
-                access.authorized.borrow().contains(&role)
-            );
+        let is_known = is_shared && access.authorized.borrow().contains(&role);
         if !is_known && !access.requirements.is_empty() {
             let catalog = self.catalog()?;
             for needed in &access.requirements {

@@ -21,7 +21,6 @@ use crate::store::cache::CatalogCache;
 use shardforge_base::auth::origin::TlsRule;
 use shardforge_base::auth::secret::ClusterSecret;
 use shardforge_base::border::{self, PanicSite};
-use shardforge_base::buggify::Faults;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::heap::{HeapAccount, HeapMeter};
@@ -51,8 +50,6 @@ pub struct InstanceConfig {
     pub tls_rule: TlsRule,
     /// Seed for cancel keys and `random()`.
     pub seed: u64,
-    /// Planted bugs, for tests of the tests.
-    pub faults: Faults,
     /// Whether a panic in a statement ends only its session.
     pub contains_panics: bool,
     /// The count of allocated memory, if the shell has one.

@@ -12,8 +12,6 @@ use bytes::Bytes;
 use super::large_object::LARGE_OBJECT_TABLES;
 use super::restore::exported_places;
 use super::rows;
-use shardforge_base::bug;
-use shardforge_base::buggify::Faults;
 use shardforge_base::codec::{CodecError, Reader};
 use shardforge_base::id::{IndexId, SYSTEM_SHARD, TableId};
 use shardforge_base::key::{Key, Span};
@@ -107,8 +105,9 @@ fn reads(interval: &HistoryBody, places: &BTreeMap<Place, bool>) -> Vec<HistoryB
 
 /// Returns the block of changes that follows the key `last`. They are those after a timestamp, up to that of the transaction.
 pub async fn export(
-    (source, faults): (&TxnSource, &Faults),
-    (txn, catalog): (&Transaction, &Catalog),
+    source: &TxnSource,
+    txn: &Transaction,
+    catalog: &Catalog,
     after: Timestamp,
     last: &[u8],
 ) -> Result<BlockWriter, TxnError> {
@@ -122,13 +121,7 @@ pub async fn export(
     let mut places = BTreeMap::from_iter(
         exported_places(catalog).iter().map(|own| (place(own.table, own.index), false)),
     );
-    // B254: a backup lacks the rows that a load has written before its predecessor.
-    places.extend(
-        changed_places(txn, &interval)
-            .await?
-            .into_iter()
-            .map(|own| (own.0, bug!(faults, 254, false, own.1))),
-    );
+    places.extend(changed_places(txn, &interval).await?);
     let (first, last) = last.split_first_chunk::<4>().unwrap_or((&[0; 4], &[]));
     let (mut block, reached) = (BlockWriter::default(), (*first, family_of(last)));
     let shards = source.router().cache().map().first_shards();

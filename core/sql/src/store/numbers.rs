@@ -15,7 +15,6 @@ use bytes::Bytes;
 use super::bootstrap::OBJECT_COUNTER;
 use super::rows;
 use shardforge_base::auth::principal::Principal;
-use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
@@ -251,9 +250,7 @@ impl Numbers {
         is_new: bool,
     ) -> Result<(), SqlError> {
         let next = next_after(sequence, value, called);
-        // B218: a `setval` with an unknown outcome is repeated.
-        let if_unknown = bug!(source.faults(), 218, IfUnknown::Repeat, IfUnknown::Fail);
-        let found = retried(if_unknown, || async move {
+        let found = retried(IfUnknown::Fail, || async move {
             let txn = source.begin(TxnOptions::default());
             txn.begin_statement().await?;
             if !is_new {
@@ -264,8 +261,7 @@ impl Numbers {
                     return Ok(false);
                 };
                 txn.changes_catalog();
-                // B227: other nodes keep their blocks after a setval.
-                let sets = locked.value.sets.wrapping_add(bug!(source.faults(), 227, 0, 1));
+                let sets = locked.value.sets.wrapping_add(1);
                 let new = SequenceDescriptor { sets, ..(*locked.value).clone() };
                 rows::replace(&txn, &locked, &new).await?;
             }
@@ -445,16 +441,9 @@ async fn take_values(
     };
     // The calling transaction may have altered the sequence.
     let sets = sets.max(sequence.sets);
-    // B150: the next block begins with the last value of this one.
-    let after = bug!(source.faults(), 150, after.map(|it| it - sequence.increment), after);
     rows::put(&txn, table, key, encode_next(after), lock_wait()).await?;
     shardforge_kv::mark!(SequenceReserving, shardforge_base::id::SYSTEM_SHARD);
-    match txn.commit().await {
-        // B206: a block is used although the outcome of its reservation is unknown.
-        Err(TxnError::Unknown) if bug!(source.faults(), 206, true, false) => {}
-        Err(error) => return Err(error),
-        Ok(_) => {}
-    }
+    txn.commit().await?;
     shardforge_kv::mark!(SequenceReserved, shardforge_base::id::SYSTEM_SHARD);
     Ok(Some(Block { sets, ..block }))
 }

@@ -5,7 +5,6 @@ use std::rc::Rc;
 use super::super::shared::Shared;
 use super::super::{moves, topology};
 use super::call::{Reply, refused};
-use shardforge_base::bug;
 use shardforge_base::error::SqlError;
 use shardforge_base::format::ClusterVersion;
 use shardforge_kv::shard::topology::{FACTOR_MAX, NodeState, Topology};
@@ -45,8 +44,6 @@ impl Finalize {
                 None if self.without.contains(&node.machine_number()) => {
                     topology.set_state(node, state.max(NodeState::Leaving));
                 }
-                // B92: a silent node is taken to support the version.
-                None if bug!(shared.config.faults, 92, true, false) => {}
                 None => {
                     obstacles.push(format!("{node} does not answer (use --without if it is lost)"))
                 }

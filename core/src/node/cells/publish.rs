@@ -66,17 +66,13 @@ pub(in crate::node) struct PublishedState {
 /// Creates the source of transactions in each cell. Returns that of the storage cell.
 pub(in crate::node) fn start_transactions(shared: &Rc<Shared>, map: ShardMap) -> Rc<TxnSource> {
     let (node, incarnation, common) = (shared.me(), shared.incarnation.get(), Arc::default());
-    let config = TxnConfig {
-        spill_bytes: shared.config.spill_bytes,
-        faults: shared.config.faults.clone(),
-        ..TxnConfig::default()
-    };
+    let config = TxnConfig { spill_bytes: shared.config.spill_bytes, ..TxnConfig::default() };
     let create = move |calls: Rc<dyn ShardCalls>,
                        cells: &Rc<CellLinks>,
                        step: &StepHandle,
                        outbox: &Outbox| {
         let router = Router::new(node, calls, step.clone(), Rc::new(ShardCache::new(map)));
-        let router = Rc::new(router.with_faults(config.faults.clone()));
+        let router = Rc::new(router);
         let oracle = OracleClient::new(Rc::clone(&router));
         let source =
             TxnSource::new(node, incarnation, router, oracle, config, (Rc::clone(cells), common));
@@ -116,7 +112,6 @@ pub(in crate::node) fn start_sql(
         cluster,
         cluster_secret,
         seed,
-        faults: core.faults,
         contains_panics: core.contains_panics,
         heap: core.heap,
         row_cache_bytes: core.row_cache_bytes,

@@ -117,7 +117,7 @@ async fn keep(
         Some(opened) => opened,
         None => {
             store.recreate().await?;
-            let machine = Machine::load(shard, &[], shared.config.faults.clone());
+            let machine = Machine::load(shard, &[]);
             Opened { machine: machine.map_err(|_| StorageError::Missing)?, tail: Vec::new() }
         }
     };

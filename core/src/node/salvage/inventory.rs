@@ -91,8 +91,7 @@ pub(super) async fn open(shared: &Shared, shard: ShardId, log: &RecoveredLog) ->
     log.vote.filter(|_| !log.record.is_removed)?;
     let store = store_of(shared, shard);
     let held = store.open().await.ok()?;
-    let machine =
-        Machine::load(shard, &store.meta().await.ok()?, shared.config.faults.clone()).ok()?;
+    let machine = Machine::load(shard, &store.meta().await.ok()?).ok()?;
     let applied = machine.applied_position();
     if !log.goes_on_after(applied.map(|at| at.index)) || held && applied.is_none() {
         return None;

@@ -82,9 +82,7 @@ impl PendingCalls {
     pub(in super::super) fn number(&self, shared: &Shared) -> u64 {
         self.next.set(self.next.get() + 1);
         let restarts = shared.incarnation.get().0.saturating_sub(1);
-        // B183: the numbers begin again after a restart.
-        shardforge_base::bug!(shared.config.faults, 183, 0, restarts << COUNTER_BITS)
-            ^ self.next.get()
+        (restarts << COUNTER_BITS) ^ self.next.get()
     }
 
     /// Serves a peer's request.

@@ -10,7 +10,6 @@ use super::pace::Pace;
 use super::snapshot;
 use super::store::OutboxStore;
 use crate::node::scrub::Scrubber;
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId};
 use shardforge_base::key::HashRange;
 use shardforge_kv::raft::ports::OpenSnapshot;
@@ -36,7 +35,6 @@ pub(in super::super) struct ShardMachine {
     pub(in super::super) replacing: Rc<Mutex<()>>,
     /// How far the store is flushed.
     pub(in super::super) flushed: Rc<RefCell<AppliedState>>,
-    pub(in super::super) faults: Faults,
 }
 
 impl StateMachine for ShardMachine {
@@ -72,8 +70,7 @@ impl StateMachine for ShardMachine {
     }
 
     fn open_snapshot(&self) -> LocalBoxFuture<'_, Result<OpenSnapshot, SnapshotError>> {
-        if self.store.condition.is_damaged() && shardforge_base::bug!(self.faults, 35, false, true)
-        {
+        if self.store.condition.is_damaged() {
             return Box::pin(async { Err(SnapshotError("the store is damaged".to_owned())) });
         }
         let state = self.machine.applied();

@@ -9,12 +9,10 @@ use std::rc::Rc;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
-use super::super::effect::{Effect, HaltReason, LogLevel};
+use super::super::effect::{Effect, LogLevel};
 use super::super::outbox::Outbox;
 use super::machine::ShardMachine;
 use super::pace::Pace;
-use shardforge_base::bug;
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::Token;
 use shardforge_base::limit;
 use shardforge_kv::raft::ports::OpenSnapshot;
@@ -34,20 +32,15 @@ pub(in super::super) fn open(
     of: &ShardMachine,
     meta: SnapshotMeta,
 ) -> impl Future<Output = Result<OpenSnapshot, SnapshotError>> + use<> {
-    let (outbox, faults, pace) = (of.store.outbox.clone(), of.faults.clone(), Rc::clone(&of.pace));
+    let outbox = of.store.outbox.clone();
+    let pace = Rc::clone(&of.pace);
     let mut pinned = Token::default();
     let answer = outbox.ask(|token| {
         pinned = token;
         StorageEffect::OpenSnapshot(token, of.shard)
     });
-    let source = Source {
-        outbox,
-        snapshot: pinned,
-        chunks: ChunkWriter::default(),
-        ended: false,
-        pace,
-        faults,
-    };
+    let source =
+        Source { outbox, snapshot: pinned, chunks: ChunkWriter::default(), ended: false, pace };
     async move {
         match answer.await {
             Ok(StorageEvent::SnapshotOpened(_, Ok(()))) => {
@@ -66,7 +59,6 @@ struct Source {
     /// Whether the store has no more pairs.
     ended: bool,
     pace: Rc<Pace>,
-    faults: Faults,
 }
 
 impl Drop for Source {
@@ -88,22 +80,9 @@ impl Source {
                 bytes_max: limit::SNAPSHOT_CHUNK_BYTES,
             });
             let pairs = match answer.await {
-                Ok(StorageEvent::SnapshotChunk(_, Err(_)))
-                    if bug!(self.faults, 35, true, false) =>
-                {
-                    continue;
-                }
                 Ok(StorageEvent::SnapshotChunk(_, pairs)) => pairs.map_err(failed)?,
                 Ok(_) | Err(_) => return Err(failed("the store did not answer")),
             };
-            // B64: a chunk holds whole pairs, and the leader halts if one is too large for it.
-            let room = limit::SNAPSHOT_CHUNK_BYTES;
-            if bug!(self.faults, 64, true, false)
-                && pairs.iter().any(|(_, key, value)| room < key.len() + value.len())
-            {
-                let reason = HaltReason::Invariant("a chunk is over its bound".to_owned());
-                self.outbox.push(Effect::Halt(reason));
-            }
             self.ended = pairs.is_empty();
             self.chunks.push(&pairs);
         }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::base::key::{Key, Span};
 use shardforge_core::base::timestamp::Timestamp;
@@ -82,7 +81,7 @@ pub(crate) fn pairs_of(store: &MemoryStore, family: Family) -> Vec<(Bytes, Bytes
 
 /// Checks that the store of a child has no row outside its interval.
 pub(super) fn check_trimmed(shard: ShardId, store: &MemoryStore) -> Result<(), (Checker, String)> {
-    let machine = Machine::load(shard, &pairs_of(store, Family::Meta), Faults::default());
+    let machine = Machine::load(shard, &pairs_of(store, Family::Meta));
     let machine = machine.map_err(|error| (Checker::ReplicaChecksums, error.to_string()))?;
     let Some(hashes) = machine.inherited_hashes() else { return Ok(()) };
     if machine.untrimmed_hashes().is_some() {
@@ -112,9 +111,8 @@ fn checksum(store: &MemoryStore) -> Result<u64, String> {
         let mut rest = Some(Span { start: Key::MIN, end: Key::from(vec![0xff; 8]) });
         while let Some(span) = rest {
             let task = Collection { family, span, threshold, hashes: None };
-            let (batch, collected) =
-                collect(&store, &task, &Faults::default()).map_err(|error| error.to_string())?;
-            store.write(&batch, &Faults::default());
+            let (batch, collected) = collect(&store, &task).map_err(|error| error.to_string())?;
+            store.write(&batch);
             rest = collected.resume;
         }
     }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::ShardId;
 use shardforge_core::base::key::HashRange;
 use shardforge_core::raft::RaftStatus;
@@ -56,7 +55,7 @@ pub fn check(judge: &Judge, host: &Host, shard: ShardId, status: &RaftStatus) {
 }
 
 fn machine(shard: ShardId, store: &MemoryStore) -> Option<std::rc::Rc<Machine>> {
-    Machine::load(shard, &pairs_of(store, Family::Meta), Faults::default()).ok()
+    Machine::load(shard, &pairs_of(store, Family::Meta)).ok()
 }
 
 /// Returns the shards of a node that have stopped for a child, with their hashes.

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::ShardId;
 use shardforge_core::base::rng::Rng;
 use shardforge_core::base::time::Mono;
@@ -69,7 +68,7 @@ fn examine(mut disk: Disk, rng: &mut Rng) -> Result<(), String> {
 
 fn recovered(disk: &Disk) -> Recovered {
     let image = disk.durable_image();
-    let mut found = recover(&image.segments, &image.vote_files, 0, &Faults::default());
+    let mut found = recover(&image.segments, &image.vote_files, 0);
     // This record goes with its segment. A node repeats it with rewritten entries, and the copies here have no node.
     found.groups.values_mut().for_each(|group| group.committed = None);
     found

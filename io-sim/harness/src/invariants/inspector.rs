@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::rc::Rc;
 
-use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::{NodeId, ShardId, TxnId};
 use shardforge_core::base::key::{Key, Span};
 use shardforge_core::base::timestamp::Timestamp;
@@ -149,7 +148,7 @@ fn compare(model: &mut Model, host: &Host, node: &Node, id: ShardId, cost: &mut 
     shard.closed = replica.closed_timestamp().unwrap_or_default().max(shard.closed);
     let pairs = pairs_of(store, Family::Meta);
     *cost += PAIR_COST * pairs.len() + replica.lock_table().len();
-    let stored = Machine::load(id, &pairs, Faults::default())
+    let stored = Machine::load(id, &pairs)
         .map_err(|error| Violation::new(Checker::StoredState, error.to_string()))?;
     shard.check_store(store, &stored, cost)?;
     // The store lags until a failed write is reported.

@@ -31,14 +31,21 @@ pub(crate) struct Target {
 
 impl Target {
     pub(crate) fn new(number: u16, probe: u16, clean: &[CleanRun]) -> Self {
-        let untried = (0..clean.len()).filter(|at| clean[*at].1.probes.contains(probe)).collect();
-        Self { number, untried, ..Self::default() }
+        let mut target = Self { number, ..Self::default() };
+        target.add_seeds(probe, clean, 0);
+        target
+    }
+
+    /// Adds the seeds from the position `first` on that reach its probe.
+    pub(crate) fn add_seeds(&mut self, probe: u16, clean: &[CleanRun], first: usize) {
+        self.untried.extend((first..clean.len()).filter(|at| clean[*at].1.probes.contains(probe)));
     }
 }
 
 /// Returns the runs that pass, and prints the others.
 pub(crate) fn clean_runs(runner: &Runner, cases: &[Case]) -> Fallible<Vec<CleanRun>> {
-    eprintln!("running {} seeds of the unchanged code", cases.len());
+    let first = cases.first().map(Case::arguments).unwrap_or_default();
+    eprintln!("running {} seeds of the unchanged code, from {first}", cases.len());
     let progress = Progress::of(cases.len());
     let mut runs = runner
         .each(cases, |case| Ok((case.clone(), runner.run(case).inspect(|_| progress.count())?)))?;

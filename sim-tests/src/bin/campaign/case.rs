@@ -40,7 +40,7 @@ pub(crate) struct Case {
     #[arg(long, value_delimiter = ',', value_parser = checker)]
     pub(crate) mute: Vec<Checker>,
     /// Planted bugs, such as B07.
-    #[arg(long, value_delimiter = ',', value_parser = crate::hunt::bug_number)]
+    #[arg(long, value_delimiter = ',', value_parser = crate::planted::bug_number)]
     pub(crate) bug: Vec<u16>,
     /// The numbers of mutants in this build.
     #[arg(long, value_delimiter = ',')]
@@ -94,7 +94,6 @@ impl Case {
             skipped: self.skip.iter().copied().collect(),
             default_limits: self.reset.iter().cloned().collect(),
             muted: self.mute.iter().copied().collect(),
-            bug: self.bug.first().copied(),
             ..Run::of(self.seed, Depth::Everything)
         }
     }

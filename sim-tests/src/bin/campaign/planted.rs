@@ -1,218 +1,67 @@
-//! The list of planted bugs. `scripts/campaign.sh bugs` searches for them.
+//! The planted bugs of this build, which `sim-tests/instrument` has taken from `sim-tests/bugs`.
 
-/// A bug that the core contains under the feature `planted`.
-#[derive(Clone, Copy, Debug)]
+use crate::Fallible;
+
+/// A row of `bugs.tsv`.
 pub(crate) struct Bug {
-    /// The number: `7` for B07.
-    pub number: u16,
-    /// A short description.
-    pub what: &'static str,
+    /// `7` for B07.
+    pub(crate) number: u16,
+    name: String,
+    /// The name of its file.
+    subject: String,
+    /// The workloads with which its search begins.
+    pub(crate) extras: Option<String>,
+    pub(crate) description: String,
 }
 
-const fn bug(number: u16, what: &'static str) -> Bug {
-    Bug { number, what }
-}
-
-/// All planted bugs, in the order of their numbers.
-pub(crate) const BUGS: &[Bug] = &[
-    bug(1, "acknowledged before the sync"),
-    bug(2, "vote granted before it is durable"),
-    bug(4, "the error of a failed sync is ignored"),
-    bug(5, "a broken batch below the durable mark is taken for a torn tail"),
-    bug(7, "commit index without a quorum"),
-    bug(10, "one conflicting entry too many is kept"),
-    bug(11, "purged one entry past the applied one"),
-    bug(12, "applied before it is committed"),
-    bug(13, "applied index in another batch than the data"),
-    bug(14, "the lease is measured from the answer"),
-    bug(15, "a read after a pause does not look at the lease again"),
-    bug(16, "a new leader serves before its no-op"),
-    bug(17, "the lease is measured with the wall clock"),
-    bug(18, "the locks of a failed coordinator remain"),
-    bug(19, "a commit in several shards is reported when one of them has it"),
-    bug(20, "a commit whose coordinator is silent is aborted"),
-    bug(21, "scanned ranges are not validated"),
-    bug(22, "some write-write conflicts are ignored"),
-    bug(23, "some read-write conflicts are ignored"),
-    bug(24, "reads under the previous leader are ignored"),
-    bug(25, "an index entry survives ROLLBACK TO"),
-    bug(26, "a new index lacks the rows that were written while it waited"),
-    bug(28, "a repaired store lacks the entries after its copy"),
-    bug(29, "a transaction that may be committed is repeated"),
-    bug(30, "a snapshot does not restore the prepared transactions"),
-    bug(31, "a definite error for what may be committed"),
-    bug(32, "a failed write of a store is ignored"),
-    bug(33, "no deadlock is found"),
-    bug(35, "a snapshot is sent without its damaged block"),
-    bug(36, "a replica that has lost entries votes"),
-    bug(37, "a reader skips a proposal in flight"),
-    bug(38, "a one-phase retry forgets the timestamps it tried"),
-    bug(39, "intents are readable"),
-    bug(40, "a tombstone is removed without the rows it hides"),
-    bug(41, "the lease is kept after a transfer"),
-    bug(42, "no vote gate after a restart"),
-    bug(43, "the schema fence is skipped"),
-    bug(44, "openraft's leader restore left on"),
-    bug(51, "the lease lasts longer than the voters promise"),
-    bug(61, "a new index takes its number from the table's descriptor"),
-    bug(62, "the descriptor is not read again once the table is locked"),
-    bug(63, "a schema fence outlives its coordinator"),
-    bug(64, "a large value does not fit into a piece of a snapshot"),
-    bug(65, "what was read is refreshed in one step"),
-    bug(71, "advisory locks are granted before all nodes have reported theirs"),
-    bug(72, "notifications are sent before the commit"),
-    bug(73, "a spilled transaction commits below a read that has skipped its rows"),
-    bug(74, "spilled rows survive ROLLBACK TO"),
-    bug(75, "the reads of PREPARE TRANSACTION are not locked"),
-    bug(76, "the results of a repeated transaction are not compared"),
-    bug(77, "a block with an exception handler is not rolled back"),
-    bug(78, "the AFTER triggers of deleted rows do not fire"),
-    bug(79, "a row that leaves a partial index keeps its entry"),
-    bug(80, "the check of an exclusion constraint takes no lock"),
-    bug(81, "a plan that one role may run is authorized for all"),
-    bug(82, "a cached column block is used after a write"),
-    bug(83, "a reader of cached blocks does not protect its span"),
-    bug(84, "an appended batch replaces existing rows"),
-    bug(85, "a statement finds its own spilled writes"),
-    bug(86, "a row with a new primary key is taken for a deleted one"),
-    bug(87, "a scan of several shards loses the rows beyond its batch"),
-    bug(88, "a removed replica's vote is forgotten"),
-    bug(89, "a new replica votes with an empty log"),
-    bug(90, "the locks of a leader are used after a skipped term"),
-    bug(91, "old versions are removed although a new node needs them"),
-    bug(92, "a version is finalized without a silent node"),
-    bug(93, "a late order removes a replica that was added again"),
-    bug(94, "a retired shard goes on serving"),
-    bug(95, "a child lacks the intents of its parent"),
-    bug(96, "a child lacks the fences of its parent"),
-    bug(97, "a child returns the rows of its sibling"),
-    bug(98, "the answer of one child counts for both"),
-    bug(99, "the marker of a spilled transaction reaches one child"),
-    bug(100, "the lock of a removed key in a retired shard is not checked"),
-    bug(101, "a transaction commits below a closed timestamp"),
-    bug(102, "a follower ignores intents"),
-    bug(103, "a merged shard lacks the intents of one parent"),
-    bug(104, "a merge copies rows that a parent has not trimmed"),
-    bug(105, "reads at the parent do not restrict the writes of a child"),
-    bug(106, "after a restart, a split overwrites a child"),
-    bug(107, "a child can be rebuilt from its log"),
-    bug(108, "a child lacks the spilled transactions of its parent"),
-    bug(109, "advisory locks are confirmed only for the first timestamp of a commit"),
-    bug(110, "a schema change commits although its locks were lost"),
-    bug(111, "the API repeats a transaction with an unknown outcome"),
-    bug(112, "the API reports the commit of a failed transaction as a success"),
-    bug(113, "the transaction of a caller that is gone stays open"),
-    bug(114, "each statement of a batch commits by itself"),
-    bug(115, "a load that is stopped commits the rows that it has"),
-    bug(116, "a row with a new key keeps its entries in an inverted index"),
-    bug(117, "an old reader skips keys that were deleted after its timestamp"),
-    bug(118, "an online build uses rows from before it has locked them"),
-    bug(119, "a default partition keeps the rows of a new partition"),
-    bug(120, "a locked row gets the large value of an older version"),
-    bug(121, "a deleted row stays in its column block"),
-    bug(130, "an old reader of a vector index uses the points of newer rows"),
-    bug(140, "an aborted version stays in the row cache"),
-    bug(141, "a refresh does not protect its spans"),
-    bug(142, "the oracle uses a limit before it is replicated"),
-    bug(143, "the report of a node ignores its running transactions"),
-    bug(144, "the record of a commit is removed before all its shards have settled it"),
-    bug(145, "the threshold passes the record of a commit"),
-    bug(146, "versions above the threshold are removed"),
-    bug(147, "the decision that a node is dead is not stored"),
-    bug(148, "a lock gets a stronger mode although other holders exclude it"),
-    bug(149, "aborted batches remain in an idle shard"),
-    bug(150, "two blocks of a sequence overlap"),
-    bug(151, "a small change of the catalog keeps its version"),
-    bug(152, "the write times of a leader lack the writes before its start"),
-    bug(153, "a merge is decided before its shards are frozen"),
-    bug(154, "a row that comes with its timestamp lacks the aborted batches of its reader"),
-    bug(155, "a reader lacks its aborted batches once their record has expired"),
-    bug(156, "the outcome of a dropped request is not proposed"),
-    bug(157, "a store with a long log is never repaired"),
-    bug(158, "a leader whose resignation for a split times out never serves again"),
-    bug(159, "the end of a suspicion also covers later damage to the last entries"),
-    bug(160, "a second retirement shares the entry of the first"),
-    bug(161, "the locks of a prepared transaction push its own commit"),
-    bug(162, "a slow replica never completes a scrub"),
-    bug(163, "an advisory lock expires although its session is open"),
-    bug(164, "an error that a lost lock has caused reaches the client"),
-    bug(165, "a group becomes quiet before its followers have applied its last entry"),
-    bug(166, "a node with a long log halts before each repair of its store"),
-    bug(170, "a refresh does not search the spans beyond its limit"),
-    bug(171, "a shortened list of the catalog's changes counts as complete"),
-    bug(172, "a leader assumes that all voters have its election timeout"),
-    bug(173, "a transaction that reads more than the timestamp cache holds never commits"),
-    bug(180, "the recovery of a commit takes a silent shard for a refusal"),
-    bug(181, "a crash after the tombstone of a replica leaves its store"),
-    bug(182, "a coordinator takes a silent shard for a refusal"),
-    bug(183, "an answer from before a restart is taken for that of a new request"),
-    bug(190, "a read of a dropped index or of a truncated table stays valid"),
-    bug(191, "ROLLBACK TO empties the read set"),
-    bug(192, "rows that were only locked are not checked in the other shards"),
-    bug(200, "the question for an outcome does not wait for the last attempt"),
-    bug(201, "the recovery of a commit takes one part for all parts in its shard"),
-    bug(202, "a step of the collection ends between a tombstone and the rows it hides"),
-    bug(203, "a merged shard has the threshold of its lower parent"),
-    bug(204, "the row cache takes a version that was removed during its read"),
-    bug(205, "a backward scan that stops early is not protected"),
-    bug(206, "a block of a sequence is used although its reservation may have failed"),
-    bug(207, "an index entry with the same key keeps its old value"),
-    bug(208, "a deferred check is not repeated after ROLLBACK TO"),
-    bug(209, "a follower uses a closed timestamp one entry too early"),
-    bug(210, "the longest log of a majority counts as complete"),
-    bug(211, "at a restart, an entry of another term counts as the applied one"),
-    bug(212, "the deletion of a range of old versions includes the one that must remain"),
-    bug(213, "a local scan of cached rows checks latches, but not intents"),
-    bug(214, "the freeze of a cancelled merge stays in the store"),
-    bug(215, "a question for an outcome does not exclude a late commit"),
-    bug(216, "a lost lock is accepted although another transaction holds it"),
-    bug(217, "a refresh waits only for commits up to the old timestamp"),
-    bug(218, "a setval with an unknown outcome is repeated"),
-    bug(219, "a backfill takes the unique entry of another row for its own"),
-    bug(220, "a leader does not accept that a follower has lost entries"),
-    bug(221, "a replay keeps truncated entries that were not overwritten"),
-    bug(222, "the index entries of an aborted commit remain"),
-    bug(223, "a lost lock is accepted although its row has changed"),
-    bug(224, "the removal of a dropped index empties all indexes of its table"),
-    bug(225, "a spilled write leaves the old version in the row cache"),
-    bug(226, "a trimmed child keeps the index entries of its sibling"),
-    bug(227, "other nodes keep their blocks after a setval"),
-    bug(228, "an UPDATE does not queue the check of its new index entry"),
-    bug(229, "deferred checks of removed keys replace those of earlier statements"),
-    bug(230, "a fragment reads at a new timestamp"),
-    bug(231, "the commit does not check the reads of fragments"),
-    bug(232, "a fragment misses the writes of its own transaction"),
-    bug(233, "after the failure of a fragment, the rows of its last pages are read again"),
-    bug(234, "a commit uses the timestamp that its last statement has kept"),
-    bug(240, "the other cells of a single node keep their leases of the old catalog"),
-    bug(241, "a cancel request does not reach a session of another cell"),
-    bug(242, "the horizon of a node misses its last cell"),
-    bug(243, "a schema change does not wait for the transactions of session cells"),
-    bug(244, "the report of a node omits the advisory locks of session cells"),
-    bug(250, "ROLLBACK TO keeps the recorded changes"),
-    bug(251, "a recorded transaction has the position of its snapshot"),
-    bug(252, "a new slot does not wait for the writers that do not record"),
-    bug(253, "a read of changes for a backup does not exclude later commits below it"),
-    bug(254, "a backup of changes lacks the rows that a load has written before its predecessor"),
-    bug(255, "a new worker of a subscription begins at the position of the slot"),
-    bug(256, "a subscription applies the changes that its first copy contains"),
-    bug(257, "a change passes the held ones of its table"),
-    bug(275, "a new oracle begins at the time of its own clock"),
-    bug(276, "retention counts a jump of the timestamps as time that has passed"),
-    bug(280, "a replica from an old disk votes"),
-    bug(281, "a leader's entries replace committed ones"),
-    bug(282, "a leader's snapshot replaces committed entries"),
-    bug(283, "a restarted replica takes only the entries in its store for committed"),
-    bug(284, "a replica from an old disk follows a leader that its lost vote has replaced"),
-    bug(290, "readers push each attempt of a commit"),
-];
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_catalogue_names_each_bug_once() {
-        assert!(BUGS.is_sorted_by(|one, next| one.number < next.number));
+impl Bug {
+    /// Whether `name` is its name, or its number as in `B07`.
+    fn is_named(&self, name: &str) -> bool {
+        self.name == name || name.trim_start_matches('B').parse() == Ok(self.number)
     }
+}
+
+/// Returns all bugs. Fails in an ordinary build, which has none.
+fn all() -> Fallible<Vec<Bug>> {
+    let path = option_env!("SHARDFORGE_BUGS")
+        .ok_or("this build has no planted bugs; use scripts/campaign.sh")?;
+    let bug = |row: &str| {
+        let [number, name, subject, extras, description] = Vec::from_iter(row.split('\t'))[..]
+        else {
+            return Err(format!("{path} is damaged").into());
+        };
+        let extras = Some(extras).filter(|extras| !extras.is_empty());
+        Ok(Bug {
+            number: number.parse()?,
+            name: name.to_owned(),
+            subject: subject.to_owned(),
+            extras: extras
+                .map(crate::case::workload_names)
+                .transpose()
+                .map_err(|error| format!("{name}: {error}"))?,
+            description: description.to_owned(),
+        })
+    };
+    std::fs::read_to_string(path)?.lines().map(bug).collect()
+}
+
+fn unknown(name: &str) -> String {
+    format!("sim-tests/bugs has no {name}")
+}
+
+/// Returns the number of a bug.
+pub(crate) fn bug_number(name: &str) -> Fallible<u16> {
+    let bug = all()?.into_iter().find(|bug| bug.is_named(name));
+    Ok(bug.ok_or_else(|| unknown(name))?.number)
+}
+
+/// Returns the bugs that have one of these names or subjects. Without a name it returns all.
+pub(crate) fn select(names: &[String]) -> Fallible<Vec<Bug>> {
+    let mut bugs = all()?;
+    let selects = |name: &String, bug: &Bug| bug.is_named(name) || bug.subject == *name;
+    if let Some(name) = names.iter().find(|name| !bugs.iter().any(|bug| selects(name, bug))) {
+        return Err(unknown(name).into());
+    }
+    bugs.retain(|bug| names.is_empty() || names.iter().any(|name| selects(name, bug)));
+    Ok(bugs)
 }

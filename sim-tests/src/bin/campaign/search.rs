@@ -34,7 +34,7 @@ pub(crate) struct Search {
     #[arg(long)]
     no_shrink: bool,
     /// Switches a planted bug on, such as B07.
-    #[arg(long, value_parser = crate::hunt::bug_number)]
+    #[arg(long, value_parser = crate::planted::bug_number)]
     bug: Option<u16>,
 }
 

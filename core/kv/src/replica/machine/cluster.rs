@@ -10,7 +10,6 @@ use super::{CLOCK_HISTORY, DEAD, Machine, ORACLE_LIMIT, OnVerdict, TOPOLOGY, key
 use crate::replica::periods::{ClockHistory, ClockPeriod};
 use crate::shard::topology::Topology;
 use crate::storage::port::{Family, WriteBatch};
-use shardforge_base::bug;
 use shardforge_base::codec::to_versioned;
 use shardforge_base::format;
 use shardforge_base::id::{Incarnation, NodeId};
@@ -56,10 +55,7 @@ impl Machine {
 
     pub(super) fn declare_dead(&self, node: NodeId, dead: Incarnation, batch: &mut WriteBatch) {
         self.state.borrow_mut().dead.insert(node, dead);
-        // B147: the decision is not stored.
-        if bug!(self.faults, 147, false, true) {
-            batch.put(Family::Meta, keyed(DEAD, node.0), to_versioned(format::DEAD_NODE, &dead));
-        }
+        batch.put(Family::Meta, keyed(DEAD, node.0), to_versioned(format::DEAD_NODE, &dead));
         self.report_verdict(node, dead);
     }
 

@@ -15,7 +15,6 @@ use crate::replica::command::Part;
 use crate::shard::merge::Merge;
 use crate::storage::log::LogPosition;
 use crate::storage::port::{Family, WriteBatch};
-use shardforge_base::bug;
 use shardforge_base::codec::to_versioned;
 use shardforge_base::format;
 use shardforge_base::id::TableId;
@@ -75,9 +74,7 @@ impl Machine {
             HASHES,
             to_versioned(format::HASHES, &(freezes[0].merge.hashes(), false)),
         );
-        // B203: the child has the threshold of its lower parent.
-        let threshold =
-            bug!(parents[0].faults, 203, low.threshold, low.threshold.max(high.threshold));
+        let threshold = low.threshold.max(high.threshold);
         batch.put(Family::Meta, THRESHOLD, to_versioned(format::THRESHOLD, &threshold));
         let mut fences = BTreeMap::<TableId, Fence>::new();
         for (table, fence) in low.fences.iter().chain(&high.fences) {
@@ -87,9 +84,7 @@ impl Machine {
         for (table, fence) in fences {
             batch.put(Family::Meta, keyed(FENCE, table.0), to_versioned(format::FENCE, &fence));
         }
-        // B103: the child lacks the intents of its upper parent.
-        let other = bug!(parents[0].faults, 103, &low, &high);
-        for (at, part) in low.intents.union(&other.intents) {
+        for (at, part) in low.intents.union(&high.intents) {
             batch.put(
                 Family::Meta,
                 prepared_key(at, part.piece),
@@ -118,8 +113,7 @@ impl Machine {
 
     pub(super) fn thaw(&self, merge: Merge, batch: &mut WriteBatch) {
         if self.state.borrow_mut().freeze.take_if(|freeze| freeze.merge == merge).is_some() {
-            // B214: the freeze of a cancelled merge stays in the store.
-            bug!(self.faults, 214, (), batch.delete(Family::Meta, FREEZE));
+            batch.delete(Family::Meta, FREEZE);
         }
     }
 }

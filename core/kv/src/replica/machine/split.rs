@@ -11,11 +11,10 @@ use super::{APPLIED, MEMBERSHIP, Machine};
 use crate::raft::{Membership, StoredMembership};
 use crate::shard::split::Split;
 use crate::storage::log::LogPosition;
-use crate::storage::port::{Family, WriteBatch, WriteOp};
-use shardforge_base::bug;
+use crate::storage::port::{Family, WriteBatch};
 use shardforge_base::codec::to_versioned;
 use shardforge_base::format;
-use shardforge_base::key::{HashRange, Span};
+use shardforge_base::key::HashRange;
 
 pub(super) const RETIREMENT: &[u8] = b"retirement";
 pub(super) const HASHES: &[u8] = b"hashes";
@@ -79,13 +78,6 @@ impl Machine {
         batch.put(Family::Meta, APPLIED, to_versioned(format::APPLIED_POSITION, &retirement.at));
         batch.put(Family::Meta, MEMBERSHIP, retirement.first_members().to_bytes());
         batch.put(Family::Meta, HASHES, to_versioned(format::HASHES, &(hashes, true)));
-        // B95: a child lacks the intents. B96: it lacks the fences. B108: it lacks the spilled transactions.
-        let lost: &[&[u8]] = bug!(self.faults, 95, &[super::PREPARED], &[]);
-        let lost: &[&[u8]] = bug!(self.faults, 96, &[super::FENCE], lost);
-        let lost: &[&[u8]] = bug!(self.faults, 108, &[b"spill/", b"batch/"], lost);
-        batch.ops.extend(lost.iter().map(|prefix| {
-            WriteOp::DeleteRange(Family::Meta, Span::prefix(prefix.to_vec().into()))
-        }));
         batch
     }
 

@@ -9,7 +9,6 @@ use crate::mvcc::version::{VersionHeader, encode, is_tombstone, store_key};
 use crate::storage::memory::MemoryStore;
 use crate::storage::port::{Family, ReadReply, ReadRequest, WriteBatch};
 use crate::storage::versioned::answer;
-use shardforge_base::buggify::Faults;
 
 /// Returns a key. The numbers from 500 on belong to a second table.
 fn key(number: u16) -> Key {
@@ -72,7 +71,7 @@ impl Shard {
         let value = encode(header, &vec![at as u8; len.unwrap_or_default()]);
         let mut batch = WriteBatch::default();
         batch.put(Family::Data, store_key(&key(number).0, Timestamp(at)), value.clone());
-        self.store.write(&batch, &Faults::default());
+        self.store.write(&batch);
         (Timestamp(at), value)
     }
 

@@ -12,7 +12,6 @@ use crate::replica::request::{LockMode, ShardResponse, TxnRef, Wait};
 use crate::replica::reservation::ReadTarget;
 use crate::storage::port::{ReadReply, ReadRequest, Version};
 use crate::storage::provisional::{BatchReader, BatchState, FilteredRead, commit_timestamp};
-use shardforge_base::bug;
 use shardforge_base::id::{TableId, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::timestamp::Timestamp;
@@ -45,8 +44,7 @@ impl Replica {
                 expect_filtered(self.pinned(term, ReadRequest::Filtered(read)).await?);
             let owners: BTreeSet<TxnId> =
                 skipped.iter().filter_map(|batch| self.owner_of(*batch)).collect();
-            // B73: a spilled transaction may commit below a read that has skipped its versions.
-            for owner in bug!(self.config.faults, 73, BTreeSet::new(), owners) {
+            for owner in owners {
                 let marker = Marker::Commit.key(owner);
                 if !is_refresh {
                     self.await_reservations(term, ReadTarget::Key(&marker), at, reader.txn).await?;
@@ -119,8 +117,7 @@ impl Replica {
                 keys.clone().any(|key| span.contains(&key.0) && !mode.is_compatible(mode_of(key)))
             })
         });
-        // B75: other transactions change what a prepared transaction has read.
-        bug!(self.config.faults, 75, None, found.map(|record| record.txn))
+        found.map(|record| record.txn)
     }
 
     /// Returns a transaction of PREPARE TRANSACTION that uses a table.

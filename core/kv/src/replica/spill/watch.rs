@@ -12,7 +12,6 @@ use crate::replica::error::ReplicaError;
 use crate::replica::proposer::Tail;
 use crate::replica::replica::Replica;
 use crate::storage::port::{Family, ReadReply, ReadRequest};
-use shardforge_base::bug;
 use shardforge_base::codec::from_versioned;
 use shardforge_base::format;
 use shardforge_base::id::TxnId;
@@ -51,8 +50,7 @@ impl Replica {
     fn has_spill_work(&self) -> bool {
         let spills = self.ports.machine.spills();
         spills.unfinished().any(|record| record.phase == SpillPhase::Open)
-            // B149: aborted batches are removed only while another transaction is open.
-|| bug!(self.config.faults, 149, false, spills.next_aborted().is_some())
+            || spills.next_aborted().is_some()
     }
 
     async fn run_spill_work(self: Rc<Self>, term: u64) {

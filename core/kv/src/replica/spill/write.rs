@@ -17,7 +17,6 @@ use crate::replica::write::{check_sizes, written};
 use crate::storage::packed::PackedPairs;
 use crate::storage::port::{ReadReply, ReadRequest};
 use crate::storage::provisional::BatchState;
-use shardforge_base::bug;
 use shardforge_base::id::{IndexId, SYSTEM_SHARD, TxnId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
@@ -46,10 +45,8 @@ impl Replica {
                 self.append_batch(term, *txn, *at, *index_ref, rows).await?
             }
             SpillBody::Undo { txn, above, up_to } => {
-                // B74: spilled batches remain after ROLLBACK TO.
-                let above = bug!(self.config.faults, 74, *up_to, *above);
                 crate::mark!(SpillUndone, self.shard(), txn.id.node);
-                self.change_open(term, *txn, *up_to, SpillChange::Undo(above)).await?
+                self.change_open(term, *txn, *up_to, SpillChange::Undo(*above)).await?
             }
             SpillBody::Guard { txn, reads, locks } => self.guard(term, *txn, reads, locks).await?,
             SpillBody::DelayReaders { txn } => {
@@ -208,8 +205,7 @@ impl Replica {
         if let Some(phase) = self.phase_of(txn.id) {
             return phase == SpillPhase::Aborted;
         }
-        // B155: a reader whose record of an abort has expired gets rows without its own writes.
-        bug!(self.config.faults, 155, false, txn.start <= self.ports.machine.threshold())
+        txn.start <= self.ports.machine.threshold()
             && txn.start != Timestamp::ZERO
             && self.shard() != SYSTEM_SHARD
     }
@@ -246,10 +242,8 @@ impl Replica {
             SpillPhase::Detached => {
                 let tscache = &mut self.leader.borrow_mut().tscache;
                 // A full cache joins the spans to a read of all keys. That must not push the marker itself.
-                // B161: the locks of a detached transaction restrict its own commit.
-                let reader = bug!(self.config.faults, 161, None, Some(writer));
                 for (span, _) in record.guards.iter().flatten() {
-                    tscache.raise_span(span, at, reader);
+                    tscache.raise_span(span, at, Some(writer));
                 }
             }
             SpillPhase::Open => {
@@ -302,14 +296,8 @@ impl Replica {
             }
             let is_locked =
                 |key: &&[u8]| leader.locks.is_held_by_other(&Key(rows.share(key)), txn.id);
-            // B84: the batch replaces existing rows.
             is_latched
-                && bug!(
-                    self.config.faults,
-                    84,
-                    true,
-                    matches!(stored, ReadReply::Pairs { pairs, .. } if pairs.is_empty())
-                )
+                && matches!(stored, ReadReply::Pairs { pairs, .. } if pairs.is_empty())
                 && (leader.locks.is_empty() || !keys.iter().any(is_locked))
                 && self.ports.machine.spills().unfinished().all(|record| record.guards.is_none())
         };

@@ -21,7 +21,6 @@ use super::{
     EntryKind, LogConfig, LogEntry, LogFile, LogPosition, LogRecord, LogWriter, Recovered, Verdict,
     recover,
 };
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::ShardId;
 use shardforge_base::time::Mono;
 
@@ -95,7 +94,7 @@ impl Files {
                 LogFile::Votes(_) => votes.push(image),
             }
         }
-        recover(&segments, &votes, 77, &Faults::default())
+        recover(&segments, &votes, 77)
     }
 
     fn len(&self) -> usize {

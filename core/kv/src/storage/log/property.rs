@@ -8,7 +8,6 @@ use proptest::prelude::*;
 use super::format::{HEADER_BYTES, Header};
 use super::*;
 use crate::knob;
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::ShardId;
 use shardforge_base::rng::Rng;
 use shardforge_base::time::Mono;
@@ -87,7 +86,7 @@ impl Disk {
         }
     }
 
-    fn recover(&self, faults: &Faults) -> Recovered {
+    fn recover(&self) -> Recovered {
         let mut segments = BTreeMap::new();
         let mut votes = Vec::new();
         for (file, bytes) in &self.durable {
@@ -97,7 +96,7 @@ impl Disk {
                 LogFile::Votes(_) => votes.push(bytes),
             }
         }
-        recover(&segments, &votes, 77, faults)
+        recover(&segments, &votes, 77)
     }
 }
 
@@ -115,7 +114,7 @@ struct Scene {
 impl Scene {
     fn new(seed: u64) -> Self {
         let disk = Disk::default();
-        let writer = LogWriter::resume(disk.recover(&Faults::default()).resume, CONFIG);
+        let writer = LogWriter::resume(disk.recover().resume, CONFIG);
         let history = BTreeMap::from([(0, Model::new())]);
         Self { rng: Rng::new(seed), disk, writer, history, now: Mono::ZERO, value: 0 }
     }
@@ -200,7 +199,7 @@ impl Scene {
     fn crash_and_check(&mut self) {
         let durable = self.writer.durable();
         self.disk.crash(&mut self.rng);
-        let found = self.disk.recover(&Faults::default());
+        let found = self.disk.recover();
         assert!(
             !matches!(found.verdict, Verdict::Damaged(_)),
             "a crash was reported as damage: {found:?}"
@@ -275,7 +274,7 @@ proptest! {
             if let Some(image) = disk.durable.get_mut(&file) {
                 image[at] ^= 1 << scene.rng.below(8);
             }
-            check_flip(&model, &disk.recover(&Faults::default()))?;
+            check_flip(&model, &disk.recover())?;
         }
     }
 
@@ -330,7 +329,7 @@ fn flip(disk: &mut Disk, at: usize) {
 fn a_broken_entry_below_the_mark_is_damage_of_its_group() {
     let (mut disk, starts) = ten_batches();
     flip(&mut disk, starts[4] + HEADER_BYTES + 40);
-    let found = disk.recover(&Faults::default());
+    let found = disk.recover();
     assert_eq!(found.verdict, Verdict::Damaged([ShardId(1)].into()));
     let group = &found.groups[&ShardId(1)];
     assert_eq!(group.trust, Trust::Damaged { lost_to: Some(9), vote_lost: false });
@@ -343,7 +342,7 @@ fn a_group_whose_first_entry_is_broken_has_no_entries() {
     for at in [HEADER_BYTES + 40, 20] {
         let (mut disk, starts) = ten_batches();
         flip(&mut disk, starts[0] + at);
-        let group = &disk.recover(&Faults::default()).groups[&ShardId(1)];
+        let group = &disk.recover().groups[&ShardId(1)];
         assert_eq!(group.trust, Trust::Damaged { lost_to: Some(9), vote_lost: false });
         assert_eq!((group.purged, &*group.entries), (None, &[][..]));
     }
@@ -353,7 +352,7 @@ fn a_group_whose_first_entry_is_broken_has_no_entries() {
 fn a_broken_header_below_the_mark_is_damage() {
     let (mut disk, starts) = ten_batches();
     flip(&mut disk, starts[4] + 20);
-    let found = disk.recover(&Faults::default());
+    let found = disk.recover();
     assert_eq!(found.verdict, Verdict::Damaged([ShardId(1)].into()));
 }
 
@@ -364,7 +363,7 @@ fn a_broken_batch_above_the_mark_is_a_torn_tail() {
     let Some(image) = disk.durable.get_mut(&LogFile::Segment(1)) else { panic!("no segment") };
     image[seal..].fill(0);
     flip(&mut disk, starts[9] + HEADER_BYTES + 40);
-    let found = disk.recover(&Faults::default());
+    let found = disk.recover();
     let lost = BTreeMap::from([(ShardId(1), Some(9))]);
     assert_eq!(found.verdict, Verdict::TornTail(TornTail { batches: 1, groups: Some(lost) }));
     let group = &found.groups[&ShardId(1)];
@@ -390,17 +389,17 @@ fn a_batch_without_a_header_in_a_torn_tail_may_be_of_any_group() {
     };
     let last = (image.len() - 1) / 4_096 * 4_096;
     image[last - 2 * 4_096 + HEADER_BYTES + 40..last].fill(0);
-    let found = scene.disk.recover(&Faults::default());
+    let found = scene.disk.recover();
     assert_eq!(found.groups[&ShardId(2)].trust, Trust::Torn { lost_to: None, vote_lost: false });
 }
 
 #[test]
 fn an_absent_tail_is_no_loss_and_a_sealed_log_is_clean() {
     let (mut disk, starts) = ten_batches();
-    assert_eq!(disk.recover(&Faults::default()).verdict, Verdict::Clean);
+    assert_eq!(disk.recover().verdict, Verdict::Clean);
     let Some(image) = disk.durable.get_mut(&LogFile::Segment(1)) else { panic!("no segment") };
     image[starts[10]..].fill(0);
-    let found = disk.recover(&Faults::default());
+    let found = disk.recover();
     assert_eq!(found.verdict, Verdict::AbsentTail);
     assert_eq!(found.groups[&ShardId(1)].trust, Trust::Whole);
 }
@@ -411,7 +410,7 @@ fn distrust_survives_restarts_until_it_is_lifted() {
     flip(&mut disk, starts[4] + HEADER_BYTES + 40);
     let g = ShardId(1);
     for (lift, trusted) in [(false, false), (true, true)] {
-        let found = disk.recover(&Faults::default());
+        let found = disk.recover();
         let mut writer = LogWriter::resume(found.resume, CONFIG);
         let entry = |index| LogRecord::entry(2, index, &[0]);
         let mut records: Vec<_> = (4..10).map(|i| (g, entry(i))).collect();
@@ -421,7 +420,7 @@ fn distrust_survives_restarts_until_it_is_lifted() {
         let plan = writer.append(records);
         disk.take(plan);
         disk.sync(u64::MAX);
-        let again = disk.recover(&Faults::default());
+        let again = disk.recover();
         assert_eq!(again.groups[&g].trust == Trust::Whole, trusted);
         assert_eq!(again.groups[&g].entries.len(), 10);
     }
@@ -441,7 +440,7 @@ fn segments_go_when_their_entries_are_purged() {
         scene.persist(scene.writer.last_ticket());
     }
     assert!(scene.disk.durable.len() <= 5, "kept {:?}", scene.disk.durable.keys());
-    let found = scene.disk.recover(&Faults::default());
+    let found = scene.disk.recover();
     assert_eq!(found.groups[&ShardId(1)].entries.len(), 5);
 }
 
@@ -471,16 +470,15 @@ fn stragglers_are_named_and_rewriting_them_frees_segments() {
     scene.disk.take(plan);
     scene.quiesce();
     assert!(scene.disk.durable.len() <= 4, "kept {:?}", scene.disk.durable.keys());
-    assert_eq!(scene.disk.recover(&Faults::default()).groups[&ShardId(9)].entries.len(), 1);
+    assert_eq!(scene.disk.recover().groups[&ShardId(9)].entries.len(), 1);
 }
 
-#[cfg(feature = "planted")]
+#[cfg(planted)]
 #[test]
 fn planted_b05_truncates_below_the_mark() {
     let (mut disk, starts) = ten_batches();
     flip(&mut disk, starts[4] + HEADER_BYTES + 40);
-    let faults = Faults { bug: Some(5) };
-    let found = disk.recover(&faults);
+    let found = crate::probe::with_bug(5, || disk.recover());
     assert!(!matches!(found.verdict, Verdict::Damaged(_)));
     assert_eq!(found.groups[&ShardId(1)].trust, Trust::Whole);
     assert_eq!(found.groups[&ShardId(1)].entries.len(), 4);
@@ -503,7 +501,7 @@ fn damage_beside_a_torn_vote_file_loses_the_vote_only_in_the_batch_of_the_vote()
         scene.quiesce();
         scene.disk.put(LogFile::Votes(1), 0, b"torn");
         flip(&mut scene.disk, batch * 4_096 + at);
-        let trust = scene.disk.recover(&Faults::default()).groups[&ShardId(1)].trust;
+        let trust = scene.disk.recover().groups[&ShardId(1)].trust;
         let Trust::Damaged { vote_lost, .. } = trust else { panic!("{trust:?}") };
         // The header of batch 3 does not distinguish its own records from those of batch 2.
         assert_eq!(vote_lost, batch == 2 || (batch, at) == (3, HEADER_BYTES + 2), "{batch}, {at}");

@@ -17,8 +17,6 @@ use super::record::{KIND_ENTRY, LogRecord, NODE, NUMBER_MAX};
 use super::replay::{Copies, RecoveredGroup, Replay, Trust};
 use super::usage::Usage;
 use super::votes::{States, VoteCopy};
-use shardforge_base::bug;
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::ShardId;
 
 /// State of the log as a whole. [`RecoveredGroup::trust`] is the state of a group.
@@ -86,18 +84,17 @@ pub fn recover(
     segments: &BTreeMap<u64, Bytes>,
     vote_files: &[Bytes],
     fresh_log_id: u64,
-    faults: &Faults,
 ) -> Recovered {
     let copies = read_copies(vote_files);
     let Some(survey) = Survey::of(segments, copies.best.as_ref()) else {
         return recover_without_headers(segments, &copies, fresh_log_id);
     };
     let mut walk = Walk::begin(segments, &survey);
-    let end = walk.run(faults);
+    let end = walk.run();
     let mut replay = walk.replay;
     let groups = replay.finish(&copies);
     let verdict = match end.torn {
-        _ if replay.damage_found && !end.planted => Verdict::Damaged(untrusted(&groups)),
+        _ if replay.damage_found => Verdict::Damaged(untrusted(&groups)),
         Some(torn) => Verdict::TornTail(torn),
         None if survey.mark + 1 < end.sequence && !end.sealed => Verdict::AbsentTail,
         None => Verdict::Clean,
@@ -286,8 +283,6 @@ struct End {
     chain: u32,
     sealed: bool,
     torn: Option<TornTail>,
-    /// Whether planted bug B05 cut the log here.
-    planted: bool,
 }
 
 /// What was found where a batch is expected.
@@ -330,8 +325,7 @@ impl<'a> Walk<'a> {
         Self { segments, survey, replay, at, expected, sealed: false }
     }
 
-    fn run(&mut self, faults: &Faults) -> End {
-        self.replay.faults.clone_from(faults);
+    fn run(&mut self) -> End {
         loop {
             match self.probe() {
                 Probe::Valid(at, header) => {
@@ -339,22 +333,16 @@ impl<'a> Walk<'a> {
                     if !body.whole && self.survey.mark < header.sequence {
                         return self.torn(at, Some(&body));
                     }
-                    if !body.whole && bug!(faults, 5, true, false) {
-                        return self.end(None, true);
-                    }
                     self.replay.damage_found |= !body.whole;
                     let has_votes = self.survey.may_hide_vote(header.sequence, &header);
                     self.replay.apply(at.0, header.life, body, has_votes);
                     self.step_over(at, &header);
                 }
-                Probe::Absent if self.tail_is_empty() => return self.end(None, false),
+                Probe::Absent if self.tail_is_empty() => return self.end(None),
                 Probe::Broken | Probe::Absent if self.survey.mark < self.expected.sequence => {
                     return self.torn(self.at, None);
                 }
                 Probe::Broken | Probe::Absent => {
-                    if bug!(faults, 5, true, false) {
-                        return self.end(None, true);
-                    }
                     let next = self.survey.next_after(self.at, &self.expected);
                     let life = next.map_or(self.expected.life, |(_, h)| h.life);
                     // The number of batches that are lost at the start of the oldest segment is unknown.
@@ -432,7 +420,7 @@ impl<'a> Walk<'a> {
             });
         }
         self.replay.torn(groups.as_ref());
-        let end = self.end(None, false);
+        let end = self.end(None);
         // A batch without a readable header may have been durable, with records of any group.
         if !self.skip_to_end() {
             groups = None;
@@ -449,7 +437,7 @@ impl<'a> Walk<'a> {
         matches!(self.probe(), Probe::Absent) && self.tail_is_empty()
     }
 
-    fn end(&self, torn: Option<TornTail>, planted: bool) -> End {
+    fn end(&self, torn: Option<TornTail>) -> End {
         let len = self.segments.get(&self.at.0).map_or(0, Bytes::len);
         // The length in a damaged batch may exceed the segment. Continue in the next segment then, where the
         // next batch may be too.
@@ -461,7 +449,6 @@ impl<'a> Walk<'a> {
             chain: self.expected.chain,
             sealed: self.sealed,
             torn,
-            planted,
         }
     }
 
@@ -476,7 +463,6 @@ impl<'a> Walk<'a> {
             chain: self.expected.chain,
             sealed: false,
             torn: None,
-            planted: false,
         }
     }
 }

@@ -12,8 +12,6 @@ use super::format::{Body, FoundRecord};
 use super::record::{KIND_ENTRY, KIND_META, KIND_VOTE, LogRecord, NODE, RecordFields};
 use super::usage::Usage;
 use super::votes::{States, VoteCopy};
-use shardforge_base::bug;
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::ShardId;
 
 /// Whether a group's recovered state is complete.
@@ -104,7 +102,6 @@ pub(super) struct Replay {
     life: u64,
     /// Whether the unreadable records may include a vote.
     blind_to_votes: bool,
-    pub(super) faults: Faults,
 }
 
 impl Replay {
@@ -195,10 +192,7 @@ impl Replay {
             return;
         }
         // Without unreadable records, entries are missing only if their segment was deleted after a later purge.
-        // B159: the record that ends a suspicion also covers later damage.
-        let checks_end = bug!(self.faults, 159, false, self.blind_in.is_some());
-        // B221: a replay keeps truncated entries that were not overwritten.
-        let truncates = bug!(self.faults, 221, false, true);
+        let checks_end = self.blind_in.is_some();
         let group = self.group(id);
         match record {
             LogRecord::Entry(entry)
@@ -211,9 +205,7 @@ impl Replay {
                 group.entries.insert(index, (entry, holes));
             }
             LogRecord::Truncate { from } => {
-                if truncates {
-                    group.entries.split_off(&from);
-                }
+                group.entries.split_off(&from);
                 group.lost.split_off(&from);
                 group.matched.extend(group.is_recovered.then_some((from, group.holes)));
             }

@@ -33,11 +33,10 @@ mod tests {
 
     use super::*;
     use crate::storage::log::{LogConfig, LogFile, LogWriter, recover};
-    use shardforge_base::buggify::Faults;
 
     #[test]
     fn written_batches_are_decoded_and_torn_ones_are_not() {
-        let fresh = recover(&BTreeMap::new(), &[], 7, &Faults::default());
+        let fresh = recover(&BTreeMap::new(), &[], 7);
         let mut writer = LogWriter::resume(fresh.resume, LogConfig::default());
         let entry = LogRecord::entry(1, 1, b"x");
         let vote = LogRecord::Vote(Bytes::from_static(b"v"));

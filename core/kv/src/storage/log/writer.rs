@@ -450,12 +450,11 @@ mod tests {
 
     use super::*;
     use crate::storage::log::recover;
-    use shardforge_base::buggify::Faults;
 
     /// Seed 200005 with `light,splits,shards`.
     #[test]
     fn only_one_copy_of_the_vote_file_has_unsynced_writes() {
-        let fresh = recover(&BTreeMap::new(), &[], 7, &Faults::default());
+        let fresh = recover(&BTreeMap::new(), &[], 7);
         let mut writer = LogWriter::resume(fresh.resume, LogConfig::default());
         let vote = |writer: &mut LogWriter| {
             let plan = writer.append(vec![(ShardId(1), LogRecord::Vote(Bytes::from_static(b"v")))]);

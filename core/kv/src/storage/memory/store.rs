@@ -9,8 +9,6 @@ use bytes::Bytes;
 
 use crate::storage::port::{Family, SnapshotPairs, StorageError, WriteBatch, WriteOp};
 use crate::storage::versioned::{Cursor, Readable};
-use shardforge_base::bug;
-use shardforge_base::buggify::Faults;
 use shardforge_base::map::stable_hash;
 use shardforge_base::rng::Rng;
 
@@ -36,24 +34,13 @@ pub struct Pinned {
 
 impl MemoryStore {
     /// Applies a batch without making it durable.
-    pub fn write(&mut self, batch: &WriteBatch, faults: &Faults) {
+    pub fn write(&mut self, batch: &WriteBatch) {
         if batch.is_load() {
             let (rows, position) = batch.ops.split_at(batch.ops.len() - 1);
             self.write_part(rows.iter());
             return self.write_part(position.iter());
         }
-        let whole = |_: &&WriteOp| true;
-        bug!(
-            faults,
-            13,
-            {
-                // B13: the applied index is written in a batch of its own, which may survive a crash without
-                // the data.
-                self.write_part(batch.ops.iter().filter(|op| family_of(op) == Family::Meta));
-                self.write_part(batch.ops.iter().filter(|op| family_of(op) != Family::Meta));
-            },
-            self.write_part(batch.ops.iter().filter(whole))
-        );
+        self.write_part(batch.ops.iter());
     }
 
     fn write_part<'a>(&mut self, ops: impl Iterator<Item = &'a WriteOp>) {
@@ -309,17 +296,16 @@ mod tests {
 
     #[test]
     fn a_crash_takes_back_whole_batches_down_to_the_last_flush() {
-        let faults = Faults::default();
         let mut store = MemoryStore::default();
-        store.write(&put(Family::Data, "a", "1"), &faults);
+        store.write(&put(Family::Data, "a", "1"));
         store.flush();
         let mut both = put(Family::Data, "a", "2");
         both.put(Family::Meta, "applied", "2");
-        store.write(&both, &faults);
+        store.write(&both);
         let mut delete = WriteBatch::default();
         let everything = Span { start: Key::MIN, end: Key::from(vec![0xff]) };
         delete.ops.push(WriteOp::DeleteRange(Family::Data, everything));
-        store.write(&delete, &faults);
+        store.write(&delete);
         assert_eq!(get(&store, Family::Data, "a"), None);
         let mut partly = store.clone();
         partly.rewind(1);
@@ -334,7 +320,7 @@ mod tests {
     fn a_cursor_turns_round_anywhere() {
         let mut store = MemoryStore::default();
         for key in ["a", "b", "c", "d"] {
-            store.write(&put(Family::Data, key, "1"), &Faults::default());
+            store.write(&put(Family::Data, key, "1"));
         }
         let mut cursor = store.cursor(Family::Data);
         let mut way = Vec::new();
@@ -350,10 +336,9 @@ mod tests {
 
     #[test]
     fn a_pinned_state_does_not_change_and_comes_in_chunks() {
-        let faults = Faults::default();
         let mut store = MemoryStore::default();
         for i in 0..20 {
-            store.write(&put(Family::ALL[i % 4], &format!("k{i}"), "value"), &faults);
+            store.write(&put(Family::ALL[i % 4], &format!("k{i}"), "value"));
         }
         let pinned = store.pin();
         store.clear();

@@ -12,7 +12,6 @@ use crate::storage::port::{
     Collected, Collection, Family, SnapshotPairs, StorageEffect, StorageError, StorageEvent,
 };
 use crate::storage::versioned::answer;
-use shardforge_base::buggify::Faults;
 use shardforge_base::codec::CodecError;
 use shardforge_base::id::{ShardId, Token};
 use shardforge_base::rng::Rng;
@@ -24,7 +23,6 @@ pub struct MemoryStores {
     snapshots: BTreeMap<Token, (Pinned, (Family, Bytes))>,
     /// Snapshots that are being received, by store and token.
     staged: BTreeMap<(ShardId, Token), Arrival>,
-    faults: Faults,
     temporary: BTreeMap<u64, Vec<Bytes>>,
 }
 
@@ -36,11 +34,6 @@ struct Arrival {
 }
 
 impl MemoryStores {
-    /// Creates an empty set of stores with the node's planted bugs.
-    pub fn new(faults: Faults) -> Self {
-        Self { faults, ..Self::default() }
-    }
-
     /// Performs an effect and returns its reply, if it has one. The simulator may deliver the reply later, but
     /// it must perform effects in the order in which they were emitted.
     pub fn perform(&mut self, effect: StorageEffect) -> Option<StorageEvent> {
@@ -67,7 +60,7 @@ impl MemoryStores {
             }
             StorageEffect::Write(id, batch) => match self.stores.get_mut(&id) {
                 Some(store) => {
-                    store.write(&batch, &self.faults);
+                    store.write(&batch);
                     None
                 }
                 None => Some(StorageEvent::WriteFailed(id, StorageError::Missing)),
@@ -130,7 +123,7 @@ impl MemoryStores {
 
     /// Returns a copy of the stores, without snapshots and temporary files.
     pub fn duplicate(&self) -> Self {
-        Self { stores: self.stores.clone(), ..Self::new(self.faults.clone()) }
+        Self { stores: self.stores.clone(), ..Self::default() }
     }
 
     /// The shards that have a store.
@@ -166,9 +159,9 @@ impl MemoryStores {
 
     fn collect(&mut self, id: ShardId, task: &Collection) -> Result<Collected, StorageError> {
         let store = self.stores.get_mut(&id).ok_or(StorageError::Missing)?;
-        let (batch, collected) = collect(store, task, &self.faults)?;
+        let (batch, collected) = collect(store, task)?;
         if !batch.is_empty() {
-            store.write(&batch, &self.faults);
+            store.write(&batch);
         }
         Ok(collected)
     }
@@ -194,11 +187,11 @@ impl MemoryStores {
             ChunkInstaller::default()
         });
         if let Some(chunk) = chunks.pop_front() {
-            store.write(&installer.batch(&chunk).map_err(damaged)?, &Faults::default());
+            store.write(&installer.batch(&chunk).map_err(damaged)?);
         }
         let left = chunks.iter().map(|chunk| chunk.len() as u64).sum();
         if left == 0 {
-            store.write(&installer.last_batch().map_err(damaged)?, &Faults::default());
+            store.write(&installer.last_batch().map_err(damaged)?);
         } else {
             self.staged.insert((id, arrival), Arrival { chunks, installer: Some(installer) });
         }
@@ -305,12 +298,12 @@ mod tests {
         );
     }
 
-    #[cfg(feature = "planted")]
+    #[cfg(planted)]
     #[test]
     fn planted_b13_can_keep_the_applied_index_without_the_data() {
-        let mut stores = MemoryStores::new(Faults { bug: Some(13) });
+        let mut stores = MemoryStores::default();
         stores.perform(StorageEffect::Open(Token(1), A));
-        stores.perform(StorageEffect::Write(A, put("k1")));
+        crate::probe::with_bug(13, || stores.perform(StorageEffect::Write(A, put("k1"))));
         if let Some(store) = stores.stores.get_mut(&A) {
             store.rewind(1);
         }

@@ -26,7 +26,7 @@ fn store(model: &Model) -> MemoryStore {
             batch.put(Family::Data, physical_key(key, Timestamp(*at)), vec![*value]);
         }
     }
-    store.write(&batch, &shardforge_base::buggify::Faults::default());
+    store.write(&batch);
     store
 }
 

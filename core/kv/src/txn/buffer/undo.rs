@@ -6,8 +6,6 @@
 
 use super::{Buffer, Buffered, cost};
 use crate::txn::types::CommandNumber;
-use shardforge_base::bug;
-use shardforge_base::buggify::Faults;
 use shardforge_base::key::Key;
 
 /// A write in the undo log.
@@ -27,19 +25,10 @@ impl Buffer {
     }
 
     /// Restores the writes as they were at a savepoint. Removes the later savepoints.
-    pub(in crate::txn) fn roll_back_to(&mut self, savepoint: usize, faults: &Faults) {
+    pub(in crate::txn) fn roll_back_to(&mut self, savepoint: usize) {
         let Some(start) = self.commands.savepoints.get(savepoint).copied() else { return };
         self.commands.savepoints.truncate(savepoint + 1);
         for UndoEntry { key, .. } in self.take_entries(start) {
-            // B25: an index entry survives ROLLBACK TO.
-            if bug!(
-                faults,
-                25,
-                self.writes.get(&key).is_some_and(|w| w.index_ref.index.0 != 0),
-                false
-            ) {
-                continue;
-            }
             while let Some(undone) = self.writes.get(&key).filter(|write| start <= write.command) {
                 self.bytes -= cost(&key, undone);
                 match self.pop_replaced(&key) {
@@ -171,7 +160,7 @@ mod tests {
                         copies.truncate(at + 1);
                         let start = buffer.commands.savepoints[at];
                         open.retain(|(command, _)| *command < start);
-                        buffer.roll_back_to(at, &Faults::default());
+                        buffer.roll_back_to(at);
                         prop_assert_eq!(&copies[at], &(rows(&buffer), buffer.bytes));
                     }
                     Step::Release(at) if at < copies.len() => {

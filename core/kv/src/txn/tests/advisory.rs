@@ -9,13 +9,12 @@ use crate::replica::ports::Consensus;
 use crate::txn::advisory::{AdvisoryKind, AdvisoryLocks};
 use crate::txn::error::TxnError;
 use crate::txn::types::{LockWait, TxnOptions};
-use shardforge_base::buggify::Faults;
 use shardforge_base::key::Key;
 
 const KIND: AdvisoryKind = AdvisoryKind { shared: false, in_transaction: false };
 
 fn with<F: Future<Output = ()> + 'static>(test: impl FnOnce(Rc<World>) -> F + 'static) {
-    let world = Rc::new(World::new(7, 1, &Faults::default()));
+    let world = Rc::new(World::new(7, 1));
     Rc::clone(&world.sim).block_on(test(world));
 }
 

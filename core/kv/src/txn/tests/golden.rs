@@ -25,7 +25,6 @@ use crate::replica::request::LockMode;
 use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
 use crate::txn::types::{Found, Isolation, LockWait, RowWrite, ScanRequest, TxnOptions, WriteKind};
-use shardforge_base::buggify::Faults;
 use shardforge_base::key::Span;
 use shardforge_base::routing::Route;
 
@@ -119,7 +118,7 @@ async fn run(txn: Rc<Transaction>, words: Vec<String>) -> Result<String, TxnErro
 
 impl Script {
     fn new() -> Self {
-        let world = Rc::new(World::new(7, 2, &Faults::default()));
+        let world = Rc::new(World::new(7, 2));
         Self { world, txns: BTreeMap::new(), output: Rc::default(), commands: 0 }
     }
 

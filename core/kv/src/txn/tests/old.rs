@@ -17,7 +17,6 @@ use crate::txn::error::TxnError;
 use crate::txn::source::TxnSource;
 use crate::txn::transaction::Transaction;
 use crate::txn::types::{RowWrite, TxnOptions, WriteKind};
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::ShardId;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::timestamp::Timestamp;
@@ -52,13 +51,13 @@ impl Cleaner {
             let threshold = machine.threshold();
             let task = Collection { family: Family::Data, span, threshold, hashes: None };
             let mut store = store.store.borrow_mut();
-            let (batch, _) = collect(&*store, &task, &Faults::default()).unwrap();
+            let (batch, _) = collect(&*store, &task).unwrap();
             for op in &batch.ops {
                 let WriteOp::Delete(family, key) = op else { panic!("a long range of versions") };
                 let value = store.get(*family, key).unwrap().unwrap();
                 self.removed.borrow_mut().push((key.clone(), value));
             }
-            store.write(&batch, &Faults::default());
+            store.write(&batch);
         }
     }
 
@@ -77,7 +76,7 @@ impl Cleaner {
 
 /// Runs a test on a world with one data shard.
 fn with<F: Future<Output = ()> + 'static>(test: impl FnOnce(Rc<World>, Cleaner) -> F + 'static) {
-    let world = Rc::new(World::new(7, 1, &Faults::default()));
+    let world = Rc::new(World::new(7, 1));
     let cleaner = Cleaner::new(&world);
     Rc::clone(&world.sim).block_on(test(world, cleaner));
 }

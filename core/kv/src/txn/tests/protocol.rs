@@ -15,7 +15,6 @@ use crate::replica::testing::NODE;
 use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
 use crate::txn::types::{GetRequest, LockWait, RowWrite, ScanRequest, TxnOptions, WriteKind};
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::{Incarnation, TableId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::routing::{IndexRef, Route};
@@ -269,8 +268,8 @@ struct Sum {
 }
 
 /// Runs one history. Returns the violation found, if any. With `cleans`, old row versions are removed meanwhile.
-fn run(seed: u64, faults: &Faults, cleans: bool, sum: &mut Sum) -> Result<(), String> {
-    let world = World::new(seed, 2, faults);
+fn run(seed: u64, cleans: bool, sum: &mut Sum) -> Result<(), String> {
+    let world = World::new(seed, 2);
     let cleaner = Cleaner::new(&world);
     let (sim, book) = (Rc::clone(&world.sim), Rc::new(Book::default()));
     let start = |program: Program| {
@@ -344,15 +343,11 @@ fn settle(world: &World) {
     }
 }
 
-fn first_violation(
-    faults: &Faults,
-    cleans: bool,
-    seeds: std::ops::Range<u64>,
-) -> Option<(u64, String)> {
+fn first_violation(cleans: bool, seeds: std::ops::Range<u64>) -> Option<(u64, String)> {
     let mut sum = Sum::default();
-    let found = seeds.clone().find_map(|seed| {
-        run(seed, faults, cleans, &mut sum).err().map(|violation| (seed, violation))
-    });
+    let found = seeds
+        .clone()
+        .find_map(|seed| run(seed, cleans, &mut sum).err().map(|violation| (seed, violation)));
     if found.is_none() {
         let count = usize::try_from(seeds.end - seeds.start).unwrap();
         assert!(count < sum.committed && count / 2 < sum.wrote, "too little happened: {sum:?}");
@@ -363,24 +358,23 @@ fn first_violation(
 
 #[test]
 fn every_history_is_strictly_serializable() {
-    assert_eq!(first_violation(&Faults::default(), false, 0..SEEDS), None);
+    assert_eq!(first_violation(false, 0..SEEDS), None);
 }
 
 #[test]
 fn histories_stay_serializable_while_old_versions_are_removed() {
-    assert_eq!(first_violation(&Faults::default(), true, 0..SEEDS), None);
+    assert_eq!(first_violation(true, 0..SEEDS), None);
 }
 
 /// Checks that the test finds a violation if one of the protocol's rules is removed.
-#[cfg(feature = "planted")]
+#[cfg(planted)]
 #[test]
-fn every_removed_rule_is_detected() {
+fn planted_bugs_of_the_protocol_are_detected() {
     // B16 new leader without low water, B21 reads not validated, B22 write-write conflicts, B23 timestamp cache, B37
     // proposals in flight skipped, B38 earlier attempts not sent. In several shards: B19 commit reported too early, B31
     // definite error for an unknown outcome, B39 intents readable.
     for bug in [16, 19, 21, 22, 23, 31, 37, 38, 39] {
-        let faults = Faults { bug: Some(bug) };
-        let found = first_violation(&faults, false, 0..40 * SEEDS);
+        let found = crate::probe::with_bug(bug, || first_violation(false, 0..40 * SEEDS));
         println!("B{bug}: {:?}", found.as_ref().map(|(seed, what)| (seed, what.lines().next())));
         assert!(found.is_some(), "B{bug} was not detected");
     }

@@ -14,7 +14,6 @@ use crate::shard::cache::ShardCache;
 use crate::shard::map::ShardMap;
 use crate::txn::ports::{CallError, ShardCalls};
 use crate::txn::router::{Repeat, Router};
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::{Epoch, NodeId, ShardId};
 use shardforge_base::time::Mono;
 
@@ -107,7 +106,7 @@ fn a_leader_that_stays_not_ready_is_replaced() {
 
 #[test]
 fn a_newly_elected_leader_answers_not_ready() {
-    let world = World::new(1, 1, &Faults::default());
+    let world = World::new(1, 1);
     let host = &world.hosts[1];
     host.group.elect();
     let body = RequestBody::Keep { txns: Vec::new() };

@@ -17,14 +17,13 @@ use crate::txn::types::{
     BulkRow, CommandNumber, Found, GetRequest, Isolation, LockWait, RowWrite, ScanRequest,
     TxnOptions, WriteKind,
 };
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::{Epoch, Incarnation, IndexId, NodeId, SYSTEM_SHARD, ShardId, TxnId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::routing::{IndexRef, Route};
 use shardforge_base::timestamp::Timestamp;
 
 fn world() -> World {
-    World::new(7, 1, &Faults::default())
+    World::new(7, 1)
 }
 
 fn begin(world: &World) -> Transaction {
@@ -268,7 +267,7 @@ fn a_lock_is_waited_for_no_longer_than_asked() {
 
 #[test]
 fn a_commit_in_two_shards_is_visible_at_once_and_leaves_no_intent() {
-    let world = Rc::new(World::new(3, 2, &Faults::default()));
+    let world = Rc::new(World::new(3, 2));
     let sim = Rc::clone(&world.sim);
     let (hosts, clock) = (Rc::clone(&world), sim.clock());
     sim.block_on(async move {
@@ -291,7 +290,7 @@ fn a_commit_in_two_shards_is_visible_at_once_and_leaves_no_intent() {
 
 #[test]
 fn scans_merge_shards_and_own_writes_both_ways() {
-    let world = Rc::new(World::new(3, 2, &Faults::default()));
+    let world = Rc::new(World::new(3, 2));
     let sim = Rc::clone(&world.sim);
     sim.block_on(async move {
         for numbers in [[1, 3, 5], [8, 10, 12]] {

@@ -10,14 +10,13 @@ use crate::replica::request::{
 use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
 use crate::txn::types::{LockWait, RowWrite, TxnOptions, WriteKind};
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::{Epoch, Incarnation, NodeId, ShardId, TxnId};
 
 const FOREVER: LockWait = LockWait::Forever;
 
 /// Runs a test on a world with one data shard.
 fn with<F: Future<Output = ()> + 'static>(test: impl FnOnce(Rc<World>) -> F + 'static) {
-    let world = Rc::new(World::new(7, 1, &Faults::default()));
+    let world = Rc::new(World::new(7, 1));
     Rc::clone(&world.sim).block_on(test(world));
 }
 

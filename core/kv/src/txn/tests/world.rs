@@ -21,7 +21,6 @@ use crate::txn::router::Router;
 use crate::txn::source::{TxnConfig, TxnSource};
 use crate::txn::transaction::Transaction;
 use crate::txn::types::{Found, GetRequest, LockWait};
-use shardforge_base::buggify::Faults;
 use shardforge_base::id::{Incarnation, IndexId, NodeId, ShardId, TableId};
 use shardforge_base::key::Key;
 use shardforge_base::routing::{IndexRef, Route};
@@ -157,7 +156,7 @@ impl OtherShards for Cluster {
 }
 
 impl World {
-    pub(super) fn new(seed: u64, data_shards: u32, faults: &Faults) -> Self {
+    pub(super) fn new(seed: u64, data_shards: u32) -> Self {
         let sim = Sim::new(seed);
         let weather = Cell::new(Weather { loss: 0.0, repeat: 0.0 });
         let (hosts, source) = (RefCell::default(), RefCell::default());
@@ -172,7 +171,7 @@ impl World {
         let mut hosts = Vec::new();
         for number in 0..=data_shards {
             let store = SimStore::new(&sim);
-            let machine = Machine::load(ShardId(number), &[], faults.clone()).unwrap();
+            let machine = Machine::load(ShardId(number), &[]).unwrap();
             let group = SimGroup::new(&sim, &machine, &store);
             let ports = ReplicaPorts {
                 machine,
@@ -181,14 +180,14 @@ impl World {
                 clock: sim.clock(),
                 cluster: cluster.clone(),
             };
-            let (nodes, faults) = (vec![NODE], faults.clone());
-            let config = ReplicaConfig { nodes, faults, ..ReplicaConfig::default() };
+            let nodes = vec![NODE];
+            let config = ReplicaConfig { nodes, ..ReplicaConfig::default() };
             let replica = Replica::new(ports, config);
             group.serve_with(&replica);
             calls.hosts.borrow_mut().push(Rc::downgrade(&replica));
             hosts.push(Host { group, store, replica });
         }
-        let config = TxnConfig { faults: faults.clone(), ..TxnConfig::default() };
+        let config = TxnConfig::default();
         let cells = (CellLinks::new(Default::default(), 1, sim.clock()), Default::default());
         let source = TxnSource::new(NODE, Incarnation(1), router, oracle, config, cells);
         *calls.source.borrow_mut() = Rc::downgrade(&source);

@@ -24,7 +24,7 @@ use shardforge_base::codec::{CodecError, Reader};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::identifier::quote_ident;
 use shardforge_base::time::Mono;
-use shardforge_base::{bug, limit, work};
+use shardforge_base::{limit, work};
 use shardforge_kv::knob;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::context::wire::moment_micros;
@@ -97,8 +97,7 @@ impl<'a> Applier<'a> {
         let names = Vec::from_iter(subscription.publications.iter().map(|own| quote_ident(own)))
             .join(",")
             .replace('\'', "''");
-        // B255: a new worker begins at the position of the slot.
-        let start = show_lsn(bug!(services.config.faults, 255, 0, confirmed));
+        let start = show_lsn(confirmed);
         let (slot, binary) =
             (subscription.slot.as_deref().unwrap_or_default(), subscription.is_binary);
         source.send(ClientRequest::Query(format!("START_REPLICATION SLOT \"{slot}\" LOGICAL {start} (proto_version '1', publication_names '{names}', binary '{binary}')")));
@@ -282,7 +281,7 @@ impl<'a> Applier<'a> {
 
     /// Whether the open transaction applies to a table of the publisher. The table has a mapping then.
     fn applies(&mut self, oid: u32) -> Result<bool, SqlError> {
-        let Worker { services, subscription, database, progress, .. } = self.worker;
+        let Worker { subscription, database, progress, .. } = self.worker;
         if subscription.skip_lsn == self.last.0 {
             return Ok(false);
         }
@@ -306,9 +305,7 @@ impl<'a> Applier<'a> {
         };
         let is_in_copy =
             progress.borrow().copied.get(&local).is_some_and(|snapshot| self.last.0 < *snapshot);
-        // B256: the changes that the first copy contains are applied too.
-        Ok(subscription.tables.contains_key(&local)
-            && (!is_in_copy || bug!(services.config.faults, 256, true, false)))
+        Ok(subscription.tables.contains_key(&local) && !is_in_copy)
     }
 
     async fn change(&mut self, message: &Bytes) -> Result<(), SqlError> {

@@ -14,7 +14,6 @@ use std::rc::Rc;
 
 use super::Applier;
 use crate::replication::subscriber::mapping::{ChangeShape, Combination, Parameter, RowChange};
-use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::knob;
 use shardforge_sql::protocol::{ClientReply, ClientRequest};
@@ -52,10 +51,6 @@ impl Applier<'_> {
             return self.send(oid, &shape, &mut [new]).await;
         };
         if self.held.get(&oid).is_some_and(|own| own.shape != shape) {
-            // B257: a change passes the held ones of its table.
-            if bug!(self.worker.services.config.faults, 257, true, false) {
-                return self.send(oid, &shape, &mut [new]).await;
-            }
             self.release(oid).await?;
         }
         (self.held_bytes, self.has_held) = (self.held_bytes + new.bytes, true);

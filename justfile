@@ -26,6 +26,7 @@ swarm seeds="2000" base="1":
 
 # Check that the simulator finds all planted bugs
 planted:
+    scripts/campaign.sh bug-tests
     scripts/campaign.sh bugs
 
 # Build the server

@@ -2,10 +2,12 @@
 # Builds the simulator and runs a campaign: docs/simulation/campaigns.md.
 #
 #     scripts/campaign.sh [--probes | --trained] run | replay | bugs | mutants | scale | throughput [--help]
+#     scripts/campaign.sh bug-tests [ARGUMENTS OF cargo test]
 #
+# bugs, bug-tests and --bug build a copy of the sources that contains the planted bugs: docs/simulation/bugs.md.
 # --probes builds a copy of the sources that measures line coverage and contains the mutants.
 # --trained builds with profile-guided optimisation. It needs `rustup component add llvm-tools`.
-# PROFILE=dev builds faster and runs slower. PROFILE=suite uses the build of scripts/test.sh.
+# PROFILE=dev builds faster and runs slower. PROFILE=release uses the build of scripts/test.sh.
 
 set -euo pipefail
 source "$(dirname -- "${BASH_SOURCE[0]}")/env.sh"
@@ -13,12 +15,28 @@ cd -- "$root"
 
 profile=${PROFILE:-sim}
 sources=$root
-if [[ ${1:-} == --probes ]]; then
+# Makes the copy with `probes` or with `bugs`. It has its own build, because cargo would take its crates for the original ones.
+instrument() {
+    sources=$CARGO_TARGET_DIR/$1
+    git ls-files --cached --others --exclude-standard | cargo run --quiet --locked -p shardforge-instrument -- "$1" "$sources"
+    export "SHARDFORGE_${1^^}=$sources/$1.tsv" CARGO_TARGET_DIR=$sources/target
+}
+command=${1:-}
+[[ $command == --trained ]] && command=${2:-}
+if [[ $command == --probes ]]; then
     shift
-    sources=$CARGO_TARGET_DIR/probes
-    git ls-files --cached --others --exclude-standard | cargo run --quiet --locked -p shardforge-instrument -- "$sources"
-    export SHARDFORGE_PROBES=$sources/probes.tsv CARGO_TARGET_DIR=$sources/target
+    instrument probes
+elif [[ $command == bugs || $command == bug-tests || " $* " == *" --bug"[\ =]* ]]; then
+    instrument bugs
 fi
+
+if [[ ${1:-} == bug-tests ]]; then
+    shift
+    (($#)) || set -- --lib --test raft_group --test world --test campaign planted_
+    exec cargo test --locked --manifest-path "$sources/Cargo.toml" --profile "$profile" --no-fail-fast \
+        -p shardforge-kv -p core-tests -p sim-tests "$@"
+fi
+
 build() {
     cargo build --locked --manifest-path "$sources/Cargo.toml" --profile "$profile" -p sim-tests --bin campaign "$@"
 }
@@ -46,8 +64,9 @@ if [[ ${1:-} == --trained ]]; then
     [[ -f $counts ]] || train "$counts"
     CARGO_TARGET_DIR+=/trained
     build --config "$flags=['-Cprofile-use=$counts','-Cllvm-args=-no-pgo-warn-mismatch']"
-elif [[ $profile == suite && $sources == "$root" ]]; then
-    cargo_suite build --test purity --bin campaign
+elif [[ $profile == release && $sources == "$root" ]]; then
+    # With the packages of scripts/test.sh and a test among the targets, the libraries have the same features as there.
+    cargo build --locked --release --workspace --test campaign --bin campaign
 else
     build
 fi

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use proc_macro2::Span;
-use syn::punctuated::Punctuated;
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
-use syn::{Attribute, BinOp, Expr, Stmt, Token};
+use syn::{Attribute, BinOp, Expr, Stmt};
 
 /// A place in the code, or a mutant of it.
 pub(crate) struct Probe {
@@ -42,7 +41,7 @@ struct Rewriter<'s> {
 pub(crate) fn instrument(source: &str, first: usize) -> syn::Result<(String, Vec<Probe>)> {
     let mut rewriter = Rewriter { source, first, ..Rewriter::default() };
     rewriter.visit_file(&syn::parse_file(source)?);
-    let Rewriter { mut probes, owners, mut insertions, .. } = rewriter;
+    let Rewriter { mut probes, owners, insertions, .. } = rewriter;
     for (number, line) in (1..).zip(source.lines().map(str::trim)) {
         let is_code =
             !line.starts_with("//") && line.replace("else", "").contains(char::is_alphanumeric);
@@ -50,18 +49,11 @@ pub(crate) fn instrument(source: &str, first: usize) -> syn::Result<(String, Vec
             probes[*owner].lines.push(number);
         }
     }
-    // The sort is stable, so insertions at one offset stay nested.
-    insertions.sort_by_key(|(offset, _)| *offset);
-    let (mut text, mut copied) = (String::new(), 0);
-    for (offset, insertion) in insertions {
-        text.extend([&source[copied..offset], &insertion]);
-        copied = offset;
-    }
-    Ok((text + &source[copied..], probes))
+    Ok((crate::insert(source, insertions), probes))
 }
 
 /// Whether an item exists only in some builds, as tests and checks do.
-fn is_conditional(attributes: &[Attribute]) -> bool {
+pub(crate) fn is_conditional(attributes: &[Attribute]) -> bool {
     attributes.iter().any(|attribute| attribute.path().is_ident("cfg"))
 }
 
@@ -190,15 +182,6 @@ impl Visit<'_> for Rewriter<'_> {
             _ => visit::visit_expr(self, expr),
         }
     }
-
-    /// The last argument of `bug!` is the right code. Other macros get no probes.
-    fn visit_macro(&mut self, call: &syn::Macro) {
-        if call.path.segments.last().is_some_and(|name| name.ident == "bug")
-            && let Ok(all) = call.parse_body_with(Punctuated::<Expr, Token![,]>::parse_terminated)
-        {
-            all.last().into_iter().for_each(|right| self.visit_expr(right));
-        }
-    }
 }
 
 #[cfg(test)]
@@ -222,10 +205,13 @@ mod tests {
     }
 
     #[test]
-    fn tests_constants_and_planted_bugs_have_no_mutants() {
+    fn tests_constants_and_macros_have_no_mutants() {
         let source = "#[cfg(test)] mod t { fn f() { a(); } } const fn g() -> bool { 1 < 2 }
-            fn h() -> bool { bug!(faults, 7, a < b, a <= b) }";
+            fn h() -> bool { assert!(a < b); a <= b }";
         let (_, probes) = instrument(source, 0).unwrap();
-        assert_eq!(Vec::from_iter(probes.iter().map(|own| &*own.text)), ["", "a <= b", "a <= b"]);
+        assert_eq!(
+            Vec::from_iter(probes.iter().map(|own| &*own.text)),
+            ["", "", "a <= b", "a <= b"]
+        );
     }
 }

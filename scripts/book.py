@@ -86,7 +86,8 @@ def copy(source):
     with (source / "SUMMARY.md").open("a") as summary, (source / "decisions/index.md").open("a") as index:
         index.write("\n")
         for page in decisions():
-            title = f"{page.name[:4]} {page.read_text().splitlines()[0].removeprefix('# ')}"
+            heading = next(line for line in page.read_text().splitlines() if line.startswith("# "))
+            title = f"{page.name[:4]} {heading.removeprefix('# ')}"
             summary.write(f"  - [{title}](decisions/{page.name})\n")
             index.write(f"- [{title}]({page.name})\n")
 

@@ -8,7 +8,7 @@ default:
 start *args:
     scripts/start.sh {{args}}
 
-# Install missing packages and run all tests as in CI
+# Install missing packages and run the tests of CI; `just test long` runs the others
 test *stages:
     scripts/test.sh {{stages}}
 
@@ -35,7 +35,7 @@ server:
 
 # Update the golden files from the present results. Review the diff before you commit it
 golden:
-    UPDATE=1 cargo test --test golden
+    UPDATE=1 cargo test --test golden --test plan_golden
 
 fmt:
     cargo fmt --all

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks the links of all pages, and builds the site of docs/ with mdBook.
+"""Checks the links of all pages, the README's figures and the status of each decision, and builds the site of docs/ with mdBook.
 
     scripts/book.py            writes target/book/index.html; needs `cargo install mdbook --locked` (version 0.5)
     scripts/book.py --check    only checks the pages, and needs no mdBook
@@ -22,6 +22,7 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 DOCS, SITE = ROOT / "docs", ROOT / "target/book"
 FENCED = re.compile(r"^ *```.*?^ *```$", re.M | re.S)
 LINK = re.compile(r"(?<=\]\()[^)\s]+(?=\))")
+CONFORMANCE = "statements of PostgreSQL's regression files with equal output"
 
 
 def markdown(page):
@@ -61,6 +62,41 @@ def check():
     listed = {summary, *decisions(), *(target(summary, link)[0] for link in markdown(summary)[0])}
     yield from (f"docs/SUMMARY.md lacks {page.relative_to(DOCS)}" for page in pages if page not in listed)
     yield from broken([*pages, *ROOT.glob("*.md"), ROOT / "clients/README.md", ROOT / "benches/README.md"], markdown)
+    yield from wrong_figures()
+    yield from wrong_statuses()
+
+
+def figures(text):
+    """Returns the first two cells of each row in the tables of a text, without the headings."""
+    return re.findall(r"^\| (?!what \|)(.*?) \| (.*?) \|", text, re.M)
+
+
+def wrong_figures():
+    """Compares the README's table with the page of figures, and that page with the generated one of conformance."""
+    page = ROOT / "docs/FIGURES.md"
+    name = page.relative_to(ROOT)
+    recorded = {}
+    for what, value in figures(page.read_text()):
+        if what in recorded:
+            yield f"{name} has two rows for: {what}"
+        recorded[what] = value
+    section = (ROOT / "README.md").read_text().partition("\n## Figures\n")[2].partition("\n## ")[0]
+    if not figures(section):
+        yield "README.md has no table in a section Figures"
+    for what, value in figures(section):
+        if recorded.get(what) != value:
+            yield f"README.md has {value}, and {name} has {recorded.get(what, 'no row')} for: {what}"
+    share = re.search(r"statements \(([\d.]+ %)\)", (DOCS / "reference/conformance.md").read_text())[1]
+    if recorded.get(CONFORMANCE) != share:
+        yield f"{name} must have {share} for: {CONFORMANCE}"
+
+
+def wrong_statuses():
+    numbers = [page.name[:4] for page in decisions()]
+    for page in decisions():
+        allowed = ["Status: current", *(f"Status: replaced by {number}" for number in numbers if number != page.name[:4])]
+        if page.read_text().partition("\n\n")[2].partition("\n")[0] not in allowed:
+            yield f"{page.relative_to(ROOT)}: `Status: current` or `Status: replaced by NNNN` of an existing decision must follow the title"
 
 
 def decisions():
@@ -108,4 +144,4 @@ if sys.argv[1:] not in ([], ["--check"]):
 problems = list(check()) or ([] if sys.argv[1:] else list(build()))
 if problems:
     sys.exit("\n".join(problems))
-print("all links have their targets" if sys.argv[1:] else f"the site is {SITE}/index.html")
+print("the links, figures and statuses are right" if sys.argv[1:] else f"the site is {SITE}/index.html")

@@ -124,7 +124,7 @@ impl World {
         let mut table = TableDescriptor {
             columns,
             hidden_rowid: !keys.iter().any(|(primary, _)| *primary),
-            ..TableDescriptor::new(oid, 5, ("public", &create.name.name().text), 10)
+            ..TableDescriptor::new(oid, 5, "public", &create.name.name().text, 10)
         };
         for (primary, columns) in keys {
             let suffix = if primary { "pkey".to_owned() } else { format!("{}_key", columns[0]) };

@@ -76,6 +76,7 @@ pub(crate) fn warn(message: &'static str, address: &str, reason: impl Display) {
     }
 }
 
-fn write_warning((message, client, reason): Warning, count: u64) {
+fn write_warning(warning: Warning, count: u64) {
+    let (message, client, reason) = warning;
     tracing::warn!(client, reason, count, "{message}");
 }

@@ -89,7 +89,7 @@ pub async fn run<Net: Network, N, S, L>(
     identity: Arc<Identity>,
     ports: Ports<Net::Listener>,
     parts: Parts<N, S, L>,
-    (completions, completed): (Completions, mpsc::UnboundedReceiver<Input>),
+    queue: (Completions, mpsc::UnboundedReceiver<Input>),
     mut setting: Setting,
     on_serving: impl Fn() + 'static,
 ) -> HaltReason
@@ -98,6 +98,7 @@ where
     S: Stores + 'static,
     L: LogDisk + 'static,
 {
+    let (completions, completed) = queue;
     let metrics = parts.metrics.clone();
     let tls = network.tls();
     let links = Links::new(network, Arc::clone(&identity), completions, metrics.clone())
@@ -141,8 +142,9 @@ where
     }
     let api = ports.api.map(|(listener, settings, runtime)| {
         let states = [node_handle.serving(), setting.stop.clone()];
-        let rules = (settings, setting.admission.clone());
-        let (gateway, errands) = Gateway::new(rules, (metrics.registry(), history), states);
+
+        let (gateway, errands) =
+            Gateway::new(settings, setting.admission.clone(), metrics.registry(), history, states);
         (
             tokio::task::spawn_local(Rc::clone(&driver).run_errands(errands)),
             runtime.spawn(api::serve(listener, gateway, end)),

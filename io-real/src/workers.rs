@@ -104,7 +104,8 @@ pub(crate) struct WorkerPool {
     upstreams: Upstreams,
 }
 
-fn serve((jobs, arrived): &JobQueue) {
+fn serve(queue: &JobQueue) {
+    let (jobs, arrived) = queue;
     // On Linux this affects only the calling thread. A failure costs only latency.
     let _ = rustix::process::nice(NICENESS);
     loop {

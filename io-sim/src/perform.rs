@@ -105,7 +105,7 @@ impl World {
         let late = delay + self.net.lateness(&mut self.late_rng);
         let arrivals = self.net.send(&mut self.net_rng, from, to);
         if let Some(recording) = &mut self.recording {
-            recording.frame(self.now, (from, to), arrivals.first().map(|latency| *latency + late));
+            recording.frame(self.now, from, to, arrivals.first().map(|latency| *latency + late));
         }
         for (frame, latency) in std::iter::repeat_n(frame, arrivals.len()).zip(arrivals) {
             self.after(latency + late, Event::Frame(to, frame));

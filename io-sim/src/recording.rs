@@ -60,12 +60,7 @@ impl Recording {
         self.faults.push((now.0 / 1_000, part, node, fault.sentence()));
     }
 
-    pub(crate) fn frame(
-        &mut self,
-        now: Mono,
-        (from, to): (NodeId, NodeId),
-        latency: Option<Duration>,
-    ) {
+    pub(crate) fn frame(&mut self, now: Mono, from: NodeId, to: NodeId, latency: Option<Duration>) {
         if self.frames.len() < FRAMES_MAX {
             self.frames.push((
                 now.0 / 1_000,

@@ -66,7 +66,7 @@ pub(crate) async fn create_index(
         columns,
         options,
     });
-    super::collation::settle(&mut new, context)?;
+    super::collation::set_index_collations(&mut new, context)?;
     names::claim(context, &table.schema, &name, oid).await?;
     let at = new.indexes.len() - 1;
     if !is_online {
@@ -108,7 +108,7 @@ fn generated_name(create: &CreateIndex, table: &TableDescriptor, catalog: &Catal
         .map(String::as_str)
         .chain(create.key.include.iter().map(|name| name.text.as_str()))
         .collect();
-    names::choose(catalog, table, (&table.name, &super::index::joined_names(&names), "idx"), &[])
+    names::choose(catalog, table, &table.name, &super::index::joined_names(&names), "idx", &[])
 }
 
 /// Whether a relation already has the name of the new index.

@@ -31,7 +31,7 @@ pub(crate) async fn alter(
     match what {
         ColumnChange::Type { ty, using, collation } => {
             change.check_no_partition_key(ordinal, "alter")?;
-            set_type(change, ordinal, (ty, collation.as_ref()), using.as_ref()).await?;
+            set_type(change, ordinal, ty, collation.as_ref(), using.as_ref()).await?;
         }
         ColumnChange::Default(expr) => {
             check_plain(change, &column, false)?;
@@ -217,7 +217,8 @@ async fn change_sequences(
 async fn set_type(
     change: &mut TableChange<'_>,
     ordinal: usize,
-    (name, collation): (&TypeName, Option<&ast::ObjectName>),
+    name: &TypeName,
+    collation: Option<&ast::ObjectName>,
     using: Option<&ast::Expr>,
 ) -> Result<(), SqlError> {
     let to = planned::data_type(name, change.context).await?;
@@ -233,7 +234,7 @@ async fn set_type(
     let rules = rules_in(name, &facts);
     let value = match column.is_computed() {
         true => Expr::Const(Datum::Null, to.clone()), // computed again
-        false => bind_conversion(&change.old.value, old, (&to, rules, using), &facts)?,
+        false => bind_conversion(&change.old.value, old, &to, rules, using, &facts)?,
     };
     if let (false, Some(text)) = (column.is_computed(), &column.default) {
         bind_default(text, &to, &column.name, &facts).map_err(|_| {
@@ -285,7 +286,7 @@ async fn set_type(
     check_references(change, column).await?;
     change.context.open.catalog().await?;
     resolve_users(change, &before, ordinal)?;
-    super::index::retype((&before, &mut change.new), ordinal, change.context)
+    super::index::retype(&before, &mut change.new, ordinal, change.context)
 }
 
 /// Fails if a column cannot have a type, or cannot get its values from `USING`.
@@ -313,14 +314,14 @@ fn resolve_users(
     let (table, context) = (Rc::new(change.new.clone()), change.context);
     let column = &mut change.new.columns[ordinal];
     for check in change.new.checks.iter_mut().filter(|check| check.columns.contains(&column.id)) {
-        check.expr = resolve_again(&check.expr, (before, StoredKind::Check(&table)), context)?.0;
+        check.expr = resolve_again(&check.expr, before, StoredKind::Check(&table), context)?.0;
     }
     let statistics = change.new.tuning.statistics.iter_mut().filter(|own| own.reads(column.id));
     for text in statistics.flat_map(|own| &mut own.expressions) {
-        *text = resolve_again(text, (before, StoredKind::Key(&table)), context)?.0;
+        *text = resolve_again(text, before, StoredKind::Key(&table), context)?.0;
     }
     if let (true, Some(own)) = (column.is_computed(), &mut column.default) {
-        *own = resolve_again(own, (before, StoredKind::Computed(&table, ordinal)), context)?.0;
+        *own = resolve_again(own, before, StoredKind::Computed(&table, ordinal), context)?.0;
     }
     Ok(())
 }

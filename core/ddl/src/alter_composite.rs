@@ -126,11 +126,13 @@ pub(crate) async fn change_field(
     }
     domain::check_count(fields)?;
     *rules = TypeRules::of_fields(rules.iter().copied());
-    let (catalog, own) = (context.open.catalog().await?, (&*name.name().text, oid));
-    fields.iter().try_for_each(|(_, ty)| row_type::check_acyclic(own, ty, &catalog))?;
+    let catalog = context.open.catalog().await?;
+    let type_name = &*name.name().text;
+    fields.iter().try_for_each(|(_, ty)| row_type::check_acyclic(type_name, oid, ty, &catalog))?;
     let converts = matches!(change, AttributeChange::Retype(_));
     row_type::update_holders(
-        own,
+        type_name,
+        oid,
         if converts { RowEffect::Values } else { RowEffect::Keys },
         context,
     )

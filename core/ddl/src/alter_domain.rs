@@ -186,9 +186,8 @@ async fn apply(
             return Ok(if *is_set { Demand::NotNull } else { Demand::Nothing });
         }
         DomainChange::Add(given, clause) => {
-            let chosen = || {
-                names::choose_unless((name, "", "check"), |own: &str| has_constraint(&table, own))
-            };
+            let chosen =
+                || names::choose_unless(name, "", "check", |own: &str| has_constraint(&table, own));
             let draft = CheckDraft::new(
                 Some(given.as_ref().map_or_else(chosen, |own| own.text.clone())),
                 clause,

@@ -292,7 +292,7 @@ async fn add_constraint(
     let catalog = change.context.open.catalog().await?;
     let mut draft = Draft::extending(change.context, &catalog, change.new.clone());
     draft.constraint(constraint)?;
-    draft.settle().await?;
+    draft.bind_expressions().await?;
     change.extend(draft).await
 }
 
@@ -316,7 +316,7 @@ pub(crate) async fn add_column(
     let catalog = change.context.open.catalog().await?;
     let mut draft = Draft::extending(change.context, &catalog, change.new.clone());
     draft.column(column).await?;
-    draft.settle().await?;
+    draft.bind_expressions().await?;
     change.extend(draft).await
 }
 

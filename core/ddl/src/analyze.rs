@@ -43,7 +43,8 @@ const EXPRESSIONS_MAX: usize = 32;
 async fn collect(
     services: &Services,
     txn: &Transaction,
-    (catalog, table): (&Catalog, &Rc<TableDescriptor>),
+    catalog: &Catalog,
+    table: &Rc<TableDescriptor>,
 ) -> Result<TableStatistics, SqlError> {
     let access = TableAccess::new(Rc::clone(table));
     let (mut span, mut sampling) =
@@ -208,12 +209,9 @@ pub(crate) async fn permitted(
 pub(crate) async fn analyze(tables: Vec<u32>, context: &ExecContext) -> Result<(), SqlError> {
     for oid in tables {
         let Some(table) = super::used_oid(context, oid).await? else { continue };
-        let statistics = collect(
-            &context.services,
-            &context.open.txn,
-            (&*context.open.catalog().await?, &table),
-        )
-        .await?;
+        let statistics =
+            collect(&context.services, &context.open.txn, &*context.open.catalog().await?, &table)
+                .await?;
         if context.open.check_writable("ANALYZE").is_ok() {
             save_statistics(&statistics, &context.open.txn).await?;
         }
@@ -255,7 +253,7 @@ async fn analyze_changed(services: &Services, oid: u32) -> Result<(), SqlError> 
         return Ok(());
     };
     let before = services.common.statistics.analyzed(oid);
-    let statistics = collect(services, &txn, (&catalog, &table)).await?;
+    let statistics = collect(services, &txn, &catalog, &table).await?;
     // A statement may have analyzed newer rows meanwhile.
     if before == services.common.statistics.analyzed(oid) {
         save_statistics(&statistics, &txn).await?;

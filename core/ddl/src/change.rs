@@ -8,6 +8,7 @@
 //!
 //! PostgreSQL 15, `ATRewriteTables`.
 
+use crate::create_table::DeclaredKey;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -122,7 +123,7 @@ impl<'a> TableChange<'a> {
             let value = self.first_value(ordinal).await?;
             self.values.push(value);
         }
-        for (name, columns, primary, options) in keys {
+        for DeclaredKey { name, columns, primary, options } in keys {
             self.add_key(name, columns, primary, options).await?;
         }
         Ok(())
@@ -233,7 +234,9 @@ impl<'a> TableChange<'a> {
         let name = names::choose(
             &*context.open.catalog().await?,
             table,
-            (&table.name, &words, "idx"),
+            &table.name,
+            &words,
+            "idx",
             &self.taken,
         );
         let oid = context.new_number().await?;
@@ -487,7 +490,7 @@ impl<'a> TableChange<'a> {
         }
         let context = self.context;
         context.open.catalog().await?;
-        super::collation::settle(&mut self.new, context)?;
+        super::collation::set_index_collations(&mut self.new, context)?;
         // Fails if a change has made the expression of a constraint invalid.
         constraints::rules(&TableAccess::new(Rc::new(self.new.clone())), context)?;
         for column in

@@ -48,7 +48,7 @@ impl CheckDraft {
                 let is_taken = |name: &str| {
                     has_constraint(table, name) || catalog.has_constraint_beside(table, name)
                 };
-                names::choose_unless((table.name.as_str(), column, "check"), is_taken)
+                names::choose_unless(table.name.as_str(), column, "check", is_taken)
             }
         };
         Ok(CheckDescriptor {

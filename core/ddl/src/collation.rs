@@ -198,7 +198,10 @@ pub(crate) fn check_reference(
 
 /// Sets the [`IndexCollation`] of the indexes of a new or changed table. Rows cannot be stored under sort keys, so such a
 /// primary key becomes a secondary index. The caller rewrites the table after a new primary key or a new collation.
-pub(crate) fn settle(table: &mut TableDescriptor, context: &ExecContext) -> Result<(), SqlError> {
+pub(crate) fn set_index_collations(
+    table: &mut TableDescriptor,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
     let has_locale = context.facts.database.collation.is_some()
         || table.collations().any(|oid| FIRST_LOCALE <= oid);
     let is_affected = |own: &IndexDescriptor| {

@@ -98,14 +98,16 @@ pub(crate) async fn comment(comment: &Comment, context: &ExecContext) -> Result<
             return Ok(());
         }
     }
-    let place = locate(&comment.target, &catalog, context)?;
+    let (class, object, part) = locate(&comment.target, &catalog, context)?;
     drop(catalog);
-    set(place, comment.text.clone().unwrap_or_default(), context).await
+    set(class, object, part, comment.text.clone().unwrap_or_default(), context).await
 }
 
 /// Stores the comment on a result of [`locate`]. An empty text removes it.
 pub(crate) async fn set(
-    (class, object, part): (u32, u32, u32),
+    class: u32,
+    object: u32,
+    part: u32,
     text: String,
     context: &ExecContext,
 ) -> Result<(), SqlError> {

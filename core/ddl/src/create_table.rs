@@ -99,8 +99,8 @@ pub(crate) struct Draft<'a> {
     pub(crate) table: TableDescriptor,
     /// The sequences of the new columns.
     pub(crate) sequences: Vec<SequenceDescriptor>,
-    /// Unique constraints: name, columns, and whether it is the primary key.
-    pub(crate) keys: Vec<(Option<String>, Vec<IndexColumn>, bool, IndexOptions)>,
+    /// Unique constraints.
+    pub(crate) keys: Vec<DeclaredKey>,
     checks: Vec<CheckDraft>,
     /// Ordinals and expressions of computed columns.
     computed: Vec<(usize, SourceExpr)>,
@@ -131,7 +131,7 @@ impl<'a> Draft<'a> {
     ) -> Result<Self, SqlError> {
         let oid = context.new_number().await?;
         let (database, owner) = (context.facts.database.oid, context.facts.user.oid);
-        let table = TableDescriptor::new(oid, database, (schema, name), owner);
+        let table = TableDescriptor::new(oid, database, schema, name, owner);
         Ok(Self::extending(context, catalog, table))
     }
 
@@ -269,7 +269,7 @@ impl<'a> Draft<'a> {
             }
             ColumnConstraintKind::Computed(source) => {
                 described.generated = Some(Generated::Stored);
-                described.default = Some(source.text.as_str().into()); // `settle` resolves it
+                described.default = Some(source.text.as_str().into()); // `bind_expressions` resolves it
                 self.computed.push((usize::from(ordinal), source.clone()));
             }
         }
@@ -287,11 +287,18 @@ impl<'a> Draft<'a> {
             return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
         }
         let taken: Vec<_> = self.sequences.iter().map(|s| s.name.clone()).collect();
-        let parts = (self.table.name.as_str(), column.name.as_str(), "seq");
+
         let schema = &self.table.schema;
         let name = match &options.name {
             Some(name) => name.name().text.clone(),
-            None => names::choose(self.catalog, &self.table, parts, &taken),
+            None => names::choose(
+                self.catalog,
+                &self.table,
+                &self.table.name,
+                &column.name,
+                "seq",
+                &taken,
+            ),
         };
         let oid = self.context.new_number().await?;
         let mut made = sequence::with_defaults(self.context, oid, schema, &name, &column.ty);
@@ -341,17 +348,17 @@ impl<'a> Draft<'a> {
         primary: bool,
         options: IndexOptions,
     ) -> Result<(), SqlError> {
-        if primary && self.keys.iter().any(|(_, _, primary, _)| *primary) {
+        if primary && self.keys.iter().any(|key| key.primary) {
             let message =
                 format!("multiple primary keys for table \"{}\" are not allowed", self.table.name);
             return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
         }
-        self.keys.push((name, columns, primary, options));
+        self.keys.push(DeclaredKey { name, columns, primary, options });
         Ok(())
     }
 
     /// Binds the expressions of computed columns, which may refer to later columns, and adds the CHECK constraints.
-    pub(crate) async fn settle(&mut self) -> Result<(), SqlError> {
+    pub(crate) async fn bind_expressions(&mut self) -> Result<(), SqlError> {
         for (ordinal, options) in std::mem::take(&mut self.identities) {
             let column = self.table.columns[ordinal].clone();
             let default = self.owned_sequence(&column, &options).await?;
@@ -396,16 +403,16 @@ impl<'a> Draft<'a> {
             ));
         }
         self.check_defaults()?;
-        self.settle().await?;
+        self.bind_expressions().await?;
         if self.table.inheritance.parents.is_empty() {
             // All columns of a partition belong to its table, so it needs no list of them.
             self.table.inheritance = Default::default();
         }
         // No rows exist, so NOT VALID has no effect.
         self.table.checks.iter_mut().for_each(|check| check.valid = true);
-        self.keys.sort_by_key(|(_, _, primary, _)| !primary);
+        self.keys.sort_by_key(|key| !key.primary);
         let mut taken: Vec<String> = vec![self.table.name.clone()];
-        for (name, columns, primary, options) in std::mem::take(&mut self.keys) {
+        for DeclaredKey { name, columns, primary, options } in std::mem::take(&mut self.keys) {
             let oid = self.context.new_number().await?;
             let id = if primary && options.deferred.is_none() {
                 IndexId(0)
@@ -417,7 +424,7 @@ impl<'a> Draft<'a> {
         }
         self.copy_indexes(&taken).await?;
         self.table.indexes.iter_mut().for_each(|own| own.options.collation.renew());
-        super::collation::settle(&mut self.table, self.context)?;
+        super::collation::set_index_collations(&mut self.table, self.context)?;
         super::statistics::name_copies(&mut self.table, self.context).await?;
         super::partition_rules::check_table(&self.table)?;
         let context = self.context;
@@ -456,6 +463,18 @@ fn ascending(columns: impl IntoIterator<Item = u16>) -> Vec<IndexColumn> {
         .collect()
 }
 
+/// A unique constraint that has no index yet.
+pub(crate) struct DeclaredKey {
+    /// Its name, if the statement has one.
+    pub(crate) name: Option<String>,
+    /// The columns of its index.
+    pub(crate) columns: Vec<IndexColumn>,
+    /// Whether it is the primary key.
+    pub(crate) primary: bool,
+    /// The options of its index.
+    pub(crate) options: IndexOptions,
+}
+
 /// A key to be added to a table.
 pub(crate) struct KeyDraft {
     pub(crate) id: IndexId,
@@ -487,7 +506,7 @@ pub(crate) fn add_key(
         }
         None => {
             let joined = super::index::key_words(table, columns.iter().copied(), &options);
-            let parts = if primary {
+            let (first, second, label) = if primary {
                 (table.name.as_str(), "", "pkey")
             } else {
                 (
@@ -498,7 +517,7 @@ pub(crate) fn add_key(
             };
             let own = table.constraint_names().map(str::to_owned);
             let taken: Vec<_> = own.chain(taken.iter().cloned()).collect();
-            names::choose(catalog, table, parts, &taken)
+            names::choose(catalog, table, first, second, label, &taken)
         }
     };
     let mut index = IndexDescriptor {

@@ -178,7 +178,8 @@ fn is_utf8(name: &str) -> bool {
 
 pub(crate) async fn drop(
     name: &ObjectName,
-    (if_exists, force): (bool, bool),
+    if_exists: bool,
+    force: bool,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let name = &name.name().text;

@@ -28,7 +28,7 @@ pub(crate) async fn of_column(
         return Ok(None);
     }
     if let Some(precision) = context.open.catalog().await?.precision_of(column.rules)
-        && let Some(value) = interval(&source.expr, (&column.ty, precision), context)?
+        && let Some(value) = interval(&source.expr, &column.ty, precision, context)?
     {
         let text = quoted(&text_of(&value, &column.ty));
         return Ok(Some(format!("{text}::interval{}", precision.suffix()).as_str().into()));
@@ -82,7 +82,8 @@ pub(crate) fn is_null(expr: &Expr) -> bool {
 /// Returns the value of a string for an interval with fields. Returns `None` for other expressions and types.
 pub(crate) fn interval(
     expr: &Expr,
-    (ty, precision): (&DataType, TimePrecision),
+    ty: &DataType,
+    precision: TimePrecision,
     context: &ExecContext,
 ) -> Result<Option<Datum>, SqlError> {
     let ExprKind::Literal(Literal::String(text)) = &expr.kind else { return Ok(None) };

@@ -133,7 +133,7 @@ impl Parts<'_> {
             vec![state; usize::from(key != "function") + usize::from(key == "combinefunc")];
         let direct = self.define.direct.filter(|_| !key.ends_with("finalfunc")).unwrap_or(0);
         domains.extend(self.new.inputs().skip(direct).map(|own| own.domain));
-        let Some(found) = find_function(name, (&samples, &domains), &self.facts) else {
+        let Some(found) = find_function(name, &samples, &domains, &self.facts) else {
             let types = Vec::from_iter(types.iter().map(DataType::base_name)).join(", ");
             return Err(SqlError::new(
                 sqlstate::UNDEFINED_FUNCTION,
@@ -206,7 +206,8 @@ impl Parts<'_> {
     /// Returns the OID of a function that computes the next state.
     fn step(
         &self,
-        (key, what): (&str, &str),
+        key: &str,
+        what: &str,
         types: &[DataType],
         domain: Option<u32>,
     ) -> Result<Option<u32>, SqlError> {
@@ -262,7 +263,7 @@ impl Parts<'_> {
         }
         let (clauses, direct) = (self.clauses(prefix)?, self.define.direct.unwrap_or(0));
         let next_state = |key: &str, what: &str, types: &[DataType]| {
-            self.step((key, what), types, clauses.state_domain)
+            self.step(key, what, types, clauses.state_domain)
         };
         let [all, types] =
             [0, direct].map(|at| [std::slice::from_ref(&state), &self.inputs[at..]].concat());

@@ -84,7 +84,8 @@ impl LiteralReader for NewTable<'_> {
 /// change. It can call no other routines than before, and its constants keep their types.
 pub(crate) fn resolve_again(
     stored: &StoredSql,
-    (before, kind): (&Rc<TableDescriptor>, StoredKind<'_>),
+    before: &Rc<TableDescriptor>,
+    kind: StoredKind<'_>,
     context: &ExecContext,
 ) -> Result<Defined, SqlError> {
     let facts = PlanFacts::held(context)?;
@@ -96,7 +97,7 @@ pub(crate) fn resolve_again(
             .map(|own| own.text)
     };
     let written = || {
-        spelling.shown((stored, &Default::default()), &BTreeMap::new(), |name| {
+        spelling.shown(stored, &Default::default(), &BTreeMap::new(), |name| {
             stored.column_name(name, before)
         })
     };

@@ -272,10 +272,10 @@ async fn object(
             }
         }
         ObjectStatement::Refresh { name, with_data, concurrently } => {
-            materialized::refresh(name, (*with_data, *concurrently), context).await?
+            materialized::refresh(name, *with_data, *concurrently, context).await?
         }
         ObjectStatement::Reindex { kind, name, concurrently, verbose, is_system } => {
-            super::reindex::reindex(*kind, name, (*concurrently, *verbose, *is_system), context)
+            super::reindex::reindex(*kind, name, *concurrently, *verbose, *is_system, context)
                 .await?
         }
         ObjectStatement::SetDefault { database, role, setting, .. } => {

@@ -49,7 +49,7 @@ pub(crate) async fn create(
             }
             ColumnConstraintKind::Check(clause) => {
                 let chosen = || {
-                    names::choose_unless((&table.name, "", "check"), |name| {
+                    names::choose_unless(&table.name, "", "check", |name| {
                         has_constraint(&table, name)
                     })
                 };
@@ -122,9 +122,10 @@ pub(crate) async fn create_composite(
 
 /// Resolves the type of a field.
 pub(crate) async fn field_type(
-    (name, collation): &FieldType,
+    declared: &FieldType,
     context: &ExecContext,
 ) -> Result<(DataType, TypeRules), SqlError> {
+    let (name, collation) = declared;
     let facts = PlanFacts::of(context).await?;
     let (ty, mut rules) = (storable(name, &facts)?, rules_in(name, &facts));
     rules.collation =

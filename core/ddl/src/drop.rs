@@ -36,12 +36,12 @@ pub(crate) async fn drop(dropped: &Drop, context: &ExecContext) -> Result<(), Sq
             for name in &dropped.names {
                 match dropped.kind {
                     ObjectKind::Database => {
-                        database::drop(name, (dropped.if_exists, dropped.cascade), context).await?;
+                        database::drop(name, dropped.if_exists, dropped.cascade, context).await?;
                     }
                     ObjectKind::Role => {
                         database::drop_role(name, dropped.if_exists, context).await?;
                     }
-                    _ => drop_index(context, name, (dropped.if_exists, dropped.cascade)).await?, // `Index`
+                    _ => drop_index(context, name, dropped.if_exists, dropped.cascade).await?, // `Index`
                 }
             }
             Ok(())

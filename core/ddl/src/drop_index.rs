@@ -15,7 +15,8 @@ use shardforge_sql::protocol::NoticeSeverity;
 pub(crate) async fn drop_index(
     context: &ExecContext,
     name: &ObjectName,
-    (if_exists, cascade): (bool, bool),
+    if_exists: bool,
+    cascade: bool,
 ) -> Result<(), SqlError> {
     let skip = |message: String| {
         let notice = SqlError::new(sqlstate::SUCCESS, format!("{message}, skipping"));

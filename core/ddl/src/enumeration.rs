@@ -141,7 +141,7 @@ pub(crate) async fn alter(
                 return names::skip_or_fail(context, exists(label), *if_not_exists);
             }
             let at = match neighbour {
-                Some((before, neighbour)) => position(neighbour)? + usize::from(!before),
+                Some(place) => position(&place.label)? + usize::from(!place.is_before),
                 None => usize::MAX,
             };
             add(context, &mut new.definition, at, label).await?;

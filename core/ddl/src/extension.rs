@@ -71,7 +71,7 @@ pub(crate) async fn create(
         }
         other => other?,
     }
-    comment::set((comment::EXTENSION, oid, 0), (*summary).to_owned(), context).await
+    comment::set(comment::EXTENSION, oid, 0, (*summary).to_owned(), context).await
 }
 
 /// Holds the new schema of an extension. Returns a routine in it that has the name and the argument types of a member.

@@ -104,7 +104,7 @@ async fn fill_rows(
             written.map_err(|error| could_not_create(error, new))?;
         }
         if is_first {
-            Box::pin(fill_by_workers(context, &mut rows, (new, filling, &wanted), &mut writer))
+            Box::pin(fill_by_workers(context, &mut rows, new, filling, &wanted, &mut writer))
                 .await
                 .map_err(|error| could_not_create(error, new))?;
         }
@@ -253,7 +253,9 @@ impl<'a> Rows<'a> {
 async fn fill_by_workers(
     context: &ExecContext,
     rows: &mut Rows<'_>,
-    (new, filling, wanted): (&TableDescriptor, &Filling, &[usize]),
+    new: &TableDescriptor,
+    filling: &Filling,
+    wanted: &[usize],
     writer: &mut TableWriter<'_>,
 ) -> Result<(), SqlError> {
     let (txn, index_ref) = (&context.open.txn, rows.access.rows());
@@ -261,7 +263,7 @@ async fn fill_by_workers(
     let Some(mut span) = rows.left.take_if(|_| !(rewrites && new.hidden_rowid)) else {
         return Ok(());
     };
-    txn.write_times(index_ref, (&span, HashRange::ALL), CommandNumber::NEWEST).await?;
+    txn.write_times(index_ref, &span, HashRange::ALL, CommandNumber::NEWEST).await?;
     let (table, not_null, wanted) = (new.clone(), filling.not_null.clone(), wanted.to_vec());
     let indexes = if rewrites { (0..new.indexes.len()).collect() } else { filling.indexes.clone() };
     let encode = Arc::new(move |block: StoredBlock| {

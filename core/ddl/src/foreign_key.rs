@@ -69,7 +69,7 @@ pub(crate) async fn add(
     let oid = context.new_number().await?;
     let parent = locked.as_ref().map_or(&*table, |locked| &*locked.value);
     let name = chosen_name(&catalog, table, name.as_ref(), columns)?;
-    let key = describe(table, parent, (oid, name), columns, clause, &catalog)?;
+    let key = describe(table, parent, oid, name, columns, clause, &catalog)?;
     check_columns(table, parent, &key)?;
     super::collation::check_reference(parent, &key, &catalog)?;
     permit::authorize_reference(context, &*context.open.catalog().await?, table.oid, &key)?;
@@ -199,7 +199,7 @@ fn chosen_name(
     }
     let joined: Vec<&str> = columns.iter().map(|column| column.text.as_str()).collect();
     let joined = joined.join("_");
-    Ok(names::choose_unless((&table.name, &joined, "fkey"), |name| {
+    Ok(names::choose_unless(&table.name, &joined, "fkey", |name| {
         super::check::has_constraint(table, name)
             || catalog.has_constraint_beside(table, name)
             || catalog.relation(table.database, &[], Some(&table.schema), name).is_some()
@@ -210,7 +210,8 @@ fn chosen_name(
 fn describe(
     table: &TableDescriptor,
     parent: &TableDescriptor,
-    (oid, name): (u32, String),
+    oid: u32,
+    name: String,
     columns: &[Name],
     clause: &References,
     catalog: &Catalog,
@@ -442,7 +443,8 @@ pub(crate) fn depended_on(
 }
 
 /// Returns the description of a foreign key in messages.
-pub(crate) fn shown((table, at): &Reference) -> String {
+pub(crate) fn shown(reference: &Reference) -> String {
+    let (table, at) = reference;
     format!("constraint {} on table {}", table.foreign_keys[*at].name, table.name)
 }
 

@@ -189,7 +189,7 @@ pub(crate) async fn change(
         let wanted = wanted(change, &object, &catalog)?;
         context.tick(columns + wanted.len() * grantees.len()).await;
         edit(object.of, context, |protection| {
-            change_lists((change, &grantees), &object, protection, context, &catalog)
+            change_lists(change, &grantees, &object, protection, context, &catalog)
         })
         .await?;
     }
@@ -209,7 +209,8 @@ pub(crate) fn checked_grantees(
 
 /// Applies a statement to the lists of one object.
 pub(crate) fn change_lists(
-    (change, grantees): (&PrivilegeChange, &[u32]),
+    change: &PrivilegeChange,
+    grantees: &[u32],
     object: &Secured,
     protection: &mut Protection,
     context: &ExecContext,
@@ -217,7 +218,7 @@ pub(crate) fn change_lists(
 ) -> Result<(), SqlError> {
     normalize(object, protection);
     for (column, rights) in wanted(change, object, catalog)? {
-        let (grantor, permitted) = grantor(object, protection, (column, rights), context, catalog)?;
+        let (grantor, permitted) = grantor(object, protection, column, rights, context, catalog)?;
         if permitted != rights {
             let (state, verb) = if change.is_grant {
                 (sqlstate::PRIVILEGE_NOT_GRANTED, "were granted")
@@ -306,7 +307,8 @@ fn check_clauses(
 fn grantor(
     object: &Secured,
     protection: &Protection,
-    (column, rights): (i16, Rights),
+    column: i16,
+    rights: Rights,
     context: &ExecContext,
     catalog: &Catalog,
 ) -> Result<(u32, Rights), SqlError> {

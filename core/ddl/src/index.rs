@@ -37,7 +37,7 @@ pub(crate) fn describe(
     options.method = (method != "btree").then(|| method.to_owned());
     let is_constraint = create.unique || !create.key.operators.is_empty();
     let columns =
-        describe_keys(&create.columns, (method, is_constraint), table, &mut options, context)?;
+        describe_keys(&create.columns, method, is_constraint, table, &mut options, context)?;
     if create.unique {
         let plain =
             columns.iter().filter_map(|key| Some(&table.columns.get(usize::from(key.column))?.ty));
@@ -47,7 +47,7 @@ pub(crate) fn describe(
     }
     if let Some(source) = &create.predicate {
         let (stored, (bound, _)) = resolve(source, StoredKind::Predicate(table), context)?;
-        check_expression(source, (&bound, true), table)?;
+        check_expression(source, &bound, true, table)?;
         options.uses.extend(stored.columns());
         options.predicate = Some(stored);
     }
@@ -89,8 +89,10 @@ pub(crate) fn lacks(method: &str, feature: &str) -> SqlError {
 
 /// Resolves a key, and checks its operator class. If that has another equality than the type, a constraint gets the cast of the key.
 fn resolve_key(
-    (key, operator): (&IndexElement, Option<&mut String>),
-    (method, is_constraint): (&str, bool),
+    key: &IndexElement,
+    operator: Option<&mut String>,
+    method: &str,
+    is_constraint: bool,
     table: &Rc<TableDescriptor>,
     context: &ExecContext,
 ) -> Result<Defined, SqlError> {
@@ -117,10 +119,11 @@ fn default_class(method: &str, ty: &DataType) -> Result<&'static OperatorClass, 
 }
 
 /// Returns the keys of an index or of a partitioned table, and adds their expressions to `options`.
-/// `kind` is the access method, and whether the keys belong to a constraint.
+/// `method` is the access method. `is_constraint` is true if the keys belong to a constraint.
 pub(crate) fn describe_keys(
     keys: &[IndexElement],
-    kind: (&str, bool),
+    method: &str,
+    is_constraint: bool,
     table: &Rc<TableDescriptor>,
     options: &mut IndexOptions,
     context: &ExecContext,
@@ -130,7 +133,8 @@ pub(crate) fn describe_keys(
 
     for key in keys {
         let operator = options.operators.get_mut(columns.len());
-        let (stored, (bound, ty)) = resolve_key((key, operator), kind, table, context)?;
+        let (stored, (bound, ty)) =
+            resolve_key(key, operator, method, is_constraint, table, context)?;
         if options.has_entries() && !is_shape(options, columns.len(), &ty) || ty.is_transient() {
             check_type(&ty)?;
         }
@@ -152,7 +156,7 @@ pub(crate) fn describe_keys(
         let column = match bound {
             shardforge_value::expr::Expr::Column(at) => at as u16,
             _ => {
-                check_expression(&key.value, (&bound, false), table)?;
+                check_expression(&key.value, &bound, false, table)?;
                 if ty.has_row(&|row| row.array_oid == row.oid | RELATION_ARRAYS) {
                     return Err(SqlError::unsupported(
                         "the row of a table as the result of a key expression",
@@ -256,7 +260,8 @@ pub(crate) fn has_terms(
 /// Fails if an index cannot contain an expression or predicate.
 fn check_expression(
     source: &SourceExpr,
-    (bound, is_predicate): (&shardforge_value::expr::Expr, bool),
+    bound: &shardforge_value::expr::Expr,
+    is_predicate: bool,
     table: &TableDescriptor,
 ) -> Result<(), SqlError> {
     check_immutable(bound, is_predicate)?;
@@ -289,7 +294,8 @@ fn check_immutable(
 /// Checks the indexes of a table after the type of a column has changed, and resolves their expressions again.
 /// `before` is the table without that change.
 pub(crate) fn retype(
-    (before, table): (&Rc<TableDescriptor>, &mut TableDescriptor),
+    before: &Rc<TableDescriptor>,
+    table: &mut TableDescriptor,
     ordinal: usize,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
@@ -299,7 +305,7 @@ pub(crate) fn retype(
     {
         let again = |stored: &StoredSql, is_predicate| {
             let kind = StoredKind::of_index(&shared, is_predicate);
-            let (stored, (bound, ty)) = resolve_again(stored, (before, kind), context)?;
+            let (stored, (bound, ty)) = resolve_again(stored, before, kind, context)?;
             check_immutable(&bound, is_predicate).map(|()| (stored, ty))
         };
         let old = Vec::from_iter(index.declared_keys(before));

@@ -29,9 +29,9 @@ use shardforge_kv::knob;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::types::CommandNumber;
 use shardforge_kv::txn::types::LockWait;
 use shardforge_kv::txn::types::ScanRequest;
+use shardforge_kv::txn::types::{CommandNumber, Locking};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::index::{BuildPhase, IndexBuild};
 use shardforge_planner::catalog::snapshot::Catalog;
@@ -207,8 +207,7 @@ impl IndexJob {
             }
             waiting @ (Step::Begin | Step::List | Step::Wait(..)) => {
                 self.pause = longer;
-                older_transactions(waiting, (table.id, &self.referring), build.phase, context)
-                    .await?
+                older_transactions(waiting, table.id, &self.referring, build.phase, context).await?
             }
             Step::Fence => {
                 self.fence(IndexRef { version: build.since - 1, ..access.rows() }, context).await?;
@@ -216,7 +215,7 @@ impl IndexJob {
             }
             Step::Fill(span, count) => {
                 let owner = context.as_owner(&catalog, table.owner);
-                match fill_batch(&access, at, (span.clone(), count), &owner).await {
+                match fill_batch(&access, at, span.clone(), count, &owner).await {
                     Ok(batch) => self.filled(batch, count, table.indexes[at].unique),
                     Err(error)
                         if error.state == sqlstate::LOCK_NOT_AVAILABLE && !error.is_raised =>
@@ -248,12 +247,8 @@ impl IndexJob {
     }
 
     /// Returns the step after a batch of at most `count` rows.
-    fn filled(
-        &mut self,
-        (rows, rest): (usize, Option<Span>),
-        count: usize,
-        is_unique: bool,
-    ) -> Step {
+    fn filled(&mut self, batch: (usize, Option<Span>), count: usize, is_unique: bool) -> Step {
+        let (rows, rest) = batch;
         shardforge_kv::mark!(IndexBatchFilled);
         self.rows += rows as i64;
         let last = if is_unique { Step::Compare } else { Step::Publish };
@@ -313,7 +308,8 @@ impl IndexJob {
 /// Looks once for the transactions that may use a descriptor from before a phase.
 async fn older_transactions(
     step: Step,
-    (table, referring): (TableId, &[IndexRef]),
+    table: TableId,
+    referring: &[IndexRef],
     phase: BuildPhase,
     context: &ExecContext,
 ) -> Result<Step, SqlError> {
@@ -348,7 +344,8 @@ async fn older_transactions(
 async fn fill_batch(
     access: &Rc<TableAccess>,
     at: usize,
-    (span, rows_max): (Span, usize),
+    span: Span,
+    rows_max: usize,
     context: &ExecContext,
 ) -> Result<(usize, Option<Span>), SqlError> {
     // The job never waits while it has a lock, so it is no part of a deadlock.
@@ -366,7 +363,7 @@ async fn fill_batch(
         })
         .await?;
     let (count, keys) = (batch.rows.len(), batch.rows.iter().map(|row| row.key.clone()).collect());
-    let newest = access.lock(txn, keys, (LockMode::Shared, wait), CommandNumber::NEWEST).await?;
+    let newest = access.lock(txn, keys, Locking { mode: LockMode::Shared, wait }, CommandNumber::NEWEST).await?;
     let rows = newest.into_iter().flatten().collect();
     TableWriter::new(context, Rc::clone(access)).backfill(at, rows).await?;
     Ok((count, batch.resume))

@@ -185,9 +185,9 @@ pub(crate) async fn replaced(
             change.recursion.altered.clear();
         }
         if new.routing().is_some() {
-            follow_table(&mut change, (old, &new), how).await?;
+            follow_table(&mut change, old, &new, how).await?;
         } else if change.new.inheritance.parents.contains(&new.oid) {
-            follow_parent(&mut change, (old, &new), how).await?;
+            follow_parent(&mut change, old, &new, how).await?;
         }
         // Each child has parsed its copy of a new default.
         let mut size = DefinitionSize::default();
@@ -201,13 +201,14 @@ pub(crate) async fn replaced(
 /// Applies the change of a partitioned table to a partition.
 async fn follow_table(
     change: &mut TableChange<'_>,
-    (old, new): (&TableDescriptor, &Rc<TableDescriptor>),
+    old: &TableDescriptor,
+    new: &Rc<TableDescriptor>,
     how: &Recursion,
 ) -> Result<(), SqlError> {
     remove_copies(change, new).await?;
     follow_names(&mut change.new, old, new)?;
     let dropped = old.columns.iter().filter(|own| new.column_by_id(own.id).is_none());
-    follow_columns(change, (old, new), dropped.map(|own| own.name.clone()).collect(), how).await?;
+    follow_columns(change, old, new, dropped.map(|own| own.name.clone()).collect(), how).await?;
     let known = BTreeSet::from_iter(objects(old).map(|own| own.0));
     add_copies(change, new, |oid| {
         !known.contains(&oid)
@@ -237,7 +238,8 @@ async fn follow_table(
 /// Applies the change of a table to one that inherits from it. With ONLY, the child keeps what the parent loses.
 async fn follow_parent(
     change: &mut TableChange<'_>,
-    (old, new): (&TableDescriptor, &TableDescriptor),
+    old: &TableDescriptor,
+    new: &TableDescriptor,
     how: &Recursion,
 ) -> Result<(), SqlError> {
     follow_names(&mut change.new, old, new)?;
@@ -257,7 +259,7 @@ async fn follow_parent(
     }
     let [columns, checks] = if how.only { Default::default() } else { orphans };
     change.new.checks.retain(|own| !checks.contains(&own.name));
-    follow_columns(change, (old, new), columns, how).await?;
+    follow_columns(change, old, new, columns, how).await?;
     for wanted in new.checks.iter().filter(|own| !own.no_inherit && !old.checks.contains(own)) {
         let count = change.new.checks.len();
         let oid =
@@ -345,7 +347,8 @@ async fn remove_copies(
 
 async fn follow_columns(
     change: &mut TableChange<'_>,
-    (old, new): (&TableDescriptor, &TableDescriptor),
+    old: &TableDescriptor,
+    new: &TableDescriptor,
     dropped: Vec<String>,
     how: &Recursion,
 ) -> Result<(), SqlError> {
@@ -536,7 +539,7 @@ async fn copy_foreign_key(
             let columns = Vec::from_iter(
                 wanted.columns.iter().filter_map(|id| Some(&*table.column_by_id(*id)?.name)),
             );
-            names::choose_unless((&table.name, &columns.join("_"), "fkey"), is_taken)
+            names::choose_unless(&table.name, &columns.join("_"), "fkey", is_taken)
         } else {
             wanted.name.clone()
         };

@@ -73,7 +73,7 @@ pub(crate) async fn grant(
         context.tick(10 + grantees.len()).await;
         let changed = |old: &LargeObject| {
             let (object, mut protection) = secured(id, old);
-            grant::change_lists((change, &grantees), &object, &mut protection, context, &catalog)
+            grant::change_lists(change, &grantees, &object, &mut protection, context, &catalog)
                 .map(|()| protection.lists.remove(&0))
         };
         // A role that can change nothing gets no lock.

@@ -39,7 +39,7 @@ impl Draft<'_> {
                 let mut computed = Vec::new();
                 for column in &table.columns {
                     let at = self.copy_column(column, like)?;
-                    self.copy_identity((table, column), at, like);
+                    self.copy_identity(table, column, at, like);
                     computed.extend(
                         (column.is_computed() && like.including.contains(&LikePart::Generated))
                             .then_some(at),
@@ -101,7 +101,8 @@ impl Draft<'_> {
     /// Gives the column with an ordinal the identity of a column of another table.
     fn copy_identity(
         &mut self,
-        (table, column): (&TableDescriptor, &ColumnDescriptor),
+        table: &TableDescriptor,
+        column: &ColumnDescriptor,
         ordinal: usize,
         like: &TableLike,
     ) {
@@ -188,8 +189,7 @@ impl Draft<'_> {
                 for own in
                     self.catalog.comments_on(old).filter(|own| is_index == (own.class == class))
                 {
-                    super::comment::set((own.class, new, 0), own.text.clone(), self.context)
-                        .await?;
+                    super::comment::set(own.class, new, 0, own.text.clone(), self.context).await?;
                 }
             }
         }
@@ -203,8 +203,7 @@ impl Draft<'_> {
             let table = &mut self.table;
             let keys = index.columns.iter().map(|key| key.column);
             let joined = super::index::key_words(table, keys, &index.options);
-            let parts = (table.name.as_str(), joined.as_str(), "idx");
-            let name = names::choose(self.catalog, table, parts, &taken);
+            let name = names::choose(self.catalog, table, &table.name, &joined, "idx", &taken);
             let oid = self.context.new_number().await?;
             let id = next_index(table);
             taken.push(name.clone());

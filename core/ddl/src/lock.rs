@@ -170,7 +170,8 @@ pub(crate) async fn see_dependents(context: &ExecContext) -> Result<(), SqlError
 pub async fn used_table(
     context: &ExecContext,
     name: &ObjectName,
-    (what, rights): (TableUse, Rights),
+    what: TableUse,
+    rights: Rights,
     wait: LockWait,
 ) -> Result<Rc<TableDescriptor>, SqlError> {
     let find = |catalog: &Catalog| {
@@ -179,7 +180,7 @@ pub async fn used_table(
         context.authorize(catalog, Operation::AnyColumn(rights), table.oid)?;
         context.check_session(catalog, table.oid).map(|_| Some(table))
     };
-    used(context, (what, wait), find).await?.ok_or_else(|| names::undefined(name))
+    used(context, what, wait, find).await?.ok_or_else(|| names::undefined(name))
 }
 
 /// As [`used_table`], for a table that the caller may read. Returns `None` if it was dropped meanwhile.
@@ -188,12 +189,13 @@ pub async fn used_oid(
     oid: u32,
 ) -> Result<Option<Rc<TableDescriptor>>, SqlError> {
     let find = |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned());
-    used(context, (TableUse::Read, context.facts.wait), find).await
+    used(context, TableUse::Read, context.facts.wait, find).await
 }
 
 pub(crate) async fn used(
     context: &ExecContext,
-    (what, wait): (TableUse, LockWait),
+    what: TableUse,
+    wait: LockWait,
     find: impl Fn(&Catalog) -> Result<Option<Rc<TableDescriptor>>, SqlError>,
 ) -> Result<Option<Rc<TableDescriptor>>, SqlError> {
     let open = &context.open;

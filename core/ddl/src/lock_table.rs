@@ -14,7 +14,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::LockWait;
-use shardforge_parser::ast::{LockTables, ObjectName, TableLockMode};
+use shardforge_parser::ast::{LockTables, LockTarget, ObjectName, TableLockMode};
 use shardforge_planner::catalog::authorize::{Authority, Operation};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
@@ -23,8 +23,8 @@ use shardforge_sql::context::execution::ExecContext;
 
 /// Locks tables until the end of the transaction.
 pub(crate) async fn lock_tables(lock: &LockTables, context: &ExecContext) -> Result<(), SqlError> {
-    for (name, only) in &lock.tables {
-        lock_one((name, *only), lock, context).await.map_err(|error| {
+    for LockTarget { name, only } in &lock.tables {
+        lock_one(name, *only, lock, context).await.map_err(|error| {
             if !lock.nowait || error.state != sqlstate::LOCK_NOT_AVAILABLE {
                 return error;
             }
@@ -46,7 +46,8 @@ pub(crate) fn rights(mode: TableLockMode) -> Rights {
 }
 
 async fn lock_one(
-    (name, only): (&ObjectName, bool),
+    name: &ObjectName,
+    only: bool,
     lock: &LockTables,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
@@ -62,13 +63,13 @@ async fn lock_one(
         TableLockMode::AccessExclusive => (TableUse::Read, false),
     };
     let open = &context.open;
-    let find = async || tables((name, only), rights(lock.mode), context, &*open.catalog().await?);
+    let find = async || tables(name, only, rights(lock.mode), context, &*open.catalog().await?);
     for _ in 0..BINDS_MAX {
         context.tick(LOOKUP_ROWS).await;
         let locked = find().await?;
         for table in locked.iter().filter(|own| !open.is_new(own.id)) {
             if is_weak {
-                used(context, (what, wait), |now| Ok(now.table_by_oid(table.oid).cloned())).await?;
+                used(context, what, wait, |now| Ok(now.table_by_oid(table.oid).cloned())).await?;
             } else {
                 open.txn.begin_definitions(SystemTable::definitions).await?;
                 open.txn.lock_table(table.id, what, wait).await?;
@@ -85,7 +86,8 @@ async fn lock_one(
 
 /// Returns the tables to lock for a name. A view stands for its tables, on which its owner needs one of the privileges.
 fn tables(
-    (name, only): (&ObjectName, bool),
+    name: &ObjectName,
+    only: bool,
     rights: Rights,
     context: &ExecContext,
     catalog: &Catalog,

@@ -34,10 +34,11 @@ use shardforge_value::types::DataType;
 
 /// Returns the result of a function.
 pub async fn call(
-    (function, name): (Maintenance, &str),
+    maintenance: (Maintenance, &str),
     argument: Datum,
     context: &ExecContext,
 ) -> Result<Datum, SqlError> {
+    let (function, name) = maintenance;
     if let Maintenance::Interrupt { terminates } = function {
         let is_chosen = |session: &SessionView| argument.as_i64() == Some(session.process.into());
         return context.interrupt(is_chosen, terminates).await.map(Datum::Bool);
@@ -99,7 +100,8 @@ fn reset_counters(context: &ExecContext) -> Result<(), SqlError> {
     Ok(())
 }
 
-fn stored_row((key, value): (Bytes, Bytes)) -> Result<BulkRow, CodecError> {
+fn stored_row(entry: (Bytes, Bytes)) -> Result<BulkRow, CodecError> {
+    let (key, value) = entry;
     let (VersionValue { header, row }, key) = (version::decode_owned(value)?, Key(key.slice(4..)));
     let mut reader = Reader::new(&key.0);
     let index_ref = IndexRef {
@@ -212,7 +214,7 @@ pub(crate) async fn compare_indexes(
             let row = access.decode(&found.row)?;
             for (index, expected) in &mut indexes {
                 if let Some(entry) =
-                    constraints::entry(&access, context, index, (&row, &found.key)).await?
+                    constraints::entry(&access, context, index, &row, &found.key).await?
                 {
                     expected.add(&entry.key, &entry.row);
                 }

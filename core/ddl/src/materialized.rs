@@ -66,7 +66,8 @@ pub(crate) async fn create(
 /// Gives a materialized view new storage, as TRUNCATE does, and fills it. With CONCURRENTLY, readers wait only after that.
 pub(crate) async fn refresh(
     name: &ObjectName,
-    (with_data, concurrently): (bool, bool),
+    with_data: bool,
+    concurrently: bool,
     context: &Rc<ExecContext>,
 ) -> Result<(), SqlError> {
     let find = |catalog: &Catalog| names::table(context, catalog, name).map(Some);

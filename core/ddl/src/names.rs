@@ -308,10 +308,12 @@ pub(crate) async fn set_schema(context: &ExecContext, oid: u32, to: &str) -> Res
 pub(crate) fn choose(
     catalog: &Catalog,
     table: &TableDescriptor,
-    parts: (&str, &str, &str),
+    first: &str,
+    second: &str,
+    label: &str,
     taken: &[String],
 ) -> String {
-    choose_unless(parts, |name| {
+    choose_unless(first, second, label, |name| {
         is_used(catalog, table, name) || taken.iter().any(|taken| taken == name)
     })
 }
@@ -328,7 +330,9 @@ pub(crate) fn is_used(catalog: &Catalog, table: &TableDescriptor, name: &str) ->
 
 /// Does what [`choose`] does, for a name that is free unless `is_taken` returns true.
 pub(crate) fn choose_unless(
-    (first, second, label): (&str, &str, &str),
+    first: &str,
+    second: &str,
+    label: &str,
     is_taken: impl Fn(&str) -> bool,
 ) -> String {
     let mut number = 0u32;

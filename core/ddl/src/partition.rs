@@ -128,7 +128,7 @@ pub(crate) async fn attach(
     };
     partition_bound::check_strategy(bound, routing.strategy)?;
     partition_rules::check_attachable(&table, &parent, &PlanFacts::of(context).await?)?;
-    let bound = partition_bound::bound((&parent, routing), &table.name, bound, context).await?;
+    let bound = partition_bound::bound(&parent, routing, &table.name, bound, context).await?;
     let default = routing.default_part();
     for oid in parent.foreign_keys.iter().map(|key| key.table).chain(default).chain([table.oid]) {
         foreign_key::raise_versions(oid, 0, context).await?;

@@ -34,9 +34,10 @@ fn invalid(message: impl Into<String>) -> SqlError {
 /// Describes PARTITION BY.
 pub(crate) fn key(
     table: &TableDescriptor,
-    (strategy, keys): &(PartitionStrategy, Vec<IndexElement>),
+    clause: &(PartitionStrategy, Vec<IndexElement>),
     context: &ExecContext,
 ) -> Result<Box<Partitioning>, SqlError> {
+    let (strategy, keys) = clause;
     if *strategy == PartitionStrategy::List && 1 < keys.len() {
         return Err(invalid("cannot use \"list\" partition strategy with more than one column"));
     }
@@ -51,7 +52,8 @@ _ => error,
     };
     let columns = super::index::describe_keys(
         keys,
-        (method, false),
+        method,
+        false,
         &Rc::new(table.clone()),
         &mut options,
         context,
@@ -113,7 +115,8 @@ fn check_columns(key: &IndexElement, table: &TableDescriptor) -> Result<(), SqlE
 
 /// Computes the bound of the partition `name`, and checks it against the other partitions.
 pub(crate) async fn bound(
-    (table, own): (&TableDescriptor, &Partitioning),
+    table: &TableDescriptor,
+    own: &Partitioning,
     name: &str,
     written: &WrittenBound,
     context: &ExecContext,
@@ -126,7 +129,7 @@ pub(crate) async fn bound(
         let precision =
             table.columns.get(usize::from(key.column)).and_then(|column| column.rules.precision);
         let value = match precision
-            .map_or(Ok(None), |own| super::default::interval(expr, (ty, own), context))?
+            .map_or(Ok(None), |own| super::default::interval(expr, ty, own, context))?
         {
             Some(own) => shardforge_value::expr::Expr::constant(own),
             None => bind_written(expr, StoredKind::Default(ty, &name), &facts)?.0,
@@ -166,7 +169,7 @@ pub(crate) async fn bound(
             PartitionBound::List(all)
         }
     };
-    check_free(own, (name, &bound), written, context).await?;
+    check_free(own, name, &bound, written, context).await?;
     if let PartitionBound::List(all) = &mut bound {
         let mut seen = BTreeSet::new();
         all.retain(|value| seen.insert(value.clone()));
@@ -228,7 +231,8 @@ fn check_end(end: &[RangeEnd<Datum>], places: &[u32]) -> Result<(), SqlError> {
 
 async fn check_free(
     own: &Partitioning,
-    (name, bound): (&str, &PartitionBound<Datum>),
+    name: &str,
+    bound: &PartitionBound<Datum>,
     written: &WrittenBound,
     context: &ExecContext,
 ) -> Result<(), SqlError> {

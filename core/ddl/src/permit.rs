@@ -41,7 +41,7 @@ impl Permit<'_> {
     fn statement(&self, statement: &Statement) -> Permitted {
         match statement {
             Statement::CreateTable(create) if create.partition_of.is_some() => {
-                create.partition_of.iter().try_for_each(|own| self.own(&own.table))
+                create.partition_of.iter().try_for_each(|own| self.ownership(&own.table))
             }
             Statement::CreateTable(create) => create.likes.iter().try_for_each(|like| {
                 self.need(
@@ -50,23 +50,23 @@ impl Permit<'_> {
                 )
             }),
             Statement::CreateIndex(create) => {
-                self.own(&create.table).and_then(|()| self.create_beside(&create.table))
+                self.ownership(&create.table).and_then(|()| self.create_beside(&create.table))
             }
             Statement::AlterTable(alter) => {
-                self.own(&alter.name)?;
+                self.ownership(&alter.name)?;
                 alter.actions.iter().try_for_each(|action| match action {
                     AlterTableAction::Owner(to) => self.hand_over(&alter.name, to),
                     AlterTableAction::Schema(to) => self.create_in(to),
-                    AlterTableAction::Attach(part, _) => self.own(part),
+                    AlterTableAction::Attach(part, _) => self.ownership(part),
                     _ => Ok(()),
                 })
             }
             Statement::Rename(rename) if rename.part == RenamedPart::Whole => {
-                self.own(&rename.name).and_then(|()| self.create_beside(&rename.name))
+                self.ownership(&rename.name).and_then(|()| self.create_beside(&rename.name))
             }
-            Statement::Rename(rename) => self.own(&rename.name),
+            Statement::Rename(rename) => self.ownership(&rename.name),
             Statement::AlterSequence(alter) => {
-                self.own(&alter.name)?;
+                self.ownership(&alter.name)?;
                 self.owning_column(&alter.options)?;
                 alter.owner.iter().try_for_each(|to| self.hand_over(&alter.name, to))
             }
@@ -88,8 +88,8 @@ impl Permit<'_> {
             }),
             Statement::Lock(lock) => {
                 let rights = super::lock_table::rights(lock.mode);
-                lock.tables.iter().try_for_each(|(name, _)| {
-                    self.need(self.find(ObjectKind::Table, name), Operation::Whole(rights))
+                lock.tables.iter().try_for_each(|table| {
+                    self.need(self.find(ObjectKind::Table, &table.name), Operation::Whole(rights))
                 })
             }
             Statement::Comment(_) | Statement::Vacuum(_) | Statement::Analyze(_) => Ok(()),
@@ -166,9 +166,9 @@ impl Permit<'_> {
             ObjectStatement::CreateTrigger(create) => self.trigger(create),
             ObjectStatement::DropTrigger(_, table, _)
             | ObjectStatement::RenameTrigger(_, table, _)
-            | ObjectStatement::Refresh { name: table, .. } => self.own(table),
+            | ObjectStatement::Refresh { name: table, .. } => self.ownership(table),
             ObjectStatement::AttachIndex(table, part) => {
-                self.own(table).and_then(|()| self.own(part))
+                self.ownership(table).and_then(|()| self.ownership(part))
             }
             ObjectStatement::SetDefault { role: Some(role), .. } if self.is_current(role) => Ok(()),
             ObjectStatement::SetDefault { role: Some(role), .. } => self.manage(role, "alter role"),
@@ -192,10 +192,12 @@ impl Permit<'_> {
             ObjectStatement::Extension(..) => {
                 self.need(Some(self.context.facts.database.oid), Operation::Own)
             }
-            ObjectStatement::Cluster(table, _) => table.iter().try_for_each(|name| self.own(name)),
+            ObjectStatement::Cluster(table, _) => {
+                table.iter().try_for_each(|name| self.ownership(name))
+            }
             ObjectStatement::Reindex {
                 kind: ObjectKind::Table | ObjectKind::Index, name, ..
-            } => self.own(name),
+            } => self.ownership(name),
             ObjectStatement::Reindex { kind, name, .. } => self.own_object(*kind, name),
             ObjectStatement::Security(statement) => self.security(statement),
         }
@@ -229,7 +231,7 @@ impl Permit<'_> {
             // The owner of a large object is checked when its row is read.
             SecurityStatement::LargeObjectComment(..) => Ok(()),
             SecurityStatement::LargeObjectOwner(_, to) => self.member(to),
-            SecurityStatement::Policies(table, _) => self.own(table),
+            SecurityStatement::Policies(table, _) => self.ownership(table),
             SecurityStatement::Reassign(from, to) => from
                 .iter()
                 .chain([to])
@@ -404,7 +406,7 @@ impl Permit<'_> {
         oid.map_or(Ok(()), |oid| self.context.check_session(self.catalog, oid).map(drop))
     }
 
-    fn own(&self, name: &ObjectName) -> Permitted {
+    fn ownership(&self, name: &ObjectName) -> Permitted {
         self.relation(name, Operation::Own)
     }
 
@@ -451,7 +453,7 @@ impl Permit<'_> {
     fn owning_column(&self, options: &SequenceOptions) -> Permitted {
         match options.owned_by.iter().flatten().next().and_then(|column| column.parts.split_last())
         {
-            Some((_, table @ [_, ..])) => self.own(&ObjectName { parts: table.to_vec() }),
+            Some((_, table @ [_, ..])) => self.ownership(&ObjectName { parts: table.to_vec() }),
             _ => Ok(()),
         }
     }
@@ -516,7 +518,7 @@ pub(crate) fn authorize_comment(
         CommentTarget::Column(table, _)
         | CommentTarget::Constraint(_, table)
         | CommentTarget::Policy(_, table)
-        | CommentTarget::Trigger(_, table) => permit.own(table),
+        | CommentTarget::Trigger(_, table) => permit.ownership(table),
         CommentTarget::Statistics(_) => Ok(()), // authorized when it is found
     }
 }

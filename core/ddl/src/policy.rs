@@ -5,8 +5,8 @@ use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::{
-    AlterTableAction, CreateView, DropOptions, Name, ObjectName, ObjectStatement, PolicyChange,
-    SecurityStatement, SourceExpr, Statement,
+    AlterTableAction, CreateView, DropOptions, Name, NewPolicy, ObjectName, ObjectStatement,
+    PolicyChange, SecurityStatement, SourceExpr, Statement,
 };
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::objects::{ViewDescriptor, ViewUse};
@@ -72,8 +72,8 @@ pub(crate) async fn change(
     for change in changes {
         let given = match change {
             PolicyChange::Define(name, policy) => {
-                let ([using, check], (commands, is_restrictive)) =
-                    (&policy.conditions, policy.new.unwrap_or_default());
+                let [using, check] = &policy.conditions;
+                let NewPolicy { commands, is_restrictive } = policy.new.unwrap_or_default();
                 Some(RowPolicy {
                     oid: context.new_number().await?,
                     name: policy.renamed.as_ref().unwrap_or(name).text.clone(),

@@ -31,7 +31,7 @@ use shardforge_sql::store::rows;
 /// A publication, and the entries of its tables by their OIDs.
 #[derive(Clone, Default)]
 struct Definition {
-    own: Publication,
+    publication: Publication,
     entries: BTreeMap<u32, PublicationEntry>,
 }
 
@@ -45,7 +45,7 @@ impl Definition {
                 table.published.iter().find(|entry| entry.publication == own.oid)?.clone(),
             ))
         };
-        Some(Self { entries: catalog.tables(database.oid).filter_map(entry).collect(), own })
+        Some(Self { entries: catalog.tables(database.oid).filter_map(entry).collect(), publication: own })
     }
 }
 
@@ -111,7 +111,7 @@ pub(crate) async fn run(
                     actions: [true; 4],
                     ..Publication::default()
                 };
-                Definition { own, ..Definition::default() }
+                Definition { publication: own, ..Definition::default() }
             }
             (action, None) => {
                 names::skip_or_fail(
@@ -130,7 +130,7 @@ pub(crate) async fn run(
         apply(&mut new, statement, context).await?;
         check_entries(&new, &*context.open.catalog().await?)?;
         store(
-            &old.filter(|old| old.own.oid == new.own.oid).unwrap_or_default(),
+            &old.filter(|old| old.publication.oid == new.publication.oid).unwrap_or_default(),
             Some(&new),
             context,
         )
@@ -155,10 +155,10 @@ pub(crate) async fn reassign(
     {
         lock_database(context).await?;
         if let Some(old) = Definition::find(&own.name, &*context.open.catalog().await?, context)
-            .filter(|old| from.contains(&old.own.owner))
+            .filter(|old| from.contains(&old.publication.owner))
         {
             let new = to.map(|owner| Definition {
-                own: Publication { owner, ..old.own.clone() },
+                publication: Publication { owner, ..old.publication.clone() },
                 ..old.clone()
             });
             store(&old, new.as_ref(), context).await?;
@@ -188,26 +188,30 @@ async fn apply(
     statement: &PublicationStatement,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    set_options(&mut new.own, &statement.options)?;
+    set_options(&mut new.publication, &statement.options)?;
     match &statement.action {
-        PublicationAction::Rename(to) => new.own.name.clone_from(&to.text),
+        PublicationAction::Rename(to) => new.publication.name.clone_from(&to.text),
         PublicationAction::Owner(to) => {
-            new.own.owner = names::role(context, &*context.catalog()?, to)?.oid
+            new.publication.owner = names::role(context, &*context.catalog()?, to)?.oid
         }
         PublicationAction::Add | PublicationAction::Set | PublicationAction::Remove
-            if new.own.has_all_tables =>
+            if new.publication.has_all_tables =>
         {
-            let message = format!("publication \"{}\" is defined as FOR ALL TABLES", new.own.name);
+            let message =
+                format!("publication \"{}\" is defined as FOR ALL TABLES", new.publication.name);
             return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
-        PublicationAction::Set => (new.entries, new.own.schemas) = Default::default(),
+        PublicationAction::Set => (new.entries, new.publication.schemas) = Default::default(),
         _ => {} // keeps the objects
     }
     let (before, removes) = (new.clone(), statement.action == PublicationAction::Remove);
     let check = |is_member: bool, kind: &str, name: &str| match (is_member, removes) {
         (true, false) => Err(SqlError::new(
             sqlstate::DUPLICATE_OBJECT,
-            format!("{kind} \"{name}\" is already member of publication \"{}\"", before.own.name),
+            format!(
+                "{kind} \"{name}\" is already member of publication \"{}\"",
+                before.publication.name
+            ),
         )),
         (false, true) => Err(SqlError::new(
             sqlstate::UNDEFINED_OBJECT,
@@ -217,10 +221,10 @@ async fn apply(
     };
     for name in &statement.schemas {
         let (oid, name) = schema(name.as_ref(), context).await?;
-        check(before.own.schemas.iter().any(|own| own.0 == oid), "schema", &name)?;
-        new.own.schemas.retain(|own| own.0 != oid);
+        check(before.publication.schemas.iter().any(|own| own.0 == oid), "schema", &name)?;
+        new.publication.schemas.retain(|own| own.0 != oid);
         if !removes {
-            new.own.schemas.push((oid, context.new_number().await?));
+            new.publication.schemas.push((oid, context.new_number().await?));
         }
     }
     for listed in &statement.tables {
@@ -238,7 +242,8 @@ async fn apply(
             });
             check(conflicts || before.entries.contains_key(&table.oid), "relation", &table.name)?;
             if !removes {
-                new.entries.insert(table.oid, entry(new.own.oid, &table, listed, context).await?);
+                new.entries
+                    .insert(table.oid, entry(new.publication.oid, &table, listed, context).await?);
             }
         }
     }
@@ -372,7 +377,7 @@ fn filter(
 
 /// Fails for a column list or a row filter that would not apply.
 fn check_entries(
-    Definition { own, entries }: &Definition,
+    Definition { publication: own, entries }: &Definition,
     catalog: &Catalog,
 ) -> Result<(), SqlError> {
     for (table, entry) in
@@ -403,8 +408,8 @@ async fn store(
 ) -> Result<(), SqlError> {
     let (locked, open) = (lock_database(context).await?, &context.open);
     let mut database = (*locked.value).clone();
-    database.publications.retain(|own| own.oid != old.own.oid);
-    if let Some(Definition { own, .. }) = new {
+    database.publications.retain(|own| own.oid != old.publication.oid);
+    if let Some(Definition { publication: own, .. }) = new {
         if database.publications.iter().any(|other| other.name == own.name) {
             return Err(SqlError::new(
                 sqlstate::DUPLICATE_OBJECT,
@@ -419,14 +424,15 @@ async fn store(
         database.publications.push(own.clone());
     }
     let entry = |oid: u32| new.and_then(|new| new.entries.get(&oid));
-    let is_same =
-        new.is_some_and(|new| Publication { owner: old.own.owner, ..new.own.clone() } == old.own);
+    let is_same = new.is_some_and(|new| {
+        Publication { owner: old.publication.owner, ..new.publication.clone() } == old.publication
+    });
     let find = |catalog: &Catalog| {
         let is_listed_anew = |own: &TableDescriptor| entry(own.oid) != old.entries.get(&own.oid);
         let is_contained = |own| {
             new.into_iter()
                 .chain([old])
-                .any(|either| catalog.publishing(&either.own, own).is_some())
+                .any(|either| catalog.publishing(&either.publication, own).is_some())
         };
         let changes =
             |own| catalog.ancestors(own).any(is_listed_anew) || !is_same && is_contained(own);
@@ -444,7 +450,7 @@ async fn store(
     for locked in &tables {
         let mut table =
             TableDescriptor { version: locked.value.version + 1, ..(*locked.value).clone() };
-        table.published.retain(|own| own.publication != old.own.oid);
+        table.published.retain(|own| own.publication != old.publication.oid);
         table.published.extend(entry(table.oid).cloned());
         if !open.is_new(table.id) {
             // After a later fence, a rollback must publish this descriptor.

@@ -45,7 +45,7 @@ pub(crate) async fn create(
     let difference = given
         .names
         .get("subtype_diff")
-        .map_or(Ok(0), |name| difference(name, (&bound, domain), &facts, context))?;
+        .map_or(Ok(0), |name| difference(name, &bound, domain, &facts, context))?;
     names::hold_type(context, domain.or(bound.user_oid())).await?;
     let chosen = given.names.get("multirange_type_name");
     let other = chosen.cloned().unwrap_or_else(|| multirange_name(&range));
@@ -174,13 +174,14 @@ fn collation(name: &ObjectName, bound: &DataType) -> Result<u32, SqlError> {
 /// Returns the OID of SUBTYPE_DIFF. The role needs the privilege to call it.
 fn difference(
     name: &ObjectName,
-    (bound, domain): (&DataType, Option<u32>),
+    bound: &DataType,
+    domain: Option<u32>,
     facts: &PlanFacts,
     context: &ExecContext,
 ) -> Result<u32, SqlError> {
     let (types, shown) =
         ([bound.clone(), bound.clone()], format!("function {name}({bound}, {bound})"));
-    let Some(oid) = find_function(name, (&types, &[domain; 2]), facts) else {
+    let Some(oid) = find_function(name, &types, &[domain; 2], facts) else {
         return Err(SqlError::new(sqlstate::UNDEFINED_FUNCTION, format!("{shown} does not exist")));
     };
     if let Some(own) = facts.catalog.routine(oid) {

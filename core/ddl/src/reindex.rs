@@ -15,7 +15,9 @@ use std::collections::BTreeMap;
 pub(crate) async fn reindex(
     kind: ObjectKind,
     name: &ObjectName,
-    (concurrently, verbose, is_system): (bool, bool, bool),
+    concurrently: bool,
+    verbose: bool,
+    is_system: bool,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let (catalog, database, last) =
@@ -64,7 +66,7 @@ pub(crate) async fn reindex(
                 if concurrently { "that can be reindexed concurrently" } else { "to reindex" };
             super::alter_table::notice(context, format!("table \"{last}\" has no indexes {which}"));
         }
-        rebuild(table.oid, copy.or(only), (concurrently, verbose), context).await?;
+        rebuild(table.oid, copy.or(only), concurrently, verbose, context).await?;
     }
     Ok(())
 }
@@ -77,7 +79,8 @@ fn refuse(message: &str) -> Result<(), SqlError> {
 async fn rebuild(
     table: u32,
     only: Option<u32>,
-    (is_online, verbose): (bool, bool),
+    is_online: bool,
+    verbose: bool,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let find = |catalog: &Catalog| Ok(catalog.table_by_oid(table).cloned());
@@ -120,8 +123,7 @@ async fn rebuild(
                 SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message + ", skipping"),
             );
         } else {
-            let parts = (own.name.as_str(), "", "ccnew");
-            let name = names::choose(&catalog, old, parts, &taken);
+            let name = names::choose(&catalog, old, &own.name, "", "ccnew", &taken);
             names::claim(context, &old.schema, &name, oid).await?;
             taken.push(name.clone());
             let (replaces, last) = (Some(own.oid), new.indexes.len());

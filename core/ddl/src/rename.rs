@@ -55,8 +55,11 @@ async fn rename_sequence(what: &Rename, context: &ExecContext) -> Result<(), Sql
     let old = &locked.value;
     move_name(
         context,
-        (old.database, old.schema.as_str(), old.oid),
-        (old.name.as_str(), what.to.text.as_str()),
+        old.database,
+        old.schema.as_str(),
+        old.oid,
+        old.name.as_str(),
+        what.to.text.as_str(),
     )
     .await?;
     let new = SequenceDescriptor { name: what.to.text.clone(), ..(**old).clone() };
@@ -89,12 +92,8 @@ pub(crate) async fn rename_index_at(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let index = &table.indexes[at];
-    move_name(
-        context,
-        (table.database, table.schema.as_str(), index.oid),
-        (index.name.as_str(), to),
-    )
-    .await?;
+    move_name(context, table.database, table.schema.as_str(), index.oid, index.name.as_str(), to)
+        .await?;
     if index.constraint {
         check_unused(table, to)?;
     }
@@ -105,8 +104,11 @@ pub(crate) async fn rename_index_at(
 /// Reserves the new name of a relation and releases the old one.
 async fn move_name(
     context: &ExecContext,
-    (database, schema, oid): (u32, &str, u32),
-    (from, to): (&str, &str),
+    database: u32,
+    schema: &str,
+    oid: u32,
+    from: &str,
+    to: &str,
 ) -> Result<(), SqlError> {
     names::claim(context, schema, to, oid).await?;
     names::release(context, database, schema, from).await
@@ -126,8 +128,11 @@ async fn rename_table(what: &Rename, context: &ExecContext) -> Result<(), SqlErr
             names::check_no_type(context, &catalog, &old.schema, to)?;
             move_name(
                 context,
-                (old.database, old.schema.as_str(), old.oid),
-                (old.name.as_str(), to.as_str()),
+                old.database,
+                old.schema.as_str(),
+                old.oid,
+                old.name.as_str(),
+                to.as_str(),
             )
             .await?;
             new.name.clone_from(to);

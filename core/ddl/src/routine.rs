@@ -344,7 +344,7 @@ fn member(
 }
 
 /// Returns the error for DROP of a result of [`member`].
-fn required((oid, extension): (u32, &str), context: &ExecContext) -> SqlError {
+fn required(oid: u32, extension: &str, context: &ExecContext) -> SqlError {
     let ty = DataType::Reg(shardforge_value::types::type_table::oid::REGPROCEDURE);
     let name = pg_catalog::name_of(context, &ty, oid).unwrap_or_default();
     let message = format!("cannot drop function {name} because extension {extension} requires it");
@@ -461,9 +461,8 @@ pub(crate) async fn drop(
                     missing.push(format!("operator {} does not exist, skipping", name.name))
                 }
                 Err(error) if error.state == sqlstate::FEATURE_NOT_SUPPORTED => {
-                    return Err(
-                        member(name, context, catalog).map_or(error, |own| required(own, context))
-                    );
+                    return Err(member(name, context, catalog)
+                        .map_or(error, |(oid, extension)| required(oid, extension, context)));
                 }
                 Ok(routine) => roots.push(Object::Routine(routine.oid)),
                 Err(error) if options.if_exists && error.message.ends_with("does not exist") => {

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_execute::planned::PlanFacts;
 use shardforge_parser::ast::{ParameterMode, RoutineClause, RoutineOptions, Runner};
+use shardforge_parser::plpgsql::program::ReturnSite;
 use shardforge_planner::bind::{Definer, check_determined, define_statement, is_generic};
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_sql::context::execution::ExecContext;
@@ -170,9 +171,11 @@ async fn bind_body(
             .map_err(|error| error.without_position().at(name.position))?;
     }
     if routine.options.is_plpgsql || routine.signature().any(is_generic) {
-        return code.returns.iter().try_for_each(|(is_next, has_value, at)| {
-            check_return(routine, *is_next, *has_value).map_err(|error| error.at(*at))
-        });
+        return code.returns.iter().try_for_each(
+            |ReturnSite { is_next, has_value, position: at }| {
+                check_return(routine, *is_next, *has_value).map_err(|error| error.at(*at))
+            },
+        );
     }
     let (mut facts, mut body, mut columns) =
         (PlanFacts::of(context).await?, routine.standard_body(), Vec::new());

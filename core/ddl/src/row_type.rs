@@ -64,7 +64,8 @@ pub(crate) async fn hold(oid: u32, context: &ExecContext) -> Result<(), SqlError
 
 /// Fails with 42P16 if the type of a field contains the type to which the field belongs.
 pub(crate) fn check_acyclic(
-    (name, oid): (&str, u32),
+    name: &str,
+    oid: u32,
     field: &DataType,
     catalog: &Catalog,
 ) -> Result<(), SqlError> {
@@ -121,9 +122,7 @@ pub(crate) async fn change_table<'t>(
     context: &ExecContext,
 ) -> Result<Cow<'t, TableDescriptor>, SqlError> {
     let catalog = context.open.catalog().await?;
-    new.columns
-        .iter()
-        .try_for_each(|own| check_acyclic((&new.name, new.oid), &own.ty, &catalog))?;
+    new.columns.iter().try_for_each(|own| check_acyclic(&new.name, new.oid, &own.ty, &catalog))?;
     let drops = || old.columns.iter().any(|own| new.column_by_id(own.id).is_none());
     let is_retyped = |own: &ColumnDescriptor| {
         old.column_by_id(own.id).is_some_and(|was| was.ty.oid() != own.ty.oid())
@@ -154,12 +153,13 @@ pub(crate) async fn change_table<'t>(
     });
     let effect = effects
         .fold(if new.gaps == old.gaps { RowEffect::Plans } else { RowEffect::Keys }, Ord::max);
-    update_holders((&old.name, old.oid), effect, context).await.map(|()| Cow::Owned(new))
+    update_holders(&old.name, old.oid, effect, context).await.map(|()| Cow::Owned(new))
 }
 
 /// Gives the tables that store a row type a new version. Fails with 0A000 if one of them would have to be converted.
 pub(crate) async fn update_holders(
-    (name, oid): (&str, u32),
+    name: &str,
+    oid: u32,
     effect: RowEffect,
     context: &ExecContext,
 ) -> Result<(), SqlError> {

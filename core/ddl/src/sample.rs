@@ -133,9 +133,10 @@ impl RowSample {
     fn describe(
         &self,
         values: impl ExactSizeIterator<Item = Datum>,
-        (column, ty): ((u16, u32), &DataType),
+        key: ((u16, u32), &DataType),
         columns: usize,
     ) -> ColumnStatistics {
+        let (column, ty) = key;
         let rows = values.len();
         let comparable = |value| match value {
             Datum::Json(text) | Datum::Char(text, _) => Datum::Text(text),
@@ -155,7 +156,7 @@ impl RowSample {
                 / (count - singles + singles * sampled / self.all_rows as f64))
                 .round()
         };
-        let (common, bounds) = distribution(&groups, ty, columns, (count, sampled));
+        let (common, bounds) = distribution(&groups, ty, columns, count, sampled);
         let squares: f64 = values
             .iter()
             .enumerate()
@@ -190,7 +191,8 @@ fn distribution(
     groups: &[&[(usize, Datum)]],
     ty: &DataType,
     width: usize,
-    (count, sampled): (f64, f64),
+    count: f64,
+    sampled: f64,
 ) -> (Vec<(Datum, f64)>, Vec<Datum>) {
     let is_kept = |value: &Datum| {
         value.size_bytes() <= VALUE_BYTES_MAX

@@ -65,7 +65,7 @@ fn find<'a>(
     context: &ExecContext,
 ) -> Option<(&'a Rc<TableDescriptor>, &'a StatisticsObject)> {
     let named = |schema: &String| {
-        catalog.statistics_named((context.facts.database.oid, schema), &name.name().text)
+        catalog.statistics_named(context.facts.database.oid, schema, &name.name().text)
     };
     match name.schema() {
         Some(schema) => named(&schema.text),
@@ -104,7 +104,7 @@ async fn place(
 ) -> Result<Option<u32>, SqlError> {
     names::hold_schema(context, schema).await?;
     let catalog = context.open.catalog().await?;
-    if catalog.statistics_named((table.database, schema), name).is_some() {
+    if catalog.statistics_named(table.database, schema, name).is_some() {
         return Err(SqlError::new(
             sqlstate::DUPLICATE_OBJECT,
             format!("statistics object \"{name}\" already exists"),
@@ -273,9 +273,9 @@ pub(crate) async fn name_copies(
         .join("_");
         let is_taken = |name: &str| {
             position(table, name).is_some()
-                || catalog.statistics_named((table.database, &table.schema), name).is_some()
+                || catalog.statistics_named(table.database, &table.schema, name).is_some()
         };
-        let name = names::choose_unless((&table.name, &columns, "stat"), is_taken);
+        let name = names::choose_unless(&table.name, &columns, "stat", is_taken);
         table.tuning.statistics.push(StatisticsObject {
             oid: context.new_number().await?,
             name,

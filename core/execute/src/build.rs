@@ -53,7 +53,7 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
             Box::new(ApplyOp::new(build(input), subqueries))
         }
         PhysicalPlan::NestedLoop { kind, left, right, on, lateral, memoizes } => {
-            join_without_keys(*kind, [left, right], on.clone(), (lateral, *memoizes))
+            join_without_keys(*kind, [left, right], on.clone(), lateral, *memoizes)
         }
         PhysicalPlan::HashJoin { .. } => join_by_keys(plan, None),
         PhysicalPlan::Aggregate { input, keys, aggregates, sets } => {
@@ -61,7 +61,7 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
             Box::new(group_rows(build(input), input.width(), grouping))
         }
         PhysicalPlan::Window { input, partition, order, calls } => {
-            Box::new(WindowOp::new((build(input), input.width()), partition.clone(), order, calls))
+            Box::new(WindowOp::new(build(input), input.width(), partition.clone(), order, calls))
         }
         PhysicalPlan::Recursive { number, all, first, step } => {
             Box::new(RecursiveOp::new(*number, *all, build(first), step))
@@ -95,7 +95,7 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
         }
         PhysicalPlan::Append { inputs } => appended(inputs.iter().map(build)),
         PhysicalPlan::Fallback { left, right, cost_max, rows } => {
-            fallback(build(left), Rc::clone(right), (*cost_max, *rows))
+            fallback(build(left), Rc::clone(right), *cost_max, *rows)
         }
         PhysicalPlan::SetOperation { .. } => set_operations(plan.clone()),
     }
@@ -147,7 +147,8 @@ fn set_operations(last: PhysicalPlan) -> BoxOperator {
                 continue;
             };
             rows = set_operation(
-                (*intersect, *all),
+                *intersect,
+                *all,
                 [rows, build(right)],
                 right.width(),
                 plan.reads_blocks(),
@@ -209,11 +210,12 @@ fn join_without_keys(
     kind: JoinType,
     [left, right]: [&PhysicalPlan; 2],
     on: Option<Expr>,
-    lateral: (&[(usize, Expr)], bool),
+    lateral: &[(usize, Expr)],
+    memoizes: bool,
 ) -> BoxOperator {
-    if !lateral.0.is_empty() {
+    if !lateral.is_empty() {
         let shape = Shape { kind, left_width: left.width(), right_width: right.width() };
-        return Box::new(LateralOp::new(shape, (build(left), right.clone()), on, lateral));
+        return Box::new(LateralOp::new(shape, build(left), right.clone(), on, lateral, memoizes));
     }
     let mut join = join_inputs(kind, [left, right], None, [&[], &[]], on);
     // The rows of column blocks stay on the workers.
@@ -245,7 +247,8 @@ fn sorting(input: &PhysicalPlan, keys: &[SortKey]) -> BoxOperator {
 fn fallback(
     mut first: BoxOperator,
     second: Rc<PhysicalPlan>,
-    (cost_max, enough): (f64, usize),
+    cost_max: f64,
+    enough: usize,
 ) -> BoxOperator {
     postponed(async move |run: &PlanState| {
         let (mut kept, mut bytes, end) = (Vec::new(), 0, run.read_cost.get() + cost_max);

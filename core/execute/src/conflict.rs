@@ -30,7 +30,7 @@ use shardforge_base::limit;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::keys::RoutedKey;
-use shardforge_kv::txn::types::{CommandNumber, Isolation};
+use shardforge_kv::txn::types::{CommandNumber, Isolation, Locking};
 use shardforge_planner::plan::{ConflictPlan, ConflictUpdatePlan, InsertPlan, RowOutput};
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::datum::{Datum, Row};
@@ -77,7 +77,7 @@ struct Upsert<'a> {
     /// The lock for rows to be updated. A change of a key needs a stronger one.
     lock: LockMode,
     /// Keys that the statement has written, and whether they have a row now.
-    own: BTreeMap<Key, bool>,
+    written_keys: BTreeMap<Key, bool>,
 }
 
 impl<'a> Upsert<'a> {
@@ -103,7 +103,7 @@ impl<'a> Upsert<'a> {
             writer,
             subqueries,
             lock,
-            own: BTreeMap::new(),
+            written_keys: BTreeMap::new(),
         }
     }
 
@@ -177,14 +177,14 @@ impl<'a> Upsert<'a> {
         if self.plan.update.is_none() && self.run.context.nesting.has_nested_writes.get() {
             // A routine may have deleted these rows.
             self.writer.finish().await?;
-            self.own.clear();
+            self.written_keys.clear();
         }
         let mut wanted = Wanted::new();
         for row in &rows {
             self.writer.check(privilege::INSERT, row).await?;
             for at in &self.indexes {
                 if let Some((key, hash)) = self.key(*at, row).await?
-                    && !self.own.contains_key(&key)
+                    && !self.written_keys.contains_key(&key)
                 {
                     wanted.entry(*at).or_default().insert(key, hash);
                 }
@@ -209,7 +209,7 @@ impl<'a> Upsert<'a> {
     ) -> Result<Option<(Row, Option<Existing>)>, SqlError> {
         for at in &self.indexes {
             let Some((key, _)) = self.key(*at, &row).await? else { continue };
-            let found = match (self.own.get(&key), existing.get(&key)) {
+            let found = match (self.written_keys.get(&key), existing.get(&key)) {
                 (Some(false), _) | (None, None) => continue,
                 (Some(true), _) => None,
                 (None, Some(found)) => found.as_ref(),
@@ -263,9 +263,9 @@ impl<'a> Upsert<'a> {
         {
             return Ok(true);
         }
-        let how = (self.lock, context.facts.wait);
+        let locking = Locking { mode: self.lock, wait: context.facts.wait };
         let then =
-            Box::pin(self.access.lock(&context.open.txn, vec![row.key.clone()], how, command))
+            Box::pin(self.access.lock(&context.open.txn, vec![row.key.clone()], locking, command))
                 .await?;
         let Some(Some(then)) = then.first() else { return Ok(false) };
         Ok(then.has_version(row.version)
@@ -282,7 +282,8 @@ impl<'a> Upsert<'a> {
         super::constraints::check_policies(
             &self.named,
             &self.run.context,
-            (privilege::UPDATE, false),
+            privilege::UPDATE,
+            false,
             &old.values,
         )
         .await?;
@@ -316,7 +317,7 @@ impl<'a> Upsert<'a> {
         for at in &self.indexes {
             if let Some((key, _)) = self.key(*at, row).await? {
                 let bytes = key.0.len() + KEY_BYTES;
-                if self.own.insert(key, is_live).is_none() {
+                if self.written_keys.insert(key, is_live).is_none() {
                     self.run.context.charge(bytes)?;
                 }
             }
@@ -403,9 +404,11 @@ impl<'a> Upsert<'a> {
             return Ok(Some(taken.into_keys().map(|key| (key, None)).collect()));
         }
         let rows: Vec<Key> = taken.values().map(|(_, row)| row.clone()).collect();
-        let how = (self.lock, self.run.context.facts.wait);
-        let newest =
-            self.access.lock(&self.run.context.open.txn, rows, how, CommandNumber::NEWEST).await?;
+        let locking = Locking { mode: self.lock, wait: self.run.context.facts.wait };
+        let newest = self
+            .access
+            .lock(&self.run.context.open.txn, rows, locking, CommandNumber::NEWEST)
+            .await?;
         let (mut existing, mut is_same) = (BTreeMap::new(), true);
         for ((key, (at, _)), found) in taken.into_iter().zip(newest) {
             let row = match found {

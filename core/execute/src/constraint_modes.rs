@@ -46,7 +46,7 @@ pub async fn set_constraints(
             open.constraint_modes().borrow_mut().set(own.oid, deferred);
             is_trigger = true;
         }
-        if let Some(key) = foreign_key(&catalog, database, (&path, schema), text) {
+        if let Some(key) = foreign_key(&catalog, database, &path, schema, text) {
             if !key.deferrable {
                 return Err(not_deferrable(text));
             }
@@ -80,7 +80,8 @@ pub async fn set_constraints(
 fn foreign_key<'a>(
     catalog: &'a Catalog,
     database: u32,
-    (path, schema): (&[String], Option<&str>),
+    path: &[String],
+    schema: Option<&str>,
     name: &str,
 ) -> Option<&'a ForeignKeyDescriptor> {
     let is_searched = |table: &TableDescriptor| match schema {

@@ -253,10 +253,11 @@ pub(crate) async fn new_entry(
     access: &TableAccess,
     context: &ExecContext,
     index: &IndexDescriptor,
-    (row, key): (&[Datum], &Key),
+    keyed_row: (&[Datum], &Key),
 ) -> Result<Option<IndexEntry>, SqlError> {
+    let (row, key) = keyed_row;
     if !index.unique || index.has_exact_keys(&access.descriptor) {
-        return entry(access, context, index, (row, key)).await;
+        return entry(access, context, index, row, key).await;
     }
     index.check_collation()?;
     let Some(written) = Box::pin(written_keys(access, context, index, row)).await? else {
@@ -264,7 +265,7 @@ pub(crate) async fn new_entry(
     };
     let mut values = written.clone();
     index.collate(&mut values)?;
-    let entry = access.entry_of(index, values.iter(), (row, key))?;
+    let entry = access.entry_of(index, values.iter(), row, key)?;
     context.open.bulk_keys().borrow_mut().written.add(&entry.key, written);
     Ok(Some(entry))
 }
@@ -274,7 +275,8 @@ pub async fn entry(
     access: &TableAccess,
     context: &ExecContext,
     index: &IndexDescriptor,
-    (row, key): (&[Datum], &Key),
+    row: &[Datum],
+    key: &Key,
 ) -> Result<Option<IndexEntry>, SqlError> {
     if index.options.is_plain() {
         return access.index_entry(index, row, key).map(Some);
@@ -285,7 +287,7 @@ pub async fn entry(
     }
     // A search in a vector index computes the key later, and must not fail then.
     let values = Box::pin(keys(access, context, index, row)).await?.filter(|_| has_entries);
-    values.map(|values| access.entry_of(index, values.iter(), (row, key))).transpose()
+    values.map(|values| access.entry_of(index, values.iter(), row, key)).transpose()
 }
 
 /// Returns the terms of a row in an index, each after the position of its key. Only an inverted index has any.
@@ -310,7 +312,8 @@ pub async fn terms(
 pub(crate) async fn check_policies(
     access: &TableAccess,
     context: &ExecContext,
-    (command, is_new): (Rights, bool),
+    command: Rights,
+    is_new: bool,
     row: &[Datum],
 ) -> Result<(), SqlError> {
     let Some(needs) =

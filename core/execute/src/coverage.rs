@@ -188,7 +188,7 @@ mod tests {
 
     impl Names for OneTable {
         fn relation(&self, _: Option<&str>, _: &str) -> Option<Relation> {
-            let mut table = TableDescriptor::new(20_000, 1, ("public", "t"), 10);
+            let mut table = TableDescriptor::new(20_000, 1, "public", "t", 10);
             table.columns.push(ColumnDescriptor::new(0, "a", DataType::Int4));
             table.columns.push(ColumnDescriptor::new(1, "b", DataType::Int4));
             Some(Relation::Table(Rc::new(table)))

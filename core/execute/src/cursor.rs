@@ -106,7 +106,7 @@ impl Cursor {
         };
         if changed.is_ok() {
             context.nesting.access.take(); // policies do not apply to the actions of foreign keys
-            changed = foreign_key::settle(context).await.and(changed);
+            changed = foreign_key::finish_statement(context).await.and(changed);
         }
         let (verb, changed) = match changed {
             Ok(changed) => changed,

@@ -19,6 +19,7 @@ use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::types::Locking;
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::{
@@ -46,8 +47,9 @@ fn with_versions(
     output: &RowOutput,
     row: &[Datum],
     start: usize,
-    (old, new): RowVersions<'_>,
+    versions: RowVersions<'_>,
 ) -> Row {
+    let (old, new) = versions;
     let (width, mut out) = (output.table.columns.len(), row.to_vec());
     let bytes = |stamp: RowStamp| Datum::Bytea(stamp.0.to_be_bytes().to_vec().into());
     out.resize(start, Datum::Null);
@@ -187,8 +189,8 @@ async fn update_rows(
             }
         }
         if !with_new_keys.is_empty() {
-            let how = (LockMode::Exclusive, run.context.facts.wait);
-            lock_rows(access, with_new_keys, (how, run.command), &run.context).await?;
+            let locking = Locking { mode: LockMode::Exclusive, wait: run.context.facts.wait };
+            lock_rows(access, with_new_keys, locking, run.command, &run.context).await?;
         }
         for (old, new, mut wide) in batch {
             writer.update(&old, &new).await?;
@@ -380,7 +382,7 @@ async fn instead(root: &PlanRoot, run: &PlanState) -> Result<(&'static str, Chan
             (event != TriggerKind::INSERT).then_some(old),
             (event != TriggerKind::DELETE).then_some(&mut new[..]),
         );
-        if trigger::fire(view, (event | TriggerKind::ROW, &[]), old, given, &run.context).await? {
+        if trigger::fire(view, event | TriggerKind::ROW, &[], old, given, &run.context).await? {
             // A view has no `xmin`.
             let (old, stamp) =
                 (Vec::from_iter(wide.splice(columns.clone(), new)), RowStamp::default());

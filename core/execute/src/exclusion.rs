@@ -138,7 +138,7 @@ pub(crate) async fn is_excluded(
     lock_groups(access, index, &[group.to_vec()], context).await?;
     let Some(key) = newest_conflict(access, index, new, context).await? else { return Ok(false) };
     // The commit validates this read, unlike those at a new timestamp.
-    let again = request(access, index, (group, Span::point(key)), context);
+    let again = request(access, index, group, Span::point(key), context);
     if context.open.isolation != Isolation::ReadCommitted
         && context.open.txn.scan(again).await?.rows.is_empty()
     {
@@ -164,7 +164,7 @@ async fn newest_conflict(
     for (start, end, reverse) in [(all.start, place.clone(), true), (place, all.end, false)] {
         let mut left = (start < end).then_some(Span { start, end });
         while let Some(span) = left {
-            let whole = request(access, index, (group, span), context);
+            let whole = request(access, index, group, span, context);
             let batch = context.open.txn.scan(ScanRequest { reverse, rows_max, ..whole }).await?;
             left = batch.resume.filter(|_| batch.rows.is_empty() || !is_disjoint(access, index));
             for found in batch.rows {
@@ -190,7 +190,8 @@ fn is_disjoint(access: &TableAccess, index: &IndexDescriptor) -> bool {
 fn request(
     access: &TableAccess,
     index: &IndexDescriptor,
-    (prefix, span): (&[Datum], Span),
+    prefix: &[Datum],
+    span: Span,
     context: &ExecContext,
 ) -> ScanRequest {
     let (index_ref, route) = (access.index_ref(index.id), access.index_route(index, prefix));
@@ -220,7 +221,7 @@ async fn checked_span(
     let Some((first, last)) = keys.clone().next().zip(keys.next_back()) else { return Ok(group) };
     // An entry of this transaction may still await its check.
     let neighbour = async |start: Key, end: Key, reverse| {
-        let whole = request(access, index, (prefix, Span { start, end }), context);
+        let whole = request(access, index, prefix, Span { start, end }, context);
         let batch = context
             .open
             .txn
@@ -252,7 +253,7 @@ pub async fn check_entries(
     let (mut added, mut others, mut bytes): (Vec<KeysAndRow>, Vec<KeysAndRow>, usize) =
         Default::default();
     while let Some(span) = left {
-        let batch = context.open.txn.scan(request(access, index, (prefix, span), context)).await?;
+        let batch = context.open.txn.scan(request(access, index, prefix, span, context)).await?;
         left = batch.resume;
         for found in batch.rows {
             context.tick(1).await;
@@ -323,13 +324,14 @@ fn conflicts(index: &IndexDescriptor, one: &Row, other: &Row) -> Result<bool, Sq
 async fn written_keys(
     access: &TableAccess,
     index: &IndexDescriptor,
-    (keys, row): &KeysAndRow,
+    written: &KeysAndRow,
     context: &ExecContext,
 ) -> Result<Row, SqlError> {
+    let (keys, row) = written;
     if index.has_exact_keys(&access.descriptor) {
         return Ok(keys.clone());
     }
-    let entries = request(access, index, (&[], Span::point(access.row_key_of_entry(row))), context);
+    let entries = request(access, index, &[], Span::point(access.row_key_of_entry(row)), context);
     let rows = ScanRequest { index_ref: access.rows(), route: Route::All, ..entries };
     let Some(mut found) = context.open.txn.scan(rows).await?.rows.pop() else {
         return Ok(keys.clone());

@@ -25,7 +25,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::types::Isolation;
+use shardforge_kv::txn::types::{Isolation, Locking};
 use shardforge_planner::plan::{Access, ChangeSource, JoinSource, ModifySource};
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::datum::Row;
@@ -292,8 +292,8 @@ async fn locked(
     while rows.peek().is_some() {
         let batch: Vec<WideRow> = rows.by_ref().take(limit::SCAN_ROWS_MAX).collect();
         let keys = batch.iter().map(|(row, _)| row.key.clone()).collect();
-        let how = (lock, run.context.facts.wait);
-        let newest = lock_rows(access, keys, (how, run.command), &run.context).await?;
+        let locking = Locking { mode: lock, wait: run.context.facts.wait };
+        let newest = lock_rows(access, keys, locking, run.command, &run.context).await?;
         for ((old, wide), found) in batch.into_iter().zip(newest) {
             match found {
                 Some(found) if found.has_version(old.version) => out.push((old, wide)),
@@ -357,8 +357,8 @@ pub(crate) async fn are_locked(
 ) -> Result<bool, SqlError> {
     for batch in rows.chunks(limit::SCAN_ROWS_MAX) {
         let keys = batch.iter().map(|(row, _)| row.key.clone()).collect();
-        let how = (lock, run.context.facts.wait);
-        let newest = lock_rows(access, keys, (how, run.command), &run.context).await?;
+        let locking = Locking { mode: lock, wait: run.context.facts.wait };
+        let newest = lock_rows(access, keys, locking, run.command, &run.context).await?;
         let mut pairs = batch.iter().zip(newest);
         if !pairs.all(|((old, _), found)| found.is_some_and(|found| found.has_version(old.version)))
         {

@@ -95,7 +95,8 @@ impl FrameBound {
     /// Returns the first row of a frame, or the first row after it.
     async fn find(
         &mut self,
-        (unit, end): (FrameUnit, &FrameEnd),
+        unit: FrameUnit,
+        end: &FrameEnd,
         row: usize,
         partition: &mut WindowPartition,
         run: &PlanState,
@@ -162,8 +163,8 @@ impl Frames {
         partition: &mut WindowPartition,
         run: &PlanState,
     ) -> Result<FrameRows, SqlError> {
-        let start = self.start.find((frame.unit, &frame.start), row, partition, run).await?;
-        let end = self.end.find((frame.unit, &frame.end), row, partition, run).await?.max(start);
+        let start = self.start.find(frame.unit, &frame.start, row, partition, run).await?;
+        let end = self.end.find(frame.unit, &frame.end, row, partition, run).await?.max(start);
         let omitted = match frame.exclusion {
             FrameExclusion::Nothing => return Ok([start..end, 0..0, 0..0]),
             FrameExclusion::CurrentRow => row..row + 1,

@@ -17,7 +17,7 @@ use shardforge_base::error::SqlError;
 use shardforge_base::key::Key;
 use shardforge_base::limit;
 use shardforge_kv::replica::request::LockMode;
-use shardforge_kv::txn::types::ScanRequest;
+use shardforge_kv::txn::types::{Locking, ScanRequest};
 use shardforge_planner::plan::ActualScan;
 use shardforge_planner::plan::KeySearch;
 use shardforge_sql::store::table_access::TableAccess;
@@ -112,7 +112,7 @@ impl RowSearch {
                     );
                     let query =
                         run.evaluator().with(|context| kind.query(operator, &value, context));
-                    return Ok(self.add_terms(&query, (index, key), table));
+                    return Ok(self.add_terms(&query, index, key, table));
                 }
                 KeySearch::Addresses(_) => unreachable!("it is no part of a search"),
                 KeySearch::Any(parts) => (1, parts),
@@ -129,7 +129,8 @@ impl RowSearch {
     fn add_terms(
         &mut self,
         query: &TermQuery,
-        (index, key): (usize, usize),
+        index: usize,
+        key: usize,
         table: &TableAccess,
     ) -> RangeTest {
         let id = table.descriptor.indexes[index].term_id();
@@ -142,7 +143,7 @@ impl RowSearch {
             }
             TermQuery::AtLeast(least, parts) => RangeTest::AtLeast(
                 *least,
-                parts.iter().map(|part| self.add_terms(part, (index, key), table)).collect(),
+                parts.iter().map(|part| self.add_terms(part, index, key, table)).collect(),
             ),
         }
     }
@@ -259,7 +260,7 @@ async fn read_keys(
         Some(Step::Rows(keys) | Step::Entries(_, keys)) => {
             let first: Vec<_> = keys.drain(..rows_max.min(keys.len())).collect();
             (
-                txn.read_routed(index_ref, &first, (lock, wait), run.command)
+                txn.read_routed(index_ref, &first, Locking { mode: lock, wait }, run.command)
                     .await?
                     .into_iter()
                     .flatten()

@@ -11,8 +11,8 @@ use shardforge_base::limit;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::keys::RoutedKey;
-use shardforge_kv::txn::types::CommandNumber;
 use shardforge_kv::txn::types::Found;
+use shardforge_kv::txn::types::{CommandNumber, Locking};
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::reader::ReadContext;
 use shardforge_sql::store::table_access::TableAccess;
@@ -44,7 +44,7 @@ pub async fn restore(
         for some in all.chunks(limit::KEYS_READ_MAX) {
             let keys =
                 access.routed(some.iter().map(|(row, _)| rows[*row].key.clone()).collect())?;
-            let values = read(access, (at, keys), some.iter().map(|own| own.1), context).await?;
+            let values = read(access, at, keys, some.iter().map(|own| own.1), context).await?;
             some.iter().zip(values).for_each(|((row, _), value)| {
                 loaded.entry(*row).or_default().extend([(at, value)])
             });
@@ -80,22 +80,30 @@ pub(crate) async fn restore_one(
 /// Reads the values of the column at an ordinal for the rows with these keys.
 async fn read(
     access: &TableAccess,
-    (at, mut keys): (usize, Vec<RoutedKey>),
+    at: usize,
+    mut keys: Vec<RoutedKey>,
     references: impl Iterator<Item = LargeReference>,
     context: ReadContext<'_>,
 ) -> Result<Vec<Bytes>, SqlError> {
     let ReadContext { txn, wait, command, .. } = context;
     let index_ref = access.index_ref(access.descriptor.columns[at].large_index());
     keys.iter_mut().for_each(|(key, _)| *key = access.large_key(at, key).1);
-    let (found, mut values) =
-        (txn.read_routed(index_ref, &keys, (LockMode::None, wait), command).await?, Vec::new());
+    let (found, mut values) = (
+        txn.read_routed(index_ref, &keys, Locking { mode: LockMode::None, wait }, command).await?,
+        Vec::new(),
+    );
     for ((key, found), reference) in keys.chunks(1).zip(found).zip(references) {
         let fits = |value: &Found| LargeReference::of(&value.row) == reference;
         let mut found = found.filter(fits);
         // A locked row can be newer than the snapshot.
         if found.is_none() {
             found = txn
-                .get_routed_as_of(index_ref, key, (LockMode::KeyShared, wait), command)
+                .get_routed_as_of(
+                    index_ref,
+                    key,
+                    Locking { mode: LockMode::KeyShared, wait },
+                    command,
+                )
                 .await?
                 .pop()
                 .flatten()

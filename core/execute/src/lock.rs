@@ -181,7 +181,7 @@ impl Table {
         rows: Vec<Row>,
         run: &PlanState,
     ) -> Result<Vec<Row>, SqlError> {
-        let (txn, how) =
+        let (txn, locking) =
             (&run.context.open.txn, lock_mode(self.lock, &self.access.descriptor, run)?);
         let mut kept = Vec::with_capacity(rows.len());
         for row in rows {
@@ -190,7 +190,7 @@ impl Table {
             {
                 let read = async |command| {
                     let found =
-                        lock_rows(&self.access, vec![key.clone()], (how, command), &run.context)
+                        lock_rows(&self.access, vec![key.clone()], locking, command, &run.context)
                             .await?;
                     Ok::<_, SqlError>(found.into_iter().flatten().next().map(|found| found.row))
                 };
@@ -216,8 +216,8 @@ impl Table {
         if keys.is_empty() {
             return Ok(Ok(()));
         }
-        let how = lock_mode(self.lock, &self.access.descriptor, run)?;
-        let newest = lock_rows(&self.access, keys, (how, run.command), &run.context).await?;
+        let locking = lock_mode(self.lock, &self.access.descriptor, run)?;
+        let newest = lock_rows(&self.access, keys, locking, run.command, &run.context).await?;
         let is_same = newest
             .into_iter()
             .zip(versions)

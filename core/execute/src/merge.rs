@@ -49,7 +49,7 @@ pub(crate) async fn merge(
         if lock_targets(&chosen, &access, run).await? {
             let mut writer = TableWriter::for_changes(&run.context, access);
             let mut changed = Changed::default();
-            perform(plan, chosen, (&mut writer, &mut changed), run).await?;
+            perform(plan, chosen, &mut writer, &mut changed, run).await?;
             return writer.finish().await.map(|()| changed);
         }
         run.look_again(look).await?;
@@ -73,7 +73,7 @@ async fn row_by_row(
             return Err(TxnError::Changed.into());
         }
         run.context.charge(chosen.matched.iter().map(|(old, _)| old.key.0.len() + 48).sum())?;
-        perform(plan, chosen, (&mut writer, &mut changed), run).await?;
+        perform(plan, chosen, &mut writer, &mut changed, run).await?;
     }
     writer.finish().await.map(|()| changed)
 }
@@ -90,7 +90,7 @@ async fn lock_targets(
     for (action, (old, _)) in chosen.actions.iter().zip(&chosen.matched) {
         let is_delete = action.event == Some(TriggerKind::DELETE);
         let command = if is_delete { privilege::DELETE } else { privilege::UPDATE };
-        super::constraints::check_policies(access, &run.context, (command, false), &old.values)
+        super::constraints::check_policies(access, &run.context, command, false, &old.values)
             .await?;
     }
     Ok(true)
@@ -133,7 +133,8 @@ async fn choose<'a>(
 async fn perform(
     plan: &MergePlan,
     chosen: Chosen<'_>,
-    (writer, changed): (&mut TableWriter<'_>, &mut Changed),
+    writer: &mut TableWriter<'_>,
+    changed: &mut Changed,
     run: &PlanState,
 ) -> Result<(), SqlError> {
     let target = plan.source.first..plan.source.first + plan.source.table.columns.len();

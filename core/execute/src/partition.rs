@@ -137,20 +137,22 @@ pub async fn is_within(
 /// Fails with 23514 unless a row belongs to this partition, or to one of the table's inline partitions.
 pub(crate) async fn check_bound(
     access: &TableAccess,
-    (command, row): (Rights, &[Datum]),
+    command: Rights,
+    row: &[Datum],
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let table = &access.descriptor;
     if let Some(own) = &table.partitioning {
         return part_for(access, own, row, context).await.map(drop);
     }
-    check_within(table, (command, row), context).await
+    check_within(table, command, row, context).await
 }
 
 /// Fails with 23514 unless [`is_within`] holds.
 pub(crate) async fn check_within(
     table: &TableDescriptor,
-    (command, row): (Rights, &[Datum]),
+    command: Rights,
+    row: &[Datum],
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     if is_within(table, row, context).await? {

@@ -299,9 +299,10 @@ pub fn plan(
 /// As [`plan`], for parameters that were declared with these domains. They have the collations of the domains.
 pub fn plan_declared(
     statement: &Statement,
-    (hints, declared): ParameterHints<'_>,
+    parameters: ParameterHints<'_>,
     facts: &PlanFacts,
 ) -> Result<Planned, SqlError> {
+    let (hints, declared) = parameters;
     let rules = Vec::from_iter(declared.iter().map(|own| TypeRules {
         collation: facts.catalog.domain_collation(own.domain),
         ..TypeRules::default()
@@ -345,8 +346,9 @@ fn bind_and_optimize(
     statement: &Statement,
     hints: &[Option<DataType>],
     facts: &PlanFacts,
-    (variables, rules, resolved, collation): RoutineNames<'_>,
+    names: RoutineNames<'_>,
 ) -> Result<Planned, SqlError> {
+    let (variables, rules, resolved, collation) = names;
     // Another cell may replace the statistics meanwhile.
     let epoch = facts.services.common.statistics.epoch();
     let (tables, calls_writers, volatility, outputs) = Default::default();

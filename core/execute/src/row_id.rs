@@ -6,7 +6,7 @@ use shardforge_base::key::Key;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::types::{Found, LockWait};
+use shardforge_kv::txn::types::{Found, LockWait, Locking};
 use shardforge_parser::ast::{LockStrength, LockWait as WaitClause};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::RowLock;
@@ -62,7 +62,7 @@ pub(crate) fn lock_mode(
     lock: RowLock,
     table: &TableDescriptor,
     run: &PlanState,
-) -> Result<(LockMode, LockWait), SqlError> {
+) -> Result<Locking, SqlError> {
     let mode = match lock.strength {
         LockStrength::KeyShare => LockMode::KeyShared,
         LockStrength::Share => LockMode::Shared,
@@ -75,8 +75,8 @@ pub(crate) fn lock_mode(
             .check_writable_in(&table.schema, &format!("SELECT {}", lock.strength.clause()))?;
     }
     Ok(match lock.wait {
-        WaitClause::Wait => (mode, run.context.facts.wait),
-        WaitClause::NoWait | WaitClause::SkipLocked => (mode, LockWait::No),
+        WaitClause::Wait => Locking { mode, wait: run.context.facts.wait },
+        WaitClause::NoWait | WaitClause::SkipLocked => Locking { mode, wait: LockWait::No },
     })
 }
 

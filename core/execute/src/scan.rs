@@ -20,7 +20,7 @@ use shardforge_base::{limit, work};
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::keys::RoutedKey;
-use shardforge_kv::txn::types::{Found, GetRequest, LockWait, ScanRequest};
+use shardforge_kv::txn::types::{Found, GetRequest, LockWait, Locking, ScanRequest};
 use shardforge_planner::catalog::counters::ScanCounters;
 use shardforge_planner::optimize::read_cost;
 use shardforge_planner::plan::{ScanMethod, TableScan};
@@ -121,9 +121,9 @@ impl Scanner {
         index: Option<usize>,
         run: &PlanState,
     ) -> Result<Self, SqlError> {
-        let (lock, wait) = match scan.lock {
+        let Locking { mode: lock, wait } = match scan.lock {
             Some(lock) => lock_mode(lock, &scan.table, run)?,
-            None => (LockMode::None, run.context.facts.wait),
+            None => Locking { mode: LockMode::None, wait: run.context.facts.wait },
         };
         let all = scan.needed.iter().all(|needed| *needed);
         let needed = (!all).then(|| {
@@ -190,12 +190,8 @@ impl Scanner {
         let mut scanner = Self::idle(scan, access, Some(index), run)?;
         scanner.count_runs(scan, wanted.len());
         if let Some(own) = access.descriptor.routing() {
-            scanner.partitions = Some(PartitionScanners::lookup(
-                scan,
-                (&access.descriptor, own, index),
-                wanted,
-                run,
-            )?);
+            scanner.partitions =
+                Some(PartitionScanners::lookup(scan, &access.descriptor, own, index, wanted, run)?);
             return Ok(scanner);
         }
         let mut steps = KeySteps::new(access, index);
@@ -465,17 +461,15 @@ impl Scanner {
                     &self.access,
                     &run.context,
                     index,
-                    (
-                        &Box::pin(super::stored_row::decoded(
-                            &self.access,
-                            row.clone(),
-                            run.command,
-                            &run.context,
-                        ))
-                        .await?
-                        .values,
-                        &row.key,
-                    ),
+                    &Box::pin(super::stored_row::decoded(
+                        &self.access,
+                        row.clone(),
+                        run.command,
+                        &run.context,
+                    ))
+                    .await?
+                    .values,
+                    &row.key,
                 )
                 .await?
                 .is_none_or(|now| now.key != entry.key)
@@ -494,8 +488,12 @@ impl Scanner {
         lock: LockMode,
         run: &PlanState,
     ) -> Result<Vec<Option<Found>>, SqlError> {
-        let read =
-            run.context.open.txn.read_routed(index_ref, keys, (lock, self.wait), run.command);
+        let read = run.context.open.txn.read_routed(
+            index_ref,
+            keys,
+            Locking { mode: lock, wait: self.wait },
+            run.command,
+        );
         Box::pin(read).await.map_err(|failure| self.failed(failure))
     }
 

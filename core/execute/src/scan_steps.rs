@@ -34,6 +34,17 @@ pub(crate) enum Step {
     Nearest(Box<NearestRows>),
 }
 
+/// The place of a row in the order of distances. The fields are compared in this order.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) struct RankedRow {
+    /// Whether the distance is null.
+    pub(crate) is_null: bool,
+    /// The distance.
+    pub(crate) distance: Datum,
+    /// The key of the row.
+    pub(crate) key: Key,
+}
+
 /// The progress of a scan with [`Access::Nearest`].
 #[derive(Clone, Debug)]
 pub(crate) struct NearestRows {
@@ -46,8 +57,8 @@ pub(crate) struct NearestRows {
     pub(crate) found: BTreeSet<Key>,
     /// Whether the further rounds read the whole table.
     pub(crate) is_exact: bool,
-    /// The last row of such a round: whether its distance is null, the distance, and its key.
-    pub(crate) last: Option<(bool, Datum, Key)>,
+    /// The last row of such a round.
+    pub(crate) last: Option<RankedRow>,
 }
 
 impl Step {

@@ -6,10 +6,8 @@ use crate::partition::holder;
 use crate::row_id::OldRow;
 use shardforge_base::error::SqlError;
 use shardforge_base::key::Key;
-use shardforge_kv::replica::request::LockMode;
-use shardforge_kv::txn::types::CommandNumber;
 use shardforge_kv::txn::types::Found;
-use shardforge_kv::txn::types::LockWait;
+use shardforge_kv::txn::types::{CommandNumber, Locking};
 use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::store::table_access::TableAccess;
 
@@ -17,19 +15,21 @@ use shardforge_sql::store::table_access::TableAccess;
 pub(crate) async fn lock_rows(
     access: &Rc<TableAccess>,
     keys: Vec<Key>,
-    (how, command): ((LockMode, LockWait), CommandNumber),
+    locking: Locking,
+    command: CommandNumber,
     context: &ExecContext,
 ) -> Result<Vec<Option<Found>>, SqlError> {
     let txn = &context.open.txn;
     if !access.descriptor.has_parts() {
-        return access.lock(txn, keys, how, command).await;
+        return access.lock(txn, keys, locking, command).await;
     }
     let (mut order, mut all) = (Vec::from_iter(0..keys.len()), vec![None; keys.len()]);
     let table = |at: &usize| keys[*at].0.first_chunk::<4>();
     order.sort_by_key(table);
     for group in order.chunk_by(|a, b| table(a) == table(b)) {
         let own = group.iter().map(|at| keys[*at].clone()).collect();
-        let found = holder(access, &keys[group[0]], context)?.lock(txn, own, how, command).await?;
+        let found =
+            holder(access, &keys[group[0]], context)?.lock(txn, own, locking, command).await?;
         group.iter().zip(found).for_each(|(at, found)| all[*at] = found);
     }
     Ok(all)

@@ -96,7 +96,8 @@ fn restrictions(filter: Option<&Expr>) -> impl Iterator<Item = (usize, Operand<'
 /// Returns `None` if the values cannot be computed. The filter then reports the error.
 async fn wanted(
     view: &View,
-    (column, operand): (usize, Operand<'_>),
+    column: usize,
+    operand: Operand<'_>,
     run: &PlanState,
 ) -> Option<WantedValues> {
     view.columns.get(column).filter(|(_, ty)| matches!(ty, DataType::Oid | DataType::Name))?;
@@ -124,8 +125,8 @@ pub(crate) fn view_scan(plan: PhysicalPlan) -> BoxOperator {
                     .iter()
                     .filter_map(|(column, values)| WantedValues::new(view, *column, values)),
             );
-            for own in restrictions(filter.as_ref()).take(view.columns.len()) {
-                all.extend(wanted(view, own, run).await);
+            for (column, operand) in restrictions(filter.as_ref()).take(view.columns.len()) {
+                all.extend(wanted(view, column, operand, run).await);
             }
         }
         if let Some(scan) = large_objects::scan(name, &all, &run.context) {

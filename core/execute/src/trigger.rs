@@ -11,6 +11,7 @@ use shardforge_sql::context::execution::ExecContext;
 use shardforge_sql::context::nesting::TriggerEvent;
 use shardforge_sql::context::objects::KeptMemory;
 use shardforge_sql::context::references::ConstraintModes;
+use shardforge_sql::context::routine_state::DeferredEvent;
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
@@ -67,7 +68,7 @@ pub async fn fire_statement(
                 true => updated_columns(&TableAccess::new(Rc::clone(table)), context, assigned)?,
                 false => Vec::new(),
             };
-            fire(table, (event | timing, &assigned), None, None, context).await?;
+            fire(table, event | timing, &assigned, None, None, context).await?;
         }
     }
     Ok(())
@@ -96,7 +97,8 @@ fn is_due(table: &TableDescriptor, kind: u8, context: &ExecContext) -> bool {
 /// trigger has rejected the row.
 pub fn fire<'a>(
     table: &'a Rc<TableDescriptor>,
-    (kind, assigned): (u8, &'a [usize]),
+    kind: u8,
+    assigned: &'a [usize],
     old: Option<&'a [Datum]>,
     mut new: Option<&'a mut [Datum]>,
     context: &'a ExecContext,
@@ -186,7 +188,11 @@ pub async fn fire_queued(context: &ExecContext) -> Result<(), SqlError> {
                     + unshared_bytes(&due, context)
                     + due.old.iter().chain(&due.new).map(|row| row_bytes(row)).sum::<usize>(),
             )?;
-            context.open.routines.borrow_mut().events.push((Rc::new(due), false, memory));
+            context.open.routines.borrow_mut().events.push(DeferredEvent {
+                event: Rc::new(due),
+                has_fired: false,
+                memory,
+            });
             continue;
         }
         if due.table.triggers[due.trigger].clauses.tables != [None, None] {
@@ -211,7 +217,7 @@ pub async fn fire_queued(context: &ExecContext) -> Result<(), SqlError> {
 fn unshared_bytes(due: &TriggerEvent, context: &ExecContext) -> usize {
     let state = context.open.routines.borrow();
     let is_shared =
-        state.events.last().is_some_and(|last| Rc::ptr_eq(&last.0.security, &due.security));
+        state.events.last().is_some_and(|last| Rc::ptr_eq(&last.event.security, &due.security));
     if is_shared { 0 } else { due.security.size_bytes() }
 }
 
@@ -246,13 +252,13 @@ pub async fn fire_deferred(modes: &ConstraintModes, context: &ExecContext) -> Re
     let state = &context.open.routines;
     context.allow_nested_writes();
     for at in 0_usize.. {
-        let next = state.borrow().events.get(at).map(|own| (Rc::clone(&own.0), own.1));
+        let next = state.borrow().events.get(at).map(|own| (Rc::clone(&own.event), own.has_fired));
         let Some((due, has_fired)) = next else { break };
         context.tick(1).await;
         if has_fired || is_deferred(&due, modes) {
             continue;
         }
-        state.borrow_mut().events[at].1 = true;
+        state.borrow_mut().events[at].has_fired = true;
         state.borrow_mut().fired.push(at);
         run(&due, context).await?;
     }
@@ -267,7 +273,7 @@ pub fn check_no_events(table: &TableDescriptor, context: &ExecContext) -> Result
         .borrow()
         .events
         .iter()
-        .any(|own| !own.1 && own.0.table.oid == table.oid)
+        .any(|own| !own.has_fired && own.event.table.oid == table.oid)
     {
         let message =
             format!("cannot change table \"{}\" because it has pending trigger events", table.name);

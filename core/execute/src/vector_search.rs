@@ -16,7 +16,7 @@ use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
 use shardforge_base::routing::Route;
 use shardforge_kv::replica::request::LockMode;
-use shardforge_kv::txn::types::{CommandNumber, Found, ScanRequest};
+use shardforge_kv::txn::types::{CommandNumber, Found, Locking, ScanRequest};
 use shardforge_planner::catalog::descriptor::IndexDescriptor;
 use shardforge_value::datum::Datum;
 use shardforge_value::nearest::VectorPoint;
@@ -34,24 +34,26 @@ pub(crate) struct VectorSearch<'a> {
     command: CommandNumber,
     cached: Arc<CachedGraph>,
     /// The keys that the transaction has written.
-    own: BTreeSet<Key>,
+    written_keys: BTreeSet<Key>,
 }
 
 impl<'a> VectorSearch<'a> {
     /// Returns `None` if the transaction cannot use a shared graph, or if the graph is too large.
     pub(crate) fn new(
-        (table, index): (&'a TableAccess, &'a IndexDescriptor),
+        table: &'a TableAccess,
+        index: &'a IndexDescriptor,
         command: CommandNumber,
         context: &'a ExecContext,
     ) -> Option<Self> {
         let (services, open) = (&context.services, &context.open);
         let own = open.txn.own_keys(&table.span(IndexId(0))).filter(|_| !open.has_own_catalog())?;
         let cached = services.common.vectors.open(
-            (&table.descriptor, index),
+            &table.descriptor,
+            index,
             services.analytic().vector_bytes,
             &services.clock,
         )?;
-        Some(Self { table, index, context, command, cached, own })
+        Some(Self { table, index, context, command, cached, written_keys: own })
     }
 
     /// Returns the keys of up to `count` rows, the nearest one first. Returns none if the graph is of no use.
@@ -68,7 +70,7 @@ impl<'a> VectorSearch<'a> {
         let written = txn.written_since(rows, &span, cached.valid.get().1, self.command).await?;
         let (at, mut unread) =
             (txn.timestamp_of(self.command), cached.unread.lock(&services.source.cells).await);
-        let ((first, last), mut apart) = (cached.valid.get(), self.own.clone());
+        let ((first, last), mut apart) = (cached.valid.get(), self.written_keys.clone());
         if last <= at {
             let keys = written.since(&span, last);
             cached
@@ -116,14 +118,14 @@ impl<'a> VectorSearch<'a> {
             )
         };
         while let Some(span) = unread.span.clone() {
-            unread.keys.extend(self.own.iter().cloned());
+            unread.keys.extend(self.written_keys.iter().cloned());
             unread.span = self.update_span(span).await?;
             if !fits() {
                 return Ok(false);
             }
         }
-        for keys in
-            Vec::from_iter(unread.keys.difference(&self.own).cloned()).chunks(limit::KEYS_READ_MAX)
+        for keys in Vec::from_iter(unread.keys.difference(&self.written_keys).cloned())
+            .chunks(limit::KEYS_READ_MAX)
         {
             let mut points = self.points_at(keys).await?.into_iter().peekable();
             for key in keys {
@@ -149,7 +151,7 @@ impl<'a> VectorSearch<'a> {
             wait: self.context.facts.wait,
         };
         let mut batch = self.context.open.txn.scan_as_of(request, self.command).await?;
-        batch.rows.retain(|row| !self.own.contains(&row.key));
+        batch.rows.retain(|row| !self.written_keys.contains(&row.key));
         let (points, graph) = (self.points(batch.rows).await?, &self.cached.graph);
         let mut read = span.scanned(batch.resume.as_ref(), false);
         while let Some(key) = graph.first_key(&read) {
@@ -167,10 +169,16 @@ impl<'a> VectorSearch<'a> {
     }
 
     async fn points_at(&self, keys: &[Key]) -> Result<Vec<(Key, VectorPoint)>, SqlError> {
-        let (keys, how) =
-            (self.table.routed(keys.to_vec())?, (LockMode::None, self.context.facts.wait));
-        let rows =
-            self.context.open.txn.read_routed(self.table.rows(), &keys, how, self.command).await?;
+        let (keys, locking) = (
+            self.table.routed(keys.to_vec())?,
+            Locking { mode: LockMode::None, wait: self.context.facts.wait },
+        );
+        let rows = self
+            .context
+            .open
+            .txn
+            .read_routed(self.table.rows(), &keys, locking, self.command)
+            .await?;
         self.points(rows.into_iter().flatten().collect()).await
     }
 

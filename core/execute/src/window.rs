@@ -41,7 +41,8 @@ pub(crate) struct WindowOp {
 
 impl WindowOp {
     pub(crate) fn new(
-        (input, width): (BoxOperator, usize),
+        input: BoxOperator,
+        width: usize,
         keys: Vec<Expr>,
         order: &[SortKey],
         calls: &[WindowCall],

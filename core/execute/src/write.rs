@@ -34,7 +34,7 @@ use shardforge_base::work;
 use shardforge_kv::knob;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::types::{CommandNumber, RowWrite, WriteKind};
+use shardforge_kv::txn::types::{CommandNumber, Locking, RowWrite, WriteKind};
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::catalog::counters::RowEvent;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
@@ -223,7 +223,8 @@ impl<'a> TableWriter<'a> {
         }
         trigger::fire(
             &self.access.descriptor,
-            (kind | TriggerKind::ROW, &self.assigned),
+            kind | TriggerKind::ROW,
+            &self.assigned,
             old,
             new,
             self.context,
@@ -268,9 +269,9 @@ impl<'a> TableWriter<'a> {
         {
             return Ok(());
         }
-        let how = (LockMode::NoKeyExclusive, context.facts.wait);
+        let locking = Locking { mode: LockMode::NoKeyExclusive, wait: context.facts.wait };
         let now =
-            Box::pin(self.access.lock(txn, vec![old.key.clone()], how, CommandNumber::NEWEST))
+            Box::pin(self.access.lock(txn, vec![old.key.clone()], locking, CommandNumber::NEWEST))
                 .await?
                 .pop()
                 .flatten();
@@ -296,10 +297,10 @@ impl<'a> TableWriter<'a> {
             }
         }
         let named = self.routing.as_ref().map_or(&self.access, |own| &own.table);
-        constraints::check_policies(named, self.context, (command, true), row).await?;
+        constraints::check_policies(named, self.context, command, true, row).await?;
         constraints::check(&self.access, self.context, command, row).await?;
         if named.descriptor.parent.is_some() || self.access.descriptor.partitioning.is_some() {
-            Box::pin(partition::check_bound(&self.access, (command, row), self.context)).await?;
+            Box::pin(partition::check_bound(&self.access, command, row, self.context)).await?;
         }
         Ok(())
     }
@@ -328,7 +329,7 @@ impl<'a> TableWriter<'a> {
         let (key, hash) = self.new_key(row)?;
         let bytes = self.encode(self.first_stamp, row)?;
         self.context.open.count_rows(self.access.descriptor.oid, RowEvent::Inserted, 1);
-        self.put_new(row, (key, hash), bytes).await
+        self.put_new(row, key, hash, bytes).await
     }
 
     /// Inserts a row of another table with the same columns. `old` is its encoding. `row` needs values only for the
@@ -336,7 +337,7 @@ impl<'a> TableWriter<'a> {
     pub async fn insert_again(&mut self, row: &[Datum], old: &[u8]) -> Result<(), SqlError> {
         let (key, hash) = self.new_key(row)?;
         let bytes = Bytes::copy_from_slice(old);
-        self.put_new(row, (key, hash), bytes).await
+        self.put_new(row, key, hash, bytes).await
     }
 
     fn new_key(&self, row: &[Datum]) -> Result<(Key, u16), SqlError> {
@@ -346,7 +347,8 @@ impl<'a> TableWriter<'a> {
     async fn put_new(
         &mut self,
         row: &[Datum],
-        (key, hash): (Key, u16),
+        key: Key,
+        hash: u16,
         bytes: Bytes,
     ) -> Result<(), SqlError> {
         let bytes = self.put_large(&key, hash, bytes)?;

@@ -141,7 +141,7 @@ pub(crate) async fn locks(source: &Source<'_>) -> Vec<Row> {
                 };
                 let Some(oid) = tables.get(&table) else { continue };
                 let waits =
-                    is_closed && all.iter().any(|other| session.awaits_user((table, what), other));
+                    is_closed && all.iter().any(|other| session.awaits_user(table, what, other));
                 let line = line(mode, !waits).text("locktype", "relation");
                 rows.push(line.oid("database", source.database).oid("relation", *oid).done());
             }
@@ -215,7 +215,7 @@ pub(crate) fn index_builds(source: &Source<'_>) -> Vec<Row> {
                         "CREATE INDEX CONCURRENTLY"
                     },
                 );
-            rows.push(with_progress(line, source, table, (build.session.0, index)).done());
+            rows.push(with_progress(line, source, table, build.session.0, index).done());
         }
     }
     rows
@@ -234,7 +234,7 @@ pub(crate) fn table_jobs(source: &Source<'_>) -> Vec<Row> {
                     constraint.map_or("REFRESH MATERIALIZED VIEW", |_| "VALIDATE CONSTRAINT"),
                 )
                 .text("name", constraint.unwrap_or(&table.name));
-            rows.push(with_progress(line, source, table, (job.session.0, job.object)).done());
+            rows.push(with_progress(line, source, table, job.session.0, job.object).done());
         }
     }
     rows
@@ -245,7 +245,8 @@ fn with_progress(
     line: RowBuilder,
     source: &Source<'_>,
     table: &TableDescriptor,
-    (process, object): (u32, u32),
+    process: u32,
+    object: u32,
 ) -> RowBuilder {
     let (services, authority) =
         (&source.context.services, source.context.authority(&source.catalog));

@@ -125,7 +125,7 @@ pub(crate) fn over_table(
     stored: &StoredSql,
     pretty: bool,
 ) -> String {
-    of_kind(context, table, (stored, StoredKind::Key(table)), pretty)
+    of_kind(context, table, stored, StoredKind::Key(table), pretty)
 }
 
 fn printed(
@@ -162,14 +162,15 @@ pub(crate) fn value(
 fn of_kind(
     context: &ExecContext,
     table: &TableDescriptor,
-    (stored, kind): (&StoredSql, StoredKind<'_>),
+    stored: &StoredSql,
+    kind: StoredKind<'_>,
     pretty: bool,
 ) -> String {
     let Ok(catalog) = context.catalog() else { return stored.over(table) };
     let spelling = spelling(context, &catalog);
     printed(context, (stored, kind), pretty).map(|own| own.text).unwrap_or_else(|| {
         let members = MemberUses::of_expression(stored, kind, &spelling.scope);
-        spelling.shown((stored, &members), &BTreeMap::new(), |name| stored.column_name(name, table))
+        spelling.shown(stored, &members, &BTreeMap::new(), |name| stored.column_name(name, table))
     })
 }
 
@@ -187,7 +188,7 @@ pub(crate) fn trigger_condition(
         .map(|own| own.text)
         .unwrap_or_else(|| {
             let members = kind.map(|kind| MemberUses::of_expression(stored, kind, &spelling.scope));
-            spelling.shown((stored, &members.unwrap_or_default()), &BTreeMap::new(), |name| {
+            spelling.shown(stored, &members.unwrap_or_default(), &BTreeMap::new(), |name| {
                 Some(format!("{}.{}", name.schema()?, stored.column_name(name, table)?))
             })
         })
@@ -291,7 +292,7 @@ pub(crate) fn view(
     };
     let tables = tables_of(context, catalog, view);
     let members = MemberUses::of_view(view, &names);
-    let query = spelling(context, catalog).shown((&view.query, &members), &tables, column);
+    let query = spelling(context, catalog).shown(&view.query, &members, &tables, column);
     if !shardforge_planner::bind::renames_columns(view, &super::scope(context, catalog)) {
         return format!(" {query};");
     }
@@ -325,7 +326,7 @@ pub(crate) fn policy_condition(
         })
     };
     let members = MemberUses::of_view(view, &names);
-    let query = spelling(context, catalog).shown((&view.query, &members), &tables, column);
+    let query = spelling(context, catalog).shown(&view.query, &members, &tables, column);
     let text = query.split_once("WHERE ").unwrap_or_default().1;
     // The query has added parentheses. A condition from a dump has its own.
     let is_enclosed = |own: &&str| inside(own).is_some_and(|own| parse_expression(own).is_ok());
@@ -349,7 +350,7 @@ pub(crate) fn body(context: &ExecContext, routine: &RoutineDescriptor) -> Option
     // The parts contain the names of fields. Several relations can have a column with one name.
     body.resolved.fields.clear();
     let members = MemberUses::of_body(&shared, &names);
-    Some(spelling(context, &catalog).shown((&body, &members), &parts, |_| None))
+    Some(spelling(context, &catalog).shown(&body, &members, &parts, |_| None))
 }
 
 /// Returns the ends and the new texts of the names in a body by their positions. Returns `None` if no relation has changed.
@@ -372,7 +373,7 @@ fn changed_parts(
         is_changed |= relation.name() != mention.name.name().text;
         named.push((
             mention,
-            aliased(relation_name(context, catalog, relation), relation, &table, (text, &uses)),
+            aliased(relation_name(context, catalog, relation), relation, &table, text, &uses),
         ));
     }
     for (name, oid) in all.targets {
@@ -426,7 +427,8 @@ fn tables_of(
             relation_name(context, catalog, relation),
             relation,
             table,
-            (&view.query.text, &view.uses),
+            &view.query.text,
+            &view.uses,
         ),
         None => super::views::by_oid(table.oid)
             .map(|view| format!("{}.{} {}", view.schema, view.name, identifier(&table.name)))
@@ -443,7 +445,8 @@ fn aliased(
     name: String,
     relation: &Relation,
     table: &ViewTable,
-    (text, uses): (&str, &[ViewUse]),
+    text: &str,
+    uses: &[ViewUse],
 ) -> String {
     let present: Vec<(u16, &str)> = match relation {
         Relation::Table(own) => own.columns.iter().map(|c| (c.id, c.name.as_str())).collect(),
@@ -521,7 +524,7 @@ pub(crate) fn default(
     }
     let shared = Rc::new(table.clone());
     let kind = StoredKind::Computed(&shared, table.ordinal(&column.name)?);
-    Some(of_kind(context, table, (text, kind), pretty))
+    Some(of_kind(context, table, text, kind, pretty))
 }
 
 /// Returns the operator class in the definition of the key at a position, with its parameters.

@@ -192,7 +192,7 @@ impl Edges<'_> {
         if let (TypeShape::Composite(_), DataType::Row(row)) = (&ty.shape, values) {
             for (id, (at, field)) in (0..).zip(row.types().enumerate()) {
                 let collation = self.source.catalog.field_collation(row, at);
-                self.of_column(column(own.1, id), (field, row.rules_at(at)), collation);
+                self.of_column(column(own.1, id), field, row.rules_at(at), collation);
             }
         }
         if let TypeShape::Domain(domain) = &ty.shape {
@@ -233,7 +233,7 @@ impl Edges<'_> {
         let rules = super::types::view_rules(self.source, view);
         for (id, (it, rules)) in (0..).zip(view.columns.iter().zip(&*rules)) {
             let collation = view.settings.collations.get(&usize::from(id)).copied();
-            self.of_column(column(view.oid, id), (&it.ty, *rules), collation);
+            self.of_column(column(view.oid, id), &it.ty, *rules, collation);
         }
     }
 
@@ -241,7 +241,8 @@ impl Edges<'_> {
     fn of_column(
         &mut self,
         user: Address,
-        (ty, rules): (&DataType, TypeRules),
+        ty: &DataType,
+        rules: TypeRules,
         collation: Option<u32>,
     ) {
         let oid = super::types::declared(ty, rules).0;
@@ -270,7 +271,7 @@ impl Edges<'_> {
             self.add(own, (RELATION, parent.oid, 0), "a");
         }
         for it in &table.columns {
-            self.of_column(column(oid, it.id), (&it.ty, it.rules), it.tuning.collation);
+            self.of_column(column(oid, it.id), &it.ty, it.rules, it.tuning.collation);
         }
         if let Some(it) = &table.partitioning {
             let keys =

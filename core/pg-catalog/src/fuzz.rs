@@ -156,7 +156,7 @@ fn table(
         hidden_rowid: keys.is_empty(),
         shard_key: keys.first().map(|key| key.to_vec()).unwrap_or_default(),
         next_index: keys.len().max(1) as u32,
-        ..TableDescriptor::new(oid, 5, ("public", name), 10)
+        ..TableDescriptor::new(oid, 5, "public", name, 10)
     })
 }
 

@@ -125,7 +125,7 @@ async fn columns(source: &Source<'_>) -> Vec<Row> {
         for column in &table.columns {
             let text = definition::default(source.context, table, column, false);
             let at = usize::from(column.id);
-            let line = column_row(source, (&table.schema, &table.name), (at, text), column);
+            let line = column_row(source, &table.schema, &table.name, at, text, column);
             rows.push(identity(source, table, column).into_iter().fold(line, with_identity).done());
         }
     }
@@ -137,7 +137,7 @@ async fn columns(source: &Source<'_>) -> Vec<Row> {
         let updatable = updatable_columns(view, None, &scope);
         for (at, column) in table.columns.iter().enumerate() {
             let text = definition::default(source.context, &table, column, false);
-            let line = column_row(source, (&view.schema, &view.name), (at, text), column);
+            let line = column_row(source, &view.schema, &view.name, at, text, column);
             rows.push(
                 line.text("is_updatable", answer(updatable.as_ref().is_some_and(|all| all[at])))
                     .done(),
@@ -188,8 +188,10 @@ fn number_limits(ty: &DataType) -> (Option<i32>, Option<i32>, Option<i32>) {
 
 fn column_row(
     source: &Source<'_>,
-    (schema, table): (&str, &str),
-    (at, default): (usize, Option<String>),
+    schema: &str,
+    table: &str,
+    at: usize,
+    default: Option<String>,
     column: &ColumnDescriptor,
 ) -> RowBuilder {
     let is_identity = column.generated.is_some() && !column.is_computed();

@@ -47,7 +47,7 @@ pub(crate) async fn rows(source: &Source<'_>) -> Vec<Row> {
         for origin in whole.filter_map(|(oid, _)| origin(source, *oid, &sources)) {
             match is_standard {
                 true => rows.extend(usage(source, relation, &origin)),
-                false => rows.extend(lineage(source, (relation, kind), &origin)),
+                false => rows.extend(lineage(source, relation, kind, &origin)),
             }
         }
     }
@@ -111,7 +111,7 @@ fn usage(source: &Source<'_>, view: &Relation, origin: &Origin<'_>) -> Vec<Row> 
 }
 
 /// Returns a row for each column, or one row with NULL if the query names none.
-fn lineage(source: &Source<'_>, (made, kind): (&Relation, &str), origin: &Origin<'_>) -> Vec<Row> {
+fn lineage(source: &Source<'_>, made: &Relation, kind: &str, origin: &Origin<'_>) -> Vec<Row> {
     let line = |column: Datum| {
         let line = source.line().oid("relid", made.oid()).text("kind", kind);
         let line = line.text("schemaname", made.schema()).text("relname", made.name());

@@ -21,7 +21,8 @@ fn listed(source: &Source<'_>) -> impl Iterator<Item = (&'static OperatorClass, 
 pub(crate) fn of_key(
     source: &Source<'_>,
     method: &str,
-    (table, index): (&TableDescriptor, &IndexDescriptor),
+    table: &TableDescriptor,
+    index: &IndexDescriptor,
     at: usize,
 ) -> u32 {
     let scope = super::scope(source.context, &source.catalog);

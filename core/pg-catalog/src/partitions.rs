@@ -65,7 +65,8 @@ pub(crate) fn partitioned(source: &Source<'_>) -> Vec<Row> {
                             super::operator_classes::of_key(
                                 source,
                                 own.strategy.method(),
-                                (table, &own.key),
+                                table,
+                                &own.key,
                                 at,
                             )
                         }),
@@ -200,8 +201,11 @@ pub fn constraint_text(
             };
             all.splice(
                 ..0,
-                BoundText { keys: key_texts(context, table, own), shown }
-                    .conditions((table.oid, own), own.bound_of(part.oid)?),
+                BoundText { keys: key_texts(context, table, own), shown }.conditions(
+                    table.oid,
+                    own,
+                    own.bound_of(part.oid)?,
+                ),
             );
         }
     }
@@ -225,7 +229,8 @@ struct BoundText<'a> {
 impl BoundText<'_> {
     fn conditions(
         &self,
-        (oid, own): (u32, &Partitioning),
+        oid: u32,
+        own: &Partitioning,
         bound: &PartitionBound<Datum>,
     ) -> Vec<String> {
         let are_set = || self.keys.iter().map(|key| format!("({key} IS NOT NULL)"));

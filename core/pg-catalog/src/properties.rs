@@ -30,7 +30,7 @@ pub(crate) fn relation_is_updatable(
     oid: u32,
     with_triggers: bool,
 ) -> Outcome {
-    Ok(Datum::Int4(changes(context, &*context.catalog()?, (oid, None), with_triggers)))
+    Ok(Datum::Int4(changes(context, &*context.catalog()?, oid, None, with_triggers)))
 }
 
 pub(crate) fn column_is_updatable(
@@ -42,7 +42,7 @@ pub(crate) fn column_is_updatable(
     let Ok(at) = usize::try_from(number - 1) else { return Ok(Datum::Bool(false)) };
     let needed = CHANGES[0].1 | CHANGES[2].1;
     Ok(Datum::Bool(
-        changes(context, &*context.catalog()?, (oid, Some(at)), with_triggers) & needed == needed,
+        changes(context, &*context.catalog()?, oid, Some(at), with_triggers) & needed == needed,
     ))
 }
 
@@ -103,7 +103,8 @@ pub(crate) fn view_is_updatable(
 fn changes(
     context: &ExecContext,
     catalog: &Catalog,
-    (oid, column): (u32, Option<usize>),
+    oid: u32,
+    column: Option<usize>,
     with_triggers: bool,
 ) -> i32 {
     let accepts = |event: u8| match catalog.view_by_oid(oid) {

@@ -271,7 +271,7 @@ pub(crate) fn indexes(source: &Source<'_>) -> Vec<Row> {
         let collation = |at| super::tuning::of_key(table, index, at).collation.unwrap_or(0);
         let collations = (0..index.columns.len()).map(collation).map(Datum::Oid);
         let method = index.options.method_name();
-        let class = |at| super::operator_classes::of_key(source, method, (table, index), at);
+        let class = |at| super::operator_classes::of_key(source, method, table, index, at);
         let classes = (0..index.columns.len()).map(class).map(Datum::Oid);
         source
             .line()

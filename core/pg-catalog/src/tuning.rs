@@ -119,7 +119,7 @@ pub(crate) fn statistics_are_visible(context: &ExecContext, oid: u32) -> Result<
     let first = context
         .path(&catalog)
         .iter()
-        .find_map(|schema| catalog.statistics_named((table.database, schema), &own.name));
+        .find_map(|schema| catalog.statistics_named(table.database, schema, &own.name));
     Ok(Datum::Bool(first.is_some_and(|first| first.1.oid == oid)))
 }
 

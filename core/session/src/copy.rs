@@ -56,19 +56,20 @@ impl Session {
                 let table = ddl::used_table(
                     &context,
                     name,
-                    (TableUse::Read, privilege::SELECT),
+                    TableUse::Read,
+                    privilege::SELECT,
                     context.facts.wait,
                 )
                 .await?;
                 let ordinals = read::columns(&table, columns)?;
                 let names = ordinals.iter().map(|at| table.columns[*at].name.as_str());
                 let statement = select_columns(name, table.partitioning.is_none(), names);
-                let plan = self.plan_once(&statement, (&[], &[], &[]), open).await?;
+                let plan = self.plan_once(&statement, &[], &[], &[], open).await?;
                 self.copy_out(copy, &plan, &context).await?
             }
             (CopySource::Query(query), false) => {
                 let statement = Statement::Query(query.clone());
-                let plan = self.plan_once(&statement, (&[], &[], &[]), open).await?;
+                let plan = self.plan_once(&statement, &[], &[], &[], open).await?;
                 self.copy_out(copy, &plan, &context).await?
             }
         };
@@ -83,13 +84,9 @@ impl Session {
         columns: &[Name],
         context: &Rc<ExecContext>,
     ) -> Result<u64, SqlError> {
-        let table = ddl::used_table(
-            context,
-            name,
-            (TableUse::Write, privilege::INSERT),
-            context.facts.wait,
-        )
-        .await?;
+        let table =
+            ddl::used_table(context, name, TableUse::Write, privilege::INSERT, context.facts.wait)
+                .await?;
         let table = with_referenced(table, context).await?;
         let (catalog, oid) = (context.catalog()?, table.oid);
         for at in read::columns(&table, columns)? {

@@ -168,7 +168,8 @@ impl Session {
     /// Executes a portal again after an error, if the cause is a change of columns that the client has not received.
     pub(crate) async fn execute_renewed(
         &mut self,
-        (name, rows_max): (&str, u32),
+        name: &str,
+        rows_max: u32,
         mut error: SqlError,
     ) -> Result<(), SqlError> {
         for _ in 0..knob::statement_plans_max() {

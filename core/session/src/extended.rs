@@ -422,7 +422,7 @@ impl Session {
         self.begin_running(&text);
         let mut result = self.continue_portal(name, rows_max).await;
         if let Err(error) = result {
-            result = Box::pin(self.execute_renewed((name, rows_max), error)).await;
+            result = Box::pin(self.execute_renewed(name, rows_max, error)).await;
         }
         self.just_parsed = None;
         result

@@ -64,7 +64,8 @@ impl Session {
     }
 
     /// Removes the notifications of a statement that is repeated.
-    pub(crate) fn rewind_notifications(&self, (mark, routines): (NotificationMark, RoutineMark)) {
+    pub(crate) fn rewind_notifications(&self, marks: (NotificationMark, RoutineMark)) {
+        let (mark, routines) = marks;
         if let Some(open) = &self.transactions.open {
             open.notifications().borrow_mut().rewind(mark);
             open.routines.borrow_mut().rewind(routines);

@@ -37,7 +37,9 @@ impl Session {
                     let Some(statement) = &prepared.statement else { return Ok(planned) };
                     return Box::pin(self.plan_once(
                         statement,
-                        (&prepared.parameters, &prepared.rules, values),
+                        &prepared.parameters,
+                        &prepared.rules,
+                        values,
                         open,
                     ))
                     .await;
@@ -53,7 +55,9 @@ impl Session {
     pub(crate) async fn plan_once(
         &self,
         statement: &Statement,
-        (types, rules, values): (&[DataType], &[TypeRules], &[Datum]),
+        types: &[DataType],
+        rules: &[TypeRules],
+        values: &[Datum],
         open: &Rc<OpenTransaction>,
     ) -> Result<Rc<Planned>, SqlError> {
         for _ in 0..knob::statement_plans_max() {

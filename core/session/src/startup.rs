@@ -41,7 +41,7 @@ impl Session {
             ClientRequest::Cancel { .. } | ClientRequest::Terminate => return Err(End::Quietly),
             _ => return Err(violation("expected a start-up message")),
         };
-        let login = (user, database, parameters);
+
         let state = match entrance {
             Entrance::Connection(_) => self.instance.login_catalog().await,
             // The node may have begun to drain since the login of the call.
@@ -53,7 +53,7 @@ impl Session {
         };
         let LoginCatalog { catalog, is_stale } = state.map_err(End::Fatal)?;
         // The level may come from the defaults of the role. An error of a stale catalog may be wrong, so the client tries elsewhere.
-        match self.log_in(&catalog, entrance, login).await {
+        match self.log_in(&catalog, entrance, user, database, parameters).await {
             current if !is_stale => current,
             Ok(()) if !self.default_modes().allows_stale => Err(End::Fatal(no_majority())),
             Err(End::Fatal(error)) => {
@@ -68,7 +68,9 @@ impl Session {
         &mut self,
         catalog: &Catalog,
         entrance: &Entrance,
-        (user, database, parameters): (String, String, Vec<(String, String)>),
+        user: String,
+        database: String,
+        parameters: Vec<(String, String)>,
     ) -> Flow {
         self.is_of_call = matches!(entrance, Entrance::Call(_));
         self.is_job = matches!(entrance, Entrance::Call(caller) if caller.is_job);

@@ -171,7 +171,7 @@ impl Session {
             (name, Some(value)) if self.set_mode(name, value)? => {}
             (name, value) if is_role(name) => {
                 let catalog = self.last_catalog();
-                self.settings.set_role((name, value.as_deref()), &catalog, scope, in_block)?;
+                self.settings.set_role(name, value.as_deref(), &catalog, scope, in_block)?;
             }
             (name, Some(value)) => self.settings.set(name, value, scope, in_block)?,
             (name, None) => self.settings.reset(name, scope, in_block)?,
@@ -182,12 +182,9 @@ impl Session {
     fn reset(&mut self, name: Option<&str>) -> Result<String, SqlError> {
         let in_block = self.in_block();
         match name {
-            Some(name) if is_role(name) => self.settings.set_role(
-                (name, None),
-                &Catalog::default(),
-                Scope::Session,
-                in_block,
-            )?,
+            Some(name) if is_role(name) => {
+                self.settings.set_role(name, None, &Catalog::default(), Scope::Session, in_block)?
+            }
             Some(name) => {
                 authorize_change(name, self.authority(&self.last_catalog()))?;
                 self.settings.reset(name, Scope::Session, in_block)?
@@ -431,7 +428,9 @@ impl Session {
         let plan = self
             .plan_once(
                 named.unwrap_or(statement),
-                (&prepared.parameters, &prepared.rules, &values),
+                &prepared.parameters,
+                &prepared.rules,
+                &values,
                 open,
             )
             .await?;

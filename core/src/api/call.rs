@@ -71,7 +71,8 @@ impl<'a> RunningCall<'a> {
     pub(super) async fn perform(
         server: &'a ApiServer,
         instance: &'a Rc<Instance>,
-        (token, control): (Token, &'a CallControl),
+        token: Token,
+        control: &'a CallControl,
         ApiRequest { origin, credential, call, options }: ApiRequest,
     ) -> Result<ApiAnswer, SqlError> {
         let (clock, login_timeout) =
@@ -323,7 +324,7 @@ impl<'a> RunningCall<'a> {
         let portal = format!("api{}", session.portals.get());
         let values = statement.parameter_sets.first().map_or(&[][..], Vec::as_slice);
         let fetched = self
-            .start_portal(&session.dialogue, (Some(&statement.sql), values), (&portal, rows_max))
+            .start_portal(&session.dialogue, Some(&statement.sql), values, &portal, rows_max)
             .await;
         self.leave_cursor(&session, &portal, fetched).await
     }

@@ -80,7 +80,7 @@ impl ApiServer {
         let (server, control) = (Rc::clone(self), Rc::new(CallControl::default()));
         self.calls.borrow_mut().insert(token, Rc::clone(&control));
         instance.services.clock.clone().spawn_detached(async move {
-            let answer = RunningCall::perform(&server, &instance, (token, &control), request).await;
+            let answer = RunningCall::perform(&server, &instance, token, &control, request).await;
             server.answer(token, answer);
         });
     }

@@ -68,7 +68,7 @@ impl RunningCall<'_> {
         for statement in statements {
             for (number, values) in statement.parameter_sets.iter().enumerate() {
                 let sql = (number == 0).then_some(statement.sql.as_str());
-                results.push(self.start_portal(dialogue, (sql, values), ("", 0)).await?.0);
+                results.push(self.start_portal(dialogue, sql, values, "", 0).await?.0);
                 // Many short statements would keep other clients waiting.
                 if results.len().is_multiple_of(8) {
                     self.instance.services.clock.pause().await;
@@ -83,8 +83,10 @@ impl RunningCall<'_> {
     pub(super) async fn start_portal(
         &mut self,
         dialogue: &Dialogue,
-        (sql, values): (Option<&str>, &[Option<Bytes>]),
-        (portal, rows_max): (&str, u32),
+        sql: Option<&str>,
+        values: &[Option<Bytes>],
+        portal: &str,
+        rows_max: u32,
     ) -> Result<ResultPart, SqlError> {
         self.check_stop()?;
         let parse = |sql: &str| ClientRequest::Parse {

@@ -193,7 +193,10 @@ fn is_sole_voter(me: NodeId, cluster: Option<&ClusterRecord>, log: &RecoveredLog
 }
 
 /// Creates a log record with a node's own data.
-pub(super) fn meta<T: serde::Serialize>((key, format): (u8, Format), value: &T) -> LogRecord {
+pub(super) fn meta<T: serde::Serialize>(
+    identity::MetaKey { key, format }: identity::MetaKey,
+    value: &T,
+) -> LogRecord {
     LogRecord::NodeMeta { key, bytes: to_versioned(format, value) }
 }
 

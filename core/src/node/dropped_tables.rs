@@ -151,7 +151,8 @@ impl MissingPlaces {
     }
 }
 
-fn exists(catalog: &Catalog, (_, table, index): Place) -> bool {
+fn exists(catalog: &Catalog, place: Place) -> bool {
+    let (_, table, index) = place;
     catalog.table_of_rows(table).is_some_and(|table| {
         index.is_none_or(|index| table.stored_indexes().any(|own| own == index))
     })

@@ -22,14 +22,23 @@ use shardforge_kv::shard::map::{DATA_SHARDS_MAX, ShardMap};
 use shardforge_kv::shard::topology::{Member, NodeRecord, Replicas, ShardRecord, Topology};
 use shardforge_sql::protocol::ScramVerifier;
 
+/// Identifies one of the node's own records in its log.
+#[derive(Clone, Copy)]
+pub(super) struct MetaKey {
+    /// The key of the record.
+    pub(super) key: u8,
+    /// The format of its value.
+    pub(super) format: Format,
+}
+
 /// Keys of the node records in the log, and their formats.
-pub(super) const KEY_NODE: (u8, Format) = (1, format::NODE_ID);
-pub(super) const KEY_INCARNATION: (u8, Format) = (2, format::INCARNATION);
-pub(super) const KEY_CLUSTER: (u8, Format) = (3, format::CLUSTER);
-pub(super) const KEY_PEERS: (u8, Format) = (4, format::PEERS);
-pub(super) const KEY_VERSION: (u8, Format) = (5, format::CLUSTER_VERSION);
-pub(super) const KEY_STARTS: (u8, Format) = (6, format::INCARNATION);
-pub(super) const KEY_MARKS: (u8, Format) = (7, format::PEERS);
+pub(super) const KEY_NODE: MetaKey = MetaKey { key: 1, format: format::NODE_ID };
+pub(super) const KEY_INCARNATION: MetaKey = MetaKey { key: 2, format: format::INCARNATION };
+pub(super) const KEY_CLUSTER: MetaKey = MetaKey { key: 3, format: format::CLUSTER };
+pub(super) const KEY_PEERS: MetaKey = MetaKey { key: 4, format: format::PEERS };
+pub(super) const KEY_VERSION: MetaKey = MetaKey { key: 5, format: format::CLUSTER_VERSION };
+pub(super) const KEY_STARTS: MetaKey = MetaKey { key: 6, format: format::INCARNATION };
+pub(super) const KEY_MARKS: MetaKey = MetaKey { key: 7, format: format::PEERS };
 
 /// A cluster as `init` has created it.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -111,7 +120,7 @@ impl Identity {
         identity.history = read(records, KEY_STARTS)?.unwrap_or_default();
         identity.marks = read(records, KEY_MARKS)?.unwrap_or_default();
         identity.version = read(records, KEY_VERSION)?.unwrap_or_default();
-        if let Some(bytes) = records.get(&KEY_CLUSTER.0) {
+        if let Some(bytes) = records.get(&KEY_CLUSTER.key) {
             let cluster: ClusterRecord = from_versioned(format::CLUSTER, bytes)?;
             identity.version = identity.version.max(cluster.version);
             identity.peers.clone_from(&cluster.members);
@@ -126,7 +135,7 @@ impl Identity {
 
 fn read<T: DeserializeOwned>(
     records: &BTreeMap<u8, Bytes>,
-    (key, format): (u8, Format),
+    MetaKey { key, format }: MetaKey,
 ) -> Result<Option<T>, CodecError> {
     records.get(&key).map(|bytes| from_versioned(format, bytes)).transpose()
 }

@@ -115,7 +115,7 @@ fn next_step(shared: &Shared, host: &ShardHost, record: &ShardRecord) -> Progres
     let mut current: BTreeSet<NodeId> = members.membership.members.keys().copied().collect();
     current.retain(|node| *node == shared.me() || is_fit(shared, host, *node));
     let target = record.target();
-    members.membership.next_step((&target.voters, &target.all()), shared.me(), &current)
+    members.membership.next_step(&target.voters, &target.all(), shared.me(), &current)
 }
 
 /// Takes one step. Returns `None` if no further one is possible now.
@@ -132,7 +132,7 @@ async fn step(shared: &Rc<Shared>, host: &Rc<ShardHost>) -> Option<()> {
             None
         }
         Progress::Change(change) => {
-            let changed = host.group.change_members((term, host.group.members().position), change);
+            let changed = host.group.change_members(term, host.group.members().position, change);
             shared.step.timeout(knob::move_change_timeout(), changed).await.ok()?.ok()?;
             shardforge_kv::mark!(MembersChanged, shard);
             send_orders(shared, host);
@@ -141,11 +141,11 @@ async fn step(shared: &Rc<Shared>, host: &Rc<ShardHost>) -> Option<()> {
         Progress::Done => {
             let revision = record.moving.as_ref()?.revision;
             shardforge_kv::mark!(MoveSettling, shard);
-            let settle = |topology: &mut Topology| {
-                topology.settle(shard, revision);
+            let mark_placed = |topology: &mut Topology| {
+                topology.mark_placed(shard, revision);
                 Ok(())
             };
-            topology::edit(shared, settle).await.ok()?;
+            topology::edit(shared, mark_placed).await.ok()?;
             let voters: Vec<String> =
                 record.target().voters.iter().map(NodeId::to_string).collect();
             shared.log(LogLevel::Info, format!("{shard} has the voters {}", voters.join(", ")));

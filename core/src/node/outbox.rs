@@ -35,12 +35,22 @@ pub(super) struct LogBatch {
     pub(super) waiters: Vec<OnDurable>,
 }
 
+/// The collected replies for one client.
+struct SessionReplies {
+    /// Its session.
+    session: SessionId,
+    /// The replies, in order.
+    replies: Vec<ClientReply>,
+    /// Whether to close its connection afterwards.
+    close: bool,
+}
+
 #[derive(Default)]
 struct Inner {
     effects: VecDeque<Effect>,
     frames: BTreeMap<NodeId, Vec<Bytes>>,
-    /// For each session, ordered by id: its replies, and whether to close its connection afterwards.
-    replies: Vec<(SessionId, Vec<ClientReply>, bool)>,
+    /// The replies of each session, ordered by its id.
+    replies: Vec<SessionReplies>,
     log: LogBatch,
     next_token: u64,
     waiters: FixedMap<Token, oneshot::Sender<StorageEvent>>,
@@ -52,11 +62,12 @@ struct Inner {
 
 impl Inner {
     /// Returns the entry of a session in `replies`.
-    fn replies_of(&mut self, session: SessionId) -> &mut (SessionId, Vec<ClientReply>, bool) {
-        let at = match self.replies.binary_search_by_key(&session, |(id, ..)| *id) {
+    fn replies_of(&mut self, session: SessionId) -> &mut SessionReplies {
+        let at = match self.replies.binary_search_by_key(&session, |entry| entry.session) {
             Ok(at) => at,
             Err(at) => {
-                self.replies.insert(at, (session, Vec::new(), false));
+                self.replies
+                    .insert(at, SessionReplies { session, replies: Vec::new(), close: false });
                 at
             }
         };
@@ -157,7 +168,7 @@ impl Outbox {
     /// Adds replies for a client.
     pub(super) fn reply(&self, session: SessionId, replies: Vec<ClientReply>) {
         let mut inner = self.inner.borrow_mut();
-        let held = &mut inner.replies_of(session).1;
+        let held = &mut inner.replies_of(session).replies;
         if held.is_empty() {
             *held = replies;
         } else {
@@ -167,7 +178,7 @@ impl Outbox {
 
     /// Closes a client's connection after its replies are sent.
     pub(super) fn close_client(&self, session: SessionId) {
-        self.inner.borrow_mut().replies_of(session).2 = true;
+        self.inner.borrow_mut().replies_of(session).close = true;
     }
 
     /// Adds records to the next log append. Calls `on_durable` as soon as they are durable.
@@ -203,7 +214,7 @@ impl Outbox {
     pub(super) fn flush_replies(&self) {
         let mut inner = self.inner.borrow_mut();
         let mut collected = std::mem::take(&mut inner.replies);
-        for (session, replies, close) in collected.drain(..) {
+        for SessionReplies { session, replies, close } in collected.drain(..) {
             if !replies.is_empty() {
                 inner.effects.push_back(Effect::AnswerClient { session, replies });
             }

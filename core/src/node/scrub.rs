@@ -113,8 +113,9 @@ impl Scrubber {
         &self,
         pin: Pin,
         is_urgent: bool,
-        (threshold, hashes): (Timestamp, HashRange),
+        counted: (Timestamp, HashRange),
     ) -> Option<u64> {
+        let (threshold, hashes) = counted;
         let (store, mut checksum) = (pin.0.clone(), RowChecksum::default());
         loop {
             if !is_urgent {

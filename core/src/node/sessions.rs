@@ -127,7 +127,7 @@ impl Sessions {
             && !instance.services.telemetry.ended.borrow().is_empty()
         {
             let began = self.step.now().mono;
-            instance.services.telemetry.settle(began, now().since(began), &mut observe);
+            instance.services.telemetry.count_ended(began, now().since(began), &mut observe);
         }
     }
 

@@ -95,7 +95,7 @@ async fn create_children(shared: &Rc<Shared>, parent: &ShardHost, retirement: &R
                 && parent.store.condition.generation().is_some()
                 && shared.replicas.begin(child)
             {
-                match copy_store(shared, parent, retirement, (child, hashes)).await {
+                match copy_store(shared, parent, retirement, child, hashes).await {
                     Ok(()) => open_child(shared, parent, retirement, child).await,
                     Err(error) => {
                         shardforge_kv::mark!(ChildCopyFailed, parent.shard);
@@ -120,7 +120,8 @@ async fn copy_store(
     shared: &Shared,
     parent: &ShardHost,
     retirement: &Retirement,
-    (child, hashes): (ShardId, HashRange),
+    child: ShardId,
+    hashes: HashRange,
 ) -> Result<(), StorageError> {
     let store =
         OutboxStore { outbox: shared.outbox.clone(), shard: child, condition: Rc::default() };

@@ -375,7 +375,7 @@ pub fn table() -> TableDescriptor {
         checks: vec![check],
         dropped: vec![dropped],
         foreign_keys: vec![foreign_key()],
-        ..TableDescriptor::new(16_384, 5, ("public", "t"), 10)
+        ..TableDescriptor::new(16_384, 5, "public", "t", 10)
     }
 }
 

@@ -245,9 +245,11 @@ impl Generator {
 
     fn comparison(
         &mut self,
-        (a, left): (String, Function<i64>),
-        (b, right): (String, Function<i64>),
+        first: (String, Function<i64>),
+        second: (String, Function<i64>),
     ) -> (String, Function<bool>) {
+        let (a, left) = first;
+        let (b, right) = second;
         let (sign, test) = self.pick(&[
             ("=", Ordering::is_eq as fn(Ordering) -> bool),
             ("<>", Ordering::is_ne),
@@ -539,15 +541,21 @@ impl Generator {
 
 type Condition = (String, Function<bool>);
 
-fn either((a, left): Condition, (b, right): Condition) -> Condition {
+fn either(first: Condition, second: Condition) -> Condition {
+    let (a, left) = first;
+    let (b, right) = second;
     (format!("({a} OR {b})"), Rc::new(move |row| any_of([left(row), right(row)].into_iter())))
 }
 
-fn only_if((a, test): Condition, (b, value): Condition) -> Condition {
+fn only_if(guard: Condition, guarded: Condition) -> Condition {
+    let (a, test) = guard;
+    let (b, value) = guarded;
     (format!("CASE WHEN {a} THEN {b} END"), Rc::new(move |row| test(row)?.then(|| value(row))?))
 }
 
-fn both((a, left): Condition, (b, right): Condition) -> Condition {
+fn both(first: Condition, second: Condition) -> Condition {
+    let (a, left) = first;
+    let (b, right) = second;
     (
         format!("({a} AND {b})"),
         Rc::new(move |row| {

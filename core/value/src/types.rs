@@ -238,12 +238,12 @@ impl DataType {
             Self::Array(element) => match &**element {
                 Self::Enum(ty) => ty.array_oid,
                 Self::Array(_) => element.oid() | NESTED_ARRAYS,
-                Self::Range(ty) => ty.own().array_oid,
+                Self::Range(ty) => ty.identity().array_oid,
                 Self::Row(ty) if ty.oid != 0 => ty.array_oid,
                 element => array_oid(element.oid()),
             },
             Self::Enum(ty) => ty.oid,
-            Self::Range(ty) => ty.own().oid,
+            Self::Range(ty) => ty.identity().oid,
             Self::Void => oid::VOID,
             Self::Compound(ty) => ty.oid,
             Self::Trigger => oid::TRIGGER,
@@ -351,7 +351,7 @@ impl DataType {
         match self {
             Self::Array(element) => format!("_{}", element.typname()),
             Self::Enum(ty) => ty.name.clone(),
-            Self::Range(ty) => ty.own().name.clone(),
+            Self::Range(ty) => ty.identity().name.clone(),
             Self::Row(ty) if ty.oid != 0 => ty.name.clone(),
             _ => self.row().map_or("unknown", |row| row.typname).to_owned(),
         }
@@ -378,7 +378,7 @@ impl DataType {
         match self {
             Self::Array(element) => format!("{}[]", element.base_name()).into(),
             Self::Enum(ty) => ty.shown().into(),
-            Self::Range(ty) => ty.own().shown().into(),
+            Self::Range(ty) => ty.identity().shown().into(),
             Self::Row(ty) if ty.oid != 0 => shown_name(&ty.schema, &ty.name).into(),
             _ => self.row().map_or("unknown", |row| row.name).into(),
         }

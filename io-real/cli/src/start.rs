@@ -253,7 +253,7 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
 
     let (completions, completed) = Completions::channel();
     let configured =
-        watch_surroundings(flags, settings, &completions, &metrics, (tls.clone(), audit.clone()))
+        watch_surroundings(flags, settings, &completions, &metrics, tls.clone(), audit.clone())
             .map_err(|error| Failure(Exit::Error, format!("cannot start: {error}")))?;
     let reports = completions.clone();
     let report = move |report| reports.send(log_input(report));
@@ -502,7 +502,8 @@ fn watch_surroundings(
     settings: &Settings,
     node: &Completions,
     metrics: &Metrics,
-    (tls, audit): (Option<Arc<Tls>>, AuditLog),
+    tls: Option<Arc<Tls>>,
+    audit: AuditLog,
 ) -> std::io::Result<watch::Receiver<Vec<ConfiguredKey>>> {
     let (to, gauge) = (node.clone(), metrics.disk_available.clone());
     let log = settings.data.join(LOG_FOLDER);

@@ -24,7 +24,8 @@ impl Target {
     /// Performs a call, and prints the line that `describe` makes of its answer.
     fn perform<C: OperatorCall>(
         &self,
-        (request, timeout): (C, Duration),
+        request: C,
+        timeout: Duration,
         on_progress: impl FnMut(C::Progress),
         describe: impl FnOnce(C::Answer) -> String,
     ) -> Exit {
@@ -72,12 +73,13 @@ impl NodeCommand {
                     eprintln!("{start}{progress}");
                     start = if std::io::stderr().is_terminal() { "\x1b[A\x1b[2K" } else { "" };
                 };
-                let call =
+                let (request, timeout) =
                     (RemoveNode { machine: number, timeout }, timeout.saturating_add(CALL_TIMEOUT));
-                target.perform(call, report, |node| format!("removed node={node}"))
+                target.perform(request, timeout, report, |node| format!("removed node={node}"))
             }
             Self::Keep { number, target } => target.perform(
-                (CancelRemoval(number), CALL_TIMEOUT),
+                CancelRemoval(number),
+                CALL_TIMEOUT,
                 |never| match never {},
                 |node| format!("kept node={node}"),
             ),
@@ -108,12 +110,14 @@ impl ClusterCommand {
     pub(crate) fn run(self) -> Exit {
         match self {
             Self::Finalize { without, target } => target.perform(
-                (Finalize { without }, CALL_TIMEOUT),
+                Finalize { without },
+                CALL_TIMEOUT,
                 |never| match never {},
                 |version| format!("finalized version={version}"),
             ),
             Self::SetFactor { factor, target } => target.perform(
-                (SetFactor(factor), CALL_TIMEOUT),
+                SetFactor(factor),
+                CALL_TIMEOUT,
                 |never| match never {},
                 |()| format!("set factor={factor}"),
             ),
@@ -157,7 +161,8 @@ impl ShardCommand {
                     format!("split shard={parent} into={}", children.map(interval).join(","))
                 };
                 target.perform(
-                    (SplitShard { shard, border: at }, CALL_TIMEOUT),
+                    SplitShard { shard, border: at },
+                    CALL_TIMEOUT,
                     |never| match never {},
                     describe,
                 )
@@ -171,7 +176,8 @@ impl ShardCommand {
                     )
                 };
                 target.perform(
-                    (MergeShards([shard, neighbour]), CALL_TIMEOUT),
+                    MergeShards([shard, neighbour]),
+                    CALL_TIMEOUT,
                     |never| match never {},
                     describe,
                 )

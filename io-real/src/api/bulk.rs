@@ -88,7 +88,7 @@ async fn perform(
             _ => Err(invalid("a load takes only data and a final frame")),
         }
     });
-    let mut loaded = pin!(transfer::load((caller, memory), (load, options), upload.boxed()));
+    let mut loaded = pin!(transfer::load(caller, memory, load, options, upload.boxed()));
     loop {
         tokio::select! {
             result = &mut loaded => return result,

@@ -76,8 +76,10 @@ pub(crate) struct Gateway {
 
 impl Gateway {
     pub(crate) fn new(
-        (settings, admission): (ApiSettings, Admission),
-        (registry, history): (Registry, Arc<History>),
+        settings: ApiSettings,
+        admission: Admission,
+        registry: Registry,
+        history: Arc<History>,
         [serving, stop]: [watch::Receiver<bool>; 2],
     ) -> (Arc<Self>, mpsc::UnboundedReceiver<Errand>) {
         let (errands, inbox) = mpsc::unbounded_channel();

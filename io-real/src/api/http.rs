@@ -359,7 +359,7 @@ async fn load(request: Request, encoding: Encoding) -> Answer {
         return Err(invalid("the parameter table is missing").into());
     };
     let upload = body.into_data_stream().map_err(|_| invalid("the request is incomplete"));
-    let result = transfer::load((&caller, memory), (load, options), upload.boxed()).await?;
+    let result = transfer::load(&caller, memory, load, options, upload.boxed()).await?;
     let body = encoding.encode(&result_set(result, encoding.style()), false);
     Ok(([("content-type", encoding.media_type(false))], body).into_response())
 }

@@ -118,8 +118,10 @@ impl Export {
 
 /// Performs a load for a caller that has logged in. It is rolled back after any error, and if the future is dropped early.
 pub(super) async fn load(
-    (caller, memory): (&Caller, Reservation),
-    (mut load, options): (ApiLoad, CallOptions),
+    caller: &Caller,
+    memory: Reservation,
+    mut load: ApiLoad,
+    options: CallOptions,
     upload: Upload<'_>,
 ) -> Result<ApiResult, SqlError> {
     let gateway = &caller.gateway;

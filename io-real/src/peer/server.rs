@@ -137,7 +137,7 @@ pub async fn serve<L: Listener>(
         .quic
         .map(|port| tokio::spawn(quic::accept(port, Arc::clone(&gate), server.peers.clone())));
     let accepting =
-        tokio::spawn(accept(listener, server.tls, gate, (accepted, server.peers.clone())));
+        tokio::spawn(accept(listener, server.tls, gate, accepted, server.peers.clone()));
     let peers = v1::peer_server::PeerServer::new(server.peers)
         .max_decoding_message_size(limit::PEER_FRAME_BYTES_MAX)
         .max_encoding_message_size(limit::PEER_FRAME_BYTES_MAX);
@@ -165,7 +165,8 @@ async fn accept<L: Listener>(
     mut listener: L,
     tls: Option<Arc<Tls>>,
     gate: Arc<Gate>,
-    (accepted, service): (Accepted, PeerService),
+    accepted: Accepted,
+    service: PeerService,
 ) {
     loop {
         let stream = match listener.accept().await {

@@ -102,7 +102,7 @@ impl TlsFiles {
 /// What one version of the files yields.
 struct Credentials {
     texts: [String; 3],
-    own: Certified,
+    certified: Certified,
     sql: Arc<ServerConfig>,
     api: Arc<ServerConfig>,
     peers: Arc<ServerConfig>,
@@ -117,7 +117,7 @@ struct Checked {
     provider: Arc<CryptoProvider>,
     roots: Arc<RootCertStore>,
     verifier: Arc<dyn ClientCertVerifier>,
-    own: Certified,
+    certified: Certified,
 }
 
 /// Returns the certificates of a file with their subjects, or `None` if it has none or a damaged one.
@@ -175,13 +175,14 @@ impl TlsFiles {
                 other => renew(format!("{own_file} cannot be used ({})", explained(other))),
             })?;
         }
-        Ok(Checked { chain, key, provider, roots, verifier, own })
+        Ok(Checked { chain, key, provider, roots, verifier, certified: own })
     }
 }
 
 impl Credentials {
     fn new(files: &TlsFiles, texts: [String; 3]) -> Fallible<Self> {
-        let Checked { chain, key, provider, roots, verifier, own } = files.check(&texts)?;
+        let Checked { chain, key, provider, roots, verifier, certified: own } =
+            files.check(&texts)?;
         let server = |protocol: &[u8], verifier| -> Fallible<_> {
             let mut config = ServerConfig::builder_with_provider(Arc::clone(&provider))
                 .with_safe_default_protocol_versions()?
@@ -208,7 +209,7 @@ impl Credentials {
         let mut scram = ScramServerAuth::new();
         let binding =
             scram.configure_certificate(texts[0].as_bytes()).ok().map(|()| Arc::new(scram));
-        Ok(Self { texts, own, sql, api, peers, client: Arc::new(client), binding })
+        Ok(Self { texts, certified: own, sql, api, peers, client: Arc::new(client), binding })
     }
 }
 
@@ -295,7 +296,7 @@ impl Tls {
 
     /// The identity in the own certificate.
     pub fn identity(&self) -> String {
-        self.current().own.identity.clone()
+        self.current().certified.identity.clone()
     }
 
     /// Replaces the identities that are refused.
@@ -313,8 +314,9 @@ impl Tls {
             return Ok(());
         }
         let new = Credentials::new(&self.files, texts)?;
-        if old.own.cluster != new.own.cluster
-            || (!old.own.cluster.is_empty() && old.own.identity != new.own.identity)
+        if old.certified.cluster != new.certified.cluster
+            || (!old.certified.cluster.is_empty()
+                && old.certified.identity != new.certified.identity)
         {
             return Err("the new certificate has another identity".into());
         }
@@ -334,7 +336,7 @@ impl Tls {
             }
             logged = problem;
             self.checked.store(unix_seconds(), Ordering::Relaxed);
-            let left = self.current().own.expires - unix_seconds();
+            let left = self.current().certified.expires - unix_seconds();
             expiry.set(left);
             let days = left / DAY_SECONDS;
             if days < WARNING_DAYS && days != warned_days {
@@ -358,7 +360,7 @@ impl Tls {
     ) -> Fallible<Verified> {
         let certificate = chain.first().ok_or("no certificate")?;
         let Certified { cluster, identity, expires } = Certified::of(certificate)?;
-        let ours = &self.current().own.cluster;
+        let ours = &self.current().certified.cluster;
         if !cluster.is_empty() && !ours.is_empty() && cluster != *ours {
             return Err(format!("the certificate belongs to cluster {cluster}, not {ours}").into());
         }

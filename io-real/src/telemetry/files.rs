@@ -86,11 +86,11 @@ pub fn open(folder: &Path, node: u32, lost: Counter) -> io::Result<()> {
                     if let Some(event) =
                         record.state.map(|_| "failed").or(record.is_slow.then_some("slow"))
                     {
-                        write(&mut queries, &line_of(&record, (event, record.duration)));
+                        write(&mut queries, &line_of(&record, event, record.duration));
                     }
-                    record
-                        .transaction
-                        .inspect(|event| write(&mut transactions, &line_of(&record, *event)));
+                    record.transaction.inspect(|&(event, duration)| {
+                        write(&mut transactions, &line_of(&record, event, duration))
+                    });
                 }
                 Entry::Flush(done) => drop(done),
             }
@@ -113,7 +113,7 @@ pub fn statement(record: Box<StatementRecord>) {
     }
 }
 
-fn line_of(record: &StatementRecord, (event, duration): (&str, Duration)) -> Vec<u8> {
+fn line_of(record: &StatementRecord, event: &str, duration: Duration) -> Vec<u8> {
     let line = json!({
         "timestamp": jiff::Timestamp::from_microsecond(record.began.wall.0).unwrap_or_default().to_string(),
         "event": event,

@@ -113,7 +113,8 @@ fn new_id() -> String {
 }
 
 /// Returns the span of a statement, followed by those of its steps.
-fn spans((record, ended): (StatementRecord, Mono)) -> Vec<Value> {
+fn spans(statement: (StatementRecord, Mono)) -> Vec<Value> {
+    let (record, ended) = statement;
     const KINDS: [u8; 3] = [1, 2, 3];
     let ([internal, server, client], (parent, steps)) = (KINDS, record.trace.unwrap_or_default());
     let trace =

@@ -77,7 +77,7 @@ fn start(info: ConnectionInfo) -> Relay {
     let run = move || {
         let serve = async {
             let mut next = waiting.recv().await;
-            if let Err(error) = relay(&info, unsent, (&mut next, &mut waiting)).await
+            if let Err(error) = relay(&info, unsent, &mut next, &mut waiting).await
                 && let Some(answer) = &mut next
             {
                 answer.give(Err(StorageError::Io(error.to_string())));
@@ -96,7 +96,8 @@ fn start(info: ConnectionInfo) -> Relay {
 async fn relay(
     info: &ConnectionInfo,
     mut unsent: mpsc::Receiver<Bytes>,
-    (next, waiting): (&mut Option<Answer>, &mut mpsc::Receiver<Answer>),
+    next: &mut Option<Answer>,
+    waiting: &mut mpsc::Receiver<Answer>,
 ) -> Fallible<()> {
     let (reader, mut writer) = tokio::io::split(log_in(info).await?);
     let mut reader = READY.chain(reader);

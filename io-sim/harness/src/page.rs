@@ -28,7 +28,8 @@ pub struct Shown {
 }
 
 /// Returns a line of the trace as the page shows it. Faults have a list of their own, and single calls are left out.
-fn readable((at, note): &(u64, String)) -> Option<(u64, String)> {
+fn readable(entry: &(u64, String)) -> Option<(u64, String)> {
+    let (at, note) = entry;
     if note.starts_with("fault: ") || note.starts_with("caller ") {
         return None;
     }

@@ -33,7 +33,7 @@ pub fn run(nodes: u32, shards: u32, report: impl Fn(String)) -> Result<(), Strin
         joining.for_each(|machine| {
             world.change(Change::Join(NodeId::machine(machine), String::new()))
         });
-        let (before, time) = (world.topology(), settle(&mut world, count)?);
+        let (before, time) = (world.topology(), await_members(&mut world, count)?);
         let topology = world.topology();
         let moved = topology
             .data_shards()
@@ -60,7 +60,7 @@ pub fn run(nodes: u32, shards: u32, report: impl Fn(String)) -> Result<(), Strin
 }
 
 /// Runs until so many nodes are members and nothing moves. Returns the time until the last change.
-fn settle(world: &mut World, nodes: u32) -> Result<Duration, String> {
+fn await_members(world: &mut World, nodes: u32) -> Result<Duration, String> {
     let began = world.now();
     let (mut revision, mut changed) = (world.topology().revision, began);
     while world.now().since(began) < LEVELLING_MAX {

@@ -162,7 +162,7 @@ impl World {
             let (messages, mut kept) = (std::mem::take(&mut frame.messages), Vec::new());
             let is_alone = messages.len() == 1;
             for message in messages {
-                let (is_sent, delay) = self.fate(from, (to, frame.to), &message);
+                let (is_sent, delay) = self.fate(from, to, frame.to, &message);
                 if is_alone && !is_sent {
                     frame.messages.push(message);
                     return delay;
@@ -188,7 +188,8 @@ impl World {
     fn fate(
         &mut self,
         from: NodeId,
-        (to, node): (NodeId, NodeId),
+        to: NodeId,
+        node: NodeId,
         message: &[u8],
     ) -> (bool, Option<Duration>) {
         let parts = &mut self.parts;

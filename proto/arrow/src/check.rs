@@ -67,7 +67,7 @@ pub(crate) fn batch<'a>(
     }
     let rows = usize::try_from(wire.length()).ok().filter(|rows| *rows <= ROWS_MAX);
     let rows = rows.ok_or_else(|| malformed(format!("a batch has more than {ROWS_MAX} rows")))?;
-    match viewed_bytes(wire, (types, rows), body) {
+    match viewed_bytes(wire, types, rows, body) {
         Some(..=VIEWED_BYTES_MAX) => Ok(()),
         Some(_) => Err(too_large("the text in a batch", VIEWED_BYTES_MAX)),
         None => Err(malformed("the buffers of a batch do not match its columns")),
@@ -77,7 +77,8 @@ pub(crate) fn batch<'a>(
 /// Returns the sum of the lengths of all views, or `None` if the buffers are invalid.
 fn viewed_bytes<'a>(
     wire: arrow_ipc::RecordBatch<'_>,
-    (types, rows): (impl Iterator<Item = &'a ArrowType>, usize),
+    types: impl Iterator<Item = &'a ArrowType>,
+    rows: usize,
     body: &[u8],
 ) -> Option<usize> {
     let (mut nodes, mut places) = (wire.nodes()?.iter(), wire.buffers()?.iter());

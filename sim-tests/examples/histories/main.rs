@@ -81,7 +81,8 @@ fn commits(setting: &Setting) -> usize {
 
 /// Runs a workload on new tables. Returns its history and the final state. `faults` counts the faults.
 async fn round(
-    (workload, is_elastic): (Workload, bool),
+    workload: Workload,
+    is_elastic: bool,
     cluster: &mut Cluster,
     target: &Target,
     faults: &mut usize,
@@ -127,7 +128,7 @@ async fn run(options: Options) -> Result<bool, Box<dyn Error>> {
         let (mut total, before) = (0, faults);
         while total < options.commits {
             let (setting, last) =
-                round((*workload, options.elastic), &mut cluster, &target, &mut faults).await?;
+                round(*workload, options.elastic, &mut cluster, &target, &mut faults).await?;
             if let Err(violation) =
                 check_history(&Judge::muting([].into()), &setting.history.borrow(), &last)
             {

@@ -64,7 +64,7 @@ pub(super) async fn chunked_join(
         {
             let (probes, chunk, spec) = joined(&unmatched, chunk, ProbeOutput::Rows(false), None);
             let (probes, spec) = with_kept_keys(probes, spec);
-            let rest = join_batches(probes, chunk, spec, (IN_MEMORY, false));
+            let rest = join_batches(probes, chunk, spec, IN_MEMORY, false);
             unmatched = stored_run(rest, &mut SpoolWriter::default(), run).await?;
         }
     }
@@ -79,7 +79,7 @@ pub(super) async fn chunked_join(
     });
     let parts = parts
         .into_iter()
-        .map(|(probes, chunk, spec)| join_batches(probes, chunk, spec, (IN_MEMORY, false)));
+        .map(|(probes, chunk, spec)| join_batches(probes, chunk, spec, IN_MEMORY, false));
     let joined = Pipeline::concatenated(parts.chain(rest));
     Ok(if keeps_order { joined.in_first_order(width) } else { joined })
 }

@@ -13,7 +13,8 @@ use std::sync::Arc;
 /// Returns a block with the present rows of some keys. `changed` ascends, and `rows` are those of these keys that exist.
 pub(super) fn apply(
     mut block: ColumnBlock,
-    (changed, rows): (&[Key], &[Found]),
+    changed: &[Key],
+    rows: &[Found],
     decoder: &RowDecoder,
 ) -> Result<ColumnBlock, SqlError> {
     let (mut keys, mut order, old) = (

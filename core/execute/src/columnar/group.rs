@@ -48,19 +48,19 @@ pub(in super::super) fn group_rows(
     exprs.extend_from_slice(keys);
     let input = Pipeline::computed(input, exprs);
     if sets.is_empty() {
-        return grouped(input, count, (&aggregates, columns), is_parallel);
+        return grouped(input, count, &aggregates, columns, is_parallel);
     }
     let (aggregates, sets) = (aggregates.into_owned(), sets.to_vec());
     input.then(async move |mut input: Pipeline, run: &PlanState| {
         let Some(first) = input.batches(run).await? else {
             // A set without keys has a group even if there are no rows.
-            let mut whole = grouped(input, 0, (&aggregates, columns), false);
+            let mut whole = grouped(input, 0, &aggregates, columns, false);
             let results = whole.batches(run).await?.unwrap_or_default();
             return Ok(Pipeline::new(empty_sets(&results, count, &sets)));
         };
         let rows = RepeatedRows { input, waiting: first.into(), next_set: 0, keys: count, sets };
         let order = [0..count, count + 1..count + 1 + aggregates.len(), count..count + 1];
-        Ok(grouped(Pipeline::new(rows), count + 1, (&aggregates, columns), is_parallel)
+        Ok(grouped(Pipeline::new(rows), count + 1, &aggregates, columns, is_parallel)
             .project(order.map(column_exprs).concat()))
     })
 }
@@ -228,7 +228,8 @@ fn aggregate_columns(aggregates: &[Aggregate]) -> (Vec<Expr>, Vec<BatchAggregate
 fn grouped(
     input: Pipeline,
     keys: usize,
-    (aggregates, columns): (&[Aggregate], Vec<BatchAggregate>),
+    aggregates: &[Aggregate],
+    columns: Vec<BatchAggregate>,
     is_parallel: bool,
 ) -> Pipeline {
     // A hash table cannot spill the groups that it has, however they grow.

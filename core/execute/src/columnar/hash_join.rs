@@ -76,7 +76,7 @@ pub(in super::super) fn hash_join(join: JoinInputs, method: JoinMethod) -> BoxOp
         let [probe, build] =
             [probe, build].map(|(rows, width, keys)| Pipeline::with_keys(rows, width, keys));
         let keeps_order = run.plan.needs_order && remainder.is_none();
-        Ok(join_batches(probe, build, spec, (level, keeps_order)))
+        Ok(join_batches(probe, build, spec, level, keeps_order))
     }));
     match above {
         Some(condition) => selection(joined, condition),
@@ -105,7 +105,8 @@ pub(super) fn join_batches(
     probe: Pipeline,
     mut build: Pipeline,
     spec: JoinSpec,
-    (level, keeps_order): (u32, bool),
+    level: u32,
+    keeps_order: bool,
 ) -> Pipeline {
     probe.then(async move |mut probe: Pipeline, run: &PlanState| {
         let (mut rows, mut memory) = (BatchBuilder::default(), MemoryShare::default());
@@ -121,7 +122,7 @@ pub(super) fn join_batches(
                 first.memory.push(memory);
                 drop(rows);
                 let build = Pipeline::concatenated([first, build]);
-                return Box::pin(join_parts(probe, build, spec, (level, keeps_order), run)).await;
+                return Box::pin(join_parts(probe, build, spec, level, keeps_order, run)).await;
             }
         }
         if rows.rows() == 0
@@ -196,7 +197,8 @@ async fn join_parts(
     probe: Pipeline,
     build: Pipeline,
     spec: JoinSpec,
-    (level, keeps_order): (u32, bool),
+    level: u32,
+    keeps_order: bool,
     run: &PlanState,
 ) -> Result<Pipeline, SqlError> {
     if spec.keys == 0 || level == LEVELS_MAX {
@@ -213,7 +215,8 @@ async fn join_parts(
                     Pipeline::new(probe),
                     Pipeline::new(build),
                     spec.clone(),
-                    (level + 1, false),
+                    level + 1,
+                    false,
                 )
             },
         ),

@@ -23,7 +23,7 @@ use shardforge_kv::txn::block::StoredBlock;
 use shardforge_kv::txn::block::WriteTimes;
 use shardforge_kv::txn::block::WrittenKeys;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::types::Found;
+use shardforge_kv::txn::types::{Found, Locking};
 use shardforge_planner::catalog::counters::ScanCounters;
 use shardforge_planner::catalog::descriptor::{FIRST_USER_OID, TableDescriptor};
 use shardforge_planner::plan::TableScan;
@@ -144,7 +144,8 @@ impl BlockScan {
     /// Creates the scan for another node's request. Returns `None` if its key is not one of the table.
     pub(super) fn for_fragment(
         table: Rc<TableDescriptor>,
-        (shape, needed): (u128, &[bool]),
+        shape: u128,
+        needed: &[bool],
         body: &FragmentBody,
         reader: ReadContext<'_>,
     ) -> Option<Self> {
@@ -250,7 +251,8 @@ impl BlockScan {
             .txn
             .read_block_of(
                 self.index_ref,
-                (Span { start: self.rest.start.clone(), end: end.clone() }, self.hashes),
+                Span { start: self.rest.start.clone(), end: end.clone() },
+                self.hashes,
                 rows_max.max(1),
                 reader.command,
                 &|key| self.access.has_hash(key, self.hashes),
@@ -317,7 +319,7 @@ impl BlockScan {
             .read_routed(
                 self.index_ref,
                 &self.access.routed(changed.clone())?,
-                (LockMode::None, reader.wait),
+                Locking { mode: LockMode::None, wait: reader.wait },
                 reader.command,
             )
             .await?;
@@ -328,7 +330,7 @@ impl BlockScan {
         self.rest.start = old.span.end.clone();
         let (block, decoder) =
             (ColumnBlock { at: self.times.at, ..old.clone() }, Arc::clone(&self.decoder));
-        Ok(Some(services.compute(move || super::delta::apply(block, (&changed, &rows), &decoder))))
+        Ok(Some(services.compute(move || super::delta::apply(block, &changed, &rows, &decoder))))
     }
 
     /// Returns which columns are decoded for a block that has these ones.
@@ -446,7 +448,7 @@ impl BlockScan {
                 first: all.first.min(own.first),
                 last: all.last.max(own.last),
             });
-            self.times = txn.write_times(self.index_ref, (&unread, hashes), reader.command).await?;
+            self.times = txn.write_times(self.index_ref, &unread, hashes, reader.command).await?;
             self.written = None;
         }
         let (mut batches, mut started) = (Vec::new(), None);

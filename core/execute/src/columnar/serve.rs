@@ -97,7 +97,7 @@ async fn page(services: &Services, body: &FragmentBody) -> Option<FragmentPage> 
     let table = same_table(services, body, &plan).await?;
     let txn = &services.source.fragment_reader(body).0;
     let reader = ReadContext { services, txn, command: txn.begin_command(), wait: LockWait::No };
-    let mut scan = BlockScan::for_fragment(table, (plan.shape, &plan.needed), body, reader)?;
+    let mut scan = BlockScan::for_fragment(table, plan.shape, &plan.needed, body, reader)?;
     let (fragment, mut output) = (Arc::new(plan.fragment), CombinedOutput::default());
     let is_blocking = fragment.stages.iter().any(Stage::is_blocking);
     // A LIMIT or a cursor may need only the first rows.

@@ -10,7 +10,8 @@ use shardforge_value::expr::Expr;
 
 /// Creates the operator for inputs of `width` columns. See [`Grouping`] for `is_parallel`.
 pub(in super::super) fn set_operation(
-    (intersect, all): (bool, bool),
+    intersect: bool,
+    all: bool,
     [left, right]: [BoxOperator; 2],
     width: usize,
     is_parallel: bool,

@@ -69,8 +69,9 @@ impl RecordConverter {
         &self,
         records: &RecordBlock,
         texts: &TextColumns,
-        (high, low): (i64, i64),
+        rowid: (i64, i64),
     ) -> Option<EncodedRows> {
+        let (high, low) = rowid;
         let (table, moment) =
             (&self.table, Moment { now: self.now, zone: &self.zone, style: self.style });
         let (mut encoder, mut row) = (
@@ -79,7 +80,7 @@ impl RecordConverter {
         );
         let mut size = InputSize::default();
         for (low, (_, record)) in (low..).zip(records.iter()) {
-            self.fill(&mut row, record, (texts, &moment), &mut size)?;
+            self.fill(&mut row, record, texts, &moment, &mut size)?;
             if table
                 .columns
                 .iter()
@@ -99,7 +100,8 @@ impl RecordConverter {
         &self,
         row: &mut [Datum],
         record: &[u8],
-        (texts, moment): (&TextColumns, &Moment<'_>),
+        texts: &TextColumns,
+        moment: &Moment<'_>,
         size: &mut InputSize,
     ) -> Option<()> {
         let ty = |at: usize| &self.table.columns[at].ty;

@@ -195,7 +195,7 @@ impl<'a> CopyIn<'a> {
         finished.map_err(|error| in_line(error, &self.table.name, line, None))?;
         trigger::fire_statement(&self.table, 0, &[(TriggerKind::INSERT, &[])], self.context)
             .await?;
-        match foreign_key::settle(self.context).await {
+        match foreign_key::finish_statement(self.context).await {
             Ok(()) => Ok(self.rows),
             Err(error) => Err(Box::pin(self.context.first_error(error)).await),
         }

@@ -17,7 +17,7 @@ use shardforge_base::routing::IndexRef;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::keys::RoutedKey;
-use shardforge_kv::txn::types::{CommandNumber, Isolation};
+use shardforge_kv::txn::types::{CommandNumber, Isolation, Locking};
 use shardforge_planner::catalog::descriptor::IndexColumn;
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::foreign_key::{ForeignKeyDescriptor, KeyComparison};
@@ -321,8 +321,8 @@ impl ForeignLink {
         context: &ExecContext,
     ) -> Result<bool, SqlError> {
         let keys = rows.iter().map(|(_, row)| row.key.clone()).collect();
-        let how = (lock, context.facts.wait);
-        let newest = lock_rows(&self.child, keys, (how, CommandNumber::NEWEST), context).await?;
+        let locking = Locking { mode: lock, wait: context.facts.wait };
+        let newest = lock_rows(&self.child, keys, locking, CommandNumber::NEWEST, context).await?;
         for ((_, old), now) in rows.iter_mut().zip(newest) {
             let Some(now) = now else { return Ok(false) };
             if now.has_version(old.version) {

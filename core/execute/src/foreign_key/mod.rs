@@ -1,6 +1,6 @@
 //! Foreign keys: checks that referenced rows exist, and the actions of ON DELETE and ON UPDATE.
 //!
-//! [`crate::write`] records the changed rows. [`settle`] runs at the end of each statement. It first
+//! [`crate::write`] records the changed rows. [`finish_statement`] runs at the end of each statement. It first
 //! performs the actions, which may change further rows, and then the checks. Those of deferred constraints wait for the
 //! end of the transaction.
 //!
@@ -17,4 +17,4 @@ mod settle;
 pub use check::{check_early, find_missing};
 pub use link::ForeignLink;
 pub use settle::settle_table;
-pub use settle::{settle, settle_deferred};
+pub use settle::{finish_statement, settle_deferred};

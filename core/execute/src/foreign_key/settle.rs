@@ -25,7 +25,7 @@ const ACTIONS_MAX: usize = 10_000;
 /// # Errors
 ///
 /// 23503 if a foreign key is violated, and errors of the changes that an action makes.
-pub async fn settle(context: &Rc<ExecContext>) -> Result<(), SqlError> {
+pub async fn finish_statement(context: &Rc<ExecContext>) -> Result<(), SqlError> {
     if context.references.borrow().is_empty() && context.nesting.events.borrow().is_empty() {
         return Ok(());
     }

@@ -42,9 +42,11 @@ pub(in super::super) struct LateralOp {
 impl LateralOp {
     pub(in super::super) fn new(
         shape: Shape,
-        (left, right): (BoxOperator, PhysicalPlan),
+        left: BoxOperator,
+        right: PhysicalPlan,
         on: Option<Expr>,
-        (lateral, memoizes): (&[(usize, Expr)], bool),
+        lateral: &[(usize, Expr)],
+        memoizes: bool,
     ) -> Self {
         let (slots, values) = lateral.iter().cloned().unzip();
         Self {

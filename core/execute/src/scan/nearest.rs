@@ -11,7 +11,7 @@ use shardforge_base::{budget, limit};
 
 use super::Scanner;
 use crate::run::PlanState;
-use crate::scan_steps::{NearestRows, Step};
+use crate::scan_steps::{NearestRows, RankedRow, Step};
 use crate::vector_search::VectorSearch;
 use shardforge_sql::context::vector_graph::keep_smallest;
 
@@ -68,8 +68,7 @@ impl Scanner {
         own.count = if own.count == 0 { first.saturating_add(wanted) } else { GROWTH * own.count };
         let mut keys = Vec::new();
         if own.count <= SEARCHED_MAX
-            && let Some(search) =
-                VectorSearch::new((&self.access, index), run.command, &run.context)
+            && let Some(search) = VectorSearch::new(&self.access, index, run.command, &run.context)
         {
             keys = search.keys(&own.value, own.count, compares_all).await?;
         }
@@ -96,7 +95,11 @@ impl Scanner {
                 budget::check_memory(best.len() * (KEY_BYTES + row.key.0.len()))?;
                 let distance = run.evaluator().value(&own.distance, &row.values).await?;
                 // A copy does not keep the whole batch of rows in memory.
-                let place = (distance.is_null(), distance, Key::from(row.key.0.to_vec()));
+                let place = RankedRow {
+                    is_null: distance.is_null(),
+                    distance,
+                    key: Key::from(row.key.0.to_vec()),
+                };
                 if own.last.as_ref() < Some(&place) {
                     keep_smallest(&mut best, place, own.count);
                 }
@@ -105,7 +108,7 @@ impl Scanner {
         }
         own.last = best.peek().cloned();
         let (has_more, mut keys) = (best.len() == own.count, Vec::new());
-        while let Some((.., key)) = best.pop() {
+        while let Some(RankedRow { key, .. }) = best.pop() {
             keys.push(key);
             run.context.tick(2).await;
         }

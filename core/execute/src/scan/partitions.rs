@@ -87,7 +87,9 @@ impl PartitionScanners {
     /// As [`Scanner::lookup`]. A list of values that contains the partition key is searched only in its partition.
     pub(super) fn lookup(
         scan: &TableScan,
-        (whole, table, index): (&TableDescriptor, &Partitioning, usize),
+        whole: &TableDescriptor,
+        table: &Partitioning,
+        index: usize,
         wanted: Vec<Row>,
         run: &PlanState,
     ) -> Result<Box<Self>, SqlError> {

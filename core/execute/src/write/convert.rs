@@ -14,7 +14,7 @@ use shardforge_base::auth::privilege::{self, Rights};
 use shardforge_base::error::SqlError;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::types::Found;
+use shardforge_kv::txn::types::{Found, Locking};
 use shardforge_parser::ast::TriggerKind;
 use shardforge_sql::store::table_access::TableAccess;
 use shardforge_value::datum::Datum;
@@ -56,8 +56,9 @@ impl TableWriter<'_> {
     }
 
     async fn lock_again(&self, old: &OldRow, lock: LockMode) -> Result<Found, SqlError> {
-        let how = ((lock, self.context.facts.wait), self.context.nesting.command.get());
-        let found = lock_rows(&self.access, vec![old.key.clone()], how, self.context)
+        let locking = Locking { mode: lock, wait: self.context.facts.wait };
+        let command = self.context.nesting.command.get();
+        let found = lock_rows(&self.access, vec![old.key.clone()], locking, command, self.context)
             .await?
             .pop()
             .flatten();
@@ -78,7 +79,7 @@ impl TableWriter<'_> {
         row: &'r [Datum],
     ) -> Pending<'r, ()> {
         Box::pin(async move {
-            constraints::check_policies(self.named(), self.context, (command, true), row).await?;
+            constraints::check_policies(self.named(), self.context, command, true, row).await?;
             let own = self.stored(row);
             let checked = self.in_part(async |part| part.check(command, &own).await).await;
             checked.map_err(|error| self.with_named_row(error, command, row))
@@ -181,7 +182,7 @@ impl TableWriter<'_> {
                 self.check_converted(privilege::UPDATE, row).await?;
                 return self.move_row(&old, &new).await;
             }
-            constraints::check_policies(self.named(), self.context, (privilege::UPDATE, true), row)
+            constraints::check_policies(self.named(), self.context, privilege::UPDATE, true, row)
                 .await?;
             if self.access.descriptor.oid != self.named().descriptor.oid {
                 self.capture(TriggerKind::UPDATE, rows)?;

@@ -180,7 +180,7 @@ impl TableWriter<'_> {
         index: &IndexDescriptor,
         old: &OldRow,
     ) -> Result<Option<IndexEntry>, SqlError> {
-        constraints::entry(&self.access, self.context, index, (&old.values, &old.key))
+        constraints::entry(&self.access, self.context, index, &old.values, &old.key)
             .await
             .or_else(|error| none_if_invalid(index, error))
     }

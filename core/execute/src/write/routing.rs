@@ -135,7 +135,7 @@ impl TableWriter<'_> {
         self.round_times(row).await?;
         if let Some(own) = self.routing.as_ref().filter(|own| own.table.descriptor.parent.is_some())
         {
-            partition::check_within(&own.table.descriptor, (privilege::INSERT, row), self.context)
+            partition::check_within(&own.table.descriptor, privilege::INSERT, row, self.context)
                 .await?;
         }
         self.enter_destination(row).await?;
@@ -157,7 +157,7 @@ impl TableWriter<'_> {
         let table = &self.access.descriptor;
         if !table.triggers.is_empty()
             && let Err(error) =
-                partition::check_bound(&self.access, (privilege::INSERT, row), self.context).await
+                partition::check_bound(&self.access, privilege::INSERT, row, self.context).await
         {
             let is_inherited = table.triggers.iter().any(|own| {
                 own.kind.has(TriggerKind::BEFORE) && table.original_of(own.oid).is_some()

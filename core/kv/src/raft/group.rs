@@ -384,9 +384,9 @@ impl RaftGroup {
             // The entry was truncated from this node's log. Another node may still have it.
             Ok(Err(_)) => {
                 let wait = 2 * self.0.config.lease();
-                Err(self.settle(position.get(), wait).await)
+                Err(self.await_outcome(position.get(), wait).await)
             }
-            Err(_) => Err(self.settle(position.get(), Duration::ZERO).await),
+            Err(_) => Err(self.await_outcome(position.get(), Duration::ZERO).await),
         }
     }
 
@@ -400,7 +400,7 @@ impl RaftGroup {
 
     /// Waits up to `wait` until an entry is applied at the position of a discarded one. Returns `Lost` if that
     /// is another entry, and otherwise `Unknown`.
-    async fn settle(&self, place: Option<LogPosition>, wait: Duration) -> ProposeError {
+    async fn await_outcome(&self, place: Option<LogPosition>, wait: Duration) -> ProposeError {
         crate::mark!(ProposalInDoubt, self.0.config.group);
         let Some(place) = place else { return ProposeError::Unknown };
         let mut applied = self.0.machine.watch_applied();

@@ -57,7 +57,8 @@ impl Membership {
     /// date, with the leader.
     pub fn next_step(
         &self,
-        (voters, members): (&BTreeSet<NodeId>, &BTreeSet<NodeId>),
+        voters: &BTreeSet<NodeId>,
+        members: &BTreeSet<NodeId>,
         leader: NodeId,
         current: &BTreeSet<NodeId>,
     ) -> Progress {
@@ -129,7 +130,8 @@ impl RaftGroup {
     /// [`ChangeError`] if this node does not lead, if the change is refused, or if its outcome is unknown.
     pub async fn change_members(
         &self,
-        (term, after): (u64, Option<LogPosition>),
+        term: u64,
+        after: Option<LogPosition>,
         change: GroupChange,
     ) -> Result<(), ChangeError> {
         crate::mark!(MembersProposed, self.config().group);
@@ -190,7 +192,7 @@ mod tests {
         let members = nodes(members).into_iter().map(|node| (node, MemberInfo::default()));
         let voters = sets.iter().map(|set| nodes(set)).collect();
         let (group, wanted) = (Membership { voters, members: members.collect() }, nodes(wanted));
-        group.next_step((&wanted, &wanted), NodeId::machine(1), &nodes(current))
+        group.next_step(&wanted, &wanted, NodeId::machine(1), &nodes(current))
     }
 
     fn set(voters: &[u32]) -> Progress {

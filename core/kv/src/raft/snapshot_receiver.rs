@@ -73,7 +73,8 @@ impl Incoming {
     }
 
     /// Removes and returns a snapshot, if it was received completely.
-    fn take_whole(&mut self, (from, transfer): Transfer, chunks: u32) -> Option<Arrival> {
+    fn take_whole(&mut self, origin: Transfer, chunks: u32) -> Option<Arrival> {
+        let (from, transfer) = origin;
         let arrival = self.arrivals.get(&from)?;
         let whole = arrival.transfer == transfer
             && arrival.next == chunks

@@ -147,11 +147,12 @@ impl Client {
     /// reply for `silence_max`.
     async fn ask_on(
         &self,
-        (id, request): (RequestId, RaftRequest),
+        asked: (RequestId, RaftRequest),
         wait: Duration,
         silence_max: Duration,
         progress: impl Fn(u64),
     ) -> Sent<RaftReply> {
+        let (id, request) = asked;
         let peers = &self.peers;
         let (mut heard, mut pause) = (peers.step.now().mono, wait);
         loop {

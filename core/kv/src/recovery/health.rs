@@ -66,7 +66,8 @@ impl DiskSpace {
     }
 
     /// The level for two watermarks in percent.
-    pub fn level(self, (low, full): (u8, u8)) -> SpaceLevel {
+    pub fn level(self, watermarks: (u8, u8)) -> SpaceLevel {
+        let (low, full) = watermarks;
         match self.available {
             free if free < self.needed(full) / 4 => SpaceLevel::Exhausted,
             free if free < self.needed(full) => SpaceLevel::Full,

@@ -53,7 +53,7 @@ impl Replica {
         let request =
             |at| versions_at(family_of(body.index_ref.index), std::slice::from_ref(key), at);
         let found = |reply| expect_versions(reply, 1).pop().flatten();
-        let seen = self.read_at(term, request(body.at), (key, reader, body.at)).await?;
+        let seen = self.read_at(term, request(body.at), key, reader, body.at).await?;
         let Some(seen) = found(seen) else { return Ok(false) };
         let mut above = newest;
         for _ in 0..knob::moved_versions_max() {

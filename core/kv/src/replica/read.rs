@@ -172,8 +172,10 @@ impl Replica {
             versions.extend(
                 self.versions_below(
                     term,
-                    (family, some),
-                    (reader, at),
+                    family,
+                    some,
+                    reader,
+                    at,
                     keys.len() <= knob::cache_keys_max(),
                 )
                 .await?,
@@ -188,8 +190,10 @@ impl Replica {
     async fn versions_below(
         &self,
         term: u64,
-        (family, keys): (Family, &[Key]),
-        (reader, at): (BatchReader, Timestamp),
+        family: Family,
+        keys: &[Key],
+        reader: BatchReader,
+        at: Timestamp,
         fills_cache: bool,
     ) -> Result<Vec<Option<Version>>, ReplicaError> {
         let (is_spilled, cache) = (self.are_spilled(keys, at), self.ports.machine.newest());
@@ -212,7 +216,7 @@ impl Replica {
             }
             if read.is_empty() || read.iter().flatten().any(|version| at < version.timestamp) {
                 read = expect_versions(
-                    self.read_at(term, versions_at(family, &missing, at), (first, reader, at))
+                    self.read_at(term, versions_at(family, &missing, at), first, reader, at)
                         .await?,
                     missing.len(),
                 );
@@ -316,7 +320,9 @@ impl Replica {
         &self,
         term: u64,
         request: ReadRequest,
-        (key, reader, at): (&Key, BatchReader, Timestamp),
+        key: &Key,
+        reader: BatchReader,
+        at: Timestamp,
     ) -> Result<ReadReply, ReplicaError> {
         match self.is_spilled(key, at) {
             true => Ok(Box::pin(self.read_filtered(term, request, reader, at)).await?.0),
@@ -459,7 +465,7 @@ impl Replica {
         let family = family_of(body.index_ref.index);
         let request = scan_at(family, span.clone(), body.at, body.reverse, rows_max);
         let reader = BatchReader { txn: body.txn.id, last_batch: body.last_batch };
-        let reply = self.read_at(term, request, (&body.span.start, reader, body.at)).await?;
+        let reply = self.read_at(term, request, &body.span.start, reader, body.at).await?;
         let (rows, resume, newest) = expect_rows(reply);
         if newest {
             let covered = span.scanned(resume.as_ref(), body.reverse);

@@ -230,7 +230,7 @@ impl Topology {
     }
 
     /// Records that a shard has the replicas that `revision` has chosen, unless a later one has chosen others.
-    pub fn settle(&mut self, shard: ShardId, revision: u64) {
+    pub fn mark_placed(&mut self, shard: ShardId, revision: u64) {
         if let Some(record) = self.shards.get_mut(&shard)
             && let Some(done) = record.moving.take_if(|moving| moving.revision == revision)
         {

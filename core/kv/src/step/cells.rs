@@ -165,7 +165,7 @@ impl CellLinks {
         self.last_call.set(number);
         let (sender, answer) = oneshot::channel::<F::Output>();
         self.asked.borrow_mut().insert(number, Box::new(sender));
-        self.post(to, move |links| links.serve((from, number), class, begin(links.component())));
+        self.post(to, move |links| links.serve(from, number, class, begin(links.component())));
         let call = OpenCall { links: Rc::clone(self), to, number };
         async move {
             let _call = call;
@@ -173,7 +173,7 @@ impl CellLinks {
         }
     }
 
-    fn serve<F>(self: &Rc<Self>, (from, number): (CellId, u64), class: TaskClass, work: F)
+    fn serve<F>(self: &Rc<Self>, from: CellId, number: u64, class: TaskClass, work: F)
     where
         F: Future<Output: Send> + 'static,
     {

@@ -15,7 +15,8 @@ use shardforge_base::work;
 /// Returns the first versions of a span that were committed after one timestamp and up to another one.
 pub(super) fn scan(
     store: &impl Readable,
-    (family, span): (Family, &Span),
+    family: Family,
+    span: &Span,
     [after, up_to]: [Timestamp; 2],
     states: &BatchStates,
 ) -> Result<ReadReply, StorageError> {

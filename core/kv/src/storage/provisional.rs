@@ -120,7 +120,7 @@ pub(super) fn answer(
             let pending =
                 read.states.range(..*up_to).filter(|own| matches!(own.1, BatchState::Pending(_)));
             filter.skipped.extend(pending.map(|own| *own.0));
-            super::history::scan(store, (*family, span), [*after, *up_to], &read.states)?
+            super::history::scan(store, *family, span, [*after, *up_to], &read.states)?
         }
         other => versioned::answer(store, other)?, // reads no versions
     };

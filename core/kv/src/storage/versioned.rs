@@ -93,7 +93,7 @@ pub fn answer(store: &impl Readable, request: &ReadRequest) -> Result<ReadReply,
             scan_block(&mut store.cursor(Family::Data), span, *at, *rows_max)
         }
         ReadRequest::History { family, span, after, up_to } => {
-            super::history::scan(store, (*family, span), [*after, *up_to], &Default::default())
+            super::history::scan(store, *family, span, [*after, *up_to], &Default::default())
         }
         ReadRequest::Filtered(read) => super::provisional::answer(store, read),
         ReadRequest::Get { family, key } => store.get(*family, key).map(ReadReply::Value),
@@ -111,7 +111,7 @@ pub fn answer(store: &impl Readable, request: &ReadRequest) -> Result<ReadReply,
             if *reverse { scan.backward() } else { scan.forward() }
         }
         ReadRequest::ChangedIn { family, span, after, up_to, versions_max } => {
-            changed_in(&mut store.cursor(*family), span, (*after, *up_to), *versions_max)
+            changed_in(&mut store.cursor(*family), span, *after, *up_to, *versions_max)
         }
     }
 }
@@ -226,7 +226,8 @@ fn is_of(cursor: &impl Cursor, key: &[u8]) -> bool {
 fn changed_in(
     cursor: &mut impl Cursor,
     span: &Span,
-    (after, up_to): (Timestamp, Timestamp),
+    after: Timestamp,
+    up_to: Timestamp,
     versions_max: usize,
 ) -> Result<ReadReply, StorageError> {
     work::charge(SEEK);

@@ -154,7 +154,7 @@ impl Drop for Undo<'_> {
     fn drop(&mut self) {
         self.locks.awaited.take();
         if let Some(key) = self.key.take() {
-            let settling = Rc::clone(self.locks).settle(vec![key]);
+            let settling = Rc::clone(self.locks).synchronize(vec![key]);
             self.locks.source.router.clock().spawn_detached(settling);
         }
     }
@@ -353,7 +353,7 @@ impl AdvisoryLocks {
         if changed.is_empty() {
             return;
         }
-        let (done, settling) = (Event::default(), Rc::clone(self).settle(changed));
+        let (done, settling) = (Event::default(), Rc::clone(self).synchronize(changed));
         let clock = self.source.router.clock();
         let settled = done.clone();
         clock.spawn_detached(async move {
@@ -365,7 +365,7 @@ impl AdvisoryLocks {
     }
 
     /// Makes the leader's locks equal to the session's. Ends the session if that fails for a long time.
-    async fn settle(self: Rc<Self>, changed: Vec<Key>) {
+    async fn synchronize(self: Rc<Self>, changed: Vec<Key>) {
         for _ in 0..knob::advisory_releases_max() {
             if self.is_closed.get() || self.is_lost.get() {
                 return;

@@ -140,11 +140,12 @@ impl Transaction {
     async fn ask_shards(
         &self,
         index_ref: IndexRef,
-        (span, hashes): (&Span, HashRange),
+        part: (&Span, HashRange),
         rows_max: usize,
         command: CommandNumber,
         request: &dyn Fn(ScanBody) -> RequestBody,
     ) -> Result<Vec<((ShardId, HashRange), ShardResponse)>, TxnError> {
+        let (span, hashes) = part;
         let ReadPoint { at, last_batch } = self.read_point(command).await?;
         let mut shards = self.shard_hashes(index_ref);
         shards.retain(|(_, own)| own.overlaps(hashes));
@@ -173,7 +174,8 @@ impl Transaction {
     pub async fn write_times(
         &self,
         index_ref: IndexRef,
-        (span, hashes): (&Span, HashRange),
+        span: &Span,
+        hashes: HashRange,
         command: CommandNumber,
     ) -> Result<WriteTimes, TxnError> {
         let mut times = WriteTimes { at: self.read_point(command).await?.at, shards: Vec::new() };
@@ -277,14 +279,15 @@ impl Transaction {
         rows_max: usize,
         command: CommandNumber,
     ) -> Result<StoredBlock, TxnError> {
-        self.read_block_of(index_ref, (span, HashRange::ALL), rows_max, command, &|_| true).await
+        self.read_block_of(index_ref, span, HashRange::ALL, rows_max, command, &|_| true).await
     }
 
     /// As [`Self::read_block`], for the rows with some hashes. `has_hash` tests the key of a row for them.
     pub async fn read_block_of(
         &self,
         index_ref: IndexRef,
-        (span, hashes): (Span, HashRange),
+        span: Span,
+        hashes: HashRange,
         rows_max: usize,
         command: CommandNumber,
         has_hash: &dyn Fn(&Key) -> bool,

@@ -147,7 +147,9 @@ mod tests {
     /// Answers as a shard with these keys would. The value of a row is its key.
     fn answer(
         mut keys: Vec<&[u8]>,
-        (span, reverse, rows_max): (&Span, bool, usize),
+        span: &Span,
+        reverse: bool,
+        rows_max: usize,
         visit: &mut dyn FnMut(RowRef<'_>),
     ) -> Option<Span> {
         keys.retain(|key| span.contains(key));
@@ -176,7 +178,7 @@ mod tests {
             let request = ScanRequest { index_ref, route, span: span.clone(), reverse, rows_max, lock, wait };
             let read = |shard, span: &Span, rows_max, visit: &mut dyn FnMut(RowRef<'_>)| {
                 let own = owners.iter().filter(|(_, owner)| **owner == shard);
-                Some(answer(own.map(|(key, _)| &key[..]).collect(), (span, reverse, rows_max), visit))
+                Some(answer(own.map(|(key, _)| &key[..]).collect(), span, reverse, rows_max, visit))
             };
             let mut rows = Vec::new();
             let Some(rest) = gather(&request, 4, &read, &mut |row| rows.push(row.to_vec())) else {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::error::TxnError;
+use super::reads::LockedTable;
 use super::transaction::{Transaction, unexpected};
 use super::types::{CommandNumber, Isolation, TxnOptions};
 use crate::replica::request::{Grant, RequestBody, ShardResponse, TableUse};
@@ -46,7 +47,12 @@ impl Transaction {
             let used = self.table_uses().into_iter().filter(|(_, what)| *what == TableUse::Read);
             let all = state.reads.tables().chain(used.map(|(table, ..)| table));
             let mut tables = BTreeSet::from_iter(all);
-            tables.retain(|table| !state.locked_tables.tables.contains(&(*table, true)));
+            tables.retain(|table| {
+                !state
+                    .locked_tables
+                    .tables
+                    .contains(&LockedTable { table: *table, is_fenced: true })
+            });
             (tables, Grant { first: state.at, catalog_version: state.catalog_version })
         };
         let is_needed = self.options.isolation != Isolation::ReadCommitted && !tables.is_empty();

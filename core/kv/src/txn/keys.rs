@@ -8,7 +8,7 @@ use super::error::TxnError;
 use super::statement::{Others, Versions};
 use super::successors::rerouted;
 use super::transaction::Transaction;
-use super::types::{CommandNumber, Found, LockWait};
+use super::types::{CommandNumber, Found, LockWait, Locking};
 use crate::replica::request::LockMode;
 use shardforge_base::id::ShardId;
 use shardforge_base::key::Key;
@@ -32,7 +32,8 @@ impl Transaction {
         lock: LockMode,
         wait: LockWait,
     ) -> Result<Vec<Option<Found>>, TxnError> {
-        self.get_routed_as_of(index_ref, keys, (lock, wait), CommandNumber::NEWEST).await
+        self.get_routed_as_of(index_ref, keys, Locking { mode: lock, wait }, CommandNumber::NEWEST)
+            .await
     }
 
     /// As [`Self::get_routed`], without the writes since a command began.
@@ -44,17 +45,17 @@ impl Transaction {
         &self,
         index_ref: IndexRef,
         keys: &[RoutedKey],
-        how: (LockMode, LockWait),
+        locking: Locking,
         command: CommandNumber,
     ) -> Result<Vec<Option<Found>>, TxnError> {
-        if how.0 == LockMode::None {
-            return self.read_routed(index_ref, keys, how, command).await;
+        if locking.mode == LockMode::None {
+            return self.read_routed(index_ref, keys, locking, command).await;
         }
         rerouted(async || {
             let mut found = vec![None; keys.len()];
             for (shard, others) in self.others_by_shard(index_ref, keys, command, &mut found) {
                 let versions =
-                    self.lock_newest(shard, index_ref, &others.keys, how, command).await?;
+                    self.lock_newest(shard, index_ref, &others.keys, locking, command).await?;
                 others.place_into(&mut found, versions)?;
             }
             Ok(found)
@@ -72,31 +73,32 @@ impl Transaction {
         &self,
         index_ref: IndexRef,
         keys: &[RoutedKey],
-        how: (LockMode, LockWait),
+        locking: Locking,
         command: CommandNumber,
     ) -> Result<Vec<Option<Found>>, TxnError> {
         self.timestamp().await?;
-        rerouted(async || self.read_in_shards(index_ref, keys, how, command).await).await
+        rerouted(async || self.read_in_shards(index_ref, keys, locking, command).await).await
     }
 
     async fn read_in_shards(
         &self,
         index_ref: IndexRef,
         keys: &[RoutedKey],
-        how: (LockMode, LockWait),
+        locking: Locking,
         command: CommandNumber,
     ) -> Result<Vec<Option<Found>>, TxnError> {
         let mut found = vec![None; keys.len()];
         let shards = self.others_by_shard(index_ref, keys, command, &mut found);
-        if how.0 == LockMode::None && 1 < shards.len() {
-            let read = |(shard, others)| self.read_others(shard, index_ref, others, how, command);
+        if locking.mode == LockMode::None && 1 < shards.len() {
+            let read =
+                |(shard, others)| self.read_others(shard, index_ref, others, locking, command);
             for (others, versions) in try_join_all(shards.into_iter().map(read)).await? {
                 others.place_into(&mut found, versions)?;
             }
         } else {
             for (shard, others) in shards {
                 let (others, versions) =
-                    self.read_others(shard, index_ref, others, how, command).await?;
+                    self.read_others(shard, index_ref, others, locking, command).await?;
                 others.place_into(&mut found, versions)?;
             }
         }
@@ -111,10 +113,10 @@ impl Transaction {
         shard: ShardId,
         index_ref: IndexRef,
         others: Others,
-        how: (LockMode, LockWait),
+        locking: Locking,
         command: CommandNumber,
     ) -> Result<(Others, Versions), TxnError> {
-        let versions = self.read_keys(shard, index_ref, &others.keys, how, command).await?;
+        let versions = self.read_keys(shard, index_ref, &others.keys, locking, command).await?;
         Ok((others, versions))
     }
 

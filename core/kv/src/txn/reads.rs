@@ -192,11 +192,20 @@ impl Reads {
     }
 }
 
+/// A table that a transaction has locked against writers.
+#[derive(Debug, Eq, PartialEq)]
+pub(super) struct LockedTable {
+    /// The table.
+    pub(super) table: TableId,
+    /// Whether the transaction has fenced it.
+    pub(super) is_fenced: bool,
+}
+
 /// The tables that a transaction has locked against writers, and its reads of them.
 #[derive(Debug, Default)]
 pub(super) struct LockedTables {
-    /// In the order of their locks. The second value is `true` after a fence.
-    pub(super) tables: Vec<(TableId, bool)>,
+    /// In the order of their locks.
+    pub(super) tables: Vec<LockedTable>,
     /// The reads of earlier statements, which READ COMMITTED has removed from the read set.
     pub(super) reads: Reads,
     pub(super) definitions: Option<Box<DefinitionLock>>,
@@ -222,7 +231,9 @@ impl LockedTables {
     /// Keeps the reads of the locked tables. Call it before the read set is cleared.
     pub(super) fn keep(&mut self, reads: &Reads) {
         if !self.tables.is_empty() {
-            reads.copy_to(&mut self.reads, |table| self.tables.contains(&(table, false)));
+            reads.copy_to(&mut self.reads, |table| {
+                self.tables.contains(&LockedTable { table, is_fenced: false })
+            });
         }
     }
 
@@ -230,7 +241,7 @@ impl LockedTables {
     pub(super) fn truncate(&mut self, count: usize) {
         if count < self.tables.len() {
             self.tables.truncate(count);
-            let is_locked = |table| self.tables.iter().any(|(own, _)| *own == table);
+            let is_locked = |table| self.tables.iter().any(|locked| locked.table == table);
             std::mem::take(&mut self.reads).copy_to(&mut self.reads, is_locked);
         }
     }

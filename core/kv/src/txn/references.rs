@@ -146,7 +146,8 @@ impl Transaction {
                     shard,
                     index_ref,
                     &keys,
-                    (LockMode::Exclusive, wait),
+                    LockMode::Exclusive,
+                    wait,
                     CommandNumber::NEWEST,
                 )
                 .await?;

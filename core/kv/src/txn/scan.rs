@@ -175,10 +175,8 @@ impl Transaction {
             for (number, (key, version)) in stored.into_iter().enumerate() {
                 let seen = Some(version.at);
                 if let Some(token) = tokens.get(number).copied() {
-                    state.note_lock(
-                        key.clone(),
-                        Locked::new(shard, index_ref, (lock, token), seen),
-                    )?;
+                    state
+                        .note_lock(key.clone(), Locked::new(shard, index_ref, lock, token, seen))?;
                 }
                 if let Some(row) = live_row(version)? {
                     rows.push(Found { key, row, version: seen });

@@ -107,8 +107,9 @@ impl TxnSource {
         router: Rc<Router>,
         oracle: Rc<OracleClient>,
         config: TxnConfig,
-        (cells, common): (Rc<CellLinks>, Arc<NodeTransactions>),
+        links: (Rc<CellLinks>, Arc<NodeTransactions>),
     ) -> Rc<Self> {
+        let (cells, common) = links;
         let incarnation = Cell::new(incarnation);
         let source = Rc::new_cyclic(|me| Self {
             node,

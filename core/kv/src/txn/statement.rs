@@ -11,7 +11,7 @@ use super::router::{Repeat, SendError};
 use super::source::TxnSource;
 use super::successors::rerouted;
 use super::transaction::{CHANGED_SINCE_SNAPSHOT, Locked, Phase, Transaction, unexpected};
-use super::types::{CommandNumber, Found, GetRequest, Isolation, LockWait, ReadMark};
+use super::types::{CommandNumber, Found, GetRequest, Isolation, LockWait, Locking, ReadMark};
 use super::waits::{ReportedWait, Slices};
 use crate::mvcc::version;
 use crate::replica::error::ReplicaError;
@@ -127,11 +127,12 @@ impl Transaction {
     /// As [`Self::get`].
     pub async fn get_one(
         &self,
-        (index_ref, route, key): (IndexRef, Route, &Key),
+        place: (IndexRef, Route, &Key),
         lock: LockMode,
         wait: LockWait,
         command: CommandNumber,
     ) -> Result<Option<Found>, TxnError> {
+        let (index_ref, route, key) = place;
         let found = match lock {
             LockMode::None => self.try_get(index_ref, route, key, command).map(Ok),
             _ => self.try_lock(index_ref, route, key, lock, command), // a lock of any strength
@@ -156,8 +157,9 @@ impl Transaction {
         let shards = self.source.router.cache().map().route(request.index_ref, request.route);
         for shard in shards {
             let (index_ref, lock, wait) = (request.index_ref, request.lock, request.wait);
-            let versions =
-                self.read_keys(shard, index_ref, &others.keys, (lock, wait), command).await?;
+            let versions = self
+                .read_keys(shard, index_ref, &others.keys, Locking { mode: lock, wait }, command)
+                .await?;
             others.place_into(&mut rows, versions)?;
         }
         if self.state.borrow().hides(request.index_ref, command) {
@@ -221,8 +223,9 @@ impl Transaction {
         let shards = self.source.router.cache().map().route(request.index_ref, request.route);
         for shard in shards {
             let (index_ref, lock, wait) = (request.index_ref, request.lock, request.wait);
-            let versions =
-                self.lock_newest(shard, index_ref, &others.keys, (lock, wait), command).await?;
+            let versions = self
+                .lock_newest(shard, index_ref, &others.keys, Locking { mode: lock, wait }, command)
+                .await?;
             others.place_into(&mut rows, versions)?;
         }
         Ok(rows)
@@ -234,10 +237,11 @@ impl Transaction {
         shard: ShardId,
         index_ref: IndexRef,
         keys: &[Key],
-        (lock, wait): (LockMode, LockWait),
+        locking: Locking,
         command: CommandNumber,
     ) -> Result<Versions, TxnError> {
-        let versions = self.ask_keys(shard, index_ref, keys, (lock, wait), command).await?;
+        let Locking { mode: lock, wait } = locking;
+        let versions = self.ask_keys(shard, index_ref, keys, lock, wait, command).await?;
         let newest = versions.iter().flatten().map(|version| version.at).max();
         let mut state = self.state.borrow_mut();
         state.locked_floor = state.locked_floor.max(newest.unwrap_or_default());
@@ -377,7 +381,7 @@ impl Transaction {
         {
             let mut state = self.state.borrow_mut();
             if let Err(error) =
-                state.note_lock(key.clone(), Locked::new(shard, index_ref, (lock, token), seen))
+                state.note_lock(key.clone(), Locked::new(shard, index_ref, lock, token, seen))
             {
                 return Some(Err(error));
             }
@@ -396,11 +400,12 @@ impl Transaction {
         shard: ShardId,
         index_ref: IndexRef,
         keys: &[Key],
-        (lock, wait): (LockMode, LockWait),
+        locking: Locking,
         command: CommandNumber,
     ) -> Result<Versions, TxnError> {
+        let Locking { mode: lock, wait } = locking;
         let at = self.read_point(command).await?.at;
-        let versions = self.ask_keys(shard, index_ref, keys, (lock, wait), command).await?;
+        let versions = self.ask_keys(shard, index_ref, keys, lock, wait, command).await?;
         let mut newest = Timestamp::ZERO;
         for (key, version) in keys.iter().zip(&versions) {
             let seen = version.as_ref().map_or(Timestamp::ZERO, |version| version.at);
@@ -423,17 +428,17 @@ impl Transaction {
         shard: ShardId,
         index_ref: IndexRef,
         keys: &[Key],
-        (lock, wait): (LockMode, LockWait),
+        lock: LockMode,
+        wait: LockWait,
         command: CommandNumber,
     ) -> Result<Versions, TxnError> {
-        let mut versions =
-            self.ask_first_keys(shard, index_ref, keys, (lock, wait), command).await?;
+        let mut versions = self.ask_first_keys(shard, index_ref, keys, lock, wait, command).await?;
         let mut count = versions.len();
         while versions.len() < keys.len() {
             // Ask for about twice as many keys as the last response contained.
             let rest = &keys[versions.len()..];
             let next = &rest[..rest.len().min(2 * count)];
-            let more = self.ask_first_keys(shard, index_ref, next, (lock, wait), command).await?;
+            let more = self.ask_first_keys(shard, index_ref, next, lock, wait, command).await?;
             count = more.len();
             versions.extend(more);
         }
@@ -446,7 +451,8 @@ impl Transaction {
         shard: ShardId,
         index_ref: IndexRef,
         keys: &[Key],
-        (lock, wait): (LockMode, LockWait),
+        lock: LockMode,
+        wait: LockWait,
         command: CommandNumber,
     ) -> Result<Versions, TxnError> {
         let ReadPoint { at, last_batch } = self.read_point(command).await?;
@@ -470,7 +476,7 @@ impl Transaction {
         for ((key, version), token) in keys.iter().zip(&versions).zip(tokens) {
             let seen = version.as_ref().map(|version| version.at);
             let is_moved = version.as_ref().is_some_and(|found| version::is_moved(&found.value));
-            let lock = Locked { is_moved, ..Locked::new(shard, index_ref, (lock, token), seen) };
+            let lock = Locked { is_moved, ..Locked::new(shard, index_ref, lock, token, seen) };
             state.note_lock(key.clone(), lock)?;
         }
         Ok(versions)

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::try_join_all;
 
 use super::error::TxnError;
-use super::reads::{DefinitionLock, LockedTables, Reads};
+use super::reads::{DefinitionLock, LockedTable, LockedTables, Reads};
 use super::source::TxnSource;
 use super::transaction::{State, Transaction, covered, unexpected};
 use super::types::{Isolation, LockWait};
@@ -185,10 +185,10 @@ impl Transaction {
         self.advance(self.read_timestamp()).await?;
         let tables = &mut self.state.borrow_mut().locked_tables.tables;
         let mut new = BTreeSet::from_iter(all);
-        for (known, _) in &*tables {
-            new.remove(known);
+        for known in &*tables {
+            new.remove(&known.table);
         }
-        tables.extend(new.into_iter().map(|table| (*table, false)));
+        tables.extend(new.into_iter().map(|&table| LockedTable { table, is_fenced: false }));
         Ok(())
     }
 
@@ -315,7 +315,9 @@ impl Transaction {
             } = &*self.state.borrow();
             let mut all = Reads::default();
             earlier.copy_to(&mut all, |_| true);
-            reads.copy_to(&mut all, |table| tables.contains(&(table, false)));
+            reads.copy_to(&mut all, |table| {
+                tables.contains(&LockedTable { table, is_fenced: false })
+            });
             all.stale(to, |span, valid_to| covered(buffer, span, valid_to))
         };
         for (shard, spans) in stale {
@@ -493,7 +495,9 @@ impl Transaction {
         crate::mark!(FencesPlaced);
         self.advance(at).await?;
         let tables = &mut self.state.borrow_mut().locked_tables.tables;
-        tables.iter_mut().for_each(|(own, is_fenced)| *is_fenced |= versions.contains_key(own));
+        tables
+            .iter_mut()
+            .for_each(|locked| locked.is_fenced |= versions.contains_key(&locked.table));
         Ok(())
     }
 }

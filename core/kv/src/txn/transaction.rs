@@ -85,7 +85,8 @@ impl Locked {
     pub(super) fn new(
         shard: ShardId,
         index_ref: IndexRef,
-        (mode, token): (LockMode, LockToken),
+        mode: LockMode,
+        token: LockToken,
         seen: Option<Timestamp>,
     ) -> Self {
         let (purpose, valid_to) = (Purpose::Row, Timestamp::ZERO);

@@ -36,6 +36,15 @@ pub struct TxnOptions {
     pub replays: u8,
 }
 
+/// How a read locks its rows.
+#[derive(Clone, Copy, Debug)]
+pub struct Locking {
+    /// The mode of the locks.
+    pub mode: LockMode,
+    /// What to do if a row is locked.
+    pub wait: LockWait,
+}
+
 /// What to do if another transaction holds a lock.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum LockWait {

@@ -8,7 +8,7 @@ use super::keys::RoutedKey;
 use super::statement::live_row;
 use super::successors::rerouted;
 use super::transaction::{State, Transaction};
-use super::types::{BulkRow, CommandNumber, Isolation, RowWrite, WriteKind};
+use super::types::{BulkRow, CommandNumber, Isolation, Locking, RowWrite, WriteKind};
 use super::window::WindowKind;
 use crate::knob;
 use crate::mvcc::load::{self, LoadPacker};
@@ -126,12 +126,24 @@ impl Transaction {
             let is_serializable = self.options.isolation == Isolation::Serializable;
             let versions = match !index_ref.is_system() && (is_large || !is_serializable) {
                 true => {
-                    self.lock_newest(shard, index_ref, &keys, (lock, wait), CommandNumber::NEWEST)
-                        .await?
+                    self.lock_newest(
+                        shard,
+                        index_ref,
+                        &keys,
+                        Locking { mode: lock, wait },
+                        CommandNumber::NEWEST,
+                    )
+                    .await?
                 }
                 false => {
-                    self.read_keys(shard, index_ref, &keys, (lock, wait), CommandNumber::NEWEST)
-                        .await?
+                    self.read_keys(
+                        shard,
+                        index_ref,
+                        &keys,
+                        Locking { mode: lock, wait },
+                        CommandNumber::NEWEST,
+                    )
+                    .await?
                 }
             };
             let newest =

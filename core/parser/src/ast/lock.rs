@@ -5,12 +5,21 @@ use super::ObjectName;
 /// `LOCK [TABLE] [ONLY] tables [IN mode MODE] [NOWAIT]`
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct LockTables {
-    /// The tables, and whether each has ONLY.
-    pub tables: Vec<(ObjectName, bool)>,
+    /// The tables.
+    pub tables: Vec<LockTarget>,
     /// The mode.
     pub mode: TableLockMode,
     /// `NOWAIT`
     pub nowait: bool,
+}
+
+/// One table of a LOCK statement.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct LockTarget {
+    /// Its name.
+    pub name: ObjectName,
+    /// `ONLY`
+    pub only: bool,
 }
 
 /// The mode of a table lock, from the weakest to the strongest.

@@ -41,14 +41,14 @@ pub use expr::{CaseBranch, Expr, ExprKind, FunctionCall, GroupingKind, LikeKind,
 pub use form::{DocumentColumn, DocumentTable, FormCall, FormClauses, FormKind, JsonBehavior};
 pub use linguistic::{LinguisticAction, LinguisticOption, LinguisticStatement, MappingChange};
 
-pub use lock::{LockTables, TableLockMode};
+pub use lock::{LockTables, LockTarget, TableLockMode};
 pub use merge::{MergeClause, MergeStatement, MergeVerb};
 pub use name::{INTERVAL_FIELDS, Name, ObjectName, TypeName};
 pub use naming::column_name;
 pub use objects::{
     AlterObject, Comment, CommentTarget, CreateEnum, CreateExtension, CreateSchema, CreateTableAs,
-    CreateView, DropAbsent, ExtensionChange, LikePart, ObjectChange, OnCommit, PartitionBound,
-    PartitionStrategy, RangeAttributes, RangeEnd, TableLike, WrittenBound,
+    CreateView, DropAbsent, ExtensionChange, LabelPlace, LikePart, ObjectChange, OnCommit,
+    PartitionBound, PartitionStrategy, RangeAttributes, RangeEnd, TableLike, WrittenBound,
 };
 pub use properties::{Repeats, Runner};
 pub use publication::{PublicationAction, PublicationStatement, PublicationTable};
@@ -64,7 +64,8 @@ pub use routine::{
     TriggerChoice, TriggerClauses, TriggerKind, TypeReference,
 };
 pub use security::{
-    GrantTarget, MemberChange, PolicyChange, PolicyDefinition, PrivilegeChange, SecurityStatement,
+    GrantTarget, MemberChange, NewPolicy, PolicyChange, PolicyDefinition, PrivilegeChange,
+    SecurityStatement,
 };
 pub use sql_cursor::{DeclareCursor, Fetch, FetchDirection, Scroll};
 pub use statement::{

@@ -208,6 +208,15 @@ pub struct DropAbsent {
     pub if_exists: bool,
 }
 
+/// BEFORE or AFTER in ADD VALUE.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct LabelPlace {
+    /// Whether the new label precedes the existing one.
+    pub is_before: bool,
+    /// The existing label.
+    pub label: String,
+}
+
 /// A change of an object.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ObjectChange {
@@ -224,7 +233,7 @@ pub enum ObjectChange {
         /// `IF NOT EXISTS`
         if_not_exists: bool,
         /// Whether the label comes before the neighbour, and the neighbour. Without it, the label is the last one.
-        neighbour: Option<(bool, String)>,
+        neighbour: Option<LabelPlace>,
     },
     /// `RENAME VALUE from TO to` of an enumerated type
     RenameLabel {

@@ -56,11 +56,20 @@ pub struct MemberChange {
     pub grantor: Option<Name>,
 }
 
+/// The properties of a policy that cannot be altered.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct NewPolicy {
+    /// The commands to which it applies.
+    pub commands: Rights,
+    /// AS RESTRICTIVE.
+    pub is_restrictive: bool,
+}
+
 /// CREATE POLICY or ALTER POLICY.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PolicyDefinition {
-    /// For a new policy, its commands and whether it is restrictive.
-    pub new: Option<(Rights, bool)>,
+    /// What only CREATE POLICY can set.
+    pub new: Option<NewPolicy>,
     /// RENAME TO.
     pub renamed: Option<Name>,
     /// TO.

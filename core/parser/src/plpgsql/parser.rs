@@ -16,12 +16,20 @@ use shardforge_base::error::{SqlError, SqlState, sqlstate};
 
 const VARIABLES_MAX: usize = 2_000;
 
+/// The label of a block or a loop.
+pub(super) struct Label {
+    /// Empty if none is written.
+    pub(super) name: String,
+    /// Whether it belongs to a loop.
+    pub(super) is_loop: bool,
+}
+
 pub(super) struct CodeParser<'a, 'p> {
     pub(super) cursor: Cursor<'a, 'p>,
     pub(super) code: RoutineCode,
     pub(super) scope: Option<usize>,
-    /// The labels of the enclosing blocks and loops, and whether each is a loop.
-    pub(super) labels: Vec<(String, bool)>,
+    /// The labels of the enclosing blocks and loops.
+    pub(super) labels: Vec<Label>,
     /// The bytes at which the lines of the code end.
     line_ends: Vec<usize>,
 }
@@ -389,7 +397,7 @@ impl CodeParser<'_, '_> {
             }
         }
         self.expect("begin")?;
-        self.labels.push((block.label.clone(), false));
+        self.labels.push(Label { name: block.label.clone(), is_loop: false });
         block.steps = self.steps()?;
         if self.eat("exception") {
             block.state = self.declare("sqlstate", "")?;
@@ -413,7 +421,7 @@ impl CodeParser<'_, '_> {
     }
 
     pub(super) fn end_label(&mut self) {
-        if let Some((label, _)) = self.labels.pop() {
+        if let Some(Label { name: label, .. }) = self.labels.pop() {
             self.cursor.eat(&label);
         }
     }

@@ -19,8 +19,19 @@ pub struct RoutineCode {
     pub prints_parameters: Option<bool>,
     /// The declared names that hide another variable.
     pub shadowing: Vec<Name>,
-    /// For each RETURN and RETURN NEXT: whether it has NEXT, whether it has a value, and the position after the words.
-    pub returns: Vec<(bool, bool, u32)>,
+    /// Each RETURN and RETURN NEXT.
+    pub returns: Vec<ReturnSite>,
+}
+
+/// A RETURN or RETURN NEXT in the code.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct ReturnSite {
+    /// Whether it has NEXT.
+    pub is_next: bool,
+    /// Whether it has a value.
+    pub has_value: bool,
+    /// The position after the words.
+    pub position: u32,
 }
 
 /// What a name means that is both a column and a variable.

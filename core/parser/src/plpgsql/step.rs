@@ -1,10 +1,10 @@
 //! Parses the statements of PL/pgSQL.
 
-use super::parser::CodeParser;
-use super::program::FetchStep;
+use super::parser::{CodeParser, Label};
 use super::program::{
     AssignTarget, CodeBlock, CodeQuery, CodeStep, LoopKind, RaiseStep, SiteId, SiteSource,
 };
+use super::program::{FetchStep, ReturnSite};
 use crate::ast::FetchDirection;
 use crate::ast::{Expr, ExprKind, Name, Query, SelectItem, Statement};
 use crate::cursor::{Cursor, Visible};
@@ -102,7 +102,7 @@ impl CodeParser<'_, '_> {
     /// Parses the value of RETURN or RETURN NEXT, if there is one.
     fn returned(&mut self, is_next: bool) -> Result<Option<SiteId>, SqlError> {
         let has_value = !self.is_at(&[";"]);
-        self.code.returns.push((is_next, has_value, self.cursor.position()));
+        self.code.returns.push(ReturnSite { is_next, has_value, position: self.cursor.position() });
         has_value.then(|| self.expression(&[])).transpose()
     }
 
@@ -204,7 +204,7 @@ impl CodeParser<'_, '_> {
     fn leave(&mut self, continues: bool) -> Result<CodeStep, SqlError> {
         let label =
             if self.is_at(&[";", "when"]) { String::new() } else { self.cursor.name()?.text };
-        let fits = |(name, is_loop): &(String, bool)| {
+        let fits = |Label { name, is_loop }: &Label| {
             if label.is_empty() { *is_loop } else { *name == label && (*is_loop || !continues) }
         };
         if !self.labels.iter().any(fits) {
@@ -237,7 +237,7 @@ impl CodeParser<'_, '_> {
             LoopKind::Elements(..) => "at FOREACH over array",
         };
         self.expect("loop")?;
-        self.labels.push((label.clone(), true));
+        self.labels.push(Label { name: label.clone(), is_loop: true });
         let step = CodeStep::Loop(label, kind, self.steps()?);
         self.expect("end")?;
         self.expect("loop")?;

@@ -310,18 +310,14 @@ impl SlotHold {
     /// Ends the use. With `drops` it removes the slot.
     pub async fn release(mut self, drops: bool) -> Result<(), SqlError> {
         if drops || self.is_owner {
-            release(&self.services, (&self.name, self.turn), drops).await?;
+            release(&self.services, &self.name, self.turn, drops).await?;
         }
         self.is_owner = false;
         Ok(())
     }
 }
 
-async fn release(
-    services: &Services,
-    (name, turn): (&str, u64),
-    drops: bool,
-) -> Result<(), SqlError> {
+async fn release(services: &Services, name: &str, turn: u64, drops: bool) -> Result<(), SqlError> {
     let free = |all: &mut ReplicationSlots, _| {
         if let Some(slot) = all.0.get_mut(name).filter(|own| own.turn == turn) {
             slot.holder = None;
@@ -340,7 +336,7 @@ impl Drop for SlotHold {
             let (services, name, turn) = (Rc::clone(&self.services), self.name.clone(), self.turn);
             self.services.clock.spawn_detached(async move {
                 // Ignore a failure. The slot is free when its session has ended.
-                let _ = release(&services, (&name, turn), false).await;
+                let _ = release(&services, &name, turn, false).await;
             });
         }
     }

@@ -197,7 +197,7 @@ impl Binder<'_> {
         if let (true, [direct, _]) = (kind.is_ordered_set(), &args[..]) {
             self.note_direct_argument(direct);
         }
-        chosen.settle(&types_of(&args))?;
+        chosen.resolve_types(&types_of(&args))?;
         self.apply_hook(&mut chosen, &mut args)?;
         let mut exprs = self.cast_arguments(&chosen, args)?;
         if kind.is_ordered_set() {

@@ -17,9 +17,10 @@ impl Binder<'_> {
         &mut self,
         whole: &mut Expr,
         column: &ColumnDescriptor,
-        (name, parts): (&Name, &[ColumnPart]),
+        target: (&Name, &[ColumnPart]),
         value: Typed,
     ) -> Result<(), SqlError> {
+        let (name, parts) = target;
         let (mut ty, mut path, mut last) = (column.ty.clone(), Vec::new(), name);
         for step in steps(parts) {
             let inner = inner_type(&ty, step, last).map_err(|error| error.at(name.position))?;
@@ -111,9 +112,10 @@ pub(super) fn changed(old: Expr, ty: &DataType) -> Expr {
 
 /// Fails with 0A000 if a part gets the value DEFAULT.
 pub(super) fn check_not_default(
-    (name, parts): (&Name, &[ColumnPart]),
+    target: (&Name, &[ColumnPart]),
     value: &ast::Expr,
 ) -> Result<(), SqlError> {
+    let (name, parts) = target;
     let message = match (parts.first(), &value.kind) {
         (Some(ColumnPart::Field(_)), ExprKind::Default) => "cannot set a subfield to DEFAULT",
         (Some(_), ExprKind::Default) => "cannot set an array element to DEFAULT",
@@ -125,8 +127,9 @@ pub(super) fn check_not_default(
 /// Returns the type of a part of a column.
 pub(super) fn part_type(
     ty: &DataType,
-    (name, parts): (&Name, &[ColumnPart]),
+    target: (&Name, &[ColumnPart]),
 ) -> Result<DataType, SqlError> {
+    let (name, parts) = target;
     steps(parts).try_fold(ty.clone(), |ty, step| inner_type(&ty, step, name))
 }
 

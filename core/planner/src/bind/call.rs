@@ -66,7 +66,7 @@ impl Binder<'_> {
             if let Some(cast) = self.cast_before_routines(call, &args, &routines, position) {
                 return cast;
             }
-            self.remove_reserved(call, &candidates, &mut routines, (&args, &types));
+            self.remove_reserved(call, &candidates, &mut routines, &args, &types);
             if routines.is_empty() || self.casts_first(call, &types, &routines) {
                 if let Cow::Owned(args) = arranged(built_in, &call.args, position)? {
                     return self
@@ -78,7 +78,7 @@ impl Binder<'_> {
         if is_built_in && is_plain(call) && types == [DataType::Unknown] && casts_literals(name) {
             return cast_call(self, &call.name, args, &types, position);
         }
-        let chosen = match self.choose_call(call, candidates, &routines, (&args, &types)) {
+        let chosen = match self.choose_call(call, candidates, &routines, &args, &types) {
             Choice::One(chosen) => *chosen,
             Choice::Ambiguous => return Err(ambiguous(&call.name.to_string(), &types, position)),
             Choice::Nothing if is_built_in && is_plain(call) => {
@@ -165,7 +165,7 @@ impl Binder<'_> {
         if let Some(own) = chosen.routine.as_deref()
             && let RoutineForm::Aggregate(steps, _) = &own.form
         {
-            return self.defined_aggregate(call, (own, &**steps), args, captures, position);
+            return self.defined_aggregate(call, own, &**steps, args, captures, position);
         }
         check_clauses(call, chosen.function).map_err(|error| error.at(position))?;
         let rules = self.result_rules(chosen.function, &args);
@@ -296,7 +296,7 @@ impl Binder<'_> {
         {
             args = self.unify_elements(function, args, position)?;
         }
-        candidate.settle(&types_of(&args))?;
+        candidate.resolve_types(&types_of(&args))?;
         let rules = self.result_rules(function, &args);
         let mut expr = match self.apply_hook(&mut candidate, &mut args)? {
             // The argument of `pg_typeof` has its effects and its number of rows.

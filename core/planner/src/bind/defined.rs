@@ -48,7 +48,8 @@ pub fn bind_function(
 /// the domain of each type. A function with other domains would have to check its arguments, so it does not fit.
 pub fn find_function(
     name: &ObjectName,
-    (types, domains): (&[DataType], &[Option<u32>]),
+    types: &[DataType],
+    domains: &[Option<u32>],
     names: &dyn Names,
 ) -> Option<u32> {
     let binder = Binder::new(names, &[]);
@@ -75,7 +76,7 @@ pub fn find_function(
     else {
         return None;
     };
-    chosen.settle(types).ok()?;
+    chosen.resolve_types(types).ok()?;
     let fits = |(own, ty): (&DataType, &DataType)| {
         own.oid() == ty.oid()
             || matches!((own, ty), (DataType::Record, _) | (DataType::Text, DataType::Varchar(_)))
@@ -165,7 +166,8 @@ impl<'a> Binder<'a> {
     pub(super) fn defined_aggregate(
         &mut self,
         call: &FunctionCall,
-        (routine, steps): (&RoutineDescriptor, &AggregateSteps),
+        routine: &RoutineDescriptor,
+        steps: &AggregateSteps,
         args: Vec<Typed>,
         captures: Vec<usize>,
         position: u32,
@@ -380,10 +382,11 @@ impl<'a> Binder<'a> {
     /// Binds one of the comparisons of IN or BETWEEN. A definition records its operator under its number, to show it.
     pub(super) fn numbered_comparison(
         &mut self,
-        (number, op, compare): (usize, &str, CompareOp),
+        comparison: (usize, &str, CompareOp),
         [left, right]: [Typed; 2],
         position: u32,
     ) -> Result<Expr, SqlError> {
+        let (number, op, compare) = comparison;
         let operands = [&left, &right];
         if matches!(self.resolver, NameResolver::New { .. })
             && self.has_operators()
@@ -472,11 +475,12 @@ impl<'a> Binder<'a> {
     /// Applies a cast that [`Self::cast_for`] has returned.
     pub(super) fn defined_cast(
         &mut self,
-        (cast, key): (&Rc<RoutineDescriptor>, ObjectName),
+        found: (&Rc<RoutineDescriptor>, ObjectName),
         value: Typed,
         to: &DataType,
         context: CastContext,
     ) -> Result<Typed, SqlError> {
+        let (cast, key) = found;
         self.record_routine(&key, cast.oid);
         let position = value.position;
         let value = match cast.form {

@@ -32,7 +32,8 @@ impl Spelling<'_> {
     /// no function, type or field. [`respelled`] describes `tables`.
     pub fn shown(
         self,
-        (stored, members): (&StoredSql, &MemberUses),
+        stored: &StoredSql,
+        members: &MemberUses,
         tables: &BTreeMap<u32, (usize, String)>,
         column: impl Fn(&ObjectName) -> Option<String>,
     ) -> String {
@@ -54,7 +55,7 @@ impl Spelling<'_> {
             }
             TextPart::Function(name) | TextPart::Name(name)
                 if let Some(text) =
-                    self.marked((stored, members), name.position(), &name.name().text) =>
+                    self.marked(stored, members, name.position(), &name.name().text) =>
             {
                 Some(text)
             }
@@ -91,7 +92,7 @@ impl Spelling<'_> {
                 Some(oid) => self.scope.shown_collation(*oid),
                 None => column(name),
             },
-            TextPart::Symbol(position, text) => self.marked((stored, members), position, text),
+            TextPart::Symbol(position, text) => self.marked(stored, members, position, text),
             TextPart::Literal(position, written) => {
                 let ((text, oid, typmod), bytes) = *literals.get(&position)?;
                 let ty = catalog.data_type(*oid, *typmod).filter(|_| text == written)?;
@@ -104,7 +105,8 @@ impl Spelling<'_> {
     /// Returns a token with marks for its operators, or `None` if none of them needs its schema.
     fn marked(
         self,
-        (stored, members): (&StoredSql, &MemberUses),
+        stored: &StoredSql,
+        members: &MemberUses,
         position: u32,
         token: &str,
     ) -> Option<String> {
@@ -131,7 +133,7 @@ impl Spelling<'_> {
     pub fn value(self, stored: &StoredSql) -> String {
         let kind = StoredKind::Value(&DataType::Unknown);
         let members = MemberUses::of_expression(stored, kind, &self.scope);
-        self.shown((stored, &members), &BTreeMap::new(), |_| None)
+        self.shown(stored, &members, &BTreeMap::new(), |_| None)
     }
 
     /// Returns the name of a type with its modifier.

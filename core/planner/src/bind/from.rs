@@ -192,7 +192,7 @@ impl Binder<'_> {
             };
             return Ok((self.join_on(kind, left, right, on, lateral)?, captures));
         };
-        let merged = self.merge(&shared, (&left_scope, &right_scope), kind, width)?;
+        let merged = self.merge(&shared, &left_scope, &right_scope, kind, width)?;
         let on = match merged.conditions.len() {
             0 => None,
             _ => Some(Expr::And(merged.conditions)),
@@ -242,7 +242,8 @@ impl Binder<'_> {
     pub(super) fn merge(
         &mut self,
         shared: &[Name],
-        (left, right): (&Scope, &Scope),
+        left: &Scope,
+        right: &Scope,
         kind: JoinType,
         width: usize,
     ) -> Result<Merged, SqlError> {

@@ -71,7 +71,7 @@ impl Binder<'_> {
                 && super::row::is_constructor(&value)
                 && let Some(compare) = comparison(op)
             {
-                value = self.compare_with_query((op, compare), value, query, position)?;
+                value = self.compare_with_query(op, compare, value, query, position)?;
                 continue;
             }
             let right = self.expr(right)?;

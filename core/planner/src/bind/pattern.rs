@@ -27,7 +27,8 @@ fn similar_to(pattern: Expr, escape: Option<Expr>) -> Expr {
 impl Binder<'_> {
     pub(super) fn like(
         &mut self,
-        (kind, negated): (LikeKind, bool),
+        kind: LikeKind,
+        negated: bool,
         [operand, pattern]: [&ast::Expr; 2],
         escape: Option<&ast::Expr>,
         position: u32,

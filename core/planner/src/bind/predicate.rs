@@ -83,11 +83,11 @@ impl Binder<'_> {
                 Ok(if *negated { not(value) } else { value })
             }
             ExprKind::Between { operand, low, high, negated, is_symmetric } => {
-                self.between([operand, low, high], (*negated, *is_symmetric), position)
+                self.between([operand, low, high], *negated, *is_symmetric, position)
             }
             ExprKind::Like { kind, operand, pattern, escape, negated } => {
                 let operands = [&**operand, pattern];
-                let like = self.like((*kind, *negated), operands, escape.as_deref(), position)?;
+                let like = self.like(*kind, *negated, operands, escape.as_deref(), position)?;
                 Ok(boolean(like, position))
             }
             ExprKind::AnyAll { op, all, left, right } => {
@@ -104,7 +104,8 @@ impl Binder<'_> {
     fn between(
         &mut self,
         [operand, low, high]: [&ast::Expr; 3],
-        (negated, is_symmetric): (bool, bool),
+        negated: bool,
+        is_symmetric: bool,
         position: u32,
     ) -> Result<Typed, SqlError> {
         let mut locals = Locals::default();
@@ -411,7 +412,7 @@ impl Binder<'_> {
         let by_fields = is_constructor(&left)
             && matches!(&left.ty, DataType::Row(row) if row.fields.len() == bound.fields.len());
         let left =
-            if by_fields { self.row_of_query(left, &mut bound, (op, position))? } else { left };
+            if by_fields { self.row_of_query(left, &mut bound, op, position)? } else { left };
         let [field] = bound.fields.as_slice() else {
             let message = if bound.fields.is_empty() {
                 "subquery has too few columns"
@@ -431,12 +432,8 @@ impl Binder<'_> {
             }
             let ty = stacked_type(&column.ty);
             let rules = self.array_rules(&column.ty, field.rules);
-            let array = self.typed_subquery(
-                SubqueryKind::Array(column.ty),
-                (bound.plan, outer),
-                query,
-                &ty,
-            );
+            let array =
+                self.typed_subquery(SubqueryKind::Array(column.ty), bound.plan, outer, query, &ty);
             let array = Typed::new(array, ty, position).ruled(rules).collated(column.collation);
             return self.any_element(op, all, left, array, position);
         }
@@ -459,7 +456,8 @@ impl Binder<'_> {
     /// Binds `(a, b) op (SELECT x, y)`. The subquery may have one row at most.
     pub(super) fn compare_with_query(
         &mut self,
-        (op, compare): (&str, CompareOp),
+        op: &str,
+        compare: CompareOp,
         left: Typed,
         query: &Query,
         position: u32,
@@ -471,7 +469,7 @@ impl Binder<'_> {
             && matches!(only.ty, DataType::Row(_))
         {
             let value =
-                self.typed_subquery(SubqueryKind::Scalar, (bound.plan, outer), query, &only.ty);
+                self.typed_subquery(SubqueryKind::Scalar, bound.plan, outer, query, &only.ty);
             return self.binary_typed(
                 op,
                 left,
@@ -486,8 +484,8 @@ impl Binder<'_> {
             );
             return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
         }
-        let left = self.row_of_query(left, &mut bound, (op, position))?;
-        let value = self.typed_subquery(SubqueryKind::Scalar, (bound.plan, outer), query, &left.ty);
+        let left = self.row_of_query(left, &mut bound, op, position)?;
+        let value = self.typed_subquery(SubqueryKind::Scalar, bound.plan, outer, query, &left.ty);
         self.compare_rows(
             op,
             compare,
@@ -501,7 +499,8 @@ impl Binder<'_> {
     fn typed_subquery(
         &mut self,
         kind: SubqueryKind,
-        (plan, outer): (LogicalPlan, Vec<(usize, Expr)>),
+        plan: LogicalPlan,
+        outer: Vec<(usize, Expr)>,
         query: &Query,
         ty: &DataType,
     ) -> Expr {
@@ -542,7 +541,7 @@ impl Binder<'_> {
             }
             _ => (SubqueryKind::Scalar, field.ty.clone(), field.rules),
         };
-        let value = self.typed_subquery(kind, (bound.plan, outer), query, &ty);
+        let value = self.typed_subquery(kind, bound.plan, outer, query, &ty);
         Ok(Typed::new(value, ty, position).collated(outside(&field.collation)).ruled(rules))
     }
 }

@@ -271,7 +271,7 @@ impl Candidate {
     /// # Errors
     ///
     /// 42704 if a type would be an array of arrays.
-    pub(super) fn settle(&mut self, types: &[DataType]) -> Result<(), SqlError> {
+    pub(super) fn resolve_types(&mut self, types: &[DataType]) -> Result<(), SqlError> {
         let mut element = None;
         if let Some(own) = family_of(&self.args, types) {
             for ty in self.args.iter_mut().chain([&mut self.returns]) {

@@ -27,7 +27,8 @@ struct Pattern {
 /// Makes the repetitions of a key equal to it, and removes their subqueries from the level.
 pub(super) fn unite(
     level: &mut Level,
-    (select, query): (&Select, &Query),
+    select: &Select,
+    query: &Query,
     grouping: &mut GroupKeys,
     parts: &mut SelectClauses,
 ) {

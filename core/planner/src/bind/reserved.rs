@@ -140,7 +140,8 @@ impl<'a> Binder<'a> {
         call: &FunctionCall,
         built_in: &[Candidate],
         routines: &mut Vec<&Rc<RoutineDescriptor>>,
-        (args, types): (&[Typed], &[DataType]),
+        args: &[Typed],
+        types: &[DataType],
     ) {
         let name = call.name.name().text.as_str();
         let (Some(signatures), Some(function)) =
@@ -164,11 +165,11 @@ impl<'a> Binder<'a> {
             .filter_map(|own| Candidate::new(function, &argument_types(own, call, types.len())?))
             .filter(|own| built_in.iter().all(|other| other.args != own.args));
         let all = built_in.iter().cloned().chain(missing).collect();
-        let is_lost = match self.choose_call(call, all, routines, (args, types)) {
+        let is_lost = match self.choose_call(call, all, routines, args, types) {
             Choice::One(chosen) => chosen.routine.is_none(),
             // A routine can also win only because its rival is missing here.
             Choice::Ambiguous => matches!(
-                self.choose_call(call, built_in.to_vec(), routines, (args, types)),
+                self.choose_call(call, built_in.to_vec(), routines, args, types),
                 Choice::One(_)
             ),
             Choice::Nothing => false,

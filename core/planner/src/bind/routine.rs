@@ -93,7 +93,8 @@ impl Binder<'_> {
         call: &FunctionCall,
         mut all: Vec<Candidate>,
         routines: &[&Rc<RoutineDescriptor>],
-        (args, types): (&[Typed], &[DataType]),
+        args: &[Typed],
+        types: &[DataType],
     ) -> Choice {
         // A built-in function hides a variadic one with the same types.
         if let Some(at) = all.iter().position(|own| own.function.variadic)
@@ -171,7 +172,7 @@ impl Binder<'_> {
         mut args: Vec<Typed>,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        chosen.settle(&types_of(&args))?;
+        chosen.resolve_types(&types_of(&args))?;
         if chosen.function.hook == Some(functions::BindHook::JsonCasts) {
             self.cast_to_json(&mut chosen, &mut args)?;
         }

@@ -120,7 +120,8 @@ impl Binder<'_> {
     pub(super) fn restore_names(
         &self,
         scope: &mut Scope,
-        (name, oid): (&ObjectName, u32),
+        name: &ObjectName,
+        oid: u32,
         aliases: &[Name],
     ) -> bool {
         let Some(mut names) = self.resolver.resolved().and_then(|own| own.former_columns(oid))
@@ -158,7 +159,7 @@ impl Binder<'_> {
     /// Gives the columns of the target their former names.
     pub(super) fn restore_target(&mut self, scope: &mut Scope, alias: Option<&Name>) {
         let Some(FormerTarget { name, .. }) = self.target.former.as_deref() else { return };
-        self.restore_names(scope, (name, self.target.oid), &[]);
+        self.restore_names(scope, name, self.target.oid, &[]);
         if let Some(mut all) = self.references().filter(|_| alias.is_none()) {
             all.targets.push((name.clone(), self.target.oid));
         }

@@ -390,7 +390,8 @@ impl Binder<'_> {
         &mut self,
         left: Typed,
         query: &mut BoundQuery,
-        (op, position): (&str, u32),
+        op: &str,
+        position: u32,
     ) -> Result<Typed, SqlError> {
         let (mut lefts, mut rights, mut types) = (Vec::new(), Vec::new(), Vec::new());
         for (at, (value, field)) in parts(&left).into_iter().zip(&query.fields).enumerate() {

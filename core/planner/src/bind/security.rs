@@ -183,10 +183,11 @@ impl Binder<'_> {
     /// CHECK.
     fn policies(
         &mut self,
-        (table, role): (u32, Option<u32>),
+        target: (u32, Option<u32>),
         commands: Rights,
         checked: Rights,
     ) -> Result<Conditions, SqlError> {
+        let (table, role) = target;
         let Some(CatalogScope { catalog, database, .. }) =
             self.names.scope().filter(|_| self.is_statement && !self.views.is_shallow)
         else {

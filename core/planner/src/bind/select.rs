@@ -81,9 +81,9 @@ impl Binder<'_> {
         let mut keys = self.group_keys(&select.group_by, &mut items)?;
         let having = |own| self.within(Clause::Having, |binder| binder.condition(own, "HAVING"));
         let having = select.having.as_ref().map(having).transpose()?;
-        let mut parts = self.with_keys(items, having, (&select.distinct, query))?;
+        let mut parts = self.with_keys(items, having, &select.distinct, query)?;
 
-        repeats::unite(self.level(), (select, query), &mut keys, &mut parts);
+        repeats::unite(self.level(), select, query, &mut keys, &mut parts);
         let groups = self.level().groups() || !select.group_by.is_empty() || parts.having.is_some();
         if self.level().reads_work && self.level().groups() {
             let message =
@@ -270,7 +270,8 @@ impl Binder<'_> {
         &mut self,
         items: Items,
         having: Option<Expr>,
-        (distinct, query): (&Distinct, &Query),
+        distinct: &Distinct,
+        query: &Query,
     ) -> Result<SelectClauses, SqlError> {
         let (mut order, mut rules) = (Vec::new(), Vec::new());
         for item in &query.order_by {

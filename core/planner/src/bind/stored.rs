@@ -261,7 +261,9 @@ fn check_computed(expr: &ast::Expr, bound: &Expr, table: &TableDescriptor) -> Re
 pub fn bind_conversion(
     table: &Rc<TableDescriptor>,
     column: usize,
-    (to, rules, using): (&DataType, TypeRules, Option<&ast::Expr>),
+    to: &DataType,
+    rules: TypeRules,
+    using: Option<&ast::Expr>,
     names: &dyn Names,
 ) -> Result<Expr, SqlError> {
     let old = &table.columns[column];

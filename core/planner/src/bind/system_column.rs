@@ -57,7 +57,7 @@ impl Binder<'_> {
         }
         self.require(first.table_oid, Operation::Column(privilege::SELECT, number));
         if self.trace.is_some() {
-            return Ok(Some(self.printed_system_column(depth, &first, (number, name))));
+            return Ok(Some(self.printed_system_column(depth, &first, number, name)));
         }
         let tid = DataType::compound(oid::TID);
         if number == XMIN
@@ -107,7 +107,8 @@ impl Binder<'_> {
         &mut self,
         depth: usize,
         first: &ScopeColumn,
-        (number, name): (i16, &Name),
+        number: i16,
+        name: &Name,
     ) -> Typed {
         let ty = match number {
             TABLE_OID => DataType::Oid,

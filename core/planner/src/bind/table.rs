@@ -56,7 +56,7 @@ impl Binder<'_> {
         let relation = self.relation(name)?;
         let mut scope = relation_scope(&relation, &alias_name, alias.is_none());
         let is_restored =
-            self.is_in_body() && self.restore_names(&mut scope, (name, relation.oid()), renamed);
+            self.is_in_body() && self.restore_names(&mut scope, name, relation.oid(), renamed);
         let renamed = if is_restored { &[] } else { renamed };
         if scope.columns.len() < renamed.len() {
             let message = format!(

@@ -241,7 +241,7 @@ pub fn restricted(mut expr: Expr, ty: &DataType, rules: TypeRules) -> Expr {
 /// Applies the domains and precisions of the fields within a type to an expression.
 pub fn restricted_row(expr: Expr, ty: &DataType) -> Expr {
     // A range does not contain its type.
-    let marker = if let DataType::Range(own) = ty { own.own().oid } else { oid::RECORD };
+    let marker = if let DataType::Range(own) = ty { own.identity().oid } else { oid::RECORD };
     let is_marker =
         |first: &Expr| matches!(first, Expr::Const(Datum::Oid(own), _) if *own == marker);
     if !ty.has_field_rules()

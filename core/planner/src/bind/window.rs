@@ -114,7 +114,7 @@ impl Binder<'_> {
                 (WindowFunction::Aggregate(resolved), args, ty)
             }
             Implementation::Window(function) => {
-                chosen.settle(&types_of(&args))?;
+                chosen.resolve_types(&types_of(&args))?;
                 self.apply_hook(&mut chosen, &mut args)?;
                 (function.clone(), self.cast_arguments(&chosen, args)?, chosen.returns)
             }

@@ -334,7 +334,7 @@ impl TableDescriptor {
     }
 
     /// Returns the first version of a table without columns. Its rows are stored under its oid.
-    pub fn new(oid: u32, database: u32, (schema, name): (&str, &str), owner: u32) -> Self {
+    pub fn new(oid: u32, database: u32, schema: &str, name: &str, owner: u32) -> Self {
         Self {
             id: TableId(oid),
             oid,

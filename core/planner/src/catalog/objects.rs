@@ -192,7 +192,7 @@ impl ViewDescriptor {
     /// Returns a table with the view's number, names, columns, defaults and triggers. It stores no rows.
     pub fn as_table(&self) -> TableDescriptor {
         let mut table =
-            TableDescriptor::new(self.oid, self.database, (&self.schema, &self.name), self.owner);
+            TableDescriptor::new(self.oid, self.database, &self.schema, &self.name, self.owner);
         for (own, id) in self.columns.iter().zip(0..) {
             let default = self.settings.defaults.get(&table.columns.len()).cloned();
             table.columns.push(ColumnDescriptor {
@@ -275,7 +275,7 @@ impl DomainDefinition {
     pub fn table_for(name: &str, base: &DataType, collation: Option<u32>) -> TableDescriptor {
         let mut columns = vec![ColumnDescriptor::new(0, "value", base.clone())];
         columns[0].tuning.collation = collation;
-        TableDescriptor { columns, ..TableDescriptor::new(0, 0, ("", name), 0) }
+        TableDescriptor { columns, ..TableDescriptor::new(0, 0, "", name, 0) }
     }
 }
 

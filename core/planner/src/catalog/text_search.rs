@@ -25,7 +25,8 @@ impl<'a> CatalogScope<'a> {
     }
 
     /// Whether a name refers to a built-in object.
-    pub fn is_built_in(self, name: &ObjectName, (oid, own): (u32, &str)) -> bool {
+    pub fn is_built_in(self, name: &ObjectName, built_in: (u32, &str)) -> bool {
+        let (oid, own) = built_in;
         name.name().text == own
             && self
                 .built_in_schema(oid)

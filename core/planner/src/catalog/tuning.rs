@@ -80,7 +80,8 @@ impl Catalog {
     /// Returns the one with a name in a schema.
     pub fn statistics_named(
         &self,
-        (database, schema): (u32, &str),
+        database: u32,
+        schema: &str,
         name: &str,
     ) -> Option<(&Rc<TableDescriptor>, &StatisticsObject)> {
         self.statistics_objects(database)

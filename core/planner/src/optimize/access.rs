@@ -115,12 +115,13 @@ impl<'a> IndexConditions<'a> {
         conjuncts: &'a [Expr],
         lowering: Lowering<'_>,
     ) -> Option<Self> {
-        Self::of(table, (at, &table.indexes[at]), conjuncts, lowering)
+        Self::of(table, at, &table.indexes[at], conjuncts, lowering)
     }
 
     fn of(
         table: &'a TableDescriptor,
-        (at, index): (usize, &'a IndexDescriptor),
+        at: usize,
+        index: &'a IndexDescriptor,
         conjuncts: &'a [Expr],
         lowering: Lowering<'_>,
     ) -> Option<Self> {
@@ -187,7 +188,7 @@ impl<'a> IndexConditions<'a> {
                 Some((
                     at,
                     false,
-                    keyset::bound(condition, beyond, rest.clone(), (self.types, lowering))?,
+                    keyset::bound(condition, beyond, rest.clone(), self.types, lowering)?,
                 ))
             });
             let (at, exact, bound) = page.or_else(|| on_next().find_map(|own| end(own, beyond)))?;
@@ -292,6 +293,6 @@ pub(super) fn of_partition_key(
     conjuncts: &[Expr],
     lowering: Lowering<'_>,
 ) -> Access {
-    IndexConditions::of(table, (0, key), conjuncts, lowering)
+    IndexConditions::of(table, 0, key, conjuncts, lowering)
         .map_or(Access::Full, |own| own.path(&own.restrictions(lowering), false, lowering).access)
 }

@@ -310,7 +310,8 @@ fn with_distinct_keys(semi: &Unnested, input: &LogicalPlan, width: usize) -> Opt
 /// Removes the conditions that the joins check.
 pub(super) fn rewrite(
     lowering: Lowering<'_>,
-    (input, mut subqueries): (LogicalPlan, Subqueries),
+    input: LogicalPlan,
+    mut subqueries: Subqueries,
     conditions: &mut Vec<Expr>,
     needed: &[bool],
 ) -> Result<LogicalPlan, (LogicalPlan, Subqueries)> {

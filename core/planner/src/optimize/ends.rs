@@ -38,8 +38,10 @@ pub(super) fn rows(
     if ENDS_MAX < ends.len() {
         return None;
     }
-    let mut inputs: Vec<_> =
-        ends.into_iter().map(|end| end_of(lowering, input, table, end)).collect::<Option<_>>()?;
+    let mut inputs: Vec<_> = ends
+        .into_iter()
+        .map(|(column, largest)| end_of(lowering, input, table, column, largest))
+        .collect::<Option<_>>()?;
     match inputs.len() {
         0 => None,
         1 => inputs.pop(),
@@ -61,7 +63,8 @@ fn end_of(
     lowering: Lowering<'_>,
     input: &LogicalPlan,
     table: &TableDescriptor,
-    (column, largest): (usize, bool),
+    column: usize,
+    largest: bool,
 ) -> Option<PhysicalPlan> {
     let mut needed = vec![false; input.width()];
     *needed.get_mut(column)? = true;

@@ -52,7 +52,8 @@ impl Lowering<'_> {
         self,
         early: PhysicalPlan,
         input: &LogicalPlan,
-        (keys, count): (&[SortKey], i64),
+        keys: &[SortKey],
+        count: i64,
         needed: Vec<bool>,
     ) -> PhysicalPlan {
         let second = || {

@@ -255,7 +255,7 @@ impl<'a> JoinPlanner<'a> {
             return None;
         }
         let table = &self.sides[at].as_ref()?.table.as_ref()?.table;
-        JoinRange::find(&self.graph, &self.matched_by(left, right), (left.set, at), table)
+        JoinRange::find(&self.graph, &self.matched_by(left, right), left.set, at, table)
     }
 
     /// Returns the conditions that decide whether two rows of a join match.
@@ -277,9 +277,11 @@ impl<'a> JoinPlanner<'a> {
         let sources = conditions.iter().fold(0, |set, own| set | self.graph.set_of(own));
         let plan = || {
             parameterized::path(
-                (&self.graph, self.lowering),
+                &self.graph,
+                self.lowering,
                 &conditions,
-                (left.set, at),
+                left.set,
+                at,
                 self.own_part(at, Vec::new()),
             )
             .map(Rc::new)

@@ -28,7 +28,8 @@ pub(super) fn bound(
     condition: &Expr,
     beyond: CompareOp,
     columns: impl Iterator<Item = IndexColumn>,
-    (types, lowering): (KeyTypes<'_>, Lowering<'_>),
+    types: KeyTypes<'_>,
+    lowering: Lowering<'_>,
 ) -> Option<RangeBound> {
     // Without such a branch the range may have far more rows than pass the condition.
     let is_open =

@@ -54,19 +54,17 @@ impl Lowering<'_> {
         match (input, limit) {
             (LogicalPlan::Sort { input, keys }, Some(limit)) => {
                 let (keys, is_large) = (fold_keys(keys), self.planning.is_large(&input));
-                if let Some(plan) = self.nearest(
-                    &input,
-                    Wanted::new(&keys, rows),
-                    (&limit, offset.as_ref()),
-                    &needed,
-                ) {
+                if let Some(plan) =
+                    self.nearest(&input, Wanted::new(&keys, rows), &limit, offset.as_ref(), &needed)
+                {
                     return plan;
                 }
                 let input = match count.filter(|_| is_large) {
                     Some(count) => self.top_candidates(
                         *input,
                         &keys,
-                        (count, total(offset.as_ref(), None).unwrap_or(0)),
+                        count,
+                        total(offset.as_ref(), None).unwrap_or(0),
                         needed,
                     ),
                     None => self.sort_input(*input, Vec::new(), needed, Wanted::new(&keys, rows)),
@@ -99,7 +97,7 @@ impl Lowering<'_> {
                 let second = count.map(|count| (count, input.clone(), needed.clone()));
                 let mut rows = unordered.lower(input, Vec::new(), needed);
                 if let Some((count, input, needed)) = second {
-                    rows = self.with_fallback(rows, &input, (&[], count), needed);
+                    rows = self.with_fallback(rows, &input, &[], count, needed);
                 }
                 first_rows(rows, limit, offset)
             }
@@ -111,14 +109,15 @@ impl Lowering<'_> {
         self,
         mut input: LogicalPlan,
         keys: &[SortKey],
-        (count, dropped): (i64, i64),
+        count: i64,
+        dropped: i64,
         mut needed: Vec<bool>,
     ) -> PhysicalPlan {
         keys.iter().for_each(|key| conjuncts::mark(&key.expr, &mut needed));
         let copy = super::fallback::applies(&mut input, count).then(|| input.clone());
-        let early = self.early_candidates(input, keys, (count, dropped), needed.clone());
+        let early = self.early_candidates(input, keys, count, dropped, needed.clone());
         match copy {
-            Some(input) => self.with_fallback(early, &input, (keys, count), needed),
+            Some(input) => self.with_fallback(early, &input, keys, count, needed),
             None => early,
         }
     }
@@ -128,7 +127,8 @@ impl Lowering<'_> {
         self,
         mut input: LogicalPlan,
         keys: &[SortKey],
-        (count, dropped): (i64, i64),
+        count: i64,
+        dropped: i64,
         needed: Vec<bool>,
     ) -> PhysicalPlan {
         let (rows, groups) =

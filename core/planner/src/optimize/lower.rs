@@ -320,7 +320,7 @@ impl<'a> Lowering<'a> {
             if self.hoist_addresses(&input, &mut subqueries, &mut conjuncts) {
                 (input, subqueries)
             } else {
-                match decorrelate::rewrite(self, (input, subqueries), &mut conjuncts, &needed) {
+                match decorrelate::rewrite(self, input, subqueries, &mut conjuncts, &needed) {
                     Ok(join) => return self.lower(join, conjuncts, needed),
                     Err(unchanged) => unchanged,
                 }

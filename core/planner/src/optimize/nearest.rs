@@ -21,7 +21,8 @@ impl Lowering<'_> {
         self,
         input: &LogicalPlan,
         wanted: Wanted<'_>,
-        (limit, offset): (&Expr, Option<&Expr>),
+        limit: &Expr,
+        offset: Option<&Expr>,
         needed: &[bool],
     ) -> Option<PhysicalPlan> {
         let has_index = |node: &LogicalPlan| match node {

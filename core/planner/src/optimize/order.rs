@@ -148,7 +148,7 @@ pub(super) fn gives(
             return !table.hidden_rowid && index.options.collation.rules.is_empty();
         };
         if usize::from(next.column) != column
-            || !is_in_order((table, index), *next, reverse, no_null == Some(next.column), key)
+            || !is_in_order(table, index, *next, reverse, no_null == Some(next.column), key)
         {
             return false;
         }
@@ -159,7 +159,8 @@ pub(super) fn gives(
 
 /// Whether the values of a key column arrive in the order that a sort would give them.
 fn is_in_order(
-    (table, index): (&TableDescriptor, &IndexDescriptor),
+    table: &TableDescriptor,
+    index: &IndexDescriptor,
     column: IndexColumn,
     reverse: bool,
     no_null: bool,

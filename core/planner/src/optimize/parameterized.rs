@@ -68,11 +68,14 @@ pub(super) fn compared_parameter(
 
 /// Plans the relation `at` with the conditions that join it to the relations `left`. The join still checks them.
 pub(super) fn path(
-    (graph, lowering): (&JoinGraph<'_>, Lowering<'_>),
+    graph: &JoinGraph<'_>,
+    lowering: Lowering<'_>,
     conditions: &[&Expr],
-    (left, at): (RelationSet, usize),
-    (mut filters, needed): (Vec<Expr>, Vec<bool>),
+    left: RelationSet,
+    at: usize,
+    part: (Vec<Expr>, Vec<bool>),
 ) -> Option<ParameterizedPath> {
+    let (mut filters, needed) = part;
     let (relation, mut lateral) = (&graph.relations[at], Vec::new());
     let own =
         |expr: &Expr| conjuncts::renamed(expr.clone(), &|column| column - relation.columns.start);

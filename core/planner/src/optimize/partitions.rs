@@ -39,7 +39,7 @@ pub(super) fn scan(
     let parts =
         table.part_oids().filter(|oid| selected.as_ref().is_none_or(|all| all.contains(oid)));
     let plan =
-        |part| part_scan((table, part), &conjuncts, &needed, Lowering { planning, ..lowering });
+        |part| part_scan(table, part, &conjuncts, &needed, Lowering { planning, ..lowering });
     let (mut scans, are_sorted): (Vec<_>, Vec<_>) =
         parts.filter_map(planning.table).map(plan).unzip();
     let order = if are_sorted.contains(&false) { &[] } else { wanted };
@@ -82,7 +82,8 @@ pub(super) fn scan(
 
 /// Plans the scan of one part in terms of its own columns. Also returns whether its rows have the wanted order.
 fn part_scan(
-    (table, part): (&TableDescriptor, Rc<TableDescriptor>),
+    table: &TableDescriptor,
+    part: Rc<TableDescriptor>,
     conjuncts: &[Expr],
     needed: &[bool],
     lowering: Lowering<'_>,

@@ -33,7 +33,8 @@ impl<'a> JoinRange<'a> {
     pub(super) fn find(
         graph: &JoinGraph<'_>,
         conditions: &[&'a Expr],
-        (left, at): (RelationSet, usize),
+        left: RelationSet,
+        at: usize,
         table: &TableDescriptor,
     ) -> Option<Self> {
         let is_left = |value: &Expr| {

@@ -48,7 +48,7 @@ fn world() -> OneTable {
         indexes: vec![primary],
         hidden_rowid: false,
         shard_key: vec![0],
-        ..TableDescriptor::new(100, 5, ("public", "t"), 10)
+        ..TableDescriptor::new(100, 5, "public", "t", 10)
     }))
 }
 

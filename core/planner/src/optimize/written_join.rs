@@ -57,10 +57,11 @@ impl Lowering<'_> {
         self,
         kind: JoinType,
         [left, mut right]: [LogicalPlan; 2],
-        (on, lateral): (Option<Expr>, Vec<(usize, Expr)>),
+        condition: (Option<Expr>, Vec<(usize, Expr)>),
         conjuncts: Vec<Expr>,
         mut read: Vec<bool>,
     ) -> PhysicalPlan {
+        let (on, lateral) = condition;
         let left_width = left.width();
         let own = placed(kind, left_width, on, conjuncts);
         read.resize(left_width + right.width(), false);

@@ -15,7 +15,8 @@ use shardforge_value::types::DataType;
 /// `args` are the array of rows, which is null without rows, the direct arguments, and an array whose type has the types of
 /// the state and of all arguments. That array has an element if the rows are a frame, which may continue an earlier one.
 pub(super) async fn compute(
-    (oid, steps): (u32, &AggregateSteps),
+    oid: u32,
+    steps: &AggregateSteps,
     args: &[Datum],
     context: &ExecContext,
 ) -> Result<Datum, SqlError> {
@@ -62,7 +63,7 @@ pub(super) async fn compute(
         state = context.holding(held, evaluator.value(&transition, &values)).await?;
     }
     if is_frame {
-        KeptState::keep(oid, &args[0], (&state, has_state), context);
+        KeptState::keep(oid, &args[0], &state, has_state, context);
     }
     let Some(finish) = steps.finish else { return Ok(state) };
     let mut values = vec![state];

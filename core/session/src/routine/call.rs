@@ -140,7 +140,7 @@ pub(super) async fn call(
     let routine = find(&catalog, oid)?;
     context.authorize(&catalog, Operation::Whole(privilege::EXECUTE), oid)?;
     if let RoutineForm::Aggregate(steps, _) = &routine.form {
-        return Box::pin(super::aggregate::compute((oid, steps), &args, context)).await;
+        return Box::pin(super::aggregate::compute(oid, steps, &args, context)).await;
     }
     if let (RoutineForm::Constructor, DataType::Range(ty)) = (&routine.form, &routine.returns) {
         return ty.construct(&args);
@@ -238,7 +238,8 @@ fn typed_values(
 /// Applies the domains of a routine's result, or of its output parameters, to its value or to each row of its set.
 pub(super) async fn restrict_result(
     result: Datum,
-    (ty, rules): (&DataType, TypeRules),
+    ty: &DataType,
+    rules: TypeRules,
     is_set: bool,
     context: &ExecContext,
 ) -> Result<Datum, SqlError> {

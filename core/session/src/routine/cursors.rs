@@ -71,13 +71,14 @@ impl CallFrame {
             CodeQuery::Static(site) => &*self.compiled.code.sites[*site].source.text,
             CodeQuery::Dynamic(..) => "",
         };
-        self.add_cursor((name, text), result, scroll)
+        self.add_cursor(name, text, result, scroll)
     }
 
     /// Makes a result a cursor of the transaction. `pg_cursors` shows `text` as its statement.
     pub(super) fn add_cursor(
         &self,
-        (name, text): (String, &str),
+        name: String,
+        text: &str,
         result: ResultRows,
         scroll: Scroll,
     ) -> Result<RoutineCursor, SqlError> {

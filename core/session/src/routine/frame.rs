@@ -66,7 +66,8 @@ impl VariableSlot {
         !self.is_open && self.rules == TypeRules::default() && !self.ty.has_field_rules()
     }
 
-    pub(super) fn new((value, ty): TypedValue) -> Self {
+    pub(super) fn new(typed: TypedValue) -> Self {
+        let (value, ty) = typed;
         match &value {
             Datum::Record(record) if ty == DataType::Record => Self {
                 ty: DataType::Row(Arc::clone(&record.ty)),
@@ -259,7 +260,7 @@ impl CallFrame {
             // The checks run with the role and the settings of the routine.
             (Ok(value), Some(own)) => {
                 self.place.step.set(place);
-                Box::pin(restrict_result(value, (&self.returns, own), is_set, &self.context)).await
+                Box::pin(restrict_result(value, &self.returns, own, is_set, &self.context)).await
             }
             (result, _) => result,
         };
@@ -321,11 +322,8 @@ impl CallFrame {
     }
 
     /// Converts a value with an assignment cast, or else through its text.
-    pub(super) fn convert(
-        &self,
-        (value, from): TypedValue,
-        to: &DataType,
-    ) -> Result<Datum, SqlError> {
+    pub(super) fn convert(&self, typed: TypedValue, to: &DataType) -> Result<Datum, SqlError> {
+        let (value, from) = typed;
         if from == *to || value.is_null() {
             return Ok(value);
         }

@@ -36,10 +36,10 @@ impl CallFrame {
     ) -> Result<ResultRows, SqlError> {
         let properties = statement.properties();
         if let Statement::CreateTableAs(create) = statement
-            && let Some(named) = prepared_source(create)
+            && let Some((name, args)) = prepared_source(create)
         {
             let create: &CreateTableAs = create;
-            return self.execute_prepared(named, Some(create), keep, context).await;
+            return self.execute_prepared(name, args, Some(create), keep, context).await;
         }
         match statement {
             Statement::Reset(Some(name)) => context.change_setting(Setting {
@@ -64,7 +64,7 @@ impl CallFrame {
                 let result = self
                     .statement(&query, Rc::clone(&context.parameters), plan, usize::MAX)
                     .await?;
-                self.add_cursor((own.name.text.clone(), ""), result, own.scroll)?;
+                self.add_cursor(own.name.text.clone(), "", result, own.scroll)?;
                 context.open.volatile.forbid_repeat();
             }
             Statement::Fetch(own) => {
@@ -81,7 +81,7 @@ impl CallFrame {
                 }
             }
             Statement::Execute { name, args } => {
-                return self.execute_prepared((name, args), None, keep, context).await;
+                return self.execute_prepared(name, args, None, keep, context).await;
             }
             _ if !properties.in_block => {
                 let message = format!("{} cannot be executed from a function", properties.tag);
@@ -103,7 +103,8 @@ impl CallFrame {
     /// Runs a statement that PREPARE has created. It gets a new plan, for the role of the routine.
     async fn execute_prepared(
         &self,
-        (name, args): (&Name, &[Expr]),
+        name: &Name,
+        args: &[Expr],
         into: Option<&CreateTableAs>,
         keep: usize,
         context: &Rc<ExecContext>,

@@ -122,7 +122,8 @@ impl ExecContext {
     pub fn note_definition(&self, catalog: &Rc<Catalog>, may_restrict: bool) {
         self.open.note_definition(
             catalog,
-            (self.facts.database.oid, self.facts.user.oid),
+            self.facts.database.oid,
+            self.facts.user.oid,
             may_restrict,
         );
     }

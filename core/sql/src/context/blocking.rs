@@ -46,7 +46,7 @@ impl SessionView {
     }
 
     /// Whether this session, which has closed a table for uses from `from` on, still waits for another one.
-    pub fn awaits_user(&self, (table, from): (TableId, TableUse), other: &Self) -> bool {
+    pub fn awaits_user(&self, table: TableId, from: TableUse, other: &Self) -> bool {
         self.state == "active"
             && self.process != other.process
             && other.tables().iter().any(|(used, what, _)| *used == table && from <= *what)
@@ -56,7 +56,7 @@ impl SessionView {
     fn awaits(&self, other: &Self) -> bool {
         let mut closed = self.tables().iter().filter(|(.., is_closed)| *is_closed);
         let wanted = self.advisory.last().filter(|(.., is_granted)| !is_granted);
-        closed.any(|(table, from, _)| self.awaits_user((*table, *from), other))
+        closed.any(|(table, from, _)| self.awaits_user(*table, *from, other))
             || wanted.is_some_and(|(key, mode, _)| {
                 other.advisory.iter().any(|(own, held, is_granted)| {
                     *is_granted && own == key && !held.is_compatible(*mode)

@@ -106,12 +106,8 @@ impl ColumnCache {
 
     /// Adds a block in the place of those that it overlaps. A scan displaces only what was last used before it. So a
     /// table that is larger than the cache keeps its first blocks.
-    pub fn insert(
-        &mut self,
-        (table, scan): (TableShape, u64),
-        block: ColumnBlock,
-        bytes_max: usize,
-    ) {
+    pub fn insert(&mut self, key: (TableShape, u64), block: ColumnBlock, bytes_max: usize) {
+        let (table, scan) = key;
         let Some(own) = self.tables.get_mut(&table) else { return };
         while let Some((start, old)) = own
             .blocks

@@ -260,7 +260,8 @@ impl ExecContext {
     }
 
     /// Undoes the changes of settings since a mark.
-    pub fn restore_settings(&self, (changes, settings): (usize, SettingsView)) {
+    pub fn restore_settings(&self, saved: (usize, SettingsView)) {
+        let (changes, settings) = saved;
         self.setting_changes.borrow_mut().truncate(changes);
         self.settings.replace(settings);
     }

@@ -49,7 +49,8 @@ impl KeptState {
     pub fn keep(
         aggregate: u32,
         rows: &Datum,
-        (state, has_state): (&Datum, bool),
+        state: &Datum,
+        has_state: bool,
         context: &ExecContext,
     ) {
         let (Datum::Array(array), mut all) = (rows, context.aggregates.borrow_mut()) else {

@@ -14,7 +14,7 @@ use shardforge_base::limit;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::types::{CommandNumber, Found, Isolation, TxnOptions, WriteKind};
+use shardforge_kv::txn::types::{CommandNumber, Found, Isolation, Locking, TxnOptions, WriteKind};
 use shardforge_planner::catalog::authorize::Reach;
 use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
 use shardforge_planner::catalog::objects::CommentDescriptor;
@@ -88,7 +88,8 @@ pub(super) async fn authorize(
 /// Returns up to `count` bytes from a position on. Fails with 54000 if they are too many for one value.
 pub(super) async fn read(
     id: LargeObjectId,
-    (start, count): (u64, u64),
+    start: u64,
+    count: u64,
     command: CommandNumber,
     context: &ExecContext,
 ) -> Result<Vec<u8>, SqlError> {
@@ -117,11 +118,12 @@ pub(super) async fn read(
 /// Locks the row of an object, and returns its newest version. The transaction then reads the newest pages.
 async fn lock(id: LargeObjectId, context: &ExecContext) -> Result<Option<Found>, SqlError> {
     let (open, keys) = (&context.open, [(id.key(), id.hash())]);
-    let (mode, wait) = (LockMode::Exclusive, context.facts.wait);
+    let mode = LockMode::Exclusive;
+    let wait = context.facts.wait;
     if open.isolation != Isolation::ReadCommitted {
         return Ok(open
             .txn
-            .read_routed(OBJECTS, &keys, (mode, wait), CommandNumber::NEWEST)
+            .read_routed(OBJECTS, &keys, Locking { mode, wait }, CommandNumber::NEWEST)
             .await?
             .pop()
             .flatten());
@@ -246,13 +248,9 @@ impl<'a> LockedLargeObject<'a> {
             let (part, rest) = bytes.split_at(bytes.len().min((PAGE_BYTES - offset) as usize));
             let (first, mut page) = (position - offset, Vec::new());
             if part.len() < PAGE_BYTES as usize && first < self.object.size {
-                page = Box::pin(read(
-                    self.id,
-                    (first, PAGE_BYTES),
-                    CommandNumber::NEWEST,
-                    self.context,
-                ))
-                .await?;
+                page =
+                    Box::pin(read(self.id, first, PAGE_BYTES, CommandNumber::NEWEST, self.context))
+                        .await?;
             }
             page.resize(page.len().max(offset as usize + part.len()), 0);
             page[offset as usize..][..part.len()].copy_from_slice(part);

@@ -36,7 +36,7 @@ pub async fn perform(name: &str, args: &[Datum], context: &ExecContext) -> Outco
             let id = context.large_object(args[0].get()?);
             let command = context.nesting.command.get();
             authorize(id, privilege::SELECT, command, context).await?;
-            let range = match args {
+            let (start, count) = match args {
                 [_, start, count] => {
                     let count = u64::try_from(count.get::<i64>()?)
                         .map_err(|_| invalid("requested length cannot be negative".into()))?;
@@ -44,7 +44,7 @@ pub async fn perform(name: &str, args: &[Datum], context: &ExecContext) -> Outco
                 }
                 _ => (0, u64::MAX), // the whole object
             };
-            Ok(Datum::Bytea(read(id, range, command, context).await?.into()))
+            Ok(Datum::Bytea(read(id, start, count, command, context).await?.into()))
         }
         "lo_put" => {
             check_writable()?;
@@ -150,7 +150,7 @@ async fn with_descriptor(name: &str, args: &[Datum], context: &ExecContext) -> O
         }
         "loread" => {
             let count = args[1].get::<i64>()?.max(0).cast_unsigned();
-            let bytes = read(id, (position, count), own.command, context).await?;
+            let bytes = read(id, position, count, own.command, context).await?;
             position += bytes.len() as u64;
             Datum::Bytea(bytes.into())
         }

@@ -121,6 +121,16 @@ type LargeObjects = BTreeMap<i32, (Rc<OpenLargeObject>, u64)>;
 /// The open cursors, by compartment and name. Marks share the map until it changes.
 type Cursors = Option<Rc<BTreeMap<Compartment, BTreeMap<String, RoutineCursor>>>>;
 
+/// The event of a deferred trigger.
+pub struct DeferredEvent {
+    /// The event.
+    pub event: Rc<TriggerEvent>,
+    /// Whether the trigger has fired.
+    pub has_fired: bool,
+    /// Accounts for the memory of the event.
+    pub memory: KeptMemory,
+}
+
 /// The state of one transaction.
 #[derive(Default)]
 pub struct RoutineState {
@@ -128,8 +138,8 @@ pub struct RoutineState {
     large_objects: Option<Rc<LargeObjects>>,
     /// How many cursors and large objects were opened.
     opened: u64,
-    /// The deferred triggers, and whether each has fired.
-    pub events: Vec<(Rc<TriggerEvent>, bool, KeptMemory)>,
+    /// The deferred triggers.
+    pub events: Vec<DeferredEvent>,
     /// The positions in `events` in the order of firing.
     pub fired: Vec<usize>,
     /// Whether a procedure has begun the transaction, and has run no query in it.
@@ -228,7 +238,7 @@ impl RoutineState {
     /// Returns to a savepoint. As in PostgreSQL, this undoes OPEN, but neither FETCH nor CLOSE.
     pub fn roll_back(&mut self, mark: &RoutineSavepoint) {
         for at in self.fired.drain(mark.fired.min(self.fired.len())..) {
-            self.events[at].1 = false;
+            self.events[at].has_fired = false;
         }
         self.events.truncate(mark.events);
         self.replacements.iter_mut().for_each(|own| own.roll_back(mark.replacements));

@@ -111,7 +111,7 @@ async fn set_value(
             services
                 .common
                 .numbers
-                .set_sequence(&services.source, sequence, (value, called), is_new)
+                .set_sequence(&services.source, sequence, value, called, is_new)
                 .await?;
         }
     }

@@ -1,7 +1,7 @@
 //! The statistics of a node's statements and databases, and the records for its logs and traces.
 //!
 //! The time does not advance within an input, so a short statement would take none. Its duration is therefore counted after the
-//! input, when the shell has measured that (`Telemetry::settle`).
+//! input, when the shell has measured that (`Telemetry::count_ended`).
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -142,7 +142,7 @@ pub struct Telemetry {
 
 impl Telemetry {
     /// Counts what has ended in an input. `now` is its start, and they share the time that it `took`.
-    pub fn settle(&self, now: Mono, took: Duration, observe: &mut dyn FnMut(Timed, f64)) {
+    pub fn count_ended(&self, now: Mono, took: Duration, observe: &mut dyn FnMut(Timed, f64)) {
         let mut ended = self.ended.borrow_mut();
         let share = took.as_secs_f64() / ended.len() as f64;
         while let Some((statement, before, rows)) = ended.pop() {

@@ -109,8 +109,9 @@ impl OpenTransaction {
         services: &Services,
         modes: Modes,
         autocommit: bool,
-        (refused, replays): (Vec<TableId>, u8),
+        earlier_attempts: (Vec<TableId>, u8),
     ) -> Self {
+        let (refused, replays) = earlier_attempts;
         let source = &services.source;
         if modes.allows_stale {
             // The session's next transaction is stale if the majority is lost.

@@ -69,7 +69,8 @@ impl VectorCache {
     /// Returns the graph of an index, which may be new. Returns `None` if it has lately been too large.
     pub fn open(
         &self,
-        (table, index): (&TableDescriptor, &IndexDescriptor),
+        table: &TableDescriptor,
+        index: &IndexDescriptor,
         bytes_max: usize,
         clock: &StepHandle,
     ) -> Option<Arc<CachedGraph>> {

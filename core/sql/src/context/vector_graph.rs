@@ -150,7 +150,7 @@ impl VectorGraph {
         if 0 < linked {
             let start = self.descend(point, 1).await;
             let counts = |number: u32, own: &Vertex| 0 < own.rows && (number as usize) < linked;
-            best = self.walk(point, (start, 0), count, &counts).await;
+            best = self.walk(point, start, 0, count, &counts).await;
         }
         for number in linked as u32..points as u32 {
             if let Some(own) = self.vertices().get(number as usize).filter(|own| 0 < own.rows) {
@@ -181,7 +181,7 @@ impl VectorGraph {
         let (mut nearest, layers) = self.entry.get();
         for layer in (lowest..layers).rev() {
             nearest = self
-                .walk(point, (nearest, layer), 1, &|_, _| true)
+                .walk(point, nearest, layer, 1, &|_, _| true)
                 .await
                 .pop()
                 .map_or(nearest, |own| own.1);
@@ -193,7 +193,8 @@ impl VectorGraph {
     async fn walk(
         &self,
         point: &VectorPoint,
-        (start, layer): (u32, usize),
+        start: u32,
+        layer: usize,
         count: usize,
         counts: &dyn Fn(u32, &Vertex) -> bool,
     ) -> BinaryHeap<Ranked> {
@@ -234,7 +235,7 @@ impl VectorGraph {
             (1..LAYERS_MAX).find(|_| rng.below(self.edges as u64) != 0).unwrap_or(LAYERS_MAX);
         let (mut start, mut layers) = (self.descend(&point, count).await, vec![Vec::new(); count]);
         for layer in (0..count.min(top)).rev() {
-            let near = self.walk(&point, (start, layer), self.candidates, &|_, _| true).await;
+            let near = self.walk(&point, start, layer, self.candidates, &|_, _| true).await;
             layers[layer] = self.spread(near.into_vec(), layer).await;
             start = layers[layer].first().copied().unwrap_or(start);
         }

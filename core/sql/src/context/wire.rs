@@ -70,9 +70,10 @@ impl<'a> Encoder<'a> {
     /// Creates an encoder. Without `formats`, all columns are text.
     pub fn new(
         formats: Option<&'a Formats>,
-        (zone, style): (Rc<Zone>, TextStyle),
+        text: (Rc<Zone>, TextStyle),
         names: Option<&'a dyn OidNames>,
     ) -> Self {
+        let (zone, style) = text;
         Self { formats, zone, style, names }
     }
 

@@ -17,7 +17,8 @@ pub struct KeyValueLog {
     bytes: usize,
 }
 
-fn size((key, values): &(Key, Row)) -> usize {
+fn size(entry: &(Key, Row)) -> usize {
+    let (key, values) = entry;
     size_of::<(Key, Row)>() + key.0.len() + values.iter().map(Datum::size_bytes).sum::<usize>()
 }
 

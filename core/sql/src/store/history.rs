@@ -171,10 +171,8 @@ impl DatedRow {
     /// # Errors
     ///
     /// [`CodecError`] if it is too short.
-    pub fn decode(
-        (key, value): (Bytes, Bytes),
-        state: Option<Timestamp>,
-    ) -> Result<Self, CodecError> {
+    pub fn decode(entry: (Bytes, Bytes), state: Option<Timestamp>) -> Result<Self, CodecError> {
+        let (key, value) = entry;
         if let Some(committed) = state {
             return Ok(Self { key, committed, stored: Timestamp::MAX, value });
         }

@@ -11,7 +11,8 @@ use shardforge_value::datum::Datum;
 /// Appends the values of a row. The caller refuses a key that is too long.
 pub(super) fn append(
     key: &mut Vec<u8>,
-    (table, index): (&TableDescriptor, &IndexDescriptor),
+    table: &TableDescriptor,
+    index: &IndexDescriptor,
     row: &[Datum],
 ) {
     let start = key.len();
@@ -26,7 +27,8 @@ pub(super) fn append(
 /// Sets the values of a row from the key of its entry.
 pub(super) fn read(
     key: &[u8],
-    (table, index): (&TableDescriptor, &IndexDescriptor),
+    table: &TableDescriptor,
+    index: &IndexDescriptor,
     row: &mut [Datum],
 ) -> Result<(), CodecError> {
     let values = key.split_last_chunk().and_then(|(rest, len)| {

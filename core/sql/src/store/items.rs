@@ -106,9 +106,10 @@ impl Definition {
     /// Decodes a row. Returns `None` for the system tables that define nothing, such as the values of sequences.
     pub(super) fn decode(table: TableId, row: &[u8]) -> Option<Result<Self, CodecError>> {
         fn of<D: Described>(
-            (table, row): (TableId, &[u8]),
+            stored: (TableId, &[u8]),
             wrap: fn(D) -> Definition,
         ) -> Option<Result<Definition, CodecError>> {
+            let (table, row) = stored;
             (D::TABLE.index_ref().table == table).then(|| D::decode(row).map(wrap))
         }
         let row = (table, row);

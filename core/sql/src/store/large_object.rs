@@ -107,10 +107,11 @@ impl LargeObjectId {
     /// Returns a write of the object's row or of one of its pages.
     pub fn write(
         self,
-        (index_ref, key): (IndexRef, Key),
+        place: (IndexRef, Key),
         kind: WriteKind,
         seen: Option<Timestamp>,
     ) -> RowWrite {
+        let (index_ref, key) = place;
         RowWrite { index_ref, hash: self.hash(), key, kind, seen, tag: 0 }
     }
 

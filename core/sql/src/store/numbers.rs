@@ -161,7 +161,7 @@ impl Numbers {
             .min((values >> 16).cast_signed())
             .clamp(knob::sequence_block(), knob::sequence_block_max());
         let block =
-            retried(IfUnknown::Repeat, || take_values(source, (sequence, count), catalog_version));
+            retried(IfUnknown::Repeat, || take_values(source, sequence, count, catalog_version));
         let block = block.await?;
         let Some(mut block) = block else {
             return Err(exhausted(sequence));
@@ -246,7 +246,8 @@ impl Numbers {
         &self,
         source: &Rc<TxnSource>,
         sequence: &SequenceDescriptor,
-        (value, called): (i64, bool),
+        value: i64,
+        called: bool,
         is_new: bool,
     ) -> Result<(), SqlError> {
         let next = next_after(sequence, value, called);
@@ -415,7 +416,8 @@ async fn take_objects(source: &Rc<TxnSource>, role: &Principal) -> Result<Option
 
 async fn take_values(
     source: &Rc<TxnSource>,
-    (sequence, count): (&SequenceDescriptor, i64),
+    sequence: &SequenceDescriptor,
+    count: i64,
     catalog_version: u64,
 ) -> Result<Option<Block>, TxnError> {
     let txn = source.begin(TxnOptions::default());

@@ -20,7 +20,7 @@ pub async fn load_statistics(cache: &StatisticsCache, txn: &Transaction) -> Resu
     let span = table.span();
     if since == Timestamp::ZERO
         || !txn
-            .write_times(table.index_ref(), (&span, HashRange::ALL), CommandNumber::NEWEST)
+            .write_times(table.index_ref(), &span, HashRange::ALL, CommandNumber::NEWEST)
             .await?
             .is_unchanged(&span, HashRange::ALL, since)
     {

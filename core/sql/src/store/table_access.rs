@@ -26,11 +26,10 @@ use shardforge_base::id::IndexId;
 use shardforge_base::key::{HashRange, Key, Span};
 use shardforge_base::limit;
 use shardforge_base::routing::{IndexRef, Route};
-use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::keys::RoutedKey;
 use shardforge_kv::txn::transaction::Transaction;
-use shardforge_kv::txn::types::{CommandNumber, Found, GetRequest, LockWait};
+use shardforge_kv::txn::types::{CommandNumber, Found, GetRequest, LockWait, Locking};
 use shardforge_planner::catalog::counters::ScanCounters;
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::statistics::StatisticsCache;
@@ -223,9 +222,10 @@ impl TableAccess {
         &self,
         txn: &Rc<Transaction>,
         keys: Vec<Key>,
-        (lock, wait): (LockMode, LockWait),
+        locking: Locking,
         command: CommandNumber,
     ) -> Result<Vec<Option<Found>>, SqlError> {
+        let Locking { mode: lock, wait } = locking;
         let failed = |failure| lock_failure(failure, wait, &self.descriptor.name);
         let index_ref = self.rows();
         if let [key] = keys.as_slice() {
@@ -236,9 +236,7 @@ impl TableAccess {
                 .map_err(failed);
         }
         let routed = self.routed(keys)?;
-        Box::pin(txn.get_routed_as_of(index_ref, &routed, (lock, wait), command))
-            .await
-            .map_err(failed)
+        Box::pin(txn.get_routed_as_of(index_ref, &routed, locking, command)).await.map_err(failed)
     }
 
     /// Whether one of the needed columns can contain an array. Columns beyond `needed` count as needed.
@@ -314,7 +312,8 @@ impl TableAccess {
         self.entry_of(
             index,
             index.columns.iter().map(|key| &row[usize::from(key.column)]),
-            (row, row_key),
+            row,
+            row_key,
         )
     }
 
@@ -323,7 +322,8 @@ impl TableAccess {
         &self,
         index: &IndexDescriptor,
         mut values: impl Iterator<Item = &'v Datum> + Clone,
-        (row, row_key): (&[Datum], &Key),
+        row: &[Datum],
+        row_key: &Key,
     ) -> Result<IndexEntry, SqlError> {
         let mut key = self.prefix(index.id);
         let mut has_null = false;
@@ -336,7 +336,7 @@ impl TableAccess {
             key.extend_from_slice(&suffix);
         }
         if index.options.is_covering {
-            included::append(&mut key, (&self.descriptor, index), row);
+            included::append(&mut key, &self.descriptor, index, row);
         }
         let first = values.next().filter(|_| !index.options.is_one_group());
         let hash = first.map_or_else(|| hash16(&[]), |first| hash_in(index, first));
@@ -441,7 +441,7 @@ impl TableAccess {
                 .for_each(|(key, value)| row[usize::from(key.column)] = value);
         }
         if table.indexes[index].options.is_covering {
-            included::read(&entry.key.0, (table, &table.indexes[index]), &mut row)
+            included::read(&entry.key.0, table, &table.indexes[index], &mut row)
                 .map_err(corrupted)?;
         }
         Ok(row)

@@ -15,7 +15,8 @@ use shardforge_value::terms::Term;
 
 impl TableAccess {
     /// Returns the start of all keys with a term, and their hash.
-    fn term_prefix(&self, (index, key): (IndexId, usize), term: &Term) -> (Vec<u8>, u16) {
+    fn term_prefix(&self, index_key: (IndexId, usize), term: &Term) -> (Vec<u8>, u16) {
+        let (index, key) = index_key;
         let (mut prefix, head) = (self.prefix(index), Datum::Bytea(term.head.clone().into()));
         prefix.push(key as u8);
         encode_key_column(&mut prefix, &head, false);

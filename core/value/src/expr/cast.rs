@@ -30,7 +30,8 @@ fn out_of_range(type_name: &str) -> SqlError {
 /// Casts a value to `text`, and that to its type.
 fn cast_as_text(
     datum: &Datum,
-    (from, to): (&DataType, &DataType),
+    from: &DataType,
+    to: &DataType,
     explicit: bool,
     context: &EvalContext<'_>,
 ) -> Result<Datum, SqlError> {
@@ -81,7 +82,7 @@ pub fn cast(
             return cast_record(record, ty, explicit, context);
         }
         (_, DataType::Compound(_)) if (from.oid() == oid::CITEXT) != (to.oid() == oid::CITEXT) => {
-            Some(cast_as_text(datum, (from, to), explicit, context)?)
+            Some(cast_as_text(datum, from, to, explicit, context)?)
         }
         (Datum::Array(_) | Datum::Compound(_), _) if let Some(id) = cast_function(from, to) => {
             return call_id(id, std::slice::from_ref(datum), context);

@@ -148,7 +148,8 @@ impl Automaton {
     }
 
     /// Returns the units of work since `marks` was called, for bytes read and states created.
-    fn units_since(&self, (drops, read, made): (usize, usize, usize), len: usize) -> u64 {
+    fn units_since(&self, marks: (usize, usize, usize), len: usize) -> u64 {
+        let (drops, read, made) = marks;
         let dropped = self.states.clear_count() - drops;
         // The counters start again at 0 when states are dropped.
         let (read, made) = if dropped == 0 {

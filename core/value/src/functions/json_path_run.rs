@@ -276,7 +276,7 @@ impl<'a> PathRun<'a> {
             ),
             PathStep::AnyElement => self.push(out, item),
             PathStep::Elements(ranges) => self.elements(item, ranges, here, out),
-            PathStep::AnyLevel(from, to) => self.levels(item, (*from, *to), 0, out),
+            PathStep::AnyLevel(from, to) => self.levels(item, *from, *to, 0, out),
             PathStep::Filter(condition) => {
                 let inner = Here { current: item, ..here };
                 match self.test(condition, inner)? {
@@ -347,7 +347,8 @@ impl<'a> PathRun<'a> {
     fn levels(
         &self,
         item: &str,
-        (from, to): (usize, usize),
+        from: usize,
+        to: usize,
         level: usize,
         out: &mut Vec<String>,
     ) -> Result<(), SqlError> {
@@ -359,7 +360,7 @@ impl<'a> PathRun<'a> {
         }
         if level < to {
             for (_, value) in values.into_iter().flatten() {
-                self.levels(value, (from, to), level + 1, out)?;
+                self.levels(value, from, to, level + 1, out)?;
             }
         }
         Ok(())

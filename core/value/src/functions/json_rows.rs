@@ -172,7 +172,7 @@ pub(super) fn typed(
                 .filter(|byte| !byte.is_ascii_whitespace())
                 .take_while(|byte| *byte == b'[')
                 .count();
-            typed_array((key, ""), value, element, depth, context)
+            typed_array(key, "", value, element, depth, context)
         }
         (_, DataType::Json | DataType::Jsonb) => {
             cast(&Datum::text(value), &DataType::Unknown, ty, false, context)
@@ -198,7 +198,8 @@ fn typed_object(value: &str, ty: &DataType, base: &Datum, context: &EvalContext<
 
 /// Converts a value to an array with `depth` dimensions. The key and the subscripts of the value are for errors.
 fn typed_array(
-    (key, place): (&str, &str),
+    key: &str,
+    place: &str,
     value: &str,
     element: &DataType,
     depth: usize,
@@ -217,7 +218,7 @@ fn typed_array(
     for (at, (_, part)) in parts(value).into_iter().flatten().enumerate() {
         items.push(match depth {
             ..2 => typed(key, part, element, &Datum::Null, context)?,
-            _ => typed_array((key, &format!("{place}[{at}]")), part, element, depth - 1, context)?,
+            _ => typed_array(key, &format!("{place}[{at}]"), part, element, depth - 1, context)?,
         })?;
     }
     stacked(&if 1 < depth { stacked_type(element) } else { element.clone() }, items.into_items())

@@ -158,7 +158,7 @@ impl<'a> BatchEvaluator<'a> {
                 self.listed(expr, list.iter().map(constant_of), *negated, batch)?
             }
             Expr::AnyAll { op, left, array, all } => {
-                self.quantified((*op, *all), left, array, batch)?
+                self.quantified(*op, *all, left, array, batch)?
             }
             Expr::Like { expr, pattern, escape: None, negated, case_insensitive: false } => {
                 self.like(expr, pattern, *negated, batch)?
@@ -327,7 +327,8 @@ impl<'a> BatchEvaluator<'a> {
     /// Evaluates `= ANY` and `<> ALL` of a constant array.
     fn quantified(
         &self,
-        (op, all): (CompareOp, bool),
+        op: CompareOp,
+        all: bool,
         left: &Expr,
         array: &Expr,
         batch: &ColumnBatch,

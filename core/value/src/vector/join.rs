@@ -72,6 +72,22 @@ pub struct JoinTable {
 #[derive(Clone, Debug, Default)]
 pub struct HashedRows(Vec<(u32, u32)>);
 
+/// A probing row whose matches are not all found yet.
+#[derive(Clone, Copy, Debug)]
+struct OpenRow {
+    /// Its number in the batch.
+    row: u32,
+    /// Whether it has had a match.
+    has_match: bool,
+}
+
+impl OpenRow {
+    /// Whether this is `row`, and has had a match.
+    fn is_matched(self, row: u32) -> bool {
+        self.row == row && self.has_match
+    }
+}
+
 /// A batch in the middle of a probe.
 #[derive(Debug)]
 pub(super) struct ProbeState {
@@ -80,14 +96,14 @@ pub(super) struct ProbeState {
     /// The rows whose bucket is not empty: the row, a part of its hash, and the next build row to compare.
     candidates: Vec<(u32, u32, u32)>,
     next: usize,
-    /// The first row that is not complete, and whether it has had a match.
-    open: (u32, bool),
+    /// The first row that is not complete.
+    open: OpenRow,
     pub(super) steps_max: usize,
 }
 
 impl ProbeState {
     pub(super) fn is_done(&self) -> bool {
-        self.open.0 as usize == self.batch.len
+        self.open.row as usize == self.batch.len
     }
 }
 
@@ -187,7 +203,7 @@ impl JoinTable {
             keys,
             candidates,
             next: 0,
-            open: (0, false),
+            open: OpenRow { row: 0, has_match: false },
             steps_max: if is_single { 1 } else { 2 * VECTOR_ROWS },
         }
     }
@@ -198,12 +214,12 @@ impl JoinTable {
         let (mut probes, mut builds, mut steps) = (Vec::new(), Vec::new(), 0);
         let is_final = self.spec.residual.is_none();
         for (at, &(row, hash, mut next)) in state.candidates.iter().enumerate().skip(state.next) {
-            if matches!(self.spec.output, ProbeOutput::Rows(_)) && state.open == (row, true) {
+            if matches!(self.spec.output, ProbeOutput::Rows(_)) && state.open.is_matched(row) {
                 continue;
             }
             // One match is enough for a semi join, so the first pairs of a row are tested before the others.
             let is_hopeful =
-                matches!(self.spec.output, ProbeOutput::Rows(_)) && state.open.0 != row;
+                matches!(self.spec.output, ProbeOutput::Rows(_)) && state.open.row != row;
             let steps_max =
                 if is_hopeful { state.steps_max.min(steps + 16) } else { state.steps_max };
             while next != ABSENT {
@@ -279,12 +295,13 @@ impl JoinTable {
         if let Some((at, next)) = resume {
             (state.next, state.candidates[at].2, end) = (at, next, state.candidates[at].0);
         }
-        state.open = (end, before == (end, true) || probes.last() == Some(&end));
+        state.open =
+            OpenRow { row: end, has_match: before.is_matched(end) || probes.last() == Some(&end) };
         let complete = |wanted: bool| {
-            let mut has_match = vec![false; (end - before.0) as usize + 1];
-            has_match[0] = before.1;
-            probes.iter().for_each(|row| has_match[(row - before.0) as usize] = true);
-            (before.0..end).filter(move |row| has_match[(row - before.0) as usize] == wanted)
+            let mut has_match = vec![false; (end - before.row) as usize + 1];
+            has_match[0] = before.has_match;
+            probes.iter().for_each(|row| has_match[(row - before.row) as usize] = true);
+            (before.row..end).filter(move |row| has_match[(row - before.row) as usize] == wanted)
         };
         match self.spec.output {
             ProbeOutput::Nothing => ColumnBatch::default(),

@@ -28,7 +28,9 @@ fn key_vectors(keys: &[SortColumn], batch: &ColumnBatch) -> Vec<Arc<Vector>> {
     keys.iter().map(|key| batch.vector(key.column)).collect()
 }
 
-fn row_order(keys: &[SortColumn], (left, a): Position<'_>, (right, b): Position<'_>) -> Ordering {
+fn row_order(keys: &[SortColumn], first: Position<'_>, second: Position<'_>) -> Ordering {
+    let (left, a) = first;
+    let (right, b) = second;
     for (key, (left, right)) in keys.iter().zip(left.iter().zip(right)) {
         let order = left.compare(a, right, b);
         if order.is_ne() {

@@ -156,8 +156,10 @@ impl DurableChecker {
         &self,
         judge: &Judge,
         hosts: &BTreeMap<NodeId, Host>,
-        (shard, members): (ShardId, [&Membership; 2]),
-        (index, term): (u64, u64),
+        shard: ShardId,
+        members: [&Membership; 2],
+        index: u64,
+        term: u64,
     ) {
         let logs = hosts.values().flat_map(|host| {
             let destroyed = host.destroyed.iter().map(|(node, shadow)| (*node, shadow));

@@ -104,16 +104,16 @@ mod tests {
         Span { client: 0, began: Mono(began), ended: Mono(ended) }
     }
 
-    fn put(b: u64, (began, ended): (u64, u64), fate: TxnOutcome) -> RowChange {
+    fn put(b: u64, began: u64, ended: u64, fate: TxnOutcome) -> RowChange {
         let row = Some(Row { b, c: 0 });
         RowChange { table: 0, id: 7, row, span: span(began, ended), fate }
     }
 
-    fn delete(times: (u64, u64), fate: TxnOutcome) -> RowChange {
-        RowChange { row: None, ..put(0, times, fate) }
+    fn delete(began: u64, ended: u64, fate: TxnOutcome) -> RowChange {
+        RowChange { row: None, ..put(0, began, ended, fate) }
     }
 
-    fn clear((began, ended): (u64, u64), fate: TxnOutcome) -> Clearing {
+    fn clear(began: u64, ended: u64, fate: TxnOutcome) -> Clearing {
         Clearing { table: 0, span: span(began, ended), fate }
     }
 
@@ -131,22 +131,22 @@ mod tests {
 
     #[test]
     fn bad_reads_are_flagged() {
-        let first = put(1, (0, 9), Committed);
+        let first = put(1, 0, 9, Committed);
         assert_eq!(verdict(vec![first], vec![], None), Some(Checker::AcknowledgedWrites), "lost");
         let foreign = Some(Checker::OnlyCommittedWrites);
         assert_eq!(verdict(vec![], vec![], Some(1)), foreign, "from nowhere");
         assert_eq!(verdict(vec![first], vec![], Some(2)), foreign, "another value");
-        let updated = vec![first, put(2, (10, 19), Committed)];
+        let updated = vec![first, put(2, 10, 19, Committed)];
         assert_eq!(verdict(updated, vec![], Some(1)), foreign, "the old value");
-        let deleted = vec![first, delete((10, 19), Committed)];
+        let deleted = vec![first, delete(10, 19, Committed)];
         assert_eq!(verdict(deleted, vec![], Some(1)), foreign, "deleted, and back");
-        let truncated = vec![clear((10, 19), Committed)];
+        let truncated = vec![clear(10, 19, Committed)];
         assert_eq!(verdict(vec![first], truncated, Some(1)), foreign, "truncated, and back");
-        let earlier = vec![clear((10, 19), Committed)];
-        let later = vec![put(1, (20, 29), Committed)];
+        let earlier = vec![clear(10, 19, Committed)];
+        let later = vec![put(1, 20, 29, Committed)];
         let lost = Some(Checker::AcknowledgedWrites);
         assert_eq!(verdict(later, earlier, None), lost, "inserted after the TRUNCATE");
-        let future = vec![put(1, (120, 129), Committed)];
+        let future = vec![put(1, 120, 129, Committed)];
         assert_eq!(verdict(future, vec![], Some(1)), foreign, "not written yet");
         let tables = TableHistory { disagreements: vec!["row 1".to_owned()], ..Default::default() };
         assert_eq!(check(&tables).unwrap_err().checker, Checker::IndexAgreement);
@@ -154,23 +154,23 @@ mod tests {
 
     #[test]
     fn good_reads_pass() {
-        let first = put(1, (0, 9), Committed);
+        let first = put(1, 0, 9, Committed);
         assert_eq!(verdict(vec![first], vec![], Some(1)), None);
         for seen in [Some(1), None] {
-            let open = vec![put(1, (0, u64::MAX), Unknown)];
+            let open = vec![put(1, 0, u64::MAX, Unknown)];
             assert_eq!(verdict(open, vec![], seen), None, "an insert of unknown outcome");
-            let open = vec![clear((50, u64::MAX), Unknown)];
+            let open = vec![clear(50, u64::MAX, Unknown)];
             assert_eq!(verdict(vec![first], open, seen), None, "a TRUNCATE of unknown outcome");
-            let meanwhile = vec![clear((5, 20), Committed)];
+            let meanwhile = vec![clear(5, 20, Committed)];
             assert_eq!(verdict(vec![first], meanwhile, seen), None, "TRUNCATE during the insert");
-            let meanwhile = vec![first, delete((105, 120), Committed)];
+            let meanwhile = vec![first, delete(105, 120, Committed)];
             assert_eq!(verdict(meanwhile, vec![], seen), None, "deleted during the read");
         }
         for seen in [Some(1), Some(2)] {
-            let updated = vec![first, put(2, (50, u64::MAX), Unknown)];
+            let updated = vec![first, put(2, 50, u64::MAX, Unknown)];
             assert_eq!(verdict(updated, vec![], seen), None, "an update of unknown outcome");
         }
-        let other = Clearing { table: 1, ..clear((10, 19), Committed) };
+        let other = Clearing { table: 1, ..clear(10, 19, Committed) };
         assert_eq!(verdict(vec![first], vec![other], Some(1)), None, "another table's TRUNCATE");
     }
 }

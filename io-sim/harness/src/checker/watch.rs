@@ -92,8 +92,8 @@ impl Watch {
             // The leader may have begun the next change of the members in the same step.
             let members = [&status, old.map_or(&status, |(_, old)| old)];
             let members = members.map(|status| &status.membership.membership);
-            for entry in news {
-                self.durable.committed(&self.judge, hosts, (shard, members), entry);
+            for (index, term) in news {
+                self.durable.committed(&self.judge, hosts, shard, members, index, term);
             }
             self.lease.check(&self.judge, hosts, id, shard, &status);
             if let Some(replica) = node.replica(shard) {

@@ -153,11 +153,11 @@ impl Model {
         ensure!(!shard.is_retired, Topology, "a retired shard applies a command");
         match part {
             Part::Commit { txn, at, writes, .. } => {
-                self.prepare(id, (txn, at), (0, 1), pairs(writes))?;
+                self.prepare(id, txn, at, 0, 1, pairs(writes))?;
                 self.settle(id, at, true)?;
             }
             Part::Prepare { txn, at, piece, writes, participants } => {
-                self.prepare(id, (txn, at), (piece, participants.len()), pairs(writes))?;
+                self.prepare(id, txn, at, piece, participants.len(), pairs(writes))?;
             }
             Part::Settle { at, committed } => self.settle(id, at, committed)?,
             Part::RemoveCommitted { transactions } => {
@@ -212,8 +212,10 @@ impl Model {
     fn prepare(
         &mut self,
         id: ShardId,
-        (txn, at): (TxnId, Timestamp),
-        (piece, count): (u32, usize),
+        txn: TxnId,
+        at: Timestamp,
+        piece: u32,
+        count: usize,
         rows: Pairs,
     ) -> Verdict {
         let shard = self.shard(id);
@@ -238,7 +240,7 @@ impl Model {
                 spill.batches.values().flatten().filter(|_| marker == Marker::Commit).cloned(),
             );
         }
-        self.add_changes(id, (marker.map_or(txn, |(owner, _)| owner), marker.is_some()), at, keys)?;
+        self.add_changes(id, marker.map_or(txn, |(owner, _)| owner), marker.is_some(), at, keys)?;
         let attempt =
             self.attempts.entry(at).or_insert_with(|| Attempt { txn, ..Attempt::default() });
         ensure!(attempt.txn == txn, Timestamps, "{txn} and {} both write at {at}", attempt.txn);
@@ -261,7 +263,8 @@ impl Model {
     fn add_changes(
         &mut self,
         id: ShardId,
-        (writer, is_marker): (TxnId, bool),
+        writer: TxnId,
+        is_marker: bool,
         at: Timestamp,
         keys: Vec<Key>,
     ) -> Verdict {

@@ -112,11 +112,12 @@ impl Model {
     /// Returns `None` if the reader's own versions have changed since the request arrived. It has then dropped the request.
     fn view(
         &self,
-        (id, arrived): Origin,
+        origin: Origin,
         reader: TxnId,
         at: Timestamp,
         last_batch: Timestamp,
     ) -> Option<View<'_>> {
+        let (id, arrived) = origin;
         let shard = self.shards.get(&id).filter(|it| it.writers.get(&reader) <= Some(&arrived))?;
         Some(View { model: self, shard, reader, at, last_batch, newest_at: None })
     }

@@ -26,7 +26,8 @@ pub(super) const KEYED: &[Production] =
 /// Creates a statement that makes these edits, and returns these columns.
 fn writing(
     table: usize,
-    (mut sql, columns): (String, &'static [usize]),
+    mut sql: String,
+    columns: &'static [usize],
     edits: impl Fn(&mut Interpreter) -> Vec<Edit> + 'static,
 ) -> Sentence {
     if !columns.is_empty() {
@@ -95,24 +96,20 @@ impl NewRows {
     fn insert(self, draw: &Drawing<'_>, skips: bool, columns: &'static [usize]) -> Sentence {
         let (table, name) = draw.target();
         let clause = if skips { " ON CONFLICT DO NOTHING" } else { "" };
-        writing(
-            table,
-            (format!("INSERT INTO {name} {}{clause}", self.sql), columns),
-            move |model| {
-                let mut added: Vec<Tuple> = Vec::new();
-                for row in self.complete(model, table) {
-                    model.check_values(table, &row);
-                    let rules = &model.tables[table].rules;
-                    let conflicts = |own| rules.keys().any(|key| key.conflicts(&own, &row));
-                    if !skips || !model.rows(table).chain(added.iter().copied()).any(conflicts) {
-                        added.push(row);
-                    }
+        writing(table, format!("INSERT INTO {name} {}{clause}", self.sql), columns, move |model| {
+            let mut added: Vec<Tuple> = Vec::new();
+            for row in self.complete(model, table) {
+                model.check_values(table, &row);
+                let rules = &model.tables[table].rules;
+                let conflicts = |own| rules.keys().any(|key| key.conflicts(&own, &row));
+                if !skips || !model.rows(table).chain(added.iter().copied()).any(conflicts) {
+                    added.push(row);
                 }
-                // A transaction that writes no row may miss a new constraint. The added rows are checked again.
-                model.risks.append(&mut model.errors);
-                added.into_iter().map(|row| (None, Some(row))).collect()
-            },
-        )
+            }
+            // A transaction that writes no row may miss a new constraint. The added rows are checked again.
+            model.risks.append(&mut model.errors);
+            added.into_iter().map(|row| (None, Some(row))).collect()
+        })
     }
 }
 
@@ -145,14 +142,14 @@ pub(super) fn flood(draw: &mut Drawing<'_>) -> Sentence {
 }
 
 fn upsert(draw: &mut Drawing<'_>) -> Sentence {
-    let ((table, name), key) = (draw.target(), draw.own().key);
+    let ((table, name), key) = (draw.target(), draw.table_design().key);
     if key.is_empty() {
         return insert(draw);
     }
     let (new, (set, assign)) = (NewRows::draw(draw, 3), draw.assignments());
     let sql =
         format!("INSERT INTO {name} {} ON CONFLICT ({}) DO UPDATE SET {set}", new.sql, names(key));
-    writing(table, (sql, returning(draw)), move |model| {
+    writing(table, sql, returning(draw), move |model| {
         let rows = new.complete(model, table);
         let edit = |row: Tuple| {
             model.check_values(table, &row);
@@ -172,7 +169,7 @@ fn merge(draw: &mut Drawing<'_>) -> Sentence {
         draw.literal(K, key),
         new.sql
     );
-    writing(table, (sql, &[]), move |model| {
+    writing(table, sql, &[], move |model| {
         let edit = |row: Tuple| (Some(row), row[B].is_none_or(|b| 3 <= b).then(|| assign(&row)));
         let edits = Vec::from_iter(model.rows(table).filter(|row| row[K] == key).map(edit));
         if edits.is_empty() { vec![(None, Some(new.complete(model, table)[0]))] } else { edits }
@@ -182,7 +179,7 @@ fn merge(draw: &mut Drawing<'_>) -> Sentence {
 /// INSERT with a query, which may read the same table.
 fn copy_rows(draw: &mut Drawing<'_>) -> Sentence {
     let ((table, name), (source, source_name)) = (draw.target(), draw.any_table());
-    if draw.own().key.is_empty() {
+    if draw.table_design().key.is_empty() {
         return delete(draw); // the table would grow exponentially
     }
     let ((condition, holds), shift) = (draw.victims(), draw.below(3));
@@ -190,7 +187,7 @@ fn copy_rows(draw: &mut Drawing<'_>) -> Sentence {
         "INSERT INTO {name} ({}) SELECT k::int + {shift}, j, NULL, b, r, v, body FROM {source_name} WHERE {condition}",
         names(COLUMNS)
     );
-    writing(table, (sql, returning(draw)), move |model| {
+    writing(table, sql, returning(draw), move |model| {
         let added = model.tables[table].rules.added;
         let copy = |row| with(with(shifted(row, shift), A, None), X, added);
         model.rows(source).filter(&holds).map(|row| (None, Some(copy(row)))).collect()
@@ -203,12 +200,14 @@ fn shifted(row: Tuple, shift: i32) -> Tuple {
 
 pub(super) fn update_with(
     draw: &mut Drawing<'_>,
-    (set, assign): Phrase<Tuple>,
-    (condition, holds): Phrase<bool>,
+    assignments: Phrase<Tuple>,
+    filter: Phrase<bool>,
 ) -> Sentence {
+    let (set, assign) = assignments;
+    let (condition, holds) = filter;
     let (table, name) = draw.target();
     let sql = format!("UPDATE {name} SET {set} WHERE {condition}");
-    writing(table, (sql, returning(draw)), move |model| {
+    writing(table, sql, returning(draw), move |model| {
         model.rows(table).filter(&holds).map(|row| (Some(row), Some(assign(&row)))).collect()
     })
 }
@@ -238,7 +237,7 @@ fn update_from_count(draw: &mut Drawing<'_>) -> Sentence {
     let sql = format!(
         "UPDATE {name} SET {set}, b = (SELECT count(*) % 8 FROM {source_name} WHERE {counted}) WHERE {condition}"
     );
-    writing(table, (sql, &[K, B, V]), move |model| {
+    writing(table, sql, &[K, B, V], move |model| {
         let value = Some(model.rows(source).filter(&counts).count() as i32 % 8);
         let edit = |row| (Some(row), Some(with(stamp(&row), B, value)));
         model.rows(table).filter(&holds).map(edit).collect()
@@ -248,7 +247,7 @@ fn update_from_count(draw: &mut Drawing<'_>) -> Sentence {
 pub(super) fn update_added_column(draw: &mut Drawing<'_>) -> Sentence {
     let ((table, name), (condition, holds)) = (draw.target(), draw.victims());
     let sql = format!("UPDATE {name} SET x = x + 1 WHERE {condition}");
-    writing(table, (sql, &[K, V, X]), move |model| {
+    writing(table, sql, &[K, V, X], move |model| {
         model.fail_if(model.tables[table].rules.added.is_none(), NO_COLUMN);
         let edit = |row: Tuple| (Some(row), Some(with(row, X, row[X].map(|old| old + 1))));
         model.rows(table).filter(&holds).map(edit).collect()
@@ -258,7 +257,7 @@ pub(super) fn update_added_column(draw: &mut Drawing<'_>) -> Sentence {
 fn delete(draw: &mut Drawing<'_>) -> Sentence {
     let ((table, name), (condition, holds)) = (draw.target(), draw.victims());
     let sql = format!("DELETE FROM {name} WHERE {condition}");
-    writing(table, (sql, returning(draw)), move |model| {
+    writing(table, sql, returning(draw), move |model| {
         model.rows(table).filter(&holds).map(|row| (Some(row), None)).collect()
     })
 }

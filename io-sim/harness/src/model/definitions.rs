@@ -92,7 +92,7 @@ fn truncate(draw: &mut Drawing<'_>) -> Sentence {
 }
 
 fn reattach(draw: &mut Drawing<'_>) -> Sentence {
-    match &draw.own().partitions {
+    match &draw.table_design().partitions {
         Some((_, [bound, _])) if !draw.design.may_be_parent(draw.table) => {
             let sql = "ALTER TABLE $ DETACH PARTITION $_0; ALTER TABLE $ ATTACH PARTITION $_0";
             defining(draw, &format!("{sql} {bound}"), |_, _| {})
@@ -103,7 +103,7 @@ fn reattach(draw: &mut Drawing<'_>) -> Sentence {
 
 fn unique(draw: &mut Drawing<'_>) -> Sentence {
     let mut columns = one_of(draw.rng, &[vec![A], vec![A], vec![B, A]]);
-    columns.extend(draw.own().partitions.as_ref().map(|_| K));
+    columns.extend(draw.table_design().partitions.as_ref().map(|_| K));
     let (below, condition) = one_of(draw.rng, &[(None, ""), (Some(4), " WHERE b < 4")]);
     let keys = names(&columns);
     let sql = format!("DROP INDEX IF EXISTS $_u; CREATE UNIQUE INDEX $_u ON $ ({keys}){condition}");
@@ -192,7 +192,7 @@ pub(super) fn maintenance(draw: &mut Drawing<'_>) -> Sentence {
     let keys = one_of(draw.rng, &INDEXES);
     let build = format!("CREATE INDEX CONCURRENTLY IF NOT EXISTS $_o ON $ {keys}");
     let all = ["VACUUM $", "ANALYZE $", "REINDEX TABLE $", "DROP INDEX IF EXISTS $_o", &build];
-    let part = if draw.own().partitions.is_some() { "_1" } else { "" };
-    let name = format!("{}{part}", draw.own().name);
+    let part = if draw.table_design().partitions.is_some() { "_1" } else { "" };
+    let name = format!("{}{part}", draw.table_design().name);
     Sentence::plain(Verb::Maintain, one_of(draw.rng, &all).replace('$', &name))
 }

@@ -13,8 +13,9 @@ pub(super) const ALL: &[(usize, Production)] =
 pub(super) fn select(
     draw: &Drawing<'_>,
     columns: &'static [usize],
-    (condition, holds): Phrase<bool>,
+    filter: Phrase<bool>,
 ) -> Sentence {
+    let (condition, holds) = filter;
     let (table, name) = draw.target();
     let sql = format!("SELECT {} FROM {name} WHERE {condition}", names(columns));
     Sentence::new(Verb::Read, sql, move |model| {
@@ -52,7 +53,7 @@ pub(super) fn locking(draw: &mut Drawing<'_>) -> Sentence {
 /// ORDER BY with LIMIT. If rows can have the same rank, it returns only the columns of the order.
 fn ordered(draw: &mut Drawing<'_>) -> Sentence {
     let ((table, name), key, (condition, holds)) =
-        (draw.target(), draw.own().key, draw.condition());
+        (draw.target(), draw.table_design().key, draw.condition());
     let order = one_of(draw.rng, &[key, key, &[A], &[B, A], &[R], &[A, K, J]]);
     let order = if order.is_empty() { &[K] } else { order };
     let is_total = !key.is_empty() && key.iter().all(|column| order.contains(column));

@@ -78,13 +78,13 @@ impl<'a> Drawing<'a> {
         self.design.width + if self.design.is_archive { self.age / 2 } else { 0 }
     }
 
-    pub(super) fn own(&self) -> &'a TableDesign {
+    pub(super) fn table_design(&self) -> &'a TableDesign {
         &self.design.tables[self.table]
     }
 
     /// Returns the position and the name of the statement's table.
     pub(super) fn target(&self) -> (usize, &'a str) {
-        (self.table, &self.own().name)
+        (self.table, &self.table_design().name)
     }
 
     pub(super) fn any_table(&mut self) -> (usize, &'a str) {
@@ -148,7 +148,7 @@ impl<'a> Drawing<'a> {
     /// Draws the condition for one primary key.
     pub(super) fn by_key(&mut self) -> Phrase<bool> {
         let first = self.points(K, 1);
-        if self.own().key.len() == 2 { both(first, self.points(J, 1)) } else { first }
+        if self.table_design().key.len() == 2 { both(first, self.points(J, 1)) } else { first }
     }
 
     /// Draws a condition. It has no negation, so NULL can count as false.
@@ -188,7 +188,7 @@ impl<'a> Drawing<'a> {
     /// Draws the assignment that each update has.
     pub(super) fn stamp(&mut self) -> Phrase<Tuple> {
         let added = self.number(V);
-        let sql = format!("v = ({}.v * 31 + {added}) % {PRIME}", self.own().name);
+        let sql = format!("v = ({}.v * 31 + {added}) % {PRIME}", self.table_design().name);
         (sql, Box::new(move |row| with(*row, V, row[V].map(|old| (old * 31 + added) % PRIME))))
     }
 
@@ -199,7 +199,7 @@ impl<'a> Drawing<'a> {
         match column {
             V => (sql, stamp),
             A | B if self.rng.chance(0.4) => (
-                format!("{sql}, {name} = {}.{name} + 1", self.own().name),
+                format!("{sql}, {name} = {}.{name} + 1", self.table_design().name),
                 Box::new(move |row| with(stamp(row), column, row[column].map(|old| old + 1))),
             ),
             _ => (
@@ -214,6 +214,8 @@ pub(super) fn everything() -> Phrase<bool> {
     ("true".to_owned(), Box::new(|_| true))
 }
 
-fn both((left, one): Phrase<bool>, (right, other): Phrase<bool>) -> Phrase<bool> {
+fn both(first: Phrase<bool>, second: Phrase<bool>) -> Phrase<bool> {
+    let (left, one) = first;
+    let (right, other) = second;
     (format!("{left} AND {right}"), Box::new(move |row| one(row) && other(row)))
 }

@@ -157,7 +157,11 @@ fn keyed(draw: &mut Drawing<'_>) -> Agenda {
     let mut body = Vec::new();
     for _ in 0..=draw.below(3) {
         let sentence = draw.sentence(changes::KEYED, true);
-        body.push(if draw.own().key.is_empty() { changes::insert(draw) } else { sentence });
+        body.push(if draw.table_design().key.is_empty() {
+            changes::insert(draw)
+        } else {
+            sentence
+        });
     }
     let level = one_of(draw.rng, &LEVELS[1..]);
     block(draw, level, Guarantee::Keyed, body)

@@ -27,13 +27,24 @@ enum Step {
     Commit,
 }
 
+/// A backup that is being read.
+#[derive(Debug, Default)]
+struct RunningBackup {
+    /// Its timestamp.
+    at: Timestamp,
+    /// Whether it is a full one.
+    is_full: bool,
+    /// The rows so far.
+    rows: Vec<(Bytes, Bytes)>,
+}
+
 /// Takes a full backup, and then changes. Some further full backups are compared with them.
 pub struct ContinuousClient {
     setting: Setting,
     rng: Rng,
     step: Step,
-    /// The running backup: its timestamp, whether it is a full one, and its rows.
-    running: (Timestamp, bool, Vec<(Bytes, Bytes)>),
+    /// The running backup.
+    running: RunningBackup,
     /// The first full backup and all changes up to `reached`.
     stored: Vec<DatedRow>,
     reached: Option<Timestamp>,
@@ -68,7 +79,7 @@ impl ContinuousClient {
 
     /// Stores the running backup. Fails with the first row that differs from a full one.
     fn store(&mut self) -> Result<(), String> {
-        let (at, is_full, rows) = std::mem::take(&mut self.running);
+        let RunningBackup { at, is_full, rows } = std::mem::take(&mut self.running);
         if is_full && self.reached.is_some() {
             (self.expected, self.is_last) = (Some((at, rows)), *self.setting.healed.borrow());
             return Ok(());
@@ -116,10 +127,11 @@ impl ContinuousClient {
                     .expect("a snapshot is a number");
                 let compares = self.expected.is_none()
                     && (*self.setting.healed.borrow() || self.rng.chance(0.1));
-                (self.step, self.running) =
-                    (Step::Block, (Timestamp(at), self.reached.is_none() || compares, Vec::new()));
+                let is_full = self.reached.is_none() || compares;
+                self.step = Step::Block;
+                self.running = RunningBackup { at: Timestamp(at), is_full, rows: Vec::new() };
             }
-            Step::Block if let Some(block) = exported(rows) => self.running.2.extend(block),
+            Step::Block if let Some(block) = exported(rows) => self.running.rows.extend(block),
             Step::Block => {
                 self.step = Step::Commit;
                 return self
@@ -129,8 +141,8 @@ impl ContinuousClient {
             Step::Commit if self.is_last && self.expected.is_none() => return Next::Done,
             Step::Commit => return Next::Sleep(Duration::from_millis(self.rng.below(800))),
         }
-        let last = hex(self.running.2.last().map_or(&[], |row| &row.0));
-        Next::Query(match self.reached.filter(|_| !self.running.1) {
+        let last = hex(self.running.rows.last().map_or(&[], |row| &row.0));
+        Next::Query(match self.reached.filter(|_| !self.running.is_full) {
             Some(after) => {
                 format!("SELECT shardforge_export_changes('{}', '\\x{last}')", show_lsn(after.0))
             }

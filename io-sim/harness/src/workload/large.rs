@@ -43,7 +43,7 @@ pub struct LargeClient {
     client: usize,
     task: Task,
     /// Ids of this client's rows, except those whose last change has an unknown outcome.
-    own: Vec<u64>,
+    row_ids: Vec<u64>,
     count: u64,
     written: u64,
     read: Rows,
@@ -52,7 +52,14 @@ pub struct LargeClient {
 impl LargeClient {
     /// Creates the workload of one client.
     pub fn new(client: usize) -> Self {
-        Self { client, task: Task::Read, own: Vec::new(), count: 0, written: 0, read: Rows::new() }
+        Self {
+            client,
+            task: Task::Read,
+            row_ids: Vec::new(),
+            count: 0,
+            written: 0,
+            read: Rows::new(),
+        }
     }
 }
 
@@ -64,11 +71,11 @@ impl Work for LargeClient {
         let row = Row { b: size, c: rng.between(97, 122) };
         self.task = if rng.chance(0.3) || BYTES_MAX < self.written + size {
             Task::Read
-        } else if (self.own.len() as u64) < ROWS {
+        } else if (self.row_ids.len() as u64) < ROWS {
             self.count += 1;
             Task::Write((self.client as u64 + 1) * 1_000 + self.count, row, true)
         } else {
-            let id = rng.pick(&self.own).copied().unwrap_or_default();
+            let id = rng.pick(&self.row_ids).copied().unwrap_or_default();
             Task::Write(id, row, false)
         };
         true
@@ -100,9 +107,9 @@ impl Work for LargeClient {
             },
             Task::Write(id, row, _) if fate != TxnOutcome::Aborted => {
                 self.written += row.b;
-                self.own.retain(|own| *own != id);
+                self.row_ids.retain(|own| *own != id);
                 if fate == TxnOutcome::Committed {
-                    self.own.push(id);
+                    self.row_ids.push(id);
                 }
                 let change = RowChange { table: TABLE, id, row: Some(row), span, fate };
                 history.tables.changes.push(change);

@@ -120,7 +120,8 @@ pub fn audits() -> Vec<String> {
     EQUAL.iter().map(audit).collect()
 }
 
-fn audit((name, a, b): &(&str, &str, &str)) -> String {
+fn audit(pair: &(&str, &str, &str)) -> String {
+    let (name, a, b) = pair;
     format!("SELECT '{name}', * FROM (({a} EXCEPT ALL {b}) UNION ALL ({b} EXCEPT ALL {a})) d")
 }
 

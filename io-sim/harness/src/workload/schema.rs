@@ -126,7 +126,7 @@ pub struct Writer {
     table: u32,
     task: Task,
     /// This client's rows, except those whose last change has an unknown outcome.
-    own: BTreeMap<(u32, u64), Row>,
+    known_rows: BTreeMap<(u32, u64), Row>,
     /// The number of rows that the statement changed, if known.
     hit: Option<u64>,
     /// Results of the two reads of `Compare`.
@@ -142,7 +142,7 @@ impl Writer {
             count: 0,
             table: 0,
             task: Task::Compare("b"),
-            own: BTreeMap::new(),
+            known_rows: BTreeMap::new(),
             hit: None,
             read: Vec::new(),
         }
@@ -154,7 +154,7 @@ impl Writer {
     }
 
     fn condition(&self, id: u64, by_value: bool) -> String {
-        match self.own.get(&(self.table, id)) {
+        match self.known_rows.get(&(self.table, id)) {
             Some(row) if by_value => format!("b = {}", row.b),
             _ => format!("id = {id}"), // uses the primary key if there is one
         }
@@ -174,7 +174,7 @@ impl Writer {
         match (fate, self.hit) {
             (TxnOutcome::Aborted, _) => return,
             (TxnOutcome::Committed, Some(0)) => {
-                self.own.remove(&(table, id));
+                self.known_rows.remove(&(table, id));
                 let rows = BTreeMap::new();
                 return history.tables.looks.push(Look { table, span, only: Some(id), rows });
             }
@@ -186,8 +186,8 @@ impl Writer {
             }
         }
         match row.filter(|_| fate == TxnOutcome::Committed) {
-            Some(row) => self.own.insert((table, id), row),
-            None => self.own.remove(&(table, id)),
+            Some(row) => self.known_rows.insert((table, id), row),
+            None => self.known_rows.remove(&(table, id)),
         };
         history.tables.changes.push(RowChange { table, id, row, span, fate });
     }
@@ -210,7 +210,7 @@ impl Work for Writer {
         self.table = pick(&self.tables, rng);
         self.hit = None;
         self.read.clear();
-        let own = self.own.keys().filter(|(table, _)| *table == self.table);
+        let own = self.known_rows.keys().filter(|(table, _)| *table == self.table);
         let own: Vec<u64> = own.map(|(_, id)| *id).collect();
         let (choice, by_value) = (rng.unit(), rng.chance(0.5));
         let row = Row { b: self.number(), c: rng.below(C_VALUES) };

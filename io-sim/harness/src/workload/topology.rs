@@ -111,7 +111,7 @@ pub fn finish(seed: u64, world: &mut World, stop: Option<&RefCell<bool>>) -> Res
             world.run_for(Duration::from_millis(500));
         }
     }
-    settle(world, stop)?;
+    await_stable_topology(world, stop)?;
     let mut rng = Rng::stream(seed, "destroyed disk");
     let members: Vec<NodeId> = world.members().iter().map(|host| host.id).collect();
     let is_whole = |world: &World| {
@@ -124,13 +124,13 @@ pub fn finish(seed: u64, world: &mut World, stop: Option<&RefCell<bool>>) -> Res
         let down = Duration::from_millis(rng.below(4_000));
         world.change(Change::Destroy(victim, down));
         world.run_for(down + Duration::from_secs(3));
-        settle(world, stop)?;
+        await_stable_topology(world, stop)?;
     }
     Ok(())
 }
 
 /// Waits until the topology is complete and stays as it is.
-fn settle(world: &mut World, stop: Option<&RefCell<bool>>) -> Result<(), Violation> {
+fn await_stable_topology(world: &mut World, stop: Option<&RefCell<bool>>) -> Result<(), Violation> {
     // The stores stay slow after the faults, and the shards may move one after another.
     let delay = world.snapshot_delay() * world.topology().shards.len() as u32;
     let waits = WAITS_MAX + delay.div_duration_f64(LIVENESS_BOUND).round() as usize;

@@ -31,7 +31,7 @@ impl Machine {
     ) {
         let state = &mut *self.state.borrow_mut();
         let fence = state.fences.entry(table).or_default();
-        state.spills.fenced(txn, table, (fence.version, version), batch);
+        state.spills.fenced(txn, table, fence.version, version, batch);
         // If two transactions proposed the same version, the first one has failed.
         if fence.version <= version {
             *fence = Fence { version, owner: Some(txn), before: fence.version };

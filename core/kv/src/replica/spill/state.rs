@@ -320,7 +320,8 @@ impl Spills {
         &mut self,
         txn: TxnId,
         table: TableId,
-        (before, fence): (u32, u32),
+        before: u32,
+        fence: u32,
         out: &mut WriteBatch,
     ) {
         if let Some(spilled) = self.transactions.get_mut(&txn)

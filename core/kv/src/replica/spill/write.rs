@@ -232,7 +232,8 @@ impl Replica {
     pub(in crate::replica) fn check_marker(
         &self,
         txn: TxnId,
-        (writer, at): (TxnId, Timestamp),
+        writer: TxnId,
+        at: Timestamp,
     ) -> Result<Option<CommitOutcome>, ReplicaError> {
         let spills = self.ports.machine.spills();
         let Some(record) = spills.record(txn) else { return Ok(Some(LOST)) };

@@ -53,7 +53,7 @@ impl Cluster {
             self.topology.revision += 1;
             for (id, record) in self.topology.shards.clone() {
                 moves += usize::from(record.moving.is_some());
-                self.topology.settle(id, self.topology.revision);
+                self.topology.mark_placed(id, self.topology.revision);
             }
         }
         panic!("the moves do not end");

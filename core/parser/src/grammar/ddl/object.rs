@@ -1,8 +1,9 @@
 //! Parses CREATE and ALTER for schemas, types and views.
 
 use crate::ast::{
-    AlterObject, CreateEnum, CreateExtension, CreateSchema, CreateView, Name, ObjectChange,
-    ObjectKind, ObjectName, ObjectStatement, RangeAttributes, Statement, StorageOption,
+    AlterObject, CreateEnum, CreateExtension, CreateSchema, CreateView, LabelPlace, Name,
+    ObjectChange, ObjectKind, ObjectName, ObjectStatement, RangeAttributes, Statement,
+    StorageOption,
 };
 use crate::cursor::Cursor;
 use crate::grammar::query;
@@ -221,9 +222,9 @@ pub(super) fn change(cursor: &mut Cursor, kind: ObjectKind) -> Result<ObjectChan
         let if_not_exists = cursor.if_not_exists();
         let label = cursor.string()?;
         let neighbour = if cursor.eat("before") {
-            Some((true, cursor.string()?))
+            Some(LabelPlace { is_before: true, label: cursor.string()? })
         } else if cursor.eat("after") {
-            Some((false, cursor.string()?))
+            Some(LabelPlace { is_before: false, label: cursor.string()? })
         } else {
             None
         };

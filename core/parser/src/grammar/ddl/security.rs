@@ -4,7 +4,7 @@ use sqlparser::tokenizer::Token;
 
 use super::object::role;
 use crate::ast::{
-    GrantTarget, MemberChange, Name, PolicyChange, PolicyDefinition, PrivilegeChange,
+    GrantTarget, MemberChange, Name, NewPolicy, PolicyChange, PolicyDefinition, PrivilegeChange,
     SecurityStatement, StorageOption,
 };
 use crate::cursor::Cursor;
@@ -232,7 +232,7 @@ fn policy(cursor: &mut Cursor, verb: &str) -> Result<SecurityStatement, SqlError
         if Some(privilege::DELETE) < command {
             return Err(cursor.unexpected());
         }
-        policy.new = Some((command.unwrap_or(Rights::MAX), is_restrictive));
+        policy.new = Some(NewPolicy { commands: command.unwrap_or(Rights::MAX), is_restrictive });
     } else if cursor.eat_all(&["rename", "to"]) {
         policy.renamed = Some(cursor.name()?);
     }

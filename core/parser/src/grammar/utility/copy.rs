@@ -81,7 +81,7 @@ pub(super) fn copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             .at(cursor.position()));
     }
     let (filter, forced) = (cursor.expr_after("where")?, std::mem::take(&mut written.forced));
-    let options = settle(written, from_stdin)?;
+    let options = complete_options(written, from_stdin)?;
     for (kind, _) in &forced {
         if options.format != CopyFormat::Csv {
             return Err(refused(format!("COPY {} available only in CSV mode", kind.words())));
@@ -238,7 +238,7 @@ fn old_option(cursor: &mut Cursor, written: &mut Written) -> Result<(), SqlError
 }
 
 /// Adds the defaults of the format. Returns an error if options contradict each other.
-fn settle(written: Written, from_stdin: bool) -> Result<CopyOptions, SqlError> {
+fn complete_options(written: Written, from_stdin: bool) -> Result<CopyOptions, SqlError> {
     let invalid = |message: &str| SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message);
     let format = written.format.unwrap_or(CopyFormat::Text);
     let csv = format == CopyFormat::Csv;

@@ -30,6 +30,15 @@ use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_sql::context::wire::moment_micros;
 use shardforge_sql::protocol::{ClientReply, ClientRequest};
 
+/// The last transaction that a publisher has begun to send.
+#[derive(Default)]
+struct LastTransaction {
+    /// The position of its commit.
+    position: u64,
+    /// Whether its end is still to come.
+    is_open: bool,
+}
+
 struct Applier<'a> {
     worker: &'a Worker,
     source: Link,
@@ -46,8 +55,8 @@ struct Applier<'a> {
     /// The statements without an answer, each with the number of changes that have failed if it finds no row.
     sent: VecDeque<(Rc<RowChange>, u64)>,
     sent_bytes: usize,
-    /// The commit position of the last transaction that has begun, and whether it is still open.
-    last: (u64, bool),
+    /// The last transaction that has begun.
+    last: LastTransaction,
     /// The transactions and changes since the last local commit.
     batch: (usize, usize),
     confirmed: u64,
@@ -69,7 +78,7 @@ pub(super) async fn run(worker: &Worker) -> SqlError {
     {
         return error;
     }
-    worker.progress.borrow_mut().failed_at = own.last.0;
+    worker.progress.borrow_mut().failed_at = own.last.position;
     if 1 < own.batch.0 || own.has_held {
         return SqlError::serialization("one of several changes has failed");
     }
@@ -84,7 +93,7 @@ pub(super) async fn run(worker: &Worker) -> SqlError {
     error.hint(format!(
         "{remedy} To omit the transaction instead, run ALTER SUBSCRIPTION {} SKIP (lsn = '{}').",
         quote_ident(&worker.subscription.name),
-        show_lsn(own.last.0)
+        show_lsn(own.last.position)
     ))
 }
 
@@ -130,7 +139,7 @@ impl<'a> Applier<'a> {
         while silence < knob::subscription_silence_max() {
             let mut reply = self.source.next().now_or_never();
             if self.report_at <= clock.now().mono
-                || reply.is_none() && 0 < self.batch.0 && !self.last.1
+                || reply.is_none() && 0 < self.batch.0 && !self.last.is_open
             {
                 self.report().await?;
             }
@@ -156,7 +165,7 @@ impl<'a> Applier<'a> {
 
     /// Commits unless a transaction of the publisher is open, and confirms the committed position.
     async fn report(&mut self) -> Result<(), SqlError> {
-        if !self.last.1 {
+        if !self.last.is_open {
             if self.batch.0 == 0 {
                 self.local.query("BEGIN").await?;
             }
@@ -223,12 +232,12 @@ impl<'a> Applier<'a> {
         let number =
             |at: usize| Reader::new(message.get(at..).unwrap_or_default()).u64().map_err(malformed);
         work::charge(work::ROW + message.len() as u64 / 16);
-        match (message.first(), message.get(25), self.last.1) {
+        match (message.first(), message.get(25), self.last.is_open) {
             (Some(b'k'), _, false) => self.reach(number(1)?, number(9)?).await,
             (Some(b'k'), ..) | (Some(b'w'), Some(b'Y' | b'O'), _) => Ok(()),
             (Some(b'w'), Some(b'B'), false) => self.begin(number(26)?, number(34)?).await,
             (Some(b'w'), Some(b'C'), true) => {
-                self.last.1 = false;
+                self.last.is_open = false;
                 self.reach(number(35)?, number(43)?).await?;
                 if self.is_repeated()
                     || knob::apply_batch_changes() <= self.batch.1
@@ -264,7 +273,8 @@ impl<'a> Applier<'a> {
                 self.mappings.clear();
             }
         }
-        (self.last, self.batch.0) = ((position, true), self.batch.0 + 1);
+        self.last = LastTransaction { position, is_open: true };
+        self.batch.0 += 1;
         Ok(())
     }
 
@@ -282,7 +292,7 @@ impl<'a> Applier<'a> {
     /// Whether the open transaction applies to a table of the publisher. The table has a mapping then.
     fn applies(&mut self, oid: u32) -> Result<bool, SqlError> {
         let Worker { subscription, database, progress, .. } = self.worker;
-        if subscription.skip_lsn == self.last.0 {
+        if subscription.skip_lsn == self.last.position {
             return Ok(false);
         }
         let local = match self.mappings.entry(oid) {
@@ -304,7 +314,7 @@ impl<'a> Applier<'a> {
             }
         };
         let is_in_copy =
-            progress.borrow().copied.get(&local).is_some_and(|snapshot| self.last.0 < *snapshot);
+            progress.borrow().copied.get(&local).is_some_and(|snapshot| self.last.position < *snapshot);
         Ok(subscription.tables.contains_key(&local) && !is_in_copy)
     }
 
@@ -340,7 +350,7 @@ impl<'a> Applier<'a> {
 
     /// Whether the open transaction is repeated after an error. It is applied alone, and row by row.
     fn is_repeated(&self) -> bool {
-        self.last.0 <= self.worker.progress.borrow().failed_at
+        self.last.position <= self.worker.progress.borrow().failed_at
     }
 
     async fn truncate(&mut self, body: &[u8]) -> Result<(), SqlError> {

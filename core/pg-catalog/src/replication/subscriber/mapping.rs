@@ -22,13 +22,22 @@ pub(super) type Parameter = (i16, Option<Bytes>);
 /// A row. `None` is a large value that has not changed.
 type Tuple = Vec<Option<Parameter>>;
 
+/// A column of a table at the publisher.
+#[derive(Debug, Eq, PartialEq)]
+struct SourceColumn {
+    /// Its name.
+    name: String,
+    /// Whether it belongs to the replica identity.
+    is_key: bool,
+}
+
 /// A table as the publisher has described it.
 pub(super) struct SourceTable {
     pub(super) names: [String; 2],
     /// Whether the whole row is its identity, so that there may be duplicates.
     is_full: bool,
-    /// The names, and whether each belongs to the identity.
-    columns: Vec<(String, bool)>,
+    /// The published columns.
+    columns: Vec<SourceColumn>,
 }
 
 impl SourceTable {
@@ -38,7 +47,7 @@ impl SourceTable {
             ([string(reader)?, string(reader)?], reader.u8()? == b'f', Vec::new());
         for _ in 0..reader.u16()? {
             let is_key = reader.u8()? & 1 != 0;
-            columns.push((string(reader)?, is_key));
+            columns.push(SourceColumn { name: string(reader)?, is_key });
             reader.u64()?; // the local column decides the type
         }
         (columns.len() <= 1_600)
@@ -91,7 +100,7 @@ impl RowChange {
     pub(super) fn located(&self, error: SqlError) -> SqlError {
         let values =
             self.source.columns.iter().zip(self.new.iter().chain(&self.old).flatten()).filter_map(
-                |((name, _), value)| {
+                |(SourceColumn { name, .. }, value)| {
                     Some(match value.as_ref()? {
                         (0, Some(text)) => format!("{name}={:.64}", String::from_utf8_lossy(text)),
                         (_, Some(bytes)) => {
@@ -154,12 +163,20 @@ pub(super) enum Combination {
     LastOfKey(usize),
 }
 
+/// The columns by which the row of a change is found.
+struct ReplicaIdentity {
+    /// Their numbers at the publisher.
+    columns: Vec<usize>,
+    /// Whether they are unique at one side.
+    is_unique: bool,
+}
+
 /// How the changes of a published table are applied.
 pub(super) struct TableMapping {
     pub(super) table: Rc<TableDescriptor>,
     pub(super) source: Rc<SourceTable>,
-    /// The columns by which a row is found, and whether they are unique at one side.
-    key: (Vec<usize>, bool),
+    /// How a row is found.
+    identity: ReplicaIdentity,
     /// The columns whose types round or pad a value, with these types. `None` until they are read.
     pub(super) casts: Option<Vec<[String; 2]>>,
     /// The names of the prepared statements for one row, and for several.
@@ -181,15 +198,15 @@ impl TableMapping {
             source
                 .columns
                 .iter()
-                .position(|(name, is_key)| *is_key && *name == table.columns[ordinal].name)
+                .position(|column| column.is_key && column.name == table.columns[ordinal].name)
         };
         let own = table.identity_index().or_else(|| table.declared_key().filter(|own| own.unique));
-        let key: (Vec<usize>, _) = match own
+        let (columns, is_unique): (Vec<usize>, _) = match own
             .and_then(|index| index.columns.iter().map(|own| sent(own.column.into())).collect())
         {
             Some(columns) => (columns, true),
             None => (
-                (0..source.columns.len()).filter(|at| source.columns[*at].1).collect(),
+                (0..source.columns.len()).filter(|at| source.columns[*at].is_key).collect(),
                 !source.is_full,
             ),
         };
@@ -204,7 +221,7 @@ impl TableMapping {
                         .any(|publication| catalog.publishing(publication, own).is_some())
             });
         let is_exact =
-            key.0.iter().filter_map(|at| table.ordinal(&source.columns[*at].0)).all(|at| {
+            columns.iter().filter_map(|at| table.ordinal(&source.columns[*at].name)).all(|at| {
                 table.columns[at].ty.typmod() < 0 && table.columns[at].rules == Default::default()
             });
         let has_further_keys = tree
@@ -215,7 +232,7 @@ impl TableMapping {
             table,
             source,
             casts: is_exact.then(Vec::new),
-            key,
+            identity: ReplicaIdentity { columns, is_unique },
             statements: Default::default(),
             is_observed,
             has_further_keys,
@@ -227,7 +244,10 @@ impl TableMapping {
         &self,
         ChangeShape { kind, written, .. }: &ChangeShape,
     ) -> Option<Combination> {
-        let keeps_key = || self.key.1 && !written.iter().any(|at| self.key.0.contains(at));
+        let identity = &self.identity;
+        let keeps_key = || {
+            identity.is_unique && !written.iter().any(|column| identity.columns.contains(column))
+        };
         (!self.is_observed).then(|| match kind {
             b'I' if !written.is_empty() => {
                 Combination::Rows(knob::apply_insert_values().div_ceil(written.len().max(8)))
@@ -250,7 +270,7 @@ impl TableMapping {
             .hint("Use REPLICA IDENTITY FULL there, and write the row again.")
         };
         let (key, before) = (
-            if *kind == b'I' { &[] } else { &self.key.0[..] },
+            if *kind == b'I' { &[] } else { &self.identity.columns[..] },
             old.as_ref().or(new.as_ref()).ok_or_else(omitted)?,
         );
         if if *kind == b'I' {
@@ -280,7 +300,7 @@ impl TableMapping {
     /// Returns the local column for each published one.
     fn local_columns(&self) -> Result<Vec<&ColumnDescriptor>, SqlError> {
         let table = &self.table;
-        let local = |(name, _): &(String, bool)| {
+        let local = |SourceColumn { name, .. }: &SourceColumn| {
             table.ordinal(name).map(|at| &table.columns[at]).ok_or_else(|| {
                 SqlError::new(
                     sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -358,14 +378,16 @@ impl TableMapping {
 
     /// Returns the condition that finds one row.
     fn condition(&self, shape: &ChangeShape) -> String {
-        let ((key, is_unique), mut number) = (&self.key, shape.written.len());
+        let ReplicaIdentity { columns: key, is_unique } = &self.identity;
+        let mut number = shape.written.len();
         let parts = key.iter().map(|at| {
-            let name = quote_ident(&self.source.columns[*at].0);
+            let name = quote_ident(&self.source.columns[*at].name);
             if shape.nulls.contains(at) {
                 return format!("{name}::text IS NULL");
             }
             number += 1;
-            let cast = self.casts.iter().flatten().find(|own| own[0] == self.source.columns[*at].0);
+            let cast =
+                self.casts.iter().flatten().find(|own| own[0] == self.source.columns[*at].name);
             let found = match (is_unique, cast) {
                 (true, None) => format!("{name} = ${number}"),
                 (true, Some([_, ty])) => format!("{name} = ${number}::{ty}"),

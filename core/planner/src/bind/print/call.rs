@@ -31,7 +31,7 @@ impl QueryPrinter<'_, '_> {
     pub(super) fn call(&mut self, call: &FunctionCall, value: &Typed, indent: usize) -> TermResult {
         let chosen = self.binder.overload_of(call);
         if let Some(kind) = plain_form(call).filter(|_| chosen.is_none()) {
-            return self.form(kind, (call, &Default::default()), value, indent);
+            return self.form(kind, call, &Default::default(), value, indent);
         }
         let nodes =
             call.args.iter().map(unnamed).chain(call.within_group.iter().map(|own| &own.expr));

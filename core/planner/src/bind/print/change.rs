@@ -139,7 +139,8 @@ impl QueryPrinter<'_, '_> {
     /// Prints the present name of a column that gets a value, with its subscripts and fields. Also returns their type.
     fn assigned(
         &mut self,
-        (name, parts): (&Name, &[ColumnPart]),
+        name: &Name,
+        parts: &[ColumnPart],
         target: &Scope,
         indent: usize,
     ) -> Result<(String, Typed), SqlError> {
@@ -171,9 +172,8 @@ impl QueryPrinter<'_, '_> {
             shared_query(one).is_some() && one.value.position == other.value.position
         });
         listed(&Vec::from_iter(groups), &mut |group| {
-            let columns = group
-                .iter()
-                .map(|own| self.assigned((&own.column, &own.subscripts), target, indent));
+            let columns =
+                group.iter().map(|own| self.assigned(&own.column, &own.subscripts, target, indent));
             let (names, types): (Vec<_>, Vec<_>) = columns.collect::<Result<_, _>>()?;
             Ok(match shared_query(&group[0]) {
                 Some(query) => {
@@ -196,7 +196,8 @@ impl QueryPrinter<'_, '_> {
         let mut columns = Vec::new();
         for (at, name) in own.columns.iter().enumerate() {
             columns.push(self.assigned(
-                (name, own.parts.get(at).map_or(&[], Vec::as_slice)),
+                name,
+                own.parts.get(at).map_or(&[], Vec::as_slice),
                 target,
                 indent,
             )?);

@@ -77,7 +77,8 @@ impl QueryPrinter<'_, '_> {
     pub(super) fn field(
         &mut self,
         node: &ast::Expr,
-        (operand, field): (&ast::Expr, &Name),
+        operand: &ast::Expr,
+        field: &Name,
         indent: usize,
     ) -> TermResult {
         if node.is_all_fields() && matches!(operand.kind, ExprKind::Column(_)) {

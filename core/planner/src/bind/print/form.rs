@@ -23,7 +23,8 @@ impl QueryPrinter<'_, '_> {
     pub(super) fn form(
         &mut self,
         kind: FormKind,
-        (call, clauses): (&FunctionCall, &FormClauses),
+        call: &FunctionCall,
+        clauses: &FormClauses,
         value: &Typed,
         indent: usize,
     ) -> TermResult {

@@ -311,7 +311,7 @@ impl QueryPrinter<'_, '_> {
             JoinConstraint::On(_) | JoinConstraint::None => Vec::new(),
         };
         let mut scope =
-            self.binder.merge(&shared, (&left, &right), join_type(join.kind), GROUPING_BASE)?.scope;
+            self.binder.merge(&shared, &left, &right, join_type(join.kind), GROUPING_BASE)?.scope;
         let mut rest = [&first.columns[..], &second.columns[..]].concat();
         for (name, own) in shared.iter().zip(&mut scope.columns) {
             let sources = vec![

@@ -148,7 +148,7 @@ impl QueryPrinter<'_, '_> {
         if let (TermShape::Row(_), ExprKind::ScalarQuery(query), Some(_)) =
             (&first.kind, &right.kind, comparison(op))
         {
-            return self.with_query((op, ""), first, query, position, indent);
+            return self.with_query(op, "", first, query, position, indent);
         }
         let second = self.term(right, indent)?;
         self.operation(op, [first, second], position)

@@ -39,17 +39,17 @@ impl QueryPrinter<'_, '_> {
                 self.is_distinct(both, *negated, position)?
             }
             ExprKind::InList { operand, list, negated } => {
-                self.in_list(operand, list, (*negated, position), indent)?
+                self.in_list(operand, list, *negated, position, indent)?
             }
             ExprKind::InQuery { operand, query, negated } => {
                 let left = self.term(operand, indent)?;
                 let test =
-                    self.with_query(("=", quantifier(false)), left, query, position, indent)?;
+                    self.with_query("=", quantifier(false), left, query, position, indent)?;
                 self.signed(test, *negated)
             }
             ExprKind::Between { operand, low, high, negated, is_symmetric } => {
                 let [value, low, high] = [operand, low, high].map(|own| self.term(own, indent));
-                self.between([value?, low?, high?], (*negated, *is_symmetric), position)?
+                self.between([value?, low?, high?], *negated, *is_symmetric, position)?
             }
             ExprKind::Like { kind, operand, pattern, escape, negated } => {
                 let value = self.term(operand, indent)?;
@@ -58,12 +58,12 @@ impl QueryPrinter<'_, '_> {
             }
             ExprKind::AnyAll { op, all, left, right } => {
                 let both = [self.term(left, indent)?, self.term(right, indent)?];
-                self.with_array((self.binder.symbol(op, position), *all), both, position)?
+                self.with_array(self.binder.symbol(op, position), *all, both, position)?
             }
             ExprKind::AnyAllQuery { op, all, left, query } => {
-                let how = (self.binder.symbol(op, position), quantifier(*all));
+                let symbol = self.binder.symbol(op, position);
                 let left = self.term(left, indent)?;
-                self.with_query(how, left, query, position, indent)?
+                self.with_query(symbol, quantifier(*all), left, query, position, indent)?
             }
             _ => return Err(unprintable()), // is only valid in a clause that prints it
         })
@@ -119,7 +119,8 @@ impl QueryPrinter<'_, '_> {
     fn between(
         &mut self,
         [value, low, high]: [PrintedTerm; 3],
-        (negated, is_symmetric): (bool, bool),
+        negated: bool,
+        is_symmetric: bool,
         position: u32,
     ) -> TermResult {
         let (symbols, mut all) = (if negated { ["<", ">"] } else { [">=", "<="] }, Vec::new());
@@ -159,7 +160,8 @@ impl QueryPrinter<'_, '_> {
         &mut self,
         operand: &ast::Expr,
         list: &[ast::Expr],
-        (negated, position): (bool, u32),
+        negated: bool,
+        position: u32,
         indent: usize,
     ) -> TermResult {
         let (op, operand) = (if negated { "<>" } else { "=" }, self.term(operand, indent)?);
@@ -182,7 +184,7 @@ impl QueryPrinter<'_, '_> {
             let all = items.extract_if(.., |own| own.1).map(|own| self.coerced(own.0, &element));
             let text = format!("ARRAY[{}]", joined(&all.collect::<Result<Vec<_>, _>>()?));
             let array = PrintedTerm::new(text, TermShape::Closed, self.array_of(&element));
-            tests.push(self.with_array((op, negated), [operand.clone(), array], position)?);
+            tests.push(self.with_array(op, negated, [operand.clone(), array], position)?);
         }
         for (item, _) in items {
             tests.push(self.operation(op, [operand.clone(), item], position)?);
@@ -193,7 +195,8 @@ impl QueryPrinter<'_, '_> {
     /// Prints `left op ANY (array)`.
     fn with_array(
         &mut self,
-        (op, all): (&str, bool),
+        op: &str,
+        all: bool,
         [left, array]: [PrintedTerm; 2],
         position: u32,
     ) -> TermResult {
@@ -217,7 +220,8 @@ impl QueryPrinter<'_, '_> {
     /// Prints a comparison with a subquery. `word` is its quantifier, or empty.
     pub(super) fn with_query(
         &mut self,
-        (op, word): (&str, &str),
+        op: &str,
+        word: &str,
         left: PrintedTerm,
         query: &Query,
         position: u32,

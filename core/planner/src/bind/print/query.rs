@@ -106,9 +106,9 @@ impl<'a, 's> QueryPrinter<'a, 's> {
         let outputs = if let SetBody::Select(select) = body {
             let from = after(&line(indent, "   FROM "), &self.list_items(&from, indent)?);
             self.binder.level().scope = scope;
-            self.select(select, &from, (form, indent), &mut out)?
+            self.select(select, &from, form, indent, &mut out)?
         } else {
-            self.combination(body, (form, indent), &mut out)?
+            self.combination(body, form, indent, &mut out)?
         };
         let indent =
             if let SetBody::Operation(_) = body { indent.saturating_sub(STEP) } else { indent };
@@ -190,7 +190,8 @@ impl<'a, 's> QueryPrinter<'a, 's> {
     fn combination(
         &mut self,
         body: &SetBody,
-        (form, indent): (ResultForm<'_>, usize),
+        form: ResultForm<'_>,
+        indent: usize,
         out: &mut String,
     ) -> Result<Vec<Output>, SqlError> {
         let (bound, _) = self.binder.nested(|binder| binder.set_body(body, None))?;
@@ -261,7 +262,8 @@ impl<'a, 's> QueryPrinter<'a, 's> {
         &mut self,
         select: &Select,
         from: &str,
-        (form, indent): (ResultForm<'_>, usize),
+        form: ResultForm<'_>,
+        indent: usize,
         out: &mut String,
     ) -> Result<Vec<Output>, SqlError> {
         self.binder.level().has_from = !select.from.is_empty();

@@ -87,9 +87,7 @@ impl QueryPrinter<'_, '_> {
             }
             ExprKind::Cast { operand, .. } => self.written_cast(operand, &value, indent)?,
             ExprKind::Function(call) => self.call(call, &value, indent)?,
-            ExprKind::Form(own) => {
-                self.form(own.kind, (&own.call, &own.clauses), &value, indent)?
-            }
+            ExprKind::Form(own) => self.form(own.kind, &own.call, &own.clauses, &value, indent)?,
             ExprKind::Case { operand, branches, otherwise } => {
                 let ends = [operand.as_deref(), otherwise.as_deref()];
                 of(self.case(ends, branches, &value, indent)?, TermShape::Closed)
@@ -106,7 +104,7 @@ impl QueryPrinter<'_, '_> {
                 let fields = self.expanded(items, indent)?;
                 of(self.row(&fields), TermShape::Row(fields))
             }
-            ExprKind::Field { operand, field } => self.field(node, (operand, field), indent)?,
+            ExprKind::Field { operand, field } => self.field(node, operand, field, indent)?,
             ExprKind::Subscript { .. } | ExprKind::Slice { .. } => {
                 of(self.subscripts(node, indent)?, TermShape::Subscript)
             }

@@ -32,11 +32,12 @@ pub struct PrintedExpression {
 /// Returns a stored expression, or `None` if it has a part that cannot be printed. With `pretty` it has only the
 /// necessary parentheses.
 pub fn printed_expression(
-    (stored, kind): (&StoredSql, StoredKind<'_>),
+    expression: (&StoredSql, StoredKind<'_>),
     pretty: bool,
     spelling: Spelling<'_>,
     definer: Definer<'_>,
 ) -> Option<PrintedExpression> {
+    let (stored, kind) = expression;
     let printed = budget::bounded(|| {
         let (node, mut binder) =
             (parse_expression(&stored.text)?, Binder::for_printing(definer.names));

@@ -162,7 +162,8 @@ impl Renumbering<'_> {
         all.into_iter().for_each(|oid| self.role(oid));
     }
 
-    fn protected(&mut self, (database, object, defaults): &mut ProtectionKey) {
+    fn protected(&mut self, key: &mut ProtectionKey) {
+        let (database, object, defaults) = key;
         self.database(database);
         if let Some((schema, _)) = defaults {
             self.role(object);

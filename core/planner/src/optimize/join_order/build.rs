@@ -89,7 +89,7 @@ impl JoinPlanner<'_> {
                 [first.0.plan, second.0.plan].map(|plan| Side { plan, table: None });
             join::join(self.lowering, kind, [left, right], on, lateral, true)
         };
-        self.set_method(&mut plan, strategy, (right, second.0.table.as_ref()));
+        self.set_method(&mut plan, strategy, right, second.0.table.as_ref());
         layout.truncate(plan.width());
         Some((
             Side {
@@ -105,7 +105,8 @@ impl JoinPlanner<'_> {
         &self,
         plan: &mut PhysicalPlan,
         strategy: Strategy,
-        (right, table): (&JoinTree, Option<&TableScan>),
+        right: &JoinTree,
+        table: Option<&TableScan>,
     ) {
         let PhysicalPlan::HashJoin { kind, right_keys, lookup, method, .. } = plan else { return };
         let disabled = self.lowering.planning.disabled;

@@ -68,7 +68,7 @@ impl Settings {
         authority: Authority<'_>,
     ) -> Result<(), SqlError> {
         if name.eq_ignore_ascii_case("role") {
-            self.set_role((name, Some(value)), authority.catalog, Scope::Session, false)?;
+            self.set_role(name, Some(value), authority.catalog, Scope::Session, false)?;
             self.freeze_initial();
             return Ok(());
         }
@@ -85,7 +85,8 @@ impl Settings {
     /// Sets or resets one of the two parameters. Fails with 42501 if the session may not become that role.
     pub fn set_role(
         &mut self,
-        (name, value): (&str, Option<&str>),
+        name: &str,
+        value: Option<&str>,
         catalog: &Catalog,
         scope: Scope,
         in_block: bool,
@@ -145,7 +146,7 @@ impl SettingsView {
         catalog: &Catalog,
     ) -> Result<Self, SqlError> {
         let mut settings = self.to_settings();
-        settings.set_role((name, value), catalog, Scope::Session, false)?;
+        settings.set_role(name, value, catalog, Scope::Session, false)?;
         Ok(settings.view(self.modes))
     }
 }

@@ -140,7 +140,8 @@ impl OpenTransaction {
     pub fn note_definition(
         &self,
         catalog: &Rc<Catalog>,
-        (database, role): (u32, u32),
+        database: u32,
+        role: u32,
         restricts: bool,
     ) {
         let mut used = self.authority.used.borrow_mut();

@@ -73,7 +73,8 @@ impl OpenTransaction {
         (number, before)
     }
 
-    pub fn release_inner_savepoint(&self, (number, before): (usize, usize)) {
+    pub fn release_inner_savepoint(&self, savepoint: (usize, usize)) {
+        let (number, before) = savepoint;
         self.release_savepoint(number);
         self.savepoints.borrow_mut().truncate(before);
     }

@@ -87,7 +87,7 @@ pub(super) fn parse(
         return Err(malformed(text, detail));
     };
     let (mut chars, mut elements) = (inside.chars().peekable(), Vec::new());
-    let shape = nested(&mut chars, &mut elements, (text, element.delimiter()), 1)?;
+    let shape = nested(&mut chars, &mut elements, text, element.delimiter(), 1)?;
     if !declared.is_empty() && declared != shape {
         return Err(malformed(text, "Specified array dimensions do not match array contents."));
     }
@@ -147,7 +147,8 @@ fn take_bounds(rest: &mut &str, whole: &str) -> Result<(Vec<i32>, Vec<usize>), S
 fn split(
     chars: &mut Peekable<Chars<'_>>,
     items: &mut Vec<Element>,
-    (whole, delimiter): (&str, char),
+    whole: &str,
+    delimiter: char,
 ) -> Result<usize, SqlError> {
     let before = items.len();
     let unexpected_end = || malformed(whole, "Unexpected end of input.");
@@ -227,7 +228,8 @@ fn read_quoted(chars: &mut impl Iterator<Item = char>, out: &mut String) -> Opti
 fn nested(
     chars: &mut Peekable<Chars<'_>>,
     items: &mut Vec<Element>,
-    (whole, delimiter): (&str, char),
+    whole: &str,
+    delimiter: char,
     depth: usize,
 ) -> Result<Vec<usize>, SqlError> {
     if DIMENSIONS_MAX < depth {
@@ -235,11 +237,11 @@ fn nested(
     }
     let is_visible = |c: &char| !c.is_ascii_whitespace();
     if chars.clone().find(is_visible) != Some('{') {
-        return Ok(vec![split(chars, items, (whole, delimiter))?]);
+        return Ok(vec![split(chars, items, whole, delimiter)?]);
     }
     let mut shape: Vec<usize> = vec![0];
     while chars.find(is_visible) == Some('{') {
-        let inner = nested(chars, items, (whole, delimiter), depth + 1)?;
+        let inner = nested(chars, items, whole, delimiter, depth + 1)?;
         if inner == [0] && shape[1..] == [0] {
             return Err(malformed(whole, "Unexpected \"}\" character."));
         }

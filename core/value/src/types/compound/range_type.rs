@@ -27,7 +27,7 @@ pub struct DefinedRange {
 
 impl DefinedRange {
     /// Returns the numbers and names of this type.
-    pub fn own(&self) -> &EnumType {
+    pub fn identity(&self) -> &EnumType {
         &self.names[usize::from(self.is_multirange)]
     }
 

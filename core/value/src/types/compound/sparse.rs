@@ -42,7 +42,7 @@ pub(crate) fn dimensions(vector: &Compound) -> usize {
     vector.number(1) as usize
 }
 
-fn entry((at, number): (&[u8; 4], &[u8; 4])) -> SparseEntry {
+fn entry(at: &[u8; 4], number: &[u8; 4]) -> SparseEntry {
     (u32::from_be_bytes(*at), f32::from_be_bytes(*number))
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn entries(vector: &Compound) -> Vec<SparseEntry> {
     let bytes: &[u8] = vector.parts[0].get().unwrap_or_default();
     work::charge_bytes(bytes.len());
     let (pairs, _) = bytes.as_chunks::<4>().0.as_chunks::<2>();
-    pairs.iter().map(|[at, number]| entry((at, number))).collect()
+    pairs.iter().map(|[at, number]| entry(at, number)).collect()
 }
 
 /// Returns all elements. The caller has checked their number.
@@ -127,7 +127,7 @@ pub(super) fn receive(ty: CompoundType, bytes: &[u8]) -> Option<Result<Datum, Sq
         return None;
     };
     let (positions, numbers) = rest.split_at_checked(u32::from_be_bytes(*count) as usize)?;
-    let all = Vec::from_iter(positions.iter().zip(numbers).map(entry));
+    let all = Vec::from_iter(positions.iter().zip(numbers).map(|(position, number)| entry(position, number)));
     (positions.len() == numbers.len()).then(|| match all.iter().any(|own| own.1 == 0.0) {
         true => wrong("binary representation of sparsevec cannot contain zero values"),
         false => datum(ty, u32::from_be_bytes(*dimensions) as usize, &all),

@@ -136,7 +136,8 @@ impl Fields {
         [self.year, self.month, self.day].iter().flatten().count()
     }
 
-    fn set_date(&mut self, (year, month, day): (i64, i64, i64)) -> Result<(), DatetimeFault> {
+    fn set_date(&mut self, date: (i64, i64, i64)) -> Result<(), DatetimeFault> {
+        let (year, month, day) = date;
         set(&mut self.year, year).and(set(&mut self.month, month)).and(set(&mut self.day, day))
     }
 
@@ -219,11 +220,8 @@ impl Fields {
     }
 
     /// Reads the token after a label, as in `t0405-08`, `j2451187.5` and `y2001`.
-    fn labelled(
-        &mut self,
-        label: &str,
-        (form, mut text): (Form, &str),
-    ) -> Result<(), DatetimeFault> {
+    fn labelled(&mut self, label: &str, token: (Form, &str)) -> Result<(), DatetimeFault> {
+        let (form, mut text) = token;
         ensure(label != "t" || self.is_time || self.date_parts() == 3, DatetimeFault::Syntax)?;
         match (form, text.split_once('-')) {
             (Form::Clock, _) if label == "t" => return self.set_time(clock(text, false)?),

@@ -104,7 +104,9 @@ fn decimal(scientific: &str) -> (u64, i32) {
 }
 
 /// Whether `left * 10^ten == right * 2^two`.
-fn is_same((left, ten): (u64, i32), (right, two): (u64, i32)) -> bool {
+fn is_same(decimal: (u64, i32), binary: (u64, i32)) -> bool {
+    let (left, ten) = decimal;
+    let (right, two) = binary;
     // Each factor 5 of the power of ten is a factor of the number on the other side, which has at most 27 of
     // them.
     let fives = ten.unsigned_abs();

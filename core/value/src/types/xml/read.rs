@@ -29,12 +29,12 @@ type Checked = Result<(), String>;
 ///
 /// 2200M or 2200N if it is not well-formed.
 pub(crate) fn check(text: &str, is_document: bool) -> Result<(), SqlError> {
-    let error = if is_document {
+    let (state, message) = if is_document {
         ("2200M", "invalid XML document")
     } else {
         ("2200N", "invalid XML content")
     };
-    Reader::default().read(text, is_document, error).map(drop)
+    Reader::default().read(text, is_document, state, message).map(drop)
 }
 
 /// Returns the tree of a document.
@@ -44,7 +44,7 @@ pub(crate) fn check(text: &str, is_document: bool) -> Result<(), SqlError> {
 /// 2200M if it is not well-formed or has an undeclared prefix, 54000 if it has too many nodes.
 pub(crate) fn parse(text: &str) -> Result<XmlTree, SqlError> {
     let reader = Reader { builds: true, ..Reader::default() };
-    reader.read(text, true, ("2200M", "could not parse XML document"))
+    reader.read(text, true, "2200M", "could not parse XML document")
 }
 
 #[derive(Default)]
@@ -89,7 +89,8 @@ impl Reader {
         mut self,
         text: &str,
         is_document: bool,
-        (state, message): (&str, &str),
+        state: &str,
+        message: &str,
     ) -> Result<XmlTree, SqlError> {
         check_size(text.len())?;
         work::charge(text.len() as u64 / 16);

@@ -193,7 +193,7 @@ impl Applier<'_> {
         self.sent_bytes = 0;
         loop {
             // Slow statements must not let the publisher's timeout expire.
-            if self.last.1 || self.has_held {
+            if self.last.is_open || self.has_held {
                 self.confirm();
             }
             let Ok(reply) = self

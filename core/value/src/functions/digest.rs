@@ -2,6 +2,7 @@
 //!
 //! PostgreSQL numbers the functions of an extension when it installs them. Here their OIDs are fixed.
 
+use hmac::{EagerHash, Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_base::work;
@@ -39,24 +40,18 @@ functions!(
     #[sql(9103 digest(TEXT, TEXT) -> BYTEA, Immutable)]
     #[sql(9104 digest(BYTEA, TEXT) -> BYTEA, Immutable)]
     fn digest(bytes: &[u8], name: &str) -> Outcome {
-        let (_, _, digest) = algorithm(name)?;
+        let algorithm = algorithm(name)?;
         charge_digest(bytes.len());
-        Ok(Datum::Bytea(digest(bytes).into()))
+        Ok(Datum::Bytea((algorithm.digest)(bytes).into()))
     }
 
     /// Computes the code of RFC 2104.
     #[sql(9105 hmac(TEXT, TEXT, TEXT) -> BYTEA, Immutable)]
     #[sql(9106 hmac(BYTEA, BYTEA, TEXT) -> BYTEA, Immutable)]
     fn hmac(message: &[u8], key: &[u8], name: &str) -> Outcome {
-        let (_, block, digest) = algorithm(name)?;
+        let algorithm = algorithm(name)?;
         charge_digest(message.len() + key.len());
-        let mut padded = if key.len() > block { digest(key) } else { key.to_vec() };
-        padded.resize(block, 0);
-        let with = |mask: u8, rest: &[u8]| -> Vec<u8> {
-            let masked = padded.iter().map(|byte| byte ^ mask);
-            digest(&masked.chain(rest.iter().copied()).collect::<Vec<u8>>())
-        };
-        Ok(Datum::Bytea(with(0x5c, &with(0x36, message)).into()))
+        Ok(Datum::Bytea((algorithm.hmac)(message, key).into()))
     }
 
     #[sql(9102 gen_random_bytes(INT4) -> BYTEA, Volatile)]
@@ -94,20 +89,38 @@ pub(crate) fn md5_hex(bytes: &[u8]) -> String {
     hex(&md5::Md5::digest(bytes))
 }
 
-/// An algorithm: its name, the size of its blocks in bytes, and its function.
-type Algorithm = (&'static str, usize, fn(&[u8]) -> Vec<u8>);
+/// A hash function of `digest` and `hmac`.
+#[derive(Clone, Copy)]
+struct Algorithm {
+    name: &'static str,
+    digest: fn(&[u8]) -> Vec<u8>,
+    hmac: fn(message: &[u8], key: &[u8]) -> Vec<u8>,
+}
+
+impl Algorithm {
+    const fn of<D: EagerHash>(name: &'static str) -> Self {
+        Self {
+            name,
+            digest: |bytes| D::digest(bytes).to_vec(),
+            hmac: |message, key| {
+                let code = Hmac::<D>::new_from_slice(key).expect("HMAC takes a key of any length");
+                code.chain_update(message).finalize().into_bytes().to_vec()
+            },
+        }
+    }
+}
 
 const ALGORITHMS: [Algorithm; 6] = [
-    ("sha1", 64, |bytes| sha1::Sha1::digest(bytes).to_vec()),
-    ("md5", 64, |bytes| md5::Md5::digest(bytes).to_vec()),
-    ("sha224", 64, |bytes| Sha224::digest(bytes).to_vec()),
-    ("sha256", 64, |bytes| Sha256::digest(bytes).to_vec()),
-    ("sha384", 128, |bytes| Sha384::digest(bytes).to_vec()),
-    ("sha512", 128, |bytes| Sha512::digest(bytes).to_vec()),
+    Algorithm::of::<sha1::Sha1>("sha1"),
+    Algorithm::of::<md5::Md5>("md5"),
+    Algorithm::of::<Sha224>("sha224"),
+    Algorithm::of::<Sha256>("sha256"),
+    Algorithm::of::<Sha384>("sha384"),
+    Algorithm::of::<Sha512>("sha512"),
 ];
 
 fn algorithm(name: &str) -> Result<Algorithm, SqlError> {
-    let known = ALGORITHMS.iter().find(|(known, ..)| known.eq_ignore_ascii_case(name));
+    let known = ALGORITHMS.iter().find(|known| known.name.eq_ignore_ascii_case(name));
     known.copied().ok_or_else(|| {
         let message = format!("Cannot use \"{name}\": No such hash algorithm");
         SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)

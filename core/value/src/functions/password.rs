@@ -4,7 +4,6 @@
 //!
 //! Provos and Mazières, "A Future-Adaptable Password Scheme", 1999. The manual page crypt(5).
 
-use blowfish::Blowfish;
 use md5::{Digest, Md5};
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_base::{limit, work};
@@ -18,6 +17,10 @@ const BCRYPT_DIGITS: &[u8; 64] =
     b"./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 const MD5_DIGITS: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 const BCRYPT_ROUND_UNITS: u64 = 600;
+/// bcrypt ignores the rest of a longer password.
+const BCRYPT_KEY_BYTES_MAX: usize = 72;
+/// The text of a hash omits the last of its 24 bytes.
+const BCRYPT_HASH_BYTES: usize = 23;
 
 declarations! {
     #[sql(15000 crypt(TEXT, TEXT) -> TEXT, Immutable)]
@@ -91,18 +94,14 @@ fn bcrypt(password: &str, setting: &str) -> Outcome {
             .hint(format!("Use a cost of at most {}.", limit::BCRYPT_COST_MAX)));
     }
     work::charge(BCRYPT_ROUND_UNITS << cost);
-    let (key, mut state) =
-        (Vec::from_iter(password.bytes().chain([0]).take(72)), Blowfish::bc_init_state());
-    state.salted_expand_key(&salt, &key);
-    for _ in 0..1u32 << cost {
-        state.bc_expand_key(&key);
-        state.bc_expand_key(&salt);
-    }
-    let blocks = [[*b"Orph", *b"eanB"], [*b"ehol", *b"derS"], [*b"cryD", *b"oubt"]];
-    let words = blocks
-        .map(|block| (0..64).fold(block.map(u32::from_be_bytes), |own, _| state.bc_encrypt(own)));
-    let hash = Vec::from_iter(words.into_iter().flatten().flat_map(u32::to_be_bytes).take(23));
-    text(format!("{}{}{}", &setting[..7], bcrypt_digits(&salt), bcrypt_digits(&hash)))
+    let key = Vec::from_iter(password.bytes().chain([0]).take(BCRYPT_KEY_BYTES_MAX));
+    let hash = bcrypt::bcrypt(cost, salt, &key);
+    text(format!(
+        "{}{}{}",
+        &setting[..7],
+        bcrypt_digits(&salt),
+        bcrypt_digits(&hash[..BCRYPT_HASH_BYTES])
+    ))
 }
 
 fn md5_crypt(password: &[u8], setting: &str) -> Outcome {

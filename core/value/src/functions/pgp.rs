@@ -105,7 +105,7 @@ pub fn pgp_convert(name: &str, args: &[Datum], rng: &mut SecretRng) -> Outcome {
             encrypt(read_text(data)?.replace('\n', "\r\n").as_bytes(), secret, &options, rng)?
         }
         (true, false) => encrypt(data, secret, &options, rng)?,
-        (false, _) => decrypt(data, secret, options.is_text, rng)?,
+        (false, _) => decrypt(data, secret, options.is_text)?,
     };
     check_size(result.len())?;
     match options.is_text && !encrypts {

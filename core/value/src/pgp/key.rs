@@ -1,33 +1,38 @@
 //! Keys of RSA and Elgamal, which encrypt the key of a message.
 //!
-//! The time of their arithmetic depends on the numbers. So a number from a message gets a random factor before it is raised to the
-//! secret exponent (Kocher, "Timing Attacks on Implementations of Diffie-Hellman, RSA, DSS, and Other Systems", 1996, section 10).
+//! The time of a power or an inverse depends only on the lengths of its numbers. The check of the padding does not take constant time.
 
-use num_bigint::BigUint;
+use crypto_bigint::BoxedUint;
+use crypto_bigint::modular::{BoxedMontyForm, BoxedMontyParams};
 use sha1::{Digest, Sha1};
 use shardforge_base::error::SqlError;
 use shardforge_base::rng::SecretRng;
 use shardforge_base::work;
 
 use super::cipher::{PgpCipher, random};
-use super::packet::{PacketInput, corrupt, failure, packet, packets, tag};
+use super::packet::{PacketInput, corrupt, failure, number_of, packet, packets, tag};
 
 const ELGAMAL: u8 = 16;
-/// Length of the random exponent that blinds a message of Elgamal.
-const BLINDING_BYTES: usize = 32;
+const MODULUS_BITS_MIN: u32 = 512;
 
 /// The subkey for encryption.
 pub(super) struct PgpKey {
     id: Vec<u8>,
     algorithm: u8,
-    /// The modulus. For RSA the exponent follows, and for Elgamal the generator and its power.
-    public: Vec<BigUint>,
+    modulus: BoxedMontyParams,
+    /// For RSA the exponent, and for Elgamal the generator and its power.
+    public: Vec<BoxedUint>,
     /// The rest of its packet. It is empty in a public key.
     secret: Vec<u8>,
 }
 
 fn checksum(bytes: &[u8]) -> Vec<u8> {
     bytes.iter().fold(0u16, |sum, byte| sum.wrapping_add(u16::from(*byte))).to_be_bytes().into()
+}
+
+/// Returns the length of a public number in bits, followed by its bytes.
+fn encoded(number: &BoxedUint) -> Vec<u8> {
+    [&(number.bit_width() as u16).to_be_bytes()[..], &number.to_be_bytes_trimmed_vartime()].concat()
 }
 
 /// Returns some bytes without the checksum at their end, or `None` if that is wrong.
@@ -65,25 +70,41 @@ impl PgpKey {
     fn subkey(body: &[u8]) -> Result<Option<Self>, SqlError> {
         let mut input = PacketInput(body);
         let (algorithm, count) = match *input.take(6)? {
-            [4, .., own @ (1 | 2)] => (own, 2),
-            [4, .., ELGAMAL] => (ELGAMAL, 3),
+            [4, .., own @ (1 | 2)] => (own, 1),
+            [4, .., ELGAMAL] => (ELGAMAL, 2),
             [4, .., 3 | 17] => return Ok(None),
             [4, ..] => return Err(failure("Unknown public-key encryption algorithm")),
             _ => return Err(failure("Only V4 key packets are supported")),
         };
+        let modulus = input.number()?;
         let public = (0..count).map(|_| input.number()).collect::<Result<Vec<_>, _>>()?;
-        if public[0].bits() < 512 || !public[0].bit(0) {
-            return Err(failure("Corrupt key packet"));
-        }
+        let modulus = modulus
+            .into_odd()
+            .into_option()
+            .filter(|modulus| MODULUS_BITS_MIN <= modulus.bit_width())
+            .map(BoxedMontyParams::new_vartime)
+            .ok_or_else(|| failure("Corrupt key packet"))?;
         let len = body.len() - input.0.len();
         let digest =
             Sha1::digest([&[0x99][..], &(len as u16).to_be_bytes(), &body[..len]].concat());
-        Ok(Some(Self { id: digest[12..].to_vec(), algorithm, public, secret: input.0.to_vec() }))
+        Ok(Some(Self {
+            id: digest[12..].to_vec(),
+            algorithm,
+            modulus,
+            public,
+            secret: input.0.to_vec(),
+        }))
     }
 
-    fn power(&self, base: &BigUint, exponent: &BigUint) -> BigUint {
-        work::charge((self.public[0].bits() / 64).pow(2) * exponent.bits() / 32);
-        base.modpow(exponent, &self.public[0])
+    /// Returns a number modulo the key's modulus.
+    fn residue(&self, number: &BoxedUint) -> BoxedMontyForm {
+        BoxedMontyForm::new(number.rem(self.modulus.modulus().as_nz_ref()), &self.modulus)
+    }
+
+    fn power(&self, base: &BoxedUint, exponent: &BoxedUint) -> BoxedMontyForm {
+        let words = u64::from(self.modulus.bits_precision() / 64);
+        work::charge(words.pow(2) * u64::from(exponent.bits_precision()) / 32);
+        self.residue(base).pow(exponent)
     }
 
     /// Returns the packet with the encrypted key of a message. Its padding is that of PKCS #1, version 1.5.
@@ -95,54 +116,41 @@ impl PgpKey {
         if !self.secret.is_empty() {
             return Err(failure("Refusing to encrypt with secret key"));
         }
-        let (modulus, len) = (&self.public[0], self.public[0].bits().div_ceil(8) as usize);
+        let len = self.modulus.modulus().bit_width().div_ceil(8) as usize;
         let padding =
             (cipher.key.len() + 6..len).map(|_| (1 + rng.next_u64() % 255) as u8).collect();
         let padded = [vec![2], padding, vec![0], cipher.to_bytes(), checksum(&cipher.key)];
-        let plain = BigUint::from_bytes_be(&padded.concat());
-        let encoded =
-            |own: BigUint| [(own.bits() as u16).to_be_bytes().to_vec(), own.to_bytes_be()].concat();
-        let numbers = if let [_, generator, power] = &self.public[..] {
-            let once = BigUint::from_bytes_be(&random(len - 1, rng));
-            [self.power(generator, &once), self.power(power, &once) * plain % modulus]
-                .map(encoded)
+        let plain = number_of(&padded.concat());
+        let numbers = if let [generator, power] = &self.public[..] {
+            let once = number_of(&random(len - 1, rng));
+            [self.power(generator, &once), self.power(power, &once) * self.residue(&plain)]
+                .map(|residue| encoded(&residue.retrieve()))
                 .concat()
         } else {
-            encoded(self.power(&plain, &self.public[1]))
+            encoded(&self.power(&plain, &self.public[0]).retrieve())
         };
         Ok(packet(tag::KEY_SESSION, &[&[3], &self.id, &[self.algorithm], &numbers]))
     }
 
     /// Returns the cipher in the body of such a packet.
-    pub(super) fn open(
-        &self,
-        body: &[u8],
-        password: Option<&[u8]>,
-        rng: &mut SecretRng,
-    ) -> Result<PgpCipher, SqlError> {
-        let (mut input, exponent) = (PacketInput(body), self.exponent(password)?);
-        let (head, modulus) = (input.take(10)?, &self.public[0]);
+    pub(super) fn open(&self, body: &[u8], password: Option<&[u8]>) -> Result<PgpCipher, SqlError> {
+        let exponent = self.exponent(password)?;
+        let mut input = PacketInput(body);
+        let head = input.take(10)?;
         if head[0] != 3
             || head[1..9] != self.id && head[1..9] != [0; 8]
             || (head[9] == ELGAMAL) != (self.algorithm == ELGAMAL)
         {
             return Err(failure("Wrong key"));
         }
-        let sealed = input.number()?;
-        let blinded_power = |factor: BigUint| self.power(&(factor * &sealed % modulus), &exponent);
-        let (dividend, divisor) = if let [_, generator, power] = &self.public[..] {
-            let once = BigUint::from_bytes_be(&random(BLINDING_BYTES, rng));
-            (
-                self.power(power, &once) * input.number()?,
-                blinded_power(self.power(generator, &once)),
-            )
+        let power = self.power(&input.number()?, &exponent);
+        let plain = if self.algorithm == ELGAMAL {
+            self.residue(&input.number()?) * power.invert().into_option().ok_or_else(corrupt)?
         } else {
-            let once = BigUint::from_bytes_be(&random(modulus.bits() as usize / 8 - 1, rng));
-            (blinded_power(self.power(&once, &self.public[1])), once)
+            power
         };
-        let plain = divisor.modinv(modulus).ok_or_else(corrupt)? * dividend % modulus;
         // All failures from here on have one message, which reveals nothing about the padding.
-        let padded = plain.to_bytes_be();
+        let padded = plain.retrieve().to_be_bytes_trimmed_vartime();
         let end = padded.iter().position(|byte| *byte == 0).filter(|at| 8 < *at && padded[0] == 2);
         let (code, key) = end.and_then(|at| padded[at + 1..].split_first()).ok_or_else(corrupt)?;
         let key = verified(key, false).ok_or_else(corrupt)?;
@@ -150,7 +158,7 @@ impl PgpKey {
     }
 
     /// Returns the secret exponent.
-    fn exponent(&self, password: Option<&[u8]>) -> Result<BigUint, SqlError> {
+    fn exponent(&self, password: Option<&[u8]>) -> Result<BoxedUint, SqlError> {
         let mut input = PacketInput(&self.secret);
         let usage = input.byte().map_err(|_| failure("Cannot decrypt with public key"))?;
         let plain = match (usage, password) {

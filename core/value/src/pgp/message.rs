@@ -83,12 +83,11 @@ pub(crate) fn decrypt(
     message: &[u8],
     secret: PgpSecret<'_>,
     is_text: bool,
-    rng: &mut SecretRng,
 ) -> Result<Vec<u8>, SqlError> {
     let [first, second] = <[_; 2]>::try_from(packets(message)?).map_err(|_| corrupt())?;
     let cipher = match (first.0, &first.1[..], secret) {
         (tag::KEY_SESSION, body, PgpSecret::Key(key, password)) => {
-            PgpKey::read(key)?.open(body, password, rng)?
+            PgpKey::read(key)?.open(body, password)?
         }
         (tag::PASSWORD_SESSION, [4, rest @ ..], PgpSecret::Password(password)) => {
             let mut input = PacketInput(rest);

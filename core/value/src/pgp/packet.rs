@@ -1,6 +1,6 @@
 //! Reads and writes packets and their fields.
 
-use num_bigint::BigUint;
+use crypto_bigint::BoxedUint;
 use shardforge_base::error::{SqlError, SqlState};
 
 /// The kinds of packets.
@@ -22,6 +22,11 @@ pub(super) mod tag {
 /// Maximum length of a number. It limits the time of a power.
 const NUMBER_BITS_MAX: usize = 8_192;
 const PACKETS_MAX: usize = 10_000;
+
+/// Returns the number with these bytes, of which the first is the highest. Its precision depends only on their count.
+pub(super) fn number_of(bytes: &[u8]) -> BoxedUint {
+    BoxedUint::from_be_slice_truncated(bytes, 8 * bytes.len().max(1) as u32)
+}
 
 /// Returns the error 39000, which `pgcrypto` has for all failures.
 pub(crate) fn failure(message: &str) -> SqlError {
@@ -48,9 +53,9 @@ impl<'a> PacketInput<'a> {
         Ok(self.take(bytes)?.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)))
     }
 
-    pub(super) fn number(&mut self) -> Result<BigUint, SqlError> {
+    pub(super) fn number(&mut self) -> Result<BoxedUint, SqlError> {
         match self.length(2)? {
-            bits @ ..=NUMBER_BITS_MAX => Ok(BigUint::from_bytes_be(self.take(bits.div_ceil(8))?)),
+            bits @ ..=NUMBER_BITS_MAX => Ok(number_of(self.take(bits.div_ceil(8))?)),
             _ => Err(failure("Key was too big")),
         }
     }

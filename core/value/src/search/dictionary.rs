@@ -218,10 +218,14 @@ impl TextDictionary {
         STOP_WORDS.get(self.stop_words).is_some_and(|all| all.contains(word))
     }
 
+    /// Returns the stem of a word in lower case. As in PostgreSQL, a word that consists of suffixes remains whole.
     pub(super) fn stem(&self, word: String) -> String {
-        match self.algorithm {
-            Some(algorithm) => Stemmer::create(algorithm).stem(&word).into_owned(),
-            None => word,
-        }
+        let stem = match self.algorithm {
+            // The Greek stemmer of `rust_stemmers` panics on some words: docs/decisions/1240.
+            Some(Algorithm::Greek) => frostem::Stemmer::new(frostem::Algorithm::Greek).stem(&word),
+            Some(algorithm) => Stemmer::create(algorithm).stem(&word),
+            None => return word,
+        };
+        if stem.is_empty() { word } else { stem.into_owned() }
     }
 }

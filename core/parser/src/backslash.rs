@@ -8,6 +8,8 @@ use std::ops::Range;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_base::work;
 
+use crate::pieces::{PieceKind, first_piece};
+
 /// Maximum number of warnings for one text.
 const WARNINGS_MAX: usize = 100;
 
@@ -30,7 +32,7 @@ fn quoted_parts(
     let (mut at, mut open, mut before) = (0, None, ["", ""]);
     work::charge_bytes(text.len());
     std::iter::from_fn(move || {
-        while let rest @ [first, ..] = &text.as_bytes()[at..] {
+        while let [first, ..] = &text.as_bytes()[at..] {
             let start = at;
             if *first == b'\'' {
                 let (prefix, whole) = *open.get_or_insert(match std::mem::take(&mut before) {
@@ -40,14 +42,17 @@ fn quoted_parts(
                     _ => (Prefix::None, start),
                 });
                 let is_plain = matches!(prefix, Prefix::None | Prefix::National);
-                at += quoted_len(rest, prefix == Prefix::Escaped || is_plain && has_escapes);
+                at +=
+                    first_piece(&text[at..], prefix == Prefix::Escaped || is_plain && has_escapes)?
+                        .text
+                        .len();
                 return Some((prefix, whole, start..at));
             }
-            let (kind, len) = piece(rest);
-            at = text.ceil_char_boundary(at + len);
-            before = [before[1], &text[start..at]];
-            if kind != TextPiece::Space {
-                open = (kind == TextPiece::Escaped).then_some((Prefix::Escaped, start));
+            let piece = first_piece(&text[at..], false)?;
+            at += piece.text.len();
+            before = [before[1], piece.text];
+            if piece.kind != PieceKind::Space {
+                open = (piece.kind == PieceKind::Escaped).then_some((Prefix::Escaped, start));
             }
         }
         None
@@ -129,76 +134,4 @@ fn replaced(text: &str, prefixes: &[Prefix], replace: fn(&str) -> String) -> Str
         out.push_str(&replace(&text[part]));
     }
     out + &text[copied..]
-}
-
-fn is_word(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..)
-}
-
-fn run_of(bytes: &[u8], belongs: impl Fn(u8) -> bool) -> usize {
-    bytes.iter().position(|byte| !belongs(*byte)).unwrap_or(bytes.len())
-}
-
-/// Returns the length of a string or name with its quotes.
-fn quoted_len(bytes: &[u8], has_escapes: bool) -> usize {
-    let mut at = 1;
-    while let Some(found) = bytes.get(at..).and_then(|rest| memchr::memchr2(bytes[0], b'\\', rest))
-    {
-        at += found + 1;
-        match bytes[at - 1] {
-            b'\\' => at += usize::from(has_escapes),
-            quote if bytes.get(at) == Some(&quote) => at += 1,
-            _ => return at,
-        }
-    }
-    bytes.len()
-}
-
-fn comment_len(bytes: &[u8]) -> usize {
-    let (mut at, mut depth) = (2, 1_usize);
-    while 0 < depth && at < bytes.len() {
-        (at, depth) = match bytes[at..] {
-            [b'/', b'*', ..] => (at + 2, depth + 1),
-            [b'*', b'/', ..] => (at + 2, depth - 1),
-            _ => (at + 1, depth),
-        };
-    }
-    at
-}
-
-/// Returns the length of a parameter, or of a string in dollar quotes.
-fn dollar_len(bytes: &[u8]) -> usize {
-    let name = 1 + run_of(&bytes[1..], |byte| is_word(byte) && byte != b'$');
-    match bytes.split_at_checked(name + 1).filter(|(tag, _)| tag[name] == b'$') {
-        Some((tag, rest)) => {
-            memchr::memmem::find(rest, tag).map_or(bytes.len(), |at| at + 2 * tag.len())
-        }
-        None => name,
-    }
-}
-
-#[derive(Clone, Copy, Eq, PartialEq)]
-enum TextPiece {
-    Space,
-    /// A string with escapes. A string on the next line continues it.
-    Escaped,
-    Other,
-}
-
-/// Returns the kind and the length of the first piece of a text that does not begin with a plain string.
-fn piece(bytes: &[u8]) -> (TextPiece, usize) {
-    match bytes {
-        [b'-', b'-', ..] => {
-            (TextPiece::Space, run_of(bytes, |byte| !matches!(byte, b'\n' | b'\r')))
-        }
-        [b'/', b'*', ..] => (TextPiece::Space, comment_len(bytes)),
-        [b'e' | b'E', b'\'', ..] => (TextPiece::Escaped, 1 + quoted_len(&bytes[1..], true)),
-        [b'"', ..] => (TextPiece::Other, quoted_len(bytes, false)),
-        [b'$', ..] => (TextPiece::Other, dollar_len(bytes)),
-        [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => {
-            (TextPiece::Other, run_of(bytes, |byte| byte.is_ascii_alphanumeric() || byte == b'.'))
-        }
-        [byte, ..] if byte.is_ascii_whitespace() => (TextPiece::Space, 1),
-        _ => (TextPiece::Other, run_of(bytes, is_word).max(1)),
-    }
 }

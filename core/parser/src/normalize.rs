@@ -12,6 +12,8 @@
 //!   uses the original text, so that a possible error has the right position.
 //! * Statements with the same key have literals of the same kinds.
 
+use crate::pieces::quoted_len;
+
 /// Maximum length of a text. Longer texts usually differ in more than their literals, and parsing is a small
 /// part of their cost.
 const BYTES_MAX: usize = 4_096;
@@ -144,7 +146,7 @@ impl Scanner<'_> {
                 b'0'..=b'9' => self.number(),
                 b'.' if self.peek(1).is_ascii_digit() => self.number(),
                 b'\'' => self.string(),
-                b'"' => self.quoted_name(),
+                b'"' => self.skip_quoted(b'"'),
                 b';' => self.end(),
                 // `$` begins a parameter or a dollar-quoted string, `\` an escape. A zero byte separates the
                 // parts of the key.
@@ -262,22 +264,14 @@ impl Scanner<'_> {
 
     fn string(&mut self) -> bool {
         let open = self.at;
-        let mut doubled = false;
-        self.at += 1;
-        loop {
-            let rest = self.bytes.get(self.at..).unwrap_or_default();
-            let Some(quote) = memchr::memchr(b'\'', rest) else { return false };
-            self.at += quote + 1;
-            if self.peek(0) != b'\'' {
-                break;
-            }
-            doubled = true;
-            self.at += 1;
+        if !self.skip_quoted(b'\'') {
+            return false;
         }
         if matches!(self.peek(0), b'a'..=b'z' | b'A'..=b'Z' | b'_' | 0x80..) {
             return false;
         }
         let inner = (open + 1, self.at - 1);
+        let doubled = memchr::memchr(b'\'', &self.bytes[inner.0..inner.1]).is_some();
         self.take(open, self.at, inner, TextLiteralKind::String, 0, doubled)
     }
 
@@ -322,16 +316,11 @@ impl Scanner<'_> {
         true
     }
 
-    fn quoted_name(&mut self) -> bool {
-        self.at += 1;
-        let rest = self.bytes.get(self.at..).unwrap_or_default();
-        match memchr::memchr(b'"', rest) {
-            Some(quote) => {
-                self.at += quote + 1;
-                true
-            }
-            None => false,
-        }
+    /// Moves from an opening quote to after the closing one. Returns false if that is missing.
+    fn skip_quoted(&mut self, quote: u8) -> bool {
+        let Some(len) = quoted_len(&self.bytes[self.at + 1..], quote, false) else { return false };
+        self.at += 1 + len;
+        true
     }
 
     /// Processes a semicolon. Only white space may follow. Neither becomes part of the key.

@@ -1,8 +1,8 @@
 //! Splits lines into statements and backslash commands.
 //!
-//! # Source
-//!
-//! "Lexical Structure" in PostgreSQL's manual. `standard_conforming_strings` is assumed to be on.
+//! `standard_conforming_strings` is assumed to be on.
+
+use shardforge_core::parser::{OpenPiece, PieceKind, TextPiece, first_piece, pieces};
 
 /// What ends within a line.
 #[derive(Debug, Eq, PartialEq)]
@@ -13,23 +13,12 @@ pub(crate) enum Piece {
     Command(String),
 }
 
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
-enum Mode {
-    #[default]
-    Code,
-    /// A string or a quoted name. With `escapes` a backslash protects the next character.
-    Quoted { quote: char, escapes: bool },
-    /// It ends with this tag, such as `$body$`.
-    Dollar(String),
-    /// The depth of nested comments.
-    Comment(usize),
-}
-
 /// The statement that is not complete yet.
 #[derive(Debug, Default)]
 pub(crate) struct Splitter {
     text: String,
-    mode: Mode,
+    /// The quote or comment in which the last line has ended.
+    open: Option<OpenPiece>,
     /// Whether the text has more than comments.
     has_code: bool,
     parentheses: usize,
@@ -41,26 +30,10 @@ pub(crate) struct Splitter {
     follows_begin: bool,
 }
 
-fn is_word_part(c: char) -> bool {
-    c.is_ascii_alphanumeric() || c == '_' || !c.is_ascii()
-}
-
-fn first_length(text: &str) -> usize {
-    text.chars().next().map_or(0, char::len_utf8)
-}
-
-/// Returns the tag of a dollar quote at the start of a text.
-fn dollar_tag(text: &str) -> Option<&str> {
-    let name = text.strip_prefix('$')?;
-    let end = name.find(|c| !is_word_part(c))?;
-    let is_tag = name[end..].starts_with('$') && !name.starts_with(|c: char| c.is_ascii_digit());
-    is_tag.then(|| &text[..end + 2])
-}
-
 impl Splitter {
     /// Whether no statement or comment has begun.
     pub(crate) fn is_empty(&self) -> bool {
-        !self.has_code && self.mode == Mode::Code
+        !self.has_code && self.open.is_none()
     }
 
     /// Returns the size of the incomplete statement.
@@ -70,13 +43,13 @@ impl Splitter {
 
     /// Returns the character of the prompt that shows what is open.
     pub(super) fn mark(&self) -> char {
-        match self.mode {
-            Mode::Quoted { quote, .. } => quote,
-            Mode::Dollar(_) => '$',
-            Mode::Comment(_) => '*',
-            Mode::Code if 0 < self.parentheses => '(',
-            Mode::Code if self.has_code => '-',
-            Mode::Code => '=',
+        match self.open {
+            Some(OpenPiece::Quoted { quote, .. }) => char::from(quote),
+            Some(OpenPiece::Dollar(_)) => '$',
+            Some(OpenPiece::Comment(_)) => '*',
+            None if 0 < self.parentheses => '(',
+            None if self.has_code => '-',
+            None => '=',
         }
     }
 
@@ -90,7 +63,7 @@ impl Splitter {
     pub(crate) fn feed(&mut self, mut line: &str) -> Vec<Piece> {
         let mut pieces = Vec::new();
         while !line.is_empty() {
-            if self.mode == Mode::Code {
+            if self.open.is_none() {
                 if let Some(command) = line.strip_prefix('\\') {
                     pieces.push(Piece::Command(command.trim_end().to_owned()));
                     self.text.extend(self.has_code.then_some('\n'));
@@ -101,71 +74,33 @@ impl Splitter {
                     continue;
                 }
             }
-            let (token, rest) = line.split_at(self.step(line));
+            let continued = self.open.take().map(|open| open.continued(line));
+            let Some(piece) = continued.or_else(|| first_piece(line, false)) else { break };
+            self.follow(&piece);
+            self.open = piece.open;
             if self.is_empty() {
                 self.text.clear();
             } else {
-                self.text.push_str(token);
+                self.text.push_str(piece.text);
             }
-            line = rest;
+            line = &line[piece.text.len()..];
         }
         pieces
     }
 
-    /// Changes the state for the first token of a text, and returns its length, which is not 0.
-    fn step(&mut self, text: &str) -> usize {
-        let one = first_length(text);
-        let (mode, length) = match &self.mode {
-            Mode::Code => return self.step_code(text),
-            Mode::Quoted { escapes: true, .. } if text.starts_with('\\') => {
-                return 1 + first_length(&text[1..]);
-            }
-            Mode::Quoted { quote, .. } if text.starts_with(*quote) => {
-                if text[1..].starts_with(*quote) {
-                    return 2;
-                }
-                (Mode::Code, 1)
-            }
-            Mode::Dollar(tag) if text.starts_with(tag.as_str()) => (Mode::Code, tag.len()),
-            Mode::Comment(depth) if text.starts_with("/*") => (Mode::Comment(depth + 1), 2),
-            Mode::Comment(1) if text.starts_with("*/") => (Mode::Code, 2),
-            Mode::Comment(depth) if text.starts_with("*/") => (Mode::Comment(depth - 1), 2),
-            Mode::Quoted { .. } | Mode::Dollar(_) | Mode::Comment(_) => return one,
-        };
-        self.mode = mode;
-        length
-    }
-
-    fn step_code(&mut self, text: &str) -> usize {
-        let first = text.chars().next().unwrap_or(' ');
-        if first.is_ascii_whitespace() {
-            return 1;
-        } else if text.starts_with("--") {
-            return text.find(['\n', '\r']).unwrap_or(text.len());
-        } else if text.starts_with("/*") {
-            self.mode = Mode::Comment(1);
-            return 2;
+    /// Counts the parentheses and the words of the statement.
+    fn follow(&mut self, piece: &TextPiece<'_>) {
+        if piece.kind == PieceKind::Space {
+            return;
         }
         self.has_code = true;
         let follows_begin = std::mem::take(&mut self.follows_begin);
-        if text.starts_with("E'") || text.starts_with("e'") {
-            self.mode = Mode::Quoted { quote: '\'', escapes: true };
-            return 2;
-        } else if let Some(tag) = dollar_tag(text) {
-            self.mode = Mode::Dollar(tag.to_owned());
-            return tag.len();
-        } else if is_word_part(first) && !first.is_ascii_digit() {
-            let length = text.find(|c| !is_word_part(c) && c != '$').unwrap_or(text.len());
-            self.count(&text[..length], follows_begin);
-            return length;
+        match (piece.kind, piece.text) {
+            (PieceKind::Word, word) => self.count(word, follows_begin),
+            (PieceKind::Other, "(") => self.parentheses += 1,
+            (PieceKind::Other, ")") => self.parentheses = self.parentheses.saturating_sub(1),
+            _ => {} // a literal, a quoted name or an operator
         }
-        match first {
-            '\'' | '"' => self.mode = Mode::Quoted { quote: first, escapes: false },
-            '(' => self.parentheses += 1,
-            ')' => self.parentheses = self.parentheses.saturating_sub(1),
-            _ => {} // an operator or a digit
-        }
-        first.len_utf8()
     }
 
     /// Follows the blocks of `CREATE FUNCTION … BEGIN ATOMIC … END`, whose semicolons end nothing.
@@ -193,14 +128,15 @@ impl Splitter {
 
     /// Returns the words of a text that are outside of quotes, comments and parentheses, with their offsets in bytes.
     pub(super) fn outer_words(text: &str) -> Vec<(usize, &str)> {
-        let (mut splitter, mut at, mut words) = (Self::default(), 0, Vec::new());
-        while at < text.len() {
-            let is_outer = splitter.mode == Mode::Code && splitter.parentheses == 0;
-            let token = &text[at..at + splitter.step(&text[at..])];
-            if is_outer && splitter.mode == Mode::Code && token.starts_with(is_word_part) {
-                words.push((at, token));
+        let mut splitter = Self::default();
+        let mut words = Vec::new();
+        let mut at = 0;
+        for piece in pieces(text) {
+            if piece.kind == PieceKind::Word && splitter.parentheses == 0 {
+                words.push((at, piece.text));
             }
-            at += token.len();
+            splitter.follow(&piece);
+            at += piece.text.len();
         }
         words
     }

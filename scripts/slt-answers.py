@@ -20,6 +20,8 @@ import struct
 import sys
 
 QUIET = ("SELECT", "SHOW", "EXPLAIN")
+# ShardForge's notice that a statement has no effect. The files omit it.
+NO_EFFECT = "NOTICE: 0A000:"
 
 
 class Connection:
@@ -71,7 +73,7 @@ class Connection:
                 tag = body[:-1].decode()
                 if not tag.startswith(QUIET) and not (tag.startswith("COPY") and "\n" in out):
                     out += tag + "\n"
-            elif kind in b"EN":
+            elif kind in b"EN" and not message(body).startswith(NO_EFFECT):
                 out += message(body)
         return out
 

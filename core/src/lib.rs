@@ -119,7 +119,7 @@ pub use shardforge_execute as execute;
 pub use shardforge_kv::probe;
 pub use shardforge_kv::{knob, mark, mvcc, raft, recovery, replica, shard, step, storage, txn};
 pub use shardforge_parser as parser;
-pub use shardforge_pg_catalog::{fuzz, replication};
+pub use shardforge_pg_catalog::{fuzz, replication, view_sources};
 pub use shardforge_planner as planner;
 pub use shardforge_sql as sql;
 pub use shardforge_value as value;

@@ -20,6 +20,8 @@ HERE = Path(__file__).parent
 PASSING = HERE / "isolation.txt"
 TESTER = "/usr/lib/postgresql/15/lib/pgxs/src/test/isolation/isolationtester"
 DATABASE = "isolation_regression"
+# The specs with CLUSTER test its locks. PostgreSQL lacks this notice.
+NO_EFFECT = re.compile(r"^\w+: NOTICE:  CLUSTER has no effect.*\n", re.M)
 # The specs expect the errors that a repeated transaction would avoid.
 SETTINGS = {"PGOPTIONS": "-c transaction_retry=off", "PGTZ": "America/Los_Angeles", "PGDATESTYLE": "Postgres, MDY"}
 
@@ -31,6 +33,7 @@ def differences(folder, name, timeout):
     command, spec = ["timeout", str(timeout), TESTER, f"dbname={DATABASE}"], (folder / f"specs/{name}.spec").read_text()
     variables = os.environ | SETTINGS | {"PGAPPNAME": f"isolation/{name}"}
     actual = subprocess.run(command, input=spec, text=True, env=variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT).stdout
+    actual = NO_EFFECT.sub("", actual)
     files = [folder / f"expected/{name}.out", *folder.glob(f"expected/{name}_[0-9].out")]
     return min((list(difflib.unified_diff(file.read_text().splitlines(), actual.splitlines(), n=1, lineterm=""))[2:] for file in files), key=len)
 

@@ -170,6 +170,7 @@ async fn apply(
                 schema,
                 owner: None,
             });
+            super::tuning::notice_no_effect("CREATE STATISTICS has no effect on plans", context);
         }
         (StatisticsAction::Target(target), Some(at)) => {
             table.tuning.statistics[at].target = super::tuning::statistics_target(*target, context)?

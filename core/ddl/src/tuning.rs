@@ -256,7 +256,23 @@ pub(crate) async fn cluster(
     index: Option<&Name>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let Some(name) = name else { return Ok(()) };
+    if let Some(name) = name {
+        mark_clustered(name, index, context).await?;
+    }
+    notice_no_effect("CLUSTER has no effect on the order of rows", context);
+    Ok(())
+}
+
+/// Reports that a statement succeeds without doing what it does in PostgreSQL.
+pub(crate) fn notice_no_effect(message: &str, context: &ExecContext) {
+    context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+}
+
+async fn mark_clustered(
+    name: &ObjectName,
+    index: Option<&Name>,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
     let mut change = TableChange::new(context, lock::named_table(context, name).await?);
     let table = &mut change.new;
     if let Some(index) = index {

@@ -91,10 +91,6 @@ impl Cursor {
                 }
                 return Ok(cursor);
             }
-            PlanRoot::Query(plan) if planned.sets_estimates => {
-                let count = Box::pin(super::estimates::replace(build(plan), &cursor.run)).await;
-                count.map(|count| ("UPDATE", dml::Changed { count, ..dml::Changed::default() }))
-            }
             // All changes of the routines belong to this statement, so it runs to its end.
             PlanRoot::Query(plan) => {
                 Box::pin(buffered(build(plan), &cursor.run)).await.map(|rows| {

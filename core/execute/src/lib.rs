@@ -25,7 +25,6 @@ mod cte;
 mod cte_rows;
 pub mod cursor;
 mod dml;
-mod estimates;
 pub mod evaluator;
 pub mod exclusion;
 mod expand;

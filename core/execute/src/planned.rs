@@ -263,9 +263,6 @@ pub struct Planned {
     pub has_fixed_names: bool,
     /// The statement calls routines that may change rows.
     pub calls_writers: bool,
-
-    /// The statement is an UPDATE of `pg_class`, and the plan is a query for its new values.
-    pub sets_estimates: bool,
     pub is_call: bool,
     /// For each output parameter of CALL, the name that was passed for it. Empty for other arguments.
     pub outputs: Vec<Vec<ast::Name>>,
@@ -327,18 +324,6 @@ pub fn plan_with(
     facts: &PlanFacts,
     variables: RoutineNames<'_>,
 ) -> Result<Planned, SqlError> {
-    if let Statement::Update(update) = statement
-        && let Some(query) = super::estimates::query(update, facts.lookup())
-    {
-        let own = plan_with(&query, hints, facts, variables)?;
-        return Ok(Planned {
-            fields: None,
-            sets_estimates: true,
-            calls_writers: true,
-            is_brief: false,
-            ..own
-        });
-    }
     budget::bounded(|| bind_and_optimize(statement, hints, facts, variables))
 }
 
@@ -406,7 +391,6 @@ fn bind_and_optimize(
         calls_volatile: names.volatility.get() == Some('v'),
         may_read_target,
         outputs: names.outputs.take(),
-        sets_estimates: false,
         is_call,
         is_brief: is_simple && is_brief(statement, &plan.root, tables.len()),
         has_fixed_names: super::blind::has_fixed_names(facts),

@@ -1,4 +1,4 @@
-//! `pg_stat_activity` and `pg_locks`: the sessions of all nodes and their locks.
+//! `pg_stat_activity`, `pg_stat_ssl` and `pg_locks`: the sessions of all nodes and their locks.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,6 @@ pub(crate) fn own_query(context: &ExecContext) -> Outcome {
 pub(crate) async fn activity(source: &Source<'_>) -> Vec<Row> {
     let line = |session: &SessionView| {
         let database = source.catalog.database(&session.database).map_or(0, |d| d.oid);
-        let authority = source.context.authority(&source.catalog);
         let mut line = RowBuilder::nulls(source.view)
             .oid("datid", database)
             .text("datname", &session.database)
@@ -67,10 +66,7 @@ pub(crate) async fn activity(source: &Source<'_>) -> Vec<Row> {
         if let Some(role) = source.catalog.present().security.roles.get(&session.role) {
             line = line.text("usename", &role.name);
         }
-        if ![session.role, READ_ALL_STATS]
-            .iter()
-            .any(|role| authority.reaches(*role, Reach::Privileges))
-        {
+        if !shows_details(source, session) {
             return line.text("query", "<insufficient privilege>").done();
         }
         line = line
@@ -98,6 +94,28 @@ pub(crate) async fn activity(source: &Source<'_>) -> Vec<Row> {
         line.done()
     };
     source.context.services.all_sessions().await.iter().map(line).collect()
+}
+
+/// Whether the role may see the connection and the statement of a session.
+fn shows_details(source: &Source<'_>, session: &SessionView) -> bool {
+    let authority = source.context.authority(&source.catalog);
+    [session.role, READ_ALL_STATS].iter().any(|role| authority.reaches(*role, Reach::Privileges))
+}
+
+/// `pg_stat_ssl`. As in PostgreSQL, it omits the sessions whose details the role may not see.
+pub(crate) async fn encryption(source: &Source<'_>) -> Vec<Row> {
+    let row = |session: &SessionView| {
+        let row = RowBuilder::nulls(source.view)
+            .int4("pid", session.process.cast_signed())
+            .bool("ssl", session.tls.is_some());
+        let Some(tls) = &session.tls else { return row.done() };
+        row.text("version", &tls.version)
+            .text("cipher", &tls.suite)
+            .int4("bits", tls.bits.into())
+            .done()
+    };
+    let sessions = source.context.services.all_sessions().await;
+    sessions.iter().filter(|session| shows_details(source, session)).map(row).collect()
 }
 
 /// Returns the columns that identify an advisory lock. They are at the end of its key (see `advisory`).

@@ -58,6 +58,26 @@ pub(crate) fn tables(source: &Source<'_>) -> Vec<Row> {
     source.catalog.tables(source.database).map(line).collect()
 }
 
+/// Returns the changes of the current transaction for each table. Scans are not counted by transaction.
+pub(crate) fn transaction_tables(source: &Source<'_>) -> Vec<Row> {
+    let row = |table: &Rc<TableDescriptor>| {
+        let count = |event| changed_in_transaction(source.context, table.oid, event);
+        let counts = [
+            ("n_tup_ins", count(RowEvent::Inserted)),
+            ("n_tup_upd", count(RowEvent::Updated)),
+            ("n_tup_del", count(RowEvent::Deleted)),
+        ];
+        counted(named(source, table), counts).done()
+    };
+    source.catalog.tables(source.database).map(row).collect()
+}
+
+/// Returns the row for a process that only PostgreSQL has. It has done nothing since the start. Exporters fail on NULL here.
+pub(crate) fn absent_process(source: &Source<'_>) -> Vec<Row> {
+    let started = moment(Some(source.context.services.common.started));
+    vec![source.line().set("stats_reset", started).done()]
+}
+
 pub(crate) fn indexes(source: &Source<'_>) -> Vec<Row> {
     let line = |(table, index): (&Rc<TableDescriptor>, &IndexDescriptor)| {
         let line = named(source, table).oid("indexrelid", index.oid);
@@ -93,8 +113,10 @@ pub(crate) fn committed_rows(context: &ExecContext, oid: u32, event: RowEvent) -
 
 /// The same for the changes of the current transaction.
 pub(crate) fn own_rows(context: &ExecContext, oid: u32, event: RowEvent) -> Outcome {
+    Ok(Datum::Int8(changed_in_transaction(context, oid, event).cast_signed()))
+}
+
+fn changed_in_transaction(context: &ExecContext, table: u32, event: RowEvent) -> u64 {
     let tables = context.open.changed_rows.borrow();
-    Ok(Datum::Int8(
-        tables.iter().find(|own| own.0 == oid).map_or(0, |own| own.1[event as usize]).cast_signed(),
-    ))
+    tables.iter().find(|(oid, _)| *oid == table).map_or(0, |(_, counts)| counts[event as usize])
 }

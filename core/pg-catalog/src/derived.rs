@@ -11,21 +11,26 @@ use shardforge_base::error::SqlError;
 use shardforge_planner::catalog::snapshot::PG_CATALOG;
 use shardforge_value::datum::{Datum, Row};
 
-/// Returns the query of a view, or `None` if a function computes its rows.
-pub(crate) fn query(name: &str) -> Option<&'static str> {
+/// Returns the query of the block with a name.
+///
+/// # Panics
+///
+/// If the file has no such block. A test reads each view.
+fn query(name: &str) -> &'static str {
     static BLOCKS: LazyLock<Vec<(&str, &str)>> = LazyLock::new(|| {
         let blocks =
             include_str!("derived.sql").split("\n\n").filter_map(|block| block.split_once('\n'));
         blocks.flat_map(|(names, sql)| names.split(' ').map(move |name| (name, sql))).collect()
     });
-    BLOCKS.iter().find(|(own, _)| *own == name).map(|(_, sql)| *sql)
+    BLOCKS.iter().find(|(block, _)| *block == name).expect("derived.sql has the block").1
 }
 
-pub(crate) async fn rows(source: &Source<'_>, sql: &str) -> Result<Vec<Row>, SqlError> {
+pub(crate) async fn rows(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
+    let sql = query(source.view.name);
     // A query with the columns `type_id` and `modifier` gets the columns that describe this type.
-    let sql = match query("(types)").filter(|_| sql.contains("type_id")) {
-        Some(outer) => format!("WITH typed AS ({sql}) {outer}"),
-        None => sql.to_owned(),
+    let sql = match sql.contains("type_id") {
+        true => format!("WITH typed AS ({sql}) {}", query("(types)")),
+        false => sql.to_owned(),
     };
     let (view, context) = (source.view, source.context);
     let (fields, rows) = context.services.routines.query_catalog(&sql, context).await?;

@@ -20,31 +20,23 @@ use shardforge_value::types::DataType;
 use shardforge_value::types::compound::CompoundType;
 use shardforge_value::types::precision::TimePrecision;
 
-pub(crate) async fn rows(source: &Source<'_>) -> Vec<Row> {
-    match source.view.name {
-        "tables" => tables(source).await,
-        "columns" => columns(source).await,
-        "schemata" => schemata(source),
-        "triggers" => super::routines::standard_triggers(source),
-        "views" => views(source).await,
-        "sequences" => sequences(source),
-        "table_constraints" => {
-            [constraints(source), references::table_constraints(source)].concat()
-        }
-        "key_column_usage" => [key_columns(source), references::key_columns(source)].concat(),
-        "referential_constraints" => references::referential(source),
-        "constraint_column_usage" => {
-            [used_columns(source), references::column_usage(source)].concat()
-        }
-        _ => super::security::rows(source), // views of features that are not supported
-    }
+pub(crate) fn table_constraints(source: &Source<'_>) -> Vec<Row> {
+    [constraints(source), references::table_constraints(source)].concat()
+}
+
+pub(crate) fn key_column_usage(source: &Source<'_>) -> Vec<Row> {
+    [key_columns(source), references::key_columns(source)].concat()
+}
+
+pub(crate) fn constraint_column_usage(source: &Source<'_>) -> Vec<Row> {
+    [used_columns(source), references::column_usage(source)].concat()
 }
 
 fn database<'a>(source: &'a Source<'_>) -> &'a str {
     &source.context.facts.database.name
 }
 
-async fn tables(source: &Source<'_>) -> Vec<Row> {
+pub(crate) async fn tables(source: &Source<'_>) -> Vec<Row> {
     let kind = |schema: &str, permanent: &'static str| {
         if is_temporary(schema) { "LOCAL TEMPORARY" } else { permanent }
     };
@@ -89,7 +81,7 @@ fn updatable(source: &Source<'_>, view: &std::rc::Rc<ViewDescriptor>) -> &'stati
     if view_is_updatable(source.context, &source.catalog, view) { "YES" } else { "NO" }
 }
 
-async fn views(source: &Source<'_>) -> Vec<Row> {
+pub(crate) async fn views(source: &Source<'_>) -> Vec<Row> {
     let line = |view: &std::rc::Rc<ViewDescriptor>| {
         source
             .line()
@@ -119,7 +111,7 @@ async fn views(source: &Source<'_>) -> Vec<Row> {
     source.collect(&mut source.views().map(line)).await
 }
 
-async fn columns(source: &Source<'_>) -> Vec<Row> {
+pub(crate) async fn columns(source: &Source<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     for table in source.tables().filter(|table| table.materialized.is_none()) {
         for column in &table.columns {
@@ -249,7 +241,7 @@ fn column_row(
         .text("is_updatable", "YES")
 }
 
-fn schemata(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn schemata(source: &Source<'_>) -> Vec<Row> {
     let line = |schema: std::rc::Rc<SchemaDescriptor>| {
         source
             .line()
@@ -267,7 +259,7 @@ fn schemata(source: &Source<'_>) -> Vec<Row> {
         .collect()
 }
 
-fn sequences(source: &Source<'_>) -> Vec<Row> {
+pub(crate) fn sequences(source: &Source<'_>) -> Vec<Row> {
     let line = |sequence: &SequenceDescriptor| {
         let bits = match sequence.ty {
             DataType::Int2 => 16,

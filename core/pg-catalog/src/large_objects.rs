@@ -1,23 +1,18 @@
 //! `pg_largeobject` and `pg_largeobject_metadata`. Their rows are read in batches.
 
+use crate::sources::{RowSource, row_source};
 use crate::{WantedValues, privileges};
 use shardforge_base::error::SqlError;
 use shardforge_kv::txn::types::Found;
 use shardforge_sql::context::execution::ExecContext;
-use shardforge_sql::store::large_object::{
-    LargeObject, LargeObjectId, LargeObjectScan, OBJECTS, PAGES,
-};
+use shardforge_sql::store::large_object::{LargeObject, LargeObjectId, LargeObjectScan};
 use shardforge_value::datum::{Datum, Row};
 
 /// Returns the scan for one of these views, or `None` for another view.
 pub fn scan(view: &str, wanted: &[WantedValues], context: &ExecContext) -> Option<LargeObjectScan> {
-    let (table, column) = match view {
-        "pg_largeobject" => (PAGES, "loid"),
-        "pg_largeobject_metadata" => (OBJECTS, "oid"),
-        _ => return None,
-    };
+    let RowSource::Stored { table, key_column } = *row_source(view)? else { return None };
     let mut numbers = vec![context.facts.database.oid];
-    numbers.extend(wanted.iter().find_map(|own| own.only_oid(column)));
+    numbers.extend(wanted.iter().find_map(|own| own.only_oid(key_column)));
     Some(LargeObjectScan::new(table, &numbers))
 }
 

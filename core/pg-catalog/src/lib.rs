@@ -1,7 +1,7 @@
 //! The schemas `pg_catalog` and `information_schema`. Their views are computed from the cached catalog.
 //!
-//! The views have the columns of PostgreSQL 15. `system_views.txt` lists them with name, oid, schema and columns. A listed
-//! view of a feature that is not supported is empty.
+//! The views have the columns of PostgreSQL 15. `system_views.txt` lists them with name, oid, schema and columns. The table
+//! in `sources.rs` states where the rows of each come from.
 
 // The compiler follows the nested futures of a statement down to its requests, to compute their layout.
 #![recursion_limit = "256"]
@@ -42,6 +42,7 @@ mod security;
 mod server;
 mod session;
 mod signatures;
+mod sources;
 mod statistics;
 mod subscriptions;
 mod system;
@@ -66,7 +67,7 @@ pub use shardforge_planner::catalog::system_views::{
     SystemRelation as View, by_oid as view_by_oid, view,
 };
 pub use signatures::find as find_signature;
-pub use statistics::bytes_of_pages;
+pub use sources::view_sources;
 pub use tuning::{key_name, stored_key_name};
 pub use types::{declared, layout};
 pub use views::{find_view, named_view};

@@ -132,15 +132,25 @@ pub(crate) fn mapping(context: &ExecContext, oid: u32) -> Result<Rc<TextMapping>
     Ok(all)
 }
 
-/// The tables `pg_ts_*`.
-pub(crate) fn text_search(source: &Source<'_>) -> Vec<Row> {
-    let (scope, mut lines) = (super::scope(source.context, &source.catalog), Vec::new());
-    let line = |prefix: &str, oid: u32, name: &str| {
-        let of_user = source.catalog.routine(oid).map(|own| own.schema.as_str());
-        let schema = of_user.or(scope.built_in_schema(oid))?;
-        let named = source.line().oid("oid", oid).text(&format!("{prefix}name"), name);
-        Some(named.oid(&format!("{prefix}namespace"), source.namespace(schema)))
-    };
+/// Begins the row of an object of text search. Returns `None` if its extension is not installed.
+fn named(source: &Source<'_>, prefix: &str, oid: u32, name: &str) -> Option<RowBuilder> {
+    let scope = super::scope(source.context, &source.catalog);
+    let of_user = source.catalog.routine(oid).map(|routine| routine.schema.as_str());
+    let schema = of_user.or(scope.built_in_schema(oid))?;
+    let row = source.line().oid("oid", oid).text(&format!("{prefix}name"), name);
+    Some(row.oid(&format!("{prefix}namespace"), source.namespace(schema)))
+}
+
+/// A configuration, a dictionary, or another routine of the database.
+struct SearchObject {
+    oid: u32,
+    name: String,
+    owner: u32,
+    form: RoutineForm,
+}
+
+fn search_objects(source: &Source<'_>) -> Vec<SearchObject> {
+    let scope = super::scope(source.context, &source.catalog);
     let configurations = built_in_objects(REGCONFIG).map(|(oid, name)| {
         (oid, name, RoutineForm::Configuration(scope.mapping(oid).unwrap_or_default()))
     });
@@ -150,51 +160,73 @@ pub(crate) fn text_search(source: &Source<'_>) -> Vec<Row> {
         .catalog
         .routines(source.database)
         .map(|own| (own.oid, own.name.clone(), own.form.clone()));
-    for (oid, name, form) in configurations.chain(dictionaries).chain(of_users) {
-        let owner = source.catalog.routine(oid).map_or(SUPERUSER_OID, |own| own.owner);
-        match (source.view.name, form) {
-            ("pg_ts_config", RoutineForm::Configuration(_)) => lines.extend(
-                line("cfg", oid, &name)
-                    .map(|own| own.oid("cfgowner", owner).oid("cfgparser", DEFAULT_PARSER)),
-            ),
-            ("pg_ts_config_map", RoutineForm::Configuration(all)) => {
-                for (class, oids) in all {
-                    let start =
-                        || source.line().oid("mapcfg", oid).int4("maptokentype", class.into());
-                    lines.extend(
-                        (1..).zip(oids).map(|(number, own)| {
-                            start().int4("mapseqno", number).oid("mapdict", own)
-                        }),
-                    );
-                }
-            }
-            ("pg_ts_dict", RoutineForm::Dictionary(template, options)) => {
-                let text = Vec::from_iter(
-                    options.iter().map(|(key, own)| format!("{key} = {}", quoted(own))),
-                )
-                .join(", ");
-                let text = if text.is_empty() { Datum::Null } else { Datum::text(&text) };
-                lines.extend(line("dict", oid, &name).map(|own| {
-                    own.oid("dictowner", owner)
-                        .oid("dicttemplate", template)
-                        .set("dictinitoption", text)
-                }));
-            }
-            _ => {} // belongs to another table
+    let objects = configurations.chain(dictionaries).chain(of_users).map(|(oid, name, form)| {
+        let owner = source.catalog.routine(oid).map_or(SUPERUSER_OID, |routine| routine.owner);
+        SearchObject { oid, name, owner, form }
+    });
+    objects.collect()
+}
+
+/// `pg_ts_config`
+pub(crate) fn configurations(source: &Source<'_>) -> Vec<Row> {
+    let row = |object: SearchObject| {
+        let RoutineForm::Configuration(_) = object.form else { return None };
+        let row = named(source, "cfg", object.oid, &object.name)?;
+        Some(row.oid("cfgowner", object.owner).oid("cfgparser", DEFAULT_PARSER).done())
+    };
+    search_objects(source).into_iter().filter_map(row).collect()
+}
+
+/// `pg_ts_config_map`
+pub(crate) fn mappings(source: &Source<'_>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for object in search_objects(source) {
+        let RoutineForm::Configuration(mapping) = object.form else { continue };
+        for (class, dictionaries) in mapping {
+            rows.extend((1..).zip(dictionaries).map(|(number, dictionary)| {
+                let row =
+                    source.line().oid("mapcfg", object.oid).int4("maptokentype", class.into());
+                row.int4("mapseqno", number).oid("mapdict", dictionary).done()
+            }));
         }
     }
-    match source.view.name {
-        "pg_ts_parser" => lines.extend(line("prs", DEFAULT_PARSER, "default").map(|own| {
-            ["prsstart", "prstoken", "prsend", "prsheadline", "prslextype"]
-                .into_iter()
-                .zip(3717..)
-                .fold(own, |own, (column, oid)| own.oid(column, oid))
-        })),
-        // PostgreSQL's functions of a template have the OIDs before its own.
-        "pg_ts_template" => lines.extend(TEMPLATES.into_iter().filter_map(|(oid, name)| {
-            Some(line("tmpl", oid, name)?.oid("tmplinit", oid - 2).oid("tmpllexize", oid - 1))
-        })),
-        _ => {}
-    }
-    lines.into_iter().map(RowBuilder::done).collect()
+    rows
+}
+
+/// `pg_ts_dict`
+pub(crate) fn dictionaries(source: &Source<'_>) -> Vec<Row> {
+    let row = |object: SearchObject| {
+        let RoutineForm::Dictionary(template, options) = object.form else { return None };
+        let options = options.iter().map(|(key, value)| format!("{key} = {}", quoted(value)));
+        let text = Vec::from_iter(options).join(", ");
+        let row = named(source, "dict", object.oid, &object.name)?
+            .oid("dictowner", object.owner)
+            .oid("dicttemplate", template)
+            .set("dictinitoption", if text.is_empty() { Datum::Null } else { Datum::text(&text) });
+        Some(row.done())
+    };
+    search_objects(source).into_iter().filter_map(row).collect()
+}
+
+/// `pg_ts_parser`
+pub(crate) fn parsers(source: &Source<'_>) -> Vec<Row> {
+    let functions =
+        ["prsstart", "prstoken", "prsend", "prsheadline", "prslextype"].into_iter().zip(3717..);
+    let row = named(source, "prs", DEFAULT_PARSER, "default");
+    Vec::from_iter(
+        row.map(|row| functions.fold(row, |row, (column, oid)| row.oid(column, oid)).done()),
+    )
+}
+
+/// `pg_ts_template`. PostgreSQL's functions of a template have the OIDs before its own.
+pub(crate) fn templates(source: &Source<'_>) -> Vec<Row> {
+    let rows = TEMPLATES.into_iter().filter_map(|(oid, name)| {
+        Some(
+            named(source, "tmpl", oid, name)?
+                .oid("tmplinit", oid - 2)
+                .oid("tmpllexize", oid - 1)
+                .done(),
+        )
+    });
+    rows.collect()
 }

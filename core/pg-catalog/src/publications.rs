@@ -47,64 +47,73 @@ fn restrictions(
         .map(|own| own.unwrap_or(Datum::Null))
 }
 
-/// `pg_publication`, and the three views whose names begin so.
-pub(crate) async fn rows(source: &Source<'_>) -> Vec<Row> {
-    let (catalog, context, mut rows) = (&source.catalog, source.context, Vec::new());
-    for own in catalog.publications(&context.facts.database.name) {
-        match source.view.name {
-            "pg_publication" => {
-                let line = source
-                    .line()
-                    .oid("oid", own.oid)
-                    .text("pubname", &own.name)
-                    .oid("pubowner", own.owner);
-                let line = PUBLISHED_ACTIONS
-                    .iter()
-                    .zip(own.actions)
-                    .fold(line, |line, (word, is_on)| line.bool(&format!("pub{word}"), is_on));
-                rows.push(
-                    line.bool("puballtables", own.has_all_tables)
-                        .bool("pubviaroot", own.is_via_root)
-                        .done(),
-                );
-            }
-            "pg_publication_namespace" => {
-                rows.extend(catalog.schemas(source.database).filter_map(|schema| {
-                    let (_, oid) = own.schemas.iter().find(|listed| listed.0 == schema.oid)?;
-                    Some([*oid, own.oid, schema.oid].map(Datum::Oid).to_vec())
-                }))
-            }
-            "pg_publication_rel" => {
-                rows.extend(catalog.tables(source.database).filter_map(|table| {
-                    let entry =
-                        table.published.iter().find(|entry| entry.publication == own.oid)?;
-                    let [columns, filter] = restrictions(Some(entry), table, context);
-                    Some(
-                        [entry.oid, own.oid, table.oid]
-                            .map(Datum::Oid)
-                            .into_iter()
-                            .chain([filter, columns])
-                            .collect(),
-                    )
-                }))
-            }
-            _ => rows.extend(published(catalog, source.database, own).map(|(table, how)| {
-                let names = table
-                    .columns
-                    .iter()
-                    .filter(|own| how.has_column(own.id))
-                    .map(|own| Datum::text(&own.name));
-                let [_, filter] = restrictions(how.entry, table, context);
-                let first = [&own.name, &table.schema, &table.name].map(|name| Datum::text(name));
-                first
-                    .into_iter()
-                    .chain([Datum::array(DataType::Name, names.collect()), filter])
-                    .collect()
-            })),
-        }
-        context.tick(catalog.tables(source.database).count()).await;
+/// Collects the rows that a function returns for each publication of the database.
+async fn of_each(source: &Source<'_>, rows_of: &dyn Fn(&Publication) -> Vec<Row>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for publication in source.catalog.publications(&source.context.facts.database.name) {
+        rows.extend(rows_of(publication));
+        source.context.tick(source.catalog.tables(source.database).count()).await;
     }
     rows
+}
+
+/// `pg_publication`
+pub(crate) async fn definitions(source: &Source<'_>) -> Vec<Row> {
+    of_each(source, &|publication| {
+        let row = source
+            .line()
+            .oid("oid", publication.oid)
+            .text("pubname", &publication.name)
+            .oid("pubowner", publication.owner)
+            .bool("puballtables", publication.has_all_tables)
+            .bool("pubviaroot", publication.is_via_root);
+        let actions = PUBLISHED_ACTIONS.iter().zip(publication.actions);
+        vec![actions.fold(row, |row, (word, is_on)| row.bool(&format!("pub{word}"), is_on)).done()]
+    })
+    .await
+}
+
+/// `pg_publication_namespace`
+pub(crate) async fn listed_schemas(source: &Source<'_>) -> Vec<Row> {
+    of_each(source, &|publication| {
+        let rows = source.catalog.schemas(source.database).filter_map(|schema| {
+            let (_, oid) = publication.schemas.iter().find(|listed| listed.0 == schema.oid)?;
+            Some([*oid, publication.oid, schema.oid].map(Datum::Oid).to_vec())
+        });
+        rows.collect()
+    })
+    .await
+}
+
+/// `pg_publication_rel`
+pub(crate) async fn listed_tables(source: &Source<'_>) -> Vec<Row> {
+    of_each(source, &|publication| {
+        let rows = source.catalog.tables(source.database).filter_map(|table| {
+            let entry =
+                table.published.iter().find(|entry| entry.publication == publication.oid)?;
+            let [columns, filter] = restrictions(Some(entry), table, source.context);
+            let oids = [entry.oid, publication.oid, table.oid].map(Datum::Oid);
+            Some(oids.into_iter().chain([filter, columns]).collect())
+        });
+        rows.collect()
+    })
+    .await
+}
+
+/// `pg_publication_tables`
+pub(crate) async fn published_tables(source: &Source<'_>) -> Vec<Row> {
+    of_each(source, &|publication| {
+        let rows = published(&source.catalog, source.database, publication).map(|(table, how)| {
+            let columns = table.columns.iter().filter(|column| how.has_column(column.id));
+            let columns = columns.map(|column| Datum::text(&column.name)).collect();
+            let [_, filter] = restrictions(how.entry, table, source.context);
+            let names =
+                [&publication.name, &table.schema, &table.name].map(|name| Datum::text(name));
+            names.into_iter().chain([Datum::array(DataType::Name, columns), filter]).collect()
+        });
+        rows.collect()
+    })
+    .await
 }
 
 /// Returns the rows of `pg_get_publication_tables` as three values each.

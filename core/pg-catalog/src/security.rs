@@ -102,71 +102,82 @@ pub(crate) fn roles(source: &Source<'_>) -> Vec<Row> {
     source.catalog.principals().filter(|role| role.login || !is_short).map(line).collect()
 }
 
-/// The rows of the other views of this module. Empty for an unknown view.
-pub(crate) fn rows(source: &Source<'_>) -> Vec<Row> {
-    let (security, authority) =
-        (&source.catalog.security, source.context.authority(&source.catalog));
-    let protections = security.protections.values().filter(|own| own.of.0 == source.database);
-    match source.view.name {
-        "enabled_roles" => security
-            .roles
-            .values()
-            .filter(|role| authority.reaches(role.oid, Reach::Privileges))
-            .map(|role| source.line().text("role_name", &role.name).done())
-            .collect(),
-        "pg_auth_members" | "applicable_roles" => {
-            let members = security.roles.values().filter(|role| {
-                source.view.name == "pg_auth_members"
-                    || authority.reaches(role.oid, Reach::Privileges)
-            });
-            let line = |member: &Principal, grant: &RoleGrant| {
-                Some(source.line().each(
-                    source,
-                    [
-                        ("roleid", Datum::Oid(grant.role)),
-                        ("member", Datum::Oid(member.oid)),
-                        ("grantor", Datum::Oid(grant.grantor)),
-                        ("admin_option", Datum::Bool(grant.admin)),
-                        ("grantee", Datum::text(&member.name)),
-                        ("role_name", Datum::text(&security.roles.get(&grant.role)?.name)),
-                        ("is_grantable", yes(grant.admin)),
-                    ],
-                ))
-            };
-            members
-                .flat_map(|member| {
-                    member.options.member_of.iter().filter_map(|grant| line(member, grant))
-                })
-                .collect()
-        }
-        "pg_default_acl" => protections
-            .zip(1 << 31..)
-            .filter_map(|(own, oid)| {
-                let (schema, kind) = own.of.2?;
-                Some(
-                    source
-                        .line()
-                        .oid("oid", oid)
-                        .oid("defaclrole", own.of.1)
-                        .oid("defaclnamespace", schema)
-                        .text("defaclobjtype", ["r", "S", "f", "T", "n", "d"][kind as usize])
-                        .set(
-                            "defaclacl",
-                            privileges::shown(&source.catalog, own.of.1, own.lists.get(&0)?),
-                        )
-                        .done(),
-                )
+pub(crate) fn enabled_roles(source: &Source<'_>) -> Vec<Row> {
+    let authority = source.context.authority(&source.catalog);
+    let roles = source.catalog.security.roles.values();
+    roles
+        .filter(|role| authority.reaches(role.oid, Reach::Privileges))
+        .map(|role| source.line().text("role_name", &role.name).done())
+        .collect()
+}
+
+/// `pg_auth_members`
+pub(crate) fn all_memberships(source: &Source<'_>) -> Vec<Row> {
+    memberships(source, &|_| true)
+}
+
+pub(crate) fn applicable_roles(source: &Source<'_>) -> Vec<Row> {
+    let authority = source.context.authority(&source.catalog);
+    memberships(source, &|member| authority.reaches(member.oid, Reach::Privileges))
+}
+
+fn memberships(source: &Source<'_>, is_shown: &dyn Fn(&Principal) -> bool) -> Vec<Row> {
+    let roles = &source.catalog.security.roles;
+    let row = |member: &Principal, grant: &RoleGrant| {
+        Some(source.line().each(
+            source,
+            [
+                ("roleid", Datum::Oid(grant.role)),
+                ("member", Datum::Oid(member.oid)),
+                ("grantor", Datum::Oid(grant.grantor)),
+                ("admin_option", Datum::Bool(grant.admin)),
+                ("grantee", Datum::text(&member.name)),
+                ("role_name", Datum::text(&roles.get(&grant.role)?.name)),
+                ("is_grantable", yes(grant.admin)),
+            ],
+        ))
+    };
+    let members = roles.values().filter(|role| is_shown(role));
+    members
+        .flat_map(|member| member.options.member_of.iter().filter_map(|grant| row(member, grant)))
+        .collect()
+}
+
+/// `pg_default_acl`
+pub(crate) fn default_privileges(source: &Source<'_>) -> Vec<Row> {
+    let protections = source.catalog.security.protections.values();
+    protections
+        .filter(|protection| protection.of.0 == source.database)
+        .zip(1 << 31..)
+        .filter_map(|(protection, oid)| {
+            let (schema, kind) = protection.of.2?;
+            let role = protection.of.1;
+            let row = source
+                .line()
+                .oid("oid", oid)
+                .oid("defaclrole", role)
+                .oid("defaclnamespace", schema)
+                .text("defaclobjtype", ["r", "S", "f", "T", "n", "d"][kind as usize])
+                .set(
+                    "defaclacl",
+                    privileges::shown(&source.catalog, role, protection.lists.get(&0)?),
+                );
+            Some(row.done())
+        })
+        .collect()
+}
+
+/// `pg_policy` and `pg_policies`
+pub(crate) fn policies(source: &Source<'_>) -> Vec<Row> {
+    let protections = source.catalog.security.protections.values();
+    protections
+        .filter(|protection| protection.of.0 == source.database)
+        .flat_map(|protection| {
+            protection.policies.iter().filter_map(|policy| {
+                Some(policy_row(source, source.catalog.table_by_oid(protection.of.1)?, policy))
             })
-            .collect(),
-        "pg_policy" | "pg_policies" => protections
-            .flat_map(|own| {
-                own.policies.iter().filter_map(|policy| {
-                    Some(policy_row(source, source.catalog.table_by_oid(own.of.1)?, policy))
-                })
-            })
-            .collect(),
-        _ => privilege_rows(source),
-    }
+        })
+        .collect()
 }
 
 fn policy_row(source: &Source<'_>, table: &TableDescriptor, policy: &RowPolicy) -> Row {
@@ -332,11 +343,14 @@ pub(crate) fn complete(source: &Source<'_>, mut rows: Vec<Row>) -> Vec<Row> {
     rows
 }
 
-fn privilege_rows(source: &Source<'_>) -> Vec<Row> {
-    match source.view.name {
-        "table_privileges" => grants(source, SecuredKind::Table, Rights::MAX),
-        "column_privileges" => grants(source, SecuredKind::Table, privilege::OF_COLUMNS),
-        "routine_privileges" => grants(source, SecuredKind::Routine, Rights::MAX),
-        _ => Vec::new(),
-    }
+pub(crate) fn table_privileges(source: &Source<'_>) -> Vec<Row> {
+    grants(source, SecuredKind::Table, Rights::MAX)
+}
+
+pub(crate) fn column_privileges(source: &Source<'_>) -> Vec<Row> {
+    grants(source, SecuredKind::Table, privilege::OF_COLUMNS)
+}
+
+pub(crate) fn routine_privileges(source: &Source<'_>) -> Vec<Row> {
+    grants(source, SecuredKind::Routine, Rights::MAX)
 }

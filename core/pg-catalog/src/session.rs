@@ -1,5 +1,6 @@
 //! `pg_cursors`, `pg_prepared_statements`, `pg_prepared_xacts`, and the time zones.
 
+use crate::row_builder::RowBuilder;
 use crate::rows::Source;
 use shardforge_base::error::SqlError;
 use shardforge_base::time::Wall;
@@ -62,19 +63,23 @@ pub(crate) async fn prepared_transactions(source: &Source<'_>) -> Result<Vec<Row
 
 /// Returns the time zones of the database with their offsets now.
 pub(crate) fn time_zones(source: &Source<'_>) -> Vec<Row> {
+    let row =
+        |name: &String| Some(zone_row(source, &Zone::parse(name).ok()?).text("name", name).done());
+    Zone::names().iter().filter_map(row).collect()
+}
+
+/// Returns the abbreviations of time zones that input accepts, with their offsets now.
+pub(crate) fn zone_abbreviations(source: &Source<'_>) -> Vec<Row> {
+    Zone::abbreviations().map(|zone| zone_row(source, &zone).done()).collect()
+}
+
+fn zone_row(source: &Source<'_>, zone: &Zone) -> RowBuilder {
     let now = moment_micros(source.context.open.began);
-    let line = |name: &String| {
-        let zone = Zone::parse(name).ok()?;
-        let offset = zone.offset_at(now);
-        let interval = Interval { micros: i64::from(offset) * 1_000_000, ..Interval::default() };
-        let row = source
-            .line()
-            .text("name", name)
-            .text("abbrev", &zone.abbreviation_at(now))
-            .set("utc_offset", Datum::Interval(interval))
-            .bool("is_dst", zone.is_daylight(now))
-            .done();
-        Some(row)
-    };
-    Zone::names().iter().filter_map(line).collect()
+    let offset =
+        Interval { micros: i64::from(zone.offset_at(now)) * 1_000_000, ..Interval::default() };
+    source
+        .line()
+        .text("abbrev", &zone.abbreviation_at(now))
+        .set("utc_offset", Datum::Interval(offset))
+        .bool("is_dst", zone.is_daylight(now))
 }

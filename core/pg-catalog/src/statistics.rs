@@ -177,8 +177,3 @@ pub(crate) fn stored_text(value: &Datum, ty: &DataType) -> String {
         .and_then(|text| fit_string(ty, text, true).ok());
     text_of(padded.as_ref().unwrap_or(value), ty)
 }
-
-/// Returns the size of the rows of a table for which `pg_class` shows these values.
-pub fn bytes_of_pages(rows: f64, pages: f64) -> f64 {
-    (pages * PAGE_BYTES - rows * ENTRY_BYTES).max(0.0)
-}

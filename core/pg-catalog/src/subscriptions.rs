@@ -12,8 +12,18 @@ use shardforge_sql::store::rows;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::types::DataType;
 
+/// What a view shows of each subscription.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Aspect {
+    Definition,
+    Tables,
+    Worker,
+    Errors,
+    Summary,
+}
+
 /// Returns the rows of one of the five views.
-pub(crate) async fn rows(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
+pub(crate) async fn rows(source: &Source<'_>, aspect: Aspect) -> Result<Vec<Row>, SqlError> {
     let all = Vec::from_iter(
         source
             .catalog
@@ -25,11 +35,8 @@ pub(crate) async fn rows(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         return Ok(Vec::new());
     }
     let stored: Vec<SubscriptionProgress> = rows::load_all(&context.open.txn).await?;
-    let sessions = if source.view.name == "pg_stat_subscription" {
-        context.services.all_sessions().await
-    } else {
-        Vec::new()
-    };
+    let sessions =
+        if aspect == Aspect::Worker { context.services.all_sessions().await } else { Vec::new() };
     for (database, own) in all {
         let progress = stored
             .iter()
@@ -39,12 +46,12 @@ pub(crate) async fn rows(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
             .adapted(own);
         let named =
             || RowBuilder::nulls(source.view).oid("subid", own.oid).text("subname", &own.name);
-        match source.view.name {
-            "pg_subscription" => {
+        match aspect {
+            Aspect::Definition => {
                 lines.push(definition(source, own, &progress).oid("subdbid", database.oid))
             }
-            "pg_subscription_rel" => lines.extend(tables(source, database.oid, own, &progress)),
-            "pg_stat_subscription" => {
+            Aspect::Tables => lines.extend(tables(source, database.oid, own, &progress)),
+            Aspect::Worker => {
                 let process = sessions.iter().find(|session| {
                     session.role == own.owner && session.application == session_name(own)
                 });
@@ -62,12 +69,14 @@ pub(crate) async fn rows(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
                         .set("latest_end_time", time(&progress, 0)),
                 );
             }
-            "pg_stat_subscription_stats" => lines.push(
+            Aspect::Errors => lines.push(
                 named()
                     .int8("apply_error_count", progress.error_counts[0].cast_signed())
                     .int8("sync_error_count", progress.error_counts[1].cast_signed()),
             ),
-            _ => lines.push(summary(source, own, &progress).text("database", &database.name)),
+            Aspect::Summary => {
+                lines.push(summary(source, own, &progress).text("database", &database.name))
+            }
         }
     }
     Ok(lines.into_iter().map(RowBuilder::done).collect())

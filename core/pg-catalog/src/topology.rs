@@ -1,5 +1,7 @@
 //! `shardforge_nodes`, `shardforge_shards` and `shardforge_replicas`: the topology as this node has it.
 //! `shardforge_alarms`: the problems that this node has found.
+//!
+//! A role without the privileges of `pg_read_all_stats` gets no rows.
 
 use crate::row_builder::RowBuilder;
 use crate::rows::Source;
@@ -11,11 +13,13 @@ use shardforge_planner::catalog::authorize::Reach;
 use shardforge_planner::catalog::security::READ_ALL_STATS;
 use shardforge_value::datum::Row;
 
-/// Returns the rows of one of these views. A role without the privileges of `pg_read_all_stats` gets none.
-pub(crate) fn rows(source: &Source<'_>) -> Vec<Row> {
-    if !source.context.authority(&source.catalog).reaches(READ_ALL_STATS, Reach::Privileges) {
-        return Vec::new();
-    }
+/// Returns the rows if the role may see them.
+fn if_permitted(source: &Source<'_>, rows: impl Iterator<Item = Row>) -> Vec<Row> {
+    let authority = source.context.authority(&source.catalog);
+    if authority.reaches(READ_ALL_STATS, Reach::Privileges) { rows.collect() } else { Vec::new() }
+}
+
+pub(crate) fn nodes(source: &Source<'_>) -> Vec<Row> {
     let services = &source.context.services;
     let (topology, reports) = services.config.node_services.topology();
     let node = |(id, record): (NodeId, &NodeRecord)| {
@@ -28,6 +32,12 @@ pub(crate) fn rows(source: &Source<'_>) -> Vec<Row> {
             .text("peer_address", &record.member.peer_addr)
             .done()
     };
+    if_permitted(source, topology.members().map(node))
+}
+
+pub(crate) fn shards(source: &Source<'_>) -> Vec<Row> {
+    let services = &source.context.services;
+    let (topology, reports) = services.config.node_services.topology();
     let shard = |(id, record): (&ShardId, &ShardRecord)| {
         let voters = i32::try_from(record.settled.voters.len()).unwrap_or(i32::MAX);
         let mut line = of_shard(source, *id).int4("voters", voters);
@@ -50,23 +60,31 @@ pub(crate) fn rows(source: &Source<'_>) -> Vec<Row> {
             .bool("is_merging", topology.is_merging(*id))
             .done()
     };
+    if_permitted(source, topology.shards.iter().map(shard))
+}
+
+pub(crate) fn alarms(source: &Source<'_>) -> Vec<Row> {
+    let services = &source.context.services;
     let alarm = |alarm: &DatabaseError| {
         let line = source.line().text("node", &services.config.node.to_string());
         line.text("family", alarm.family().name()).text("message", &alarm.context).done()
     };
-    match source.view.name {
-        "shardforge_alarms" => services.config.node_services.alarms().iter().map(alarm).collect(),
-        "shardforge_nodes" => topology.members().map(node).collect(),
-        "shardforge_shards" => topology.shards.iter().map(shard).collect(),
-        _ => topology.shards.iter().flat_map(|(id, shard)| replicas(source, *id, shard)).collect(),
-    }
+    if_permitted(source, services.config.node_services.alarms().iter().map(alarm))
+}
+
+pub(crate) fn replicas(source: &Source<'_>) -> Vec<Row> {
+    let (topology, _) = source.context.services.config.node_services.topology();
+    if_permitted(
+        source,
+        topology.shards.iter().flat_map(|(id, shard)| replicas_of(source, *id, shard)),
+    )
 }
 
 fn of_shard(source: &Source<'_>, shard: ShardId) -> RowBuilder {
     RowBuilder::nulls(source.view).int4("shard", i32::try_from(shard.0).unwrap_or(i32::MAX))
 }
 
-fn replicas(source: &Source<'_>, shard: ShardId, record: &ShardRecord) -> Vec<Row> {
+fn replicas_of(source: &Source<'_>, shard: ShardId, record: &ShardRecord) -> Vec<Row> {
     let line = |node: NodeId| {
         let role = |of: &Replicas| match (of.voters.contains(&node), of.learners.contains(&node)) {
             (true, _) => "voter",

@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 use crate::instance::Instance;
 use crate::majority::no_majority;
 use shardforge_base::auth::audit::AuditRecord;
-use shardforge_base::auth::origin::{ClientOrigin, FailedLogins};
+use shardforge_base::auth::origin::{ClientOrigin, FailedLogins, TlsCipher};
 use shardforge_base::auth::principal::{Principal, SUPERUSER_OID};
 use shardforge_base::auth::scram::{self, Verifier};
 use shardforge_base::auth::secret::ClusterSecret;
@@ -67,6 +67,8 @@ pub struct Identified {
     pub state: LoginCatalog,
     /// Its `host:port`.
     pub address: String,
+    /// The encryption of its connection.
+    pub(crate) tls: Option<TlsCipher>,
     /// Whether the caller is the node itself.
     pub(crate) is_node: bool,
     /// Whether the node continues a job for the role. The role then needs no right to connect.
@@ -143,7 +145,7 @@ impl LoginAttempt<'_> {
 
     /// Writes the audit record of a success. Its detail begins with `prefix`.
     pub(crate) fn record(&self, prefix: &str) {
-        let detail = [prefix, if self.origin.has_tls { "TLS" } else { "no TLS" }].concat();
+        let detail = [prefix, if self.origin.has_tls() { "TLS" } else { "no TLS" }].concat();
         let record = AuditRecord::new("login", self.user, &self.origin.address, &detail);
         self.instance.services.config.node_services.audit(record);
     }
@@ -309,6 +311,7 @@ impl Instance {
         Ok(Identified {
             principal: attempt.principal()?,
             address: origin.address.clone(),
+            tls: origin.tls.clone(),
             is_node: false,
             is_job: false,
             refuses_routines: false,
@@ -325,6 +328,7 @@ impl Instance {
         Ok(Identified {
             principal: superuser.ok_or_else(missing)?,
             address: String::new(),
+            tls: None,
             is_node: true,
             is_job: false,
             refuses_routines: false,

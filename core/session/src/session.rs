@@ -485,12 +485,7 @@ impl Session {
 
     /// Sends a notice, unless the client has disabled notices of this severity.
     pub(crate) fn tell(&mut self, severity: NoticeSeverity, notice: SqlError) {
-        let wanted = match severity {
-            NoticeSeverity::Info => true,
-            NoticeSeverity::Notice => self.settings.hot().messages < 1,
-            NoticeSeverity::Warning => self.settings.hot().messages < 2,
-        };
-        if wanted {
+        if self.settings.hot().lowest_severity <= severity {
             self.replies.notice(severity, notice);
         }
     }

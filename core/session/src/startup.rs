@@ -78,9 +78,13 @@ impl Session {
         let (principal, address) = match entrance {
             Entrance::Connection(origin) => {
                 self.activity.server.replace(origin.server.clone());
+                self.activity.tls.replace(origin.tls.clone());
                 (self.authenticate(catalog, origin, &user).await?, &origin.address)
             }
-            Entrance::Call(caller) => (Rc::clone(&caller.principal), &caller.address),
+            Entrance::Call(caller) => {
+                self.activity.tls.replace(caller.tls.clone());
+                (Rc::clone(&caller.principal), &caller.address)
+            }
         };
         self.activity.client.replace(address.clone());
         self.services.adopt_overrides(catalog);

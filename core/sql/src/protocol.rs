@@ -205,15 +205,32 @@ pub enum TransactionStatus {
     Failed,
 }
 
-/// The severity of a notice.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+/// The severity of a notice, in the order of `client_min_messages`.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
 pub enum NoticeSeverity {
+    /// DEBUG.
+    Debug,
+    /// LOG.
+    Log,
     /// NOTICE.
     Notice,
     /// WARNING.
     Warning,
-    /// INFO.
+    /// INFO. The client always gets it.
     Info,
+}
+
+impl NoticeSeverity {
+    /// Returns the lowest severity that a client gets with this value of `client_min_messages`.
+    pub(crate) fn lowest_sent(setting: &str) -> Self {
+        match setting {
+            "error" => Self::Info,
+            "warning" => Self::Warning,
+            "notice" => Self::Notice,
+            "log" => Self::Log,
+            _ => Self::Debug, // debug1 to debug5
+        }
+    }
 }
 
 /// The data with which SCRAM-SHA-256 checks a password (RFC 5802). It is not sufficient to log in.

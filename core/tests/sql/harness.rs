@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use shardforge_core::auth::audit::AuditRecord;
+use shardforge_core::base::auth::origin::ClientOrigin;
 use shardforge_core::base::error::SqlError;
 use shardforge_core::base::id::{CellId, NodeId, SessionId, ShardId};
 use shardforge_core::base::key::{Key, Span};
@@ -220,12 +221,15 @@ impl World {
 
     /// Connects a client that has not sent anything yet.
     pub fn silent_client(&mut self) -> Client {
+        self.client_from(ClientOrigin::default())
+    }
+
+    /// The same for a connection with these properties.
+    pub fn client_from(&mut self, origin: ClientOrigin) -> Client {
         let received = Rc::new(Received::default());
         let session = SessionId(self.clients.len() as u64 + 1);
         self.clients.insert(session, Rc::clone(&received));
-        self.inputs
-            .borrow_mut()
-            .push_back(Input::ClientConnected { session, origin: Default::default() });
+        self.inputs.borrow_mut().push_back(Input::ClientConnected { session, origin });
         self.run();
         Client { session, inputs: Rc::clone(&self.inputs), received }
     }

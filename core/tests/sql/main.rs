@@ -42,6 +42,7 @@ mod schema;
 mod scripts;
 mod sessions;
 mod strengths;
+mod system_views;
 mod twins;
 mod upgrade;
 mod upsert;

@@ -2,8 +2,9 @@
 //!
 //! A block consists of a statement, `----`, and the answer in the format of `psql -At`, without the lines that
 //! show a position in the statement. After `DATA` follows the input of a COPY.
+//! An answer omits the notices 0A000, which report that a statement has no effect here. PostgreSQL sends none.
 
-use shardforge_core::base::error::SqlError;
+use shardforge_core::base::error::{SqlError, sqlstate};
 use shardforge_core::sql::protocol::{ClientReply, ClientRequest, NoticeSeverity};
 
 use super::row_texts;
@@ -44,9 +45,11 @@ fn answer(exchange: &mut Exchange<'_>, asked: &str) -> String {
             ClientReply::CommandComplete(tag) if tag.starts_with("COPY") && out.contains('\n') => {}
             ClientReply::CommandComplete(tag) => out.push_str(&format!("{tag}\n")),
             ClientReply::Error(error) => out.push_str(&message("ERROR", error)),
-            ClientReply::Notice(NoticeSeverity::Warning, n) => out.push_str(&message("WARNING", n)),
-            ClientReply::Notice(NoticeSeverity::Info, n) => out.push_str(&message("INFO", n)),
-            ClientReply::Notice(_, notice) => out.push_str(&message("NOTICE", notice)),
+            ClientReply::Notice(NoticeSeverity::Notice, notice)
+                if notice.state == sqlstate::FEATURE_NOT_SUPPORTED => {}
+            ClientReply::Notice(severity, notice) => {
+                out.push_str(&message(&format!("{severity:?}").to_uppercase(), notice));
+            }
             _ => {} // not part of the format
         }
     }

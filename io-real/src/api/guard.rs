@@ -158,7 +158,7 @@ async fn admit(
     // Any web page can send requests to a loopback address, or point its own name at one.
     if head.headers.contains_key("origin") && !is_listed && !is_own_page(caller, head) {
         return denied("origin", "api_origins");
-    } else if !caller.origin.has_tls
+    } else if !caller.origin.has_tls()
         && head.version != Version::HTTP_2
         && !is_own_host(caller, header(&head.headers, "host"))
     {
@@ -214,9 +214,9 @@ async fn measured_frame(
 /// Whether the request is from a page of this port, which is the console. Without TLS here, a proxy may have ended it.
 fn is_own_page(caller: &Caller, head: &Parts) -> bool {
     header(&head.headers, "origin").split_once("://").is_some_and(|(scheme, authority)| {
-        (scheme == "https" || scheme == "http" && !caller.origin.has_tls)
+        (scheme == "https" || scheme == "http" && !caller.origin.has_tls())
             && authority.eq_ignore_ascii_case(host(head))
-            && (caller.origin.has_tls || is_own_host(caller, authority))
+            && (caller.origin.has_tls() || is_own_host(caller, authority))
     })
 }
 

@@ -184,7 +184,7 @@ impl Exchange {
 
     /// Returns a response that also sets the cookie of a browser's login.
     fn with_cookie(&self, body: &Value, value: &str, seconds: u32) -> Response {
-        let cookie = cookie::set(&self.head, self.caller.origin.has_tls, value, seconds);
+        let cookie = cookie::set(&self.head, self.caller.origin.has_tls(), value, seconds);
         ([("set-cookie", cookie)], self.reply_json(body)).into_response()
     }
 

@@ -149,9 +149,9 @@ async fn greet(
     let Some(tls) = gateway.admission.tls.as_ref().filter(|_| first == TLS_RECORD) else {
         return Ok(((first, examined), origin, None));
     };
-    let (stream, verified) = tls.accept_caller(examined).await?;
-    (origin.has_tls, origin.identity) =
-        (true, verified.as_ref().map(|verified| verified.identity.clone()));
+    let (stream, cipher, verified) = tls.accept_caller(examined).await?;
+    origin.tls = Some(cipher);
+    origin.identity = verified.as_ref().map(|verified| verified.identity.clone());
     Ok((peeked(stream).await?, origin, verified))
 }
 

@@ -467,7 +467,7 @@ impl Client {
             address: self.name.clone(),
             server: self.local_name.clone(),
             is_local: is_loopback(&self.name),
-            has_tls: self.handshake.is_some(),
+            tls: self.handshake.as_ref().map(|handshake| handshake.cipher.clone()),
             identity: self.handshake.as_ref().and_then(|handshake| handshake.identity.clone()),
         };
         let id = self.node_handle.open_session(Rc::clone(&self.connection), origin);

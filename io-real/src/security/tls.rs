@@ -25,6 +25,7 @@ use rustls::{
     CertificateError, ClientConfig, CommonState, InconsistentKeys, RootCertStore, ServerConfig,
     SignatureAlgorithm, SupportedCipherSuite,
 };
+use shardforge_core::base::auth::origin::TlsCipher;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::certificates::{Certified, files_of};
@@ -275,6 +276,21 @@ pub struct Handshake {
     pub binding: Option<Arc<ScramServerAuth>>,
     /// The identity in the client's certificate.
     pub identity: Option<String>,
+    /// The chosen encryption.
+    pub cipher: TlsCipher,
+}
+
+/// Returns the encryption that a finished handshake has chosen.
+fn cipher_of(state: &CommonState) -> TlsCipher {
+    let is_newest = state.protocol_version() == Some(rustls::ProtocolVersion::TLSv1_3);
+    let suite = state.negotiated_cipher_suite().and_then(|chosen| chosen.suite().as_str());
+    let suite = suite.unwrap_or_default().replace("TLS13_", "TLS_");
+    TlsCipher {
+        version: if is_newest { "TLSv1.3" } else { "TLSv1.2" }.to_owned(),
+        // The other ciphers of rustls are AES-256 and ChaCha20.
+        bits: if suite.contains("AES_128") { 128 } else { 256 },
+        suite,
+    }
 }
 
 impl Tls {
@@ -387,17 +403,16 @@ impl Tls {
         }
         let identity =
             if self.files.client_auth { Some(self.verified(state, 0)?.identity) } else { None };
-        Ok((
-            Box::new(TlsStream::from(stream)),
-            Handshake { binding: credentials.binding.clone(), identity },
-        ))
+        let handshake =
+            Handshake { binding: credentials.binding.clone(), identity, cipher: cipher_of(state) };
+        Ok((Box::new(TlsStream::from(stream)), handshake))
     }
 
-    /// Performs the handshake on the API port. Returns the client's certificate if one is required.
+    /// Performs the handshake on the API port. Returns the chosen encryption, and the client's certificate if one is required.
     pub async fn accept_caller(
         self: &Arc<Self>,
         stream: AnyStream,
-    ) -> Fallible<(AnyStream, Option<Verified>)> {
+    ) -> Fallible<(AnyStream, TlsCipher, Option<Verified>)> {
         let generation = self.generation.load(Ordering::Acquire);
         let stream = TlsAcceptor::from(Arc::clone(&self.current().api))
             .accept(stream)
@@ -408,7 +423,8 @@ impl Tls {
             .client_auth
             .then(|| self.verified(stream.get_ref().1, generation))
             .transpose()?;
-        Ok((Box::new(TlsStream::from(stream)), caller))
+        let cipher = cipher_of(stream.get_ref().1);
+        Ok((Box::new(TlsStream::from(stream)), cipher, caller))
     }
 
     /// Performs the handshake on the peer port.

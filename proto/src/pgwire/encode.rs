@@ -69,6 +69,8 @@ pub fn encode_for(reply: &ClientReply, encoding: &mut Encoding, out: &mut BytesM
         ClientReply::Fatal(error) => error_fields(out, b'E', "FATAL", error, *encoding),
         ClientReply::Notice(severity, notice) => {
             let severity = match severity {
+                NoticeSeverity::Debug => "DEBUG",
+                NoticeSeverity::Log => "LOG",
                 NoticeSeverity::Notice => "NOTICE",
                 NoticeSeverity::Warning => "WARNING",
                 NoticeSeverity::Info => "INFO",

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::time::Mono;
@@ -22,13 +23,29 @@ pub struct ClientOrigin {
     pub server: String,
     /// Whether the address is a loopback address.
     pub is_local: bool,
-    /// Whether the connection uses TLS.
-    pub has_tls: bool,
+    /// `None` if the connection does not use TLS.
+    pub tls: Option<TlsCipher>,
     /// The identity in the client's certificate, such as `client/ann`.
     pub identity: Option<String>,
 }
 
+/// The encryption that a handshake has chosen.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct TlsCipher {
+    /// The version of the protocol, such as `TLSv1.3`.
+    pub version: String,
+    /// The name of the cipher suite in the registry of IANA.
+    pub suite: String,
+    /// The length of the key.
+    pub bits: u16,
+}
+
 impl ClientOrigin {
+    /// Whether the connection uses TLS.
+    pub fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
     pub fn host(&self) -> &str {
         self.address.rsplit_once(':').map_or(&self.address, |(host, _)| host)
     }
@@ -53,7 +70,7 @@ pub enum TlsRule {
 
 impl TlsRule {
     pub fn admits(self, origin: &ClientOrigin) -> bool {
-        origin.has_tls || self == Self::Never || (self == Self::Remote && origin.is_local)
+        origin.has_tls() || self == Self::Never || (self == Self::Remote && origin.is_local)
     }
 }
 

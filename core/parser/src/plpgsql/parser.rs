@@ -85,7 +85,7 @@ pub fn sql_code(
     RoutineCode {
         sites,
         steps,
-        precedence: NamePrecedence::Column,
+        precedence: Some(NamePrecedence::Column),
         ..with_parameters(routine, parameters)
     }
 }
@@ -124,11 +124,7 @@ fn parse_body(
             continue;
         }
         parser.cursor.expect("variable_conflict")?;
-        parser.code.precedence = match parser.cursor.name()?.text.as_str() {
-            "use_column" => NamePrecedence::Column,
-            "use_variable" => NamePrecedence::Variable,
-            _ => NamePrecedence::Neither,
-        };
+        parser.code.precedence = Some(NamePrecedence::of_option(&parser.cursor.name()?.text));
     }
     let label = parser.label()?;
     let block = parser.block(label).map_err(|error| match error.position {

@@ -14,7 +14,8 @@ pub struct RoutineCode {
     pub variables: Vec<CodeVariable>,
     pub sites: Vec<CodeSite>,
     pub steps: Vec<CodeStep>,
-    pub precedence: NamePrecedence,
+    /// `None` if the setting `plpgsql.variable_conflict` applies.
+    pub precedence: Option<NamePrecedence>,
     /// The value of `#print_strict_params`.
     pub prints_parameters: Option<bool>,
     /// The declared names that hide another variable.
@@ -35,15 +36,25 @@ pub struct ReturnSite {
 }
 
 /// What a name means that is both a column and a variable.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub enum NamePrecedence {
     /// It is an error.
-    #[default]
     Neither,
     /// The column.
     Column,
     /// The variable.
     Variable,
+}
+
+impl NamePrecedence {
+    /// Returns the precedence for a value of `variable_conflict`.
+    pub fn of_option(value: &str) -> Self {
+        match value {
+            "use_column" => Self::Column,
+            "use_variable" => Self::Variable,
+            _ => Self::Neither, // `error`
+        }
+    }
 }
 
 #[derive(Debug, Default)]

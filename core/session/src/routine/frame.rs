@@ -6,6 +6,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_execute::evaluator::Evaluator;
 use shardforge_execute::planned::Planned;
 use shardforge_kv::txn::types::CommandNumber;
+use shardforge_parser::NamePrecedence;
 use shardforge_parser::plpgsql::program::{AssignTarget, RoutineCode, SiteId, TargetStep};
 use shardforge_planner::bind::restricted;
 use shardforge_planner::catalog::objects::TypeRules;
@@ -31,6 +32,7 @@ use std::rc::{Rc, Weak};
 
 /// The plan of an embedded statement, with the catalog and the types of the variables that it depends on.
 pub(super) struct SitePlan {
+    pub(super) precedence: NamePrecedence,
     pub(super) planned: Rc<Planned>,
     pub(super) catalog: Weak<Catalog>,
     pub(super) used: Vec<usize>,

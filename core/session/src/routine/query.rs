@@ -22,6 +22,7 @@ use shardforge_execute::planned::{PlanFacts, Planned};
 use shardforge_execute::row_id::changed_too_often;
 use shardforge_execute::run::{Pending, bytes_of};
 use shardforge_kv::txn::types::Isolation;
+use shardforge_parser::NamePrecedence;
 use shardforge_parser::ast::{Name, Query, Runner, Statement};
 use shardforge_parser::plpgsql::program::{AssignTarget, CodeQuery, CodeSite, SiteId, SiteSource};
 use shardforge_sql::context::current_row::CursorTracking;
@@ -152,7 +153,7 @@ impl CallFrame {
             let at = self.compiled.code.variables[tables.clone()]
                 .iter()
                 .position(|own| own.name == names[0].text)?;
-            Some((count + at, 1, self.compiled.code.precedence))
+            Some((count + at, 1, self.precedence()))
         };
         let work = async {
             for mut parsed in self.context.services.parsed(&text, shardforge_parser::parse).await? {
@@ -209,9 +210,16 @@ impl CallFrame {
             .await
     }
 
+    /// Returns what a name means that is both a column and a variable.
+    fn precedence(&self) -> NamePrecedence {
+        self.compiled.code.precedence.unwrap_or_else(|| self.context.settings().variable_conflict())
+    }
+
     fn plan(&self, site: SiteId, facts: &PlanFacts) -> Result<Rc<Planned>, SqlError> {
         let CompiledCode { code, plans, resolved, .. } = &*self.compiled;
-        if let Some(SitePlan { planned, catalog, used, rules, .. }) = plans.borrow().get(&site)
+        if let Some(SitePlan { planned, catalog, used, rules, precedence, .. }) =
+            plans.borrow().get(&site)
+            && *precedence == self.precedence()
             && catalog.as_ptr() == Rc::as_ptr(&facts.catalog)
             && facts.values.is_none()
             && planned.search_path == facts.search_path
@@ -228,7 +236,7 @@ impl CallFrame {
         let variables = |names: &[Name]| {
             let (at, parts) = code.variable(*scope, names)?;
             used.borrow_mut().push(at);
-            Some((at, parts, code.precedence))
+            Some((at, parts, self.precedence()))
         };
         let types: Vec<_> = self.slots.iter().map(|slot| Some(slot.ty.clone())).collect();
         let rules = Vec::from_iter(self.slots.iter().map(|slot| slot.rules));
@@ -250,6 +258,7 @@ impl CallFrame {
                 catalog: Rc::downgrade(&facts.catalog),
                 used: used.take(),
                 rules,
+                precedence: self.precedence(),
                 simple: SimpleExpr::of(&planned, self.slots.len()),
             },
         );

@@ -190,8 +190,10 @@ impl CallFrame {
             "warning" => NoticeSeverity::Warning,
             "notice" => NoticeSeverity::Notice,
             "info" => NoticeSeverity::Info,
-            _ => return Ok(()), // the server's log never contains values
+            "log" => NoticeSeverity::Log,
+            _ => NoticeSeverity::Debug, // the last level of the grammar
         };
+        // Only the client gets the message, because the server's log never contains values.
         self.context.notice(severity, error);
         Ok(())
     }

@@ -104,7 +104,7 @@ impl CallFrame {
         part: impl FnOnce(&SimpleExpr) -> Option<&Expr>,
     ) -> Result<Option<TypedValue>, SqlError> {
         let (context, plans) = (&self.context, self.compiled.plans.borrow());
-        let Some(SitePlan { planned, catalog, used, rules, simple: Some(simple) }) =
+        let Some(SitePlan { planned, catalog, used, rules, simple: Some(simple), .. }) =
             plans.get(&site)
         else {
             return Ok(None);

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::services::{ClientInfo, Services};
 use super::transaction::OpenTransaction;
 use crate::protocol::TransactionStatus;
+use shardforge_base::auth::origin::TlsCipher;
 use shardforge_base::id::{Incarnation, NodeId, SYSTEM_SHARD, ShardId, TableId, TxnId};
 use shardforge_base::key::Key;
 use shardforge_base::time::Wall;
@@ -27,6 +28,8 @@ pub struct Activity {
     pub client: RefCell<String>,
     /// The `host:port` to which it has connected. Empty for a call of the API.
     pub server: RefCell<String>,
+    /// The encryption of its connection.
+    pub tls: RefCell<Option<TlsCipher>>,
     /// The status after the last statement. `None` while one runs.
     idle: Cell<Option<TransactionStatus>>,
     pub changed: Cell<Wall>,
@@ -45,6 +48,7 @@ impl Activity {
             connected: now,
             client: RefCell::default(),
             server: RefCell::default(),
+            tls: RefCell::default(),
             idle: Cell::new(Some(TransactionStatus::Idle)),
             changed: Cell::new(now),
             query: RefCell::default(),
@@ -116,6 +120,7 @@ pub struct SessionView {
     pub role: u32,
     pub database: String,
     pub application: String,
+    pub tls: Option<TlsCipher>,
     pub connected: Wall,
     pub changed: Wall,
     /// Other nodes do not receive it.
@@ -173,6 +178,7 @@ impl SessionView {
             role: client.role,
             database: client.database.clone(),
             application: client.application.clone(),
+            tls: activity.tls.borrow().clone(),
             connected: activity.connected,
             changed: activity.changed.get(),
             client: activity.client.borrow().clone(),
@@ -195,7 +201,8 @@ impl SessionView {
     /// Returns an upper bound of the encoded size in bytes.
     pub fn bytes(&self) -> usize {
         let locks = self.advisory.len() + self.open.as_ref().map_or(0, |open| open.tables.len());
-        200 + self.application.len() + self.query.len() + 40 * locks
+        let tls = self.tls.as_ref().map_or(0, |tls| 8 + tls.version.len() + tls.suite.len());
+        200 + tls + self.application.len() + self.query.len() + 40 * locks
     }
 }
 

@@ -181,11 +181,7 @@ impl ExecContext {
             Some(call) if !notice.is_traced && notices.len() < NOTICES_MAX => {
                 // The session has not adopted the settings of a running routine.
                 let level = self.settings().show("client_min_messages").unwrap_or_default();
-                if matches!(
-                    (&severity, &*level),
-                    (NoticeSeverity::Notice, "warning" | "error")
-                        | (NoticeSeverity::Warning, "error")
-                ) {
+                if severity < NoticeSeverity::lowest_sent(&level) {
                     return;
                 }
                 call.traced(notice)

@@ -23,8 +23,10 @@ use super::setting_table::{Access, Kind, SETTINGS, find};
 use super::setting_value::{
     cannot_change, canonical, canonical_change, check_custom_name, displayed, is_constant, style_of,
 };
+use crate::protocol::NoticeSeverity;
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::NamePrecedence;
 use shardforge_planner::catalog::authorize::Authority;
 use shardforge_planner::optimize::DisabledMethods;
 use shardforge_value::codec::encoding::Encoding;
@@ -126,8 +128,8 @@ pub struct Hot {
     pub zone: Rc<Zone>,
     /// `DateStyle`, `IntervalStyle`, `bytea_output` and `extra_float_digits`.
     pub style: TextStyle,
-    /// The lowest severity of notices to send: 0 notice, 1 warning, 2 error.
-    pub messages: u8,
+    /// The lowest severity of notices to send.
+    pub lowest_severity: NoticeSeverity,
     pub disabled: DisabledMethods,
     /// `work_mem` in bytes, if it is not the default.
     pub work_bytes: Option<usize>,
@@ -503,6 +505,11 @@ impl SettingsView {
         }
     }
 
+    /// Returns the value of `plpgsql.variable_conflict`.
+    pub fn variable_conflict(&self) -> NamePrecedence {
+        NamePrecedence::of_option(self.now.of("plpgsql.variable_conflict"))
+    }
+
     /// Returns the values that statements read often.
     pub fn hot(&self) -> Hot {
         Hot::of(&self.now)
@@ -582,11 +589,7 @@ impl Hot {
             },
             zone: Rc::new(Zone::of_setting(text("TimeZone")).unwrap_or_default()),
             style: values.style(),
-            messages: match text("client_min_messages") {
-                "warning" => 1,
-                "error" => 2,
-                _ => 0, // lower levels include notices
-            },
+            lowest_severity: NoticeSeverity::lowest_sent(text("client_min_messages")),
         }
     }
 }

@@ -23,6 +23,12 @@ fn three_nodes_encrypt_and_check_certificates() {
     one.psql_with("channel_binding=require", "create table t (a int); insert into t values (1)")
         .exits(0);
     assert_eq!(three.psql_with("ssl_max_protocol_version=TLSv1.2", "table t").exits(0), "1");
+    let encryption = "select ssl, version, cipher ~ '^TLS_', bits >= 128 from pg_stat_ssl where pid = pg_backend_pid()";
+    assert_eq!(one.psql(encryption), "t|TLSv1.3|t|t");
+    assert_eq!(
+        three.psql_with("ssl_max_protocol_version=TLSv1.2", encryption).exits(0),
+        "t|TLSv1.2|t|t"
+    );
     assert_eq!(
         two.psql("select repeat('x', 9999) from generate_series(1, 3000)").len(),
         29_999_999

@@ -11,6 +11,19 @@ pub(super) fn zone(lower: &str) -> Option<&'static str> {
     find(ZONES, lower)
 }
 
+/// Whether an abbreviation with a fixed offset is one of daylight saving time.
+pub(super) fn is_daylight(name: &str) -> bool {
+    DAYLIGHT.iter().any(|known| known.eq_ignore_ascii_case(name))
+}
+
+/// Returns all abbreviations in lower case, in alphabetical order.
+pub(super) fn all() -> Vec<&'static str> {
+    let fixed = OFFSETS.iter().map(|entry| entry.0);
+    let mut names = Vec::from_iter(fixed.chain(ZONES.iter().map(|entry| entry.0)));
+    names.sort_unstable();
+    names
+}
+
 fn find<T: Copy>(table: &[(&str, T)], lower: &str) -> Option<T> {
     let at = table.binary_search_by(|(known, _)| (*known).cmp(lower)).ok()?;
     table.get(at).map(|(_, found)| *found)
@@ -48,6 +61,16 @@ const OFFSETS: &[(&str, i32)] = &[
     ("wakt", 43_200), ("wast", 25_200), ("wat", 3_600), ("wdt", 32_400), ("wet", 0),
     ("wetdst", 3_600), ("wft", 43_200), ("wgst", -7_200), ("wgt", -10_800), ("xjt", 21_600),
     ("yapt", 36_000), ("yekst", 21_600), ("z", 0), ("zulu", 0),
+];
+
+/// The abbreviations of [`OFFSETS`] that stand for daylight saving time.
+#[rustfmt::skip]
+const DAYLIGHT: &[&str] = &[
+    "acdt", "acsst", "adt", "aedt", "aesst", "akdt", "almst", "awsst", "azost", "bdst", "brst",
+    "bst", "cadt", "cdt", "cest", "cetdst", "chadt", "clst", "edt", "eest", "eetdst", "egst",
+    "fjst", "fnst", "idt", "kdt", "kgst", "mdt", "mest", "mesz", "metdst", "msd", "must",
+    "ndt", "nzdt", "pdt", "pkst", "pmdt", "pyst", "sadt", "ulast", "uyst", "uzst", "wadt",
+    "wdt", "wetdst", "wgst", "yekst",
 ];
 
 /// Time zones that determine the offset, ordered by abbreviation.

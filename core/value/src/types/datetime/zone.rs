@@ -212,7 +212,7 @@ impl Zone {
         match &self.rule {
             Rule::Fixed(seconds) => *seconds,
             Rule::Clock(zone) => zone.to_offset(timestamp(micros)).seconds(),
-            Rule::Abbreviation(zone, name) => last_use(zone, name, timestamp(micros)),
+            Rule::Abbreviation(zone, name) => last_use(zone, name, timestamp(micros)).seconds_east,
         }
     }
 
@@ -231,9 +231,15 @@ impl Zone {
     /// Whether daylight saving time is in effect. `micros` is since 2000-01-01 UTC.
     pub fn is_daylight(&self, micros: i64) -> bool {
         match &self.rule {
-            Rule::Fixed(_) | Rule::Abbreviation(..) => false,
+            Rule::Fixed(_) => abbreviation::is_daylight(&self.name),
             Rule::Clock(zone) => zone.to_offset_info(timestamp(micros)).dst().is_dst(),
+            Rule::Abbreviation(zone, name) => last_use(zone, name, timestamp(micros)).is_daylight,
         }
+    }
+
+    /// Returns the time zone of each abbreviation that input accepts.
+    pub fn abbreviations() -> impl Iterator<Item = Self> {
+        abbreviation::all().into_iter().filter_map(Self::abbreviated)
     }
 
     /// Returns the names of all zones of the database.
@@ -255,6 +261,7 @@ impl Zone {
             Rule::Abbreviation(zone, name) => {
                 let seconds = i64::from(clock_offset(zone, local_micros));
                 last_use(zone, name, timestamp(local_micros.saturating_sub(seconds * SECOND)))
+                    .seconds_east
             }
         }
     }
@@ -291,19 +298,28 @@ fn clock_offset(zone: &TimeZone, local_micros: i64) -> i32 {
     }
 }
 
+/// What an abbreviation stands for.
+struct AbbreviatedOffset {
+    seconds_east: i32,
+    is_daylight: bool,
+}
+
 /// Returns the offset of an abbreviation when the zone last used it. If that is in the future, returns the
 /// first such offset. If the zone never used the abbreviation, returns the zone's current offset.
-fn last_use(zone: &TimeZone, name: &str, moment: Timestamp) -> i32 {
+fn last_use(zone: &TimeZone, name: &str, moment: Timestamp) -> AbbreviatedOffset {
     let now = zone.to_offset_info(moment);
-    if now.abbreviation() == name {
-        return now.offset().seconds();
-    }
     let mut before = zone.preceding(moment).take(CHANGES_MAX);
     let mut after = zone.following(moment).take(CHANGES_MAX);
-    let used = before
-        .find(|change| change.abbreviation() == name)
-        .or_else(|| after.find(|change| change.abbreviation() == name));
-    used.map_or(now.offset(), |change| change.offset()).seconds()
+    let used = if now.abbreviation() == name {
+        None
+    } else {
+        before
+            .find(|change| change.abbreviation() == name)
+            .or_else(|| after.find(|change| change.abbreviation() == name))
+    };
+    let (offset, dst) =
+        used.map_or((now.offset(), now.dst()), |change| (change.offset(), change.dst()));
+    AbbreviatedOffset { seconds_east: offset.seconds(), is_daylight: dst.is_dst() }
 }
 
 const INTERVAL: &str = "interval";
